@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_private_folder_is_created_with_mode_0700_and_an_old_one_is_left_alone() {
+    fn a_private_directory_is_created_with_mode_0700_and_an_old_one_is_left_alone() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a/b");
         create_private_dir(&path).unwrap();
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_another_user_is_refused_with_what_to_do() {
+    fn a_directory_of_another_user_is_refused_with_a_hint() {
         let dir = tempfile::tempdir().unwrap();
         check_owner(dir.path()).unwrap();
         check_owner("/").unwrap();
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_cannot_be_made_is_named() {
+    fn a_directory_that_cannot_be_made_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         std::fs::write(&file, "").unwrap();

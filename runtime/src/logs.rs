@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn libraries_say_less_unless_the_filter_names_them() {
+    fn libraries_log_less_unless_the_filter_names_them() {
         for filter in ["info", "WARN", "causeway_gateway=debug, info"] {
             let chosen = with_libraries(filter);
             assert!(chosen.starts_with(filter) && chosen.contains(",openraft=warn,"), "{chosen}");

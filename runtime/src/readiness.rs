@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_says_why_and_may_recover() {
+    fn a_failure_reports_why_and_may_recover() {
         let readiness = Readiness::new();
         readiness.fail("registry", "the disk is full");
         assert_eq!(readiness.pending(), ["registry: the disk is full"]);

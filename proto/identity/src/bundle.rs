@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_revokes_only_what_is_its_own() {
+    fn a_bundle_revokes_only_identities_of_its_trust_domain() {
         let bundle = ca("iad.mesh").bundle();
         let revoke = |id: &str, count| {
             let one = Revocation { subject: id.parse().unwrap(), issued_before: 7 };

@@ -155,7 +155,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_sealed_opens(secret: Vec<u8>, aad: Vec<u8>) {
+        fn sealing_round_trips(secret: Vec<u8>, aad: Vec<u8>) {
             let key = SealKey::generate().unwrap();
             let sealed = key.seal(&secret, &aad).unwrap();
             let opened = key.open(&sealed, &aad).unwrap();

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_out_of_bounds_is_refused_with_the_bounds() {
+    fn out_of_bounds_errors_name_the_bounds() {
         type Attempts = BoundedU32<1, 10>;
         assert_eq!(serde_json::from_str::<Attempts>("10").unwrap().get(), 10);
         for bad in ["0", "11", "-1", "1.5", "\"1\""] {
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_as_many_items_as_its_type_says() {
+    fn a_list_length_is_checked_against_its_bounds() {
         type Pair = BoundedVec<u8, 1, 2>;
         assert_eq!(serde_json::from_str::<Pair>("[1,2]").unwrap()[..], [1, 2]);
         for bad in ["[]", "[1,2,3]", "1"] {

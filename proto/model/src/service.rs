@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_without_a_protocol_speaks_the_declared_one() {
+    fn a_port_without_a_protocol_uses_the_declared_one() {
         let set = |ports: &str| {
             let ports: Vec<ServicePort> =
                 ports.split(' ').map(|port| port.parse().unwrap()).collect();

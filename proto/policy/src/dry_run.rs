@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_is_counted_together_with_the_newest_word() {
+    fn equal_refusals_are_counted_together_with_the_newest_details() {
         let (now, mut tally) = (Instant::now(), DryRunCounter::new(9, 9));
         assert!(tally.is_empty());
         for (caller, count, ago) in [(1, 2, 50), (1, 3, 90), (2, 1, 70), (1, u64::MAX, 60)] {

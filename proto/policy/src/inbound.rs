@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn access_policies_are_asked_last_and_closed_until_they_are_known() {
+    fn access_policies_are_checked_last_and_deny_until_received() {
         let mut policy = policy();
         let closed = Arc::new(serde_json::from_str(r#"{ "service": "pay.shop" }"#).unwrap());
         let rules = AccessRules::for_service(

@@ -209,7 +209,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_however_it_arrives(
+        fn encoding_round_trips_in_any_chunking(
             payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 0..10),
             step in 1usize..50,
         ) {

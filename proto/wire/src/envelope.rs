@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_envelope_is_named() {
+    fn invalid_envelopes_have_specific_errors() {
         let envelope = Envelope { hops: MAX_HOPS, origin: ClusterId::new(1).unwrap() };
         let good = enveloped(&envelope, &packet());
         assert_eq!(DatagramKind::classify(good[0]), DatagramKind::Envelope);
@@ -123,7 +123,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(hops in 0..=MAX_HOPS, origin in 1..=ClusterId::MAX) {
+        fn encoding_round_trips(hops in 0..=MAX_HOPS, origin in 1..=ClusterId::MAX) {
             let envelope = Envelope { hops, origin: ClusterId::new(origin).unwrap() };
             let (packet, datagram) = (packet(), enveloped(&envelope, &packet()));
             let header = PacketHeader::parse(&packet).unwrap();
@@ -131,7 +131,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_read_is_written_the_same(
+        fn parsing_then_encoding_round_trips(
             bytes in prop::collection::vec(any::<u8>(), 0..80), real: bool
         ) {
             let mut bytes = bytes;

@@ -160,6 +160,7 @@ impl TokenError {
 }
 
 /// The name of a kind of token, and the prefix of its text form.
+#[derive(Clone, Copy)]
 struct TokenFormat {
     kind: &'static str,
     prefix: &'static str,
@@ -315,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_or_damaged_token_says_what_to_do() {
+    fn a_wrong_or_damaged_token_has_a_hint() {
         let text = token().to_string();
         assert!(matches!(
             text[..text.len() - 3].parse::<JoinToken>(),
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_says_of_the_cluster_what_a_token_does() {
+    fn a_pin_describes_the_cluster_like_a_token() {
         let pin = ClusterPin::from(&token().core);
         assert_eq!(pin.to_string().parse::<ClusterPin>().unwrap(), pin);
         let error = pin.to_string().parse::<JoinToken>().unwrap_err().to_string();

@@ -358,7 +358,7 @@ mod tests {
         }
         for (paths, clusters) in [(MAX_PATHS + 1, 1), (1, MAX_PATH + 1), (2, 5000), (5000, 2)] {
             let error = read(&routes(paths, clusters)).unwrap_err();
-            assert!(error.to_string().contains("at most"), "{paths} {clusters}: {error}");
+            assert!(error.to_string().contains("more than"), "{paths} {clusters}: {error}");
         }
     }
 }

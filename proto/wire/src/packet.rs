@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_of_the_mesh_is_named() {
+    fn foreign_packets_have_specific_errors() {
         assert_eq!(PacketHeader::parse(&[]), Err(PacketHeaderError::Truncated));
         assert_eq!(
             PacketHeader::parse(&long(0xc0, 1, &[3; 8], &[])),

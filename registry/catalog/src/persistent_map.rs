@@ -206,7 +206,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_a_btree_map_holds(
+        fn it_behaves_like_a_btree_map(
             steps in prop::collection::vec(step(), 0..200), from in any::<u8>()
         ) {
             let (mut map, mut model) = (PersistentMap::default(), BTreeMap::new());

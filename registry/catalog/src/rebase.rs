@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_order_by_revision_is_newer_than_all_that_they_saw() {
+    fn published_revisions_are_newer_than_all_earlier_ones() {
         let mut catalog = Catalog::new();
         let commands: [CommandBody; 2] = [
             InitCluster {

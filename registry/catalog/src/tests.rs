@@ -3,8 +3,8 @@
 mod access;
 mod attestors;
 mod bounds;
+mod commands;
 mod fixture;
-mod life;
 mod random;
 mod refusals;
 mod routes;

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_is_that_of_the_hash_and_the_same_for_ever() {
+    fn a_number_follows_from_the_hash_and_is_stable() {
         let mut table = VipTable::default();
         // what is written here is what every release has to answer: applications keep addresses
         for (name, ip) in
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_is_checked_when_it_is_read() {
+    fn stored_values_are_validated_on_read() {
         let read = |text: &str| serde_json::from_str::<VipTable>(text);
         assert_eq!(read("[]").unwrap(), VipTable::default());
         assert_eq!(read(r#"[[1,"a.b"],[2,"a.b@iad"]]"#).unwrap().len(), 2);
@@ -241,7 +241,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_name_has_one_number_whatever_is_asked_and_when_it_is_stored(
+        fn every_name_keeps_one_number_across_requests_and_storage(
             asked in prop::collection::vec(0..40_u32, 0..80),
             numbers in 20..60_u32,
             stored in 0..80_usize,

@@ -124,7 +124,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_the_union_of_the_lists_and_says_when_it_changes(
+        fn it_is_the_union_of_the_lists_and_reports_when_it_changes(
             steps in prop::collection::vec(
                 (0u64..5, prop::collection::vec((1u32..4, 0u8..6), 0..6), any::<bool>()), 0..40
             )

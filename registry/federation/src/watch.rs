@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn watchers_share_an_instance_and_all_hear_that_it_is_gone() {
+    fn all_watchers_of_an_instance_are_notified_that_it_is_gone() {
         let mut watch = PeerInstanceWatch::default();
         let (a, b, instance) = (WorkloadId(1), WorkloadId(2), WorkloadId(70));
         watch.set(a, [(id(2), instance), (id(3), instance)]);

@@ -1,6 +1,5 @@
-//! Two gateways of a peer tell their exports to one importing gateway, over connections that lose,
-//! repeat, reorder and break, from processes that restart. Once the network heals, what is imported
-//! is what is exported, within 10 s.
+//! Two gateways of a peer send their exports over connections that lose, repeat, reorder and
+//! break, and they restart. Once the network heals, the imports equal the exports within 10 s.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 

@@ -1,5 +1,4 @@
-//! A peer that means harm: each bound on what it may make us believe (design section 9), with a
-//! peer that goes past it.
+//! A hostile peer that exceeds each limit on imports.
 //!
 //! - identities outside its trust domain, gateways and forwarders among them
 //! - more offers than the cap, more bytes than the bound, a cap that shrinks at run time
@@ -14,7 +13,7 @@
 //! - made-up localities: how near it is, is what was known when the link was made
 //! - its own gateways contradicting each other
 //! - endpoints of other clusters, and endpoints that nobody asked for: `src/endpoints.rs`
-//! - reports on what our gateways hear: `src/path/link/tests.rs`
+//! - reports on what our gateways hear: `src/path_health/link/tests.rs`
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 

@@ -157,12 +157,12 @@ fn measure(clusters: u32, services: u64, tellers: u64) -> Measured {
 }
 
 #[test]
-fn an_imported_service_is_small_told_by_one_gateway() {
+fn an_import_from_one_gateway_is_small() {
     assert!(measure(20, 5_000, 1).bytes_per_service < LIMIT);
 }
 
 #[test]
-fn an_imported_service_is_small_told_by_three_gateways() {
+fn an_import_from_three_gateways_is_small() {
     assert!(measure(6, 5_000, 3).bytes_per_service < LIMIT);
 }
 

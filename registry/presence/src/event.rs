@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_changes_all_the_time_is_told_at_once_and_then_once_an_interval() {
+    fn a_service_that_changes_all_the_time_is_reported_at_once_and_then_once_an_interval() {
         let (mut events, start, slot) =
             (PendingEvents::default(), Instant::now(), Duration::from_millis(100));
         let name: ServiceName = "a.b".parse().unwrap();

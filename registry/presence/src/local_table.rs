@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_twice_changes_nothing() {
+    fn repeated_messages_change_nothing() {
         let mut own = table(8);
         assert_eq!(own.put(row(1, &["a.b"])).unwrap().seq, 1);
         assert_eq!(own.put(row(1, &["a.b"])), None);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_once_each_up_to_the_current_version() {
+    fn changes_are_reported_once_each_up_to_the_current_version() {
         let mut own = table(8);
         for w in 1..=5 {
             own.put(row(w, &["a.b"]));

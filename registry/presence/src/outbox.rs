@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_in_a_row_travel_together_and_hold_back_what_points_at_them() {
+    fn consecutive_changes_are_batched_before_messages_that_refer_to_them() {
         let config = PresenceConfig { max_rows_per_message: 3, ..PresenceConfig::default() };
         let mut own = LocalTable::new(Incarnation(1), &config);
         let (mut outbox, start, replica) =

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loss_of_the_only_other_way_is_told_though_nobody_is_heard_on_it() {
+    fn the_loss_of_the_only_other_path_is_reported_although_it_is_idle() {
         let (mut view, w) = (PresenceView::new(NodeId(1)), WorkloadId(1));
         view.put(NodeId(1), shared(1, &[], true), true);
         view.put(NodeId(2), shared(1, &[], true), false);
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_service_whose_endpoint_changed_is_told() {
+    fn only_the_service_whose_endpoint_changed_is_reported() {
         let mut view = PresenceView::new(NodeId(1));
         view.put(NodeId(1), shared(1, &["a.b", "c.d"], true), true);
         events(&mut view);

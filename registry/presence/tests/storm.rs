@@ -1,6 +1,6 @@
-//! A gateway with 50,000 sidecars dies, and they attach to the two others: nobody is taken for
-//! gone, and what the gateways tell each other and their sidecars is bounded. Virtual time; the
-//! driver polls after every single input, which is the worst there is.
+//! A gateway with 50,000 sidecars dies, and they attach to the other two. No workload is reported
+//! gone, and the number of messages is bounded. Runs in virtual time and polls after every input,
+//! which is the worst case.
 
 #![allow(clippy::unwrap_used, reason = "test code outside test functions")]
 
@@ -257,7 +257,7 @@ fn a_gateway_with_fifty_thousand_sidecars_dies_without_a_storm() {
 }
 
 #[test]
-fn endpoints_that_come_back_changed_are_told_in_few_changes_of_their_service() {
+fn endpoints_that_come_back_changed_are_reported_in_few_changes_of_their_service() {
     let world = storm(50);
     check(&world);
     let services = LOST / EACH;

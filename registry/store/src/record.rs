@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_is_told_from_damage() {
+    fn a_later_version_is_not_reported_as_damage() {
         let record = seal_as(RecordKind::Vote, 9, b"new");
         assert_eq!(
             decode_record::<u64>(RecordKind::Vote, &record),

@@ -117,7 +117,7 @@ fn flags_win_and_the_file_is_still_checked() {
 }
 
 #[test]
-fn a_flag_that_does_not_parse_is_told_under_its_name_and_is_not_missing() {
+fn an_invalid_flag_is_reported_by_name_and_not_as_missing() {
     let said = report("a = 1\nlist = [\"x\"]\n", |top| {
         assert_eq!(top.flag::<SocketAddr>("listen", "nowhere"), None);
         assert_eq!(top.flag::<ConfigDuration>("idle", "15s"), Some(ConfigDuration::from_secs(15)));
@@ -141,7 +141,7 @@ fn a_value_that_the_problem_names_is_named_once() {
 }
 
 #[test]
-fn without_a_file_flags_are_asked_for() {
+fn without_a_file_errors_name_the_flags() {
     let reader = ConfigReader::open(None).unwrap();
     let value = reader.merged_required::<String>("state_dir", None);
     let errors = reader.build(value).unwrap_err();
@@ -164,7 +164,7 @@ fn secrets_stay_out_of_the_report() {
 }
 
 #[test]
-fn what_does_not_fit_together_is_rejected_with_its_line() {
+fn conflicting_settings_are_rejected_with_their_line() {
     let said = report("\nmin = 5\nmax = 3\n", |top| {
         if top.or("min", 0) > top.or("max", 0) {
             top.reject("min", "must not be above max");
@@ -211,7 +211,7 @@ proptest! {
 }
 
 #[test]
-fn what_a_flag_sets_counts_and_its_mistakes_have_no_line() {
+fn flags_take_precedence_and_their_errors_have_no_line() {
     let file = ConfigReader::parse("x.toml", "[limits]\nmost = 1\nleast = 1").unwrap();
     for (key, value) in [("limits.most", "2"), ("times.idle", "soon"), ("name", "x")] {
         file.set(key, value);

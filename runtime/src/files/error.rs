@@ -89,7 +89,7 @@ mod tests {
     use rustix::io::Errno;
 
     #[test]
-    fn what_operators_meet_has_a_reason_and_a_hint() {
+    fn operator_errors_have_a_reason_and_a_hint() {
         let cases = [
             (Errno::NOSPC, "disk_full", "free up space"),
             (Errno::DQUOT, "disk_full", "quota"),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_to_be_read_is_told_once_and_no_folder_is_to_be_made_for_it() {
+    fn an_unreadable_file_is_reported_once_without_advice_to_create_a_directory() {
         let error = DiskError::new("read", "/nope", Errno::NOENT.into());
         let said = "cannot read /nope: No such file or directory (os error 2); check the path";
         assert_eq!(error.to_string(), said);

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_folder_is_a_disk_error() {
+    fn a_missing_directory_is_a_disk_error() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(lock_dir(dir.path().join("none")).unwrap_err().reason(), "disk_missing");
     }

@@ -1,5 +1,4 @@
-//! Two halves in one process: what is handed over works, and what fails leaves everything as it
-//! was.
+//! Both sides in one process: handed-over sockets work, and a failed handover changes nothing.
 
 use super::*;
 use crate::bind_tcp;
@@ -46,7 +45,7 @@ async fn take(old: &Old) -> Predecessor {
 }
 
 #[tokio::test]
-async fn a_listener_goes_over_with_what_waits_in_it() {
+async fn a_listener_is_handed_over_with_its_backlog() {
     let old = old(0);
     // waits in the queue, for nobody accepts yet
     let mut client = TcpStream::connect(old.listen).unwrap();
@@ -76,7 +75,7 @@ async fn a_listener_goes_over_with_what_waits_in_it() {
 }
 
 #[tokio::test]
-async fn what_is_listened_on_while_the_next_process_starts_goes_over_last() {
+async fn sockets_opened_during_the_handover_are_sent_last() {
     let old = old(0);
     let taken = take(&old).await;
     let listening = || bind_tcp("test", "--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
@@ -99,7 +98,7 @@ async fn what_is_listened_on_while_the_next_process_starts_goes_over_last() {
 }
 
 #[tokio::test]
-async fn who_ends_before_it_is_ready_leaves_the_old_one_as_it_was() {
+async fn a_successor_that_exits_early_leaves_the_old_process_running() {
     let old = old(0);
     for _ in 0..3 {
         let mut taken = take(&old).await;
@@ -129,7 +128,7 @@ async fn one_at_a_time_takes_over() {
 }
 
 #[tokio::test]
-async fn many_sockets_go_over_and_those_that_nobody_takes_are_closed() {
+async fn many_sockets_are_handed_over_and_unused_ones_are_closed() {
     let old = old(200);
     let mut taken = take(&old).await;
     assert_eq!(taken.remaining().count(), 202);
@@ -190,7 +189,7 @@ async fn the_socket_is_private_and_a_path_that_is_too_long_is_named() {
 }
 
 #[tokio::test]
-async fn what_is_said_wrongly_ends_the_conversation_only() {
+async fn an_invalid_message_ends_only_that_handover() {
     let old = old(0);
     let rude =
         channel::HandoverChannel::connect(&old.dir.path().join(SOCKET_FILE)).unwrap().unwrap();

@@ -61,7 +61,7 @@ async fn a_source_may_have_a_ca_of_its_own_which_alone_counts() {
 }
 
 #[tokio::test]
-async fn an_issuer_says_where_its_keys_are() {
+async fn an_issuer_specifies_where_its_keys_are() {
     let login = Login::start(&[]).await;
     let uri = login.uri();
     let source = KeySource {
@@ -95,7 +95,7 @@ async fn an_issuer_says_where_its_keys_are() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_no_key_set_says_why() {
+async fn an_answer_that_is_no_key_set_reports_why() {
     let login = Login::start(&[]).await;
     let (fetcher, source) = (fetcher(&login), at(&login.uri()));
     let long = " ".repeat(Jwks::MAX_PUBLISHED_LEN + 1);
@@ -124,7 +124,7 @@ async fn an_answer_that_is_no_key_set_says_why() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_slow_or_gone_holds_nobody_up() {
+async fn a_slow_or_dead_server_blocks_no_caller() {
     let login = Login::start(&[]).await;
     let (fetcher, source) = (Arc::new(fetcher(&login)), at(&login.uri()));
     login.say_raw("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{\"ke");
@@ -231,7 +231,7 @@ async fn the_last_keys_are_forgotten_when_the_issuer_fails_for_too_long() {
 }
 
 #[tokio::test]
-async fn nobody_waits_for_an_issuer_that_was_asked_a_moment_ago() {
+async fn no_caller_waits_for_an_issuer_that_was_just_fetched() {
     let login = Login::start(&[&Signer::new()]).await;
     let (published, _metrics, tasks, _) = follow(&login, SOON, SOON * 2);
     assert!(published.refresh(&JwksState::default()).await, "the first time is under way");

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_are_told() {
+    fn only_changes_are_reported() {
         let store = BundleStore::new();
         let mut changes = store.clone().changes();
         let mut told = || {

@@ -18,7 +18,7 @@ fn gateway(ca: &ClusterCa) -> SpiffeId {
 }
 
 #[test]
-fn the_root_says_what_it_is() {
+fn the_root_has_the_expected_fields() {
     let ca = ca();
     let (_, root) = X509Certificate::from_der(ca.root_der()).unwrap();
     assert_eq!(root.subject().to_string(), "CN=causeway CA iad.mesh");

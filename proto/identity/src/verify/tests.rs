@@ -30,7 +30,7 @@ fn reason(result: Result<SpiffeId, VerifyError>) -> &'static str {
 }
 
 #[test]
-fn the_clock_slack_ends_exactly_where_it_says() {
+fn the_clock_skew_limit_is_exact() {
     let iad = ca("iad.mesh");
     let (store, chain) = (store(&[&iad]), issue(&iad, "/ns/a/sa/b"));
     let at = |now| reason(verify_chain(&store, &chain, CertUsage::Client, now));
@@ -48,7 +48,7 @@ fn the_clock_slack_ends_exactly_where_it_says() {
 }
 
 #[test]
-fn each_trust_domain_is_judged_by_its_own_roots() {
+fn each_trust_domain_is_verified_by_its_own_roots() {
     let (iad, phx, posing) = (ca("iad.mesh"), ca("phx.mesh"), ca("iad.mesh"));
     let both = store(&[&iad, &phx]);
     let check = |store: &BundleStore, chain: &[CertificateDer<'_>]| {
@@ -66,7 +66,7 @@ fn each_trust_domain_is_judged_by_its_own_roots() {
 }
 
 #[test]
-fn what_is_no_svid_is_refused() {
+fn invalid_svids_are_refused() {
     let iad = ca("iad.mesh");
     let store = store(&[&iad]);
     let check = |chain: &[CertificateDer<'_>]| {
@@ -151,7 +151,7 @@ fn a_pinned_leaf_is_no_root() {
 }
 
 #[test]
-fn a_verified_chain_says_who_and_until_when() {
+fn a_verified_chain_has_an_identity_and_an_expiry() {
     let chain = issue(&ca("iad.mesh"), "/ns/a/sa/b");
     assert_eq!(peer_id(&chain).unwrap().path(), "/ns/a/sa/b");
     assert_eq!(not_after(&chain).unwrap(), start() + TTL);

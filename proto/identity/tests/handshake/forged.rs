@@ -1,5 +1,5 @@
-//! Certificates that our CA never makes: what a linked cluster that has gone bad, or a stranger,
-//! could present.
+//! Certificates that our CA never issues, as a compromised cluster or an unknown peer might
+//! present.
 
 use crate::pair::*;
 use causeway_identity::{
@@ -38,7 +38,7 @@ fn verify(bundles: &BundleStore, chain: &[CertificateDer<'_>]) -> &'static str {
 }
 
 #[test]
-fn a_linked_cluster_cannot_speak_for_another() {
+fn a_linked_cluster_cannot_impersonate_another() {
     let (iad, phx) = (ca("iad.mesh"), ca("phx.mesh"));
     let both = store(&[&iad, &phx]);
     let (cert, key) =

@@ -1,4 +1,4 @@
-//! Real rustls handshakes in memory, over everything that the configurations promise.
+//! Real rustls handshakes in memory, for every TLS configuration.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 

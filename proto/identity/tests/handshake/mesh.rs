@@ -1,4 +1,4 @@
-//! Handshakes between honest and less honest members of the mesh.
+//! Handshakes between valid and invalid members of the mesh.
 
 use crate::pair::*;
 use causeway_identity::{
@@ -201,7 +201,7 @@ fn the_root_beside_an_svid_follows_a_rotation() {
 }
 
 #[test]
-fn a_revoked_client_is_told_what_to_do() {
+fn a_revoked_client_gets_a_hint() {
     let iad = ca("iad.mesh");
     let (caller, callee) = (svid(&iad, "/ns/a/sa/a"), svid(&iad, "/ns/a/sa/b"));
     let bundles = store(&[&iad]);

@@ -1,5 +1,4 @@
-//! A client and a server connection whose bytes are carried by hand, and the material to set them
-//! up.
+//! A client and a server connected in memory, and their certificates.
 
 use causeway_identity::{
     BundleStore, ClientAuth, ClusterCa, KeyPair, OperatorCa, ServerRule, Svid, SvidSource,

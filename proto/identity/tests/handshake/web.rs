@@ -41,7 +41,7 @@ fn the_admin_api_is_trusted_by_name_and_bundle() {
 }
 
 #[test]
-fn a_web_certificate_is_nobody_in_the_mesh() {
+fn a_web_certificate_has_no_mesh_identity() {
     let iad = ca("iad.mesh");
     let bundles = store(&[&iad]);
     let mut web = (*admin(&iad)).clone();

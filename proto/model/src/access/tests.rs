@@ -128,7 +128,7 @@ fn a_document_reads_as_it_is_written() {
 }
 
 #[test]
-fn what_says_nothing_or_too_much_is_refused() {
+fn empty_or_oversized_values_are_refused() {
     let rule = |rule: Value| policy(json!({ "service": "pay.shop", "rules": [rule] }));
     let many = |count: usize| json!(vec!["x".repeat(250); count]);
     let rows = [
@@ -159,7 +159,7 @@ fn what_says_nothing_or_too_much_is_refused() {
 }
 
 #[test]
-fn a_policy_says_whose_tokens_it_believes() {
+fn a_policy_lists_its_trusted_issuers() {
     let issuer =
         |name: &str, jwks: Value| json!({ "issuer": name, "audiences": ["pay"], "jwks": jwks });
     let believing = |jwt: Value| {
@@ -220,7 +220,7 @@ proptest! {
     }
 
     #[test]
-    fn what_matches_resembles(
+    fn a_strict_match_is_also_a_lenient_match(
         pattern in "(/[ab;%]{0,2}){1,3}(/\\*)?", path in "(/([abA;]|%41){0,2}){1,4}"
     ) {
         let parsed = (pattern.parse::<PathPattern>(), RequestPath::parse(&path));

@@ -52,7 +52,7 @@ fn keys_may_be_written_as_text() {
 }
 
 #[test]
-fn what_is_left_out_has_its_default() {
+fn omitted_fields_have_their_defaults() {
     let allow = |term: &str| json!([{ term: "a", "identity": "shop/web" }]);
     for (spec, issuer, audience) in [
         (
@@ -90,7 +90,7 @@ fn oci(allow: &Value) -> Result<Attestor, String> {
 }
 
 #[test]
-fn instances_are_selected_by_what_their_cloud_says_of_them() {
+fn instances_are_selected_by_their_cloud_attributes() {
     let document = oci(&json!([
         { "tenancy": "t", "compartment": "c", "identity": "shop/web", "services": ["web.shop"] },
         { "tenancy": "t", "instance": "I", "identity": "shop/pay" },
@@ -117,7 +117,7 @@ fn instances_are_selected_by_what_their_cloud_says_of_them() {
 }
 
 #[test]
-fn what_lets_in_other_customers_or_says_nothing_is_refused() {
+fn selectors_that_are_empty_or_admit_other_tenants_are_refused() {
     for (allow, part) in [
         (json!(null), "allow is required: list which oci instances may join"),
         (json!([{ "compartment": "c", "identity": "shop/web" }]), "allow[0] needs tenancy"),

@@ -1,4 +1,4 @@
-//! Documents of the kind `Route`: what is read, shown and refused.
+//! Parsing, printing and validation of `Route` documents.
 
 use super::*;
 use serde_json::{Value, json};
@@ -108,7 +108,7 @@ fn a_route_is_shown_as_it_was_written() {
 }
 
 #[test]
-fn what_is_left_out_has_its_default() {
+fn omitted_fields_have_their_defaults() {
     let route = with_rule(&json!({
         "matches": [{ "path": { "value": "/a" } }, { "path": {} }, {}],
         "filters": [{ "requestMirror": { "backendRef": { "name": "a.b" } } }],
@@ -342,7 +342,7 @@ fn a_route_names_its_callers() {
 }
 
 #[test]
-fn what_a_backend_cannot_do_is_refused() {
+fn unsupported_backend_filters_are_refused() {
     let rewrite = json!({ "urlRewrite": { "path": { "replacePrefixMatch": "/" } } });
     let backend = |filter: &Value| json!([{ "name": "new.shop", "filters": [filter] }]);
     let exact = json!([{ "path": { "type": "Exact", "value": "/a" } }]);

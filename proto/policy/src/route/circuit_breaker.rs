@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_that_hangs_gives_way_and_says_nothing_afterwards() {
+    fn a_hanging_probe_is_replaced_and_its_result_ignored() {
         let now = Instant::now();
         let (mut it, hanging) = in_state("probing", now);
         let second = it.admit(now + 5 * SECOND).unwrap();

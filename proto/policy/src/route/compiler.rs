@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_or_too_large_is_told() {
+    fn invalid_or_oversized_patterns_are_reported() {
         for (pattern, cause) in [
             ("a)|(?:b", "unopened"),
             ("(", "unclosed"),

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn browsers_are_told_what_the_route_allows() {
+    fn cors_responses_list_the_allowed_values() {
         let plain =
             json!({ "allowOrigins": ["https://*.shop.example"], "exposeHeaders": ["x-a", "x-b"] });
         let all = json!({

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_blamed_for_a_caller_without_patience() {
+    fn a_short_caller_deadline_is_not_a_backend_failure() {
         let now = Instant::now();
         // request, each try, caller, and after how long a try is to blame that may take half a
         // second
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_waits_for_the_shortest_time_that_it_says() {
+    fn the_shortest_of_a_senders_timeouts_applies() {
         let (grpc, kind) = (&HeaderName::from_static(GRPC_TIMEOUT), &http::header::CONTENT_TYPE);
         let now = Duration::from_secs(1_700_000_000);
         let rows: [(&[(&HeaderName, &str)], _); 16] = [
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_is_read_again_by_the_next_hop() {
+    fn the_next_hop_reads_the_deadline_that_was_sent() {
         let now = Duration::from_millis(1_700_000_000_123);
         let mut timeouts = headers(&[(&TIMEOUT_HEADER, "nonsense")]);
         set_time_left(&mut timeouts, Duration::from_micros(2_900));
@@ -361,7 +361,7 @@ mod tests {
         }
 
         #[test]
-        fn the_next_hop_is_never_told_more_than_is_left(nanos in 1..u64::MAX) {
+        fn the_next_hop_is_never_given_more_than_is_left(nanos in 1..u64::MAX) {
             let mut headers = HeaderMap::new();
             set_grpc_timeout(&mut headers, Duration::from_nanos(nanos));
             let timeouts = grpc_timeout(&headers).unwrap().as_nanos();

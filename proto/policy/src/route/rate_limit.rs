@@ -90,7 +90,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_passes_what_a_bucket_with_tokens_passes(
+        fn it_behaves_like_a_token_bucket(
             per_second in prop::sample::select(vec![1_u32, 2, 5, 10, 100, 1000]),
             burst in 1..20_u32,
             steps in prop::collection::vec(0..800_u64, 1..300),

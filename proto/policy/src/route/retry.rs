@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_not_to_is_told() {
+    fn each_reason_not_to_retry_is_reported() {
         let all = json!({ "on": ["5xx"], "grpcCodes": ["unavailable"], "attempts": 2 });
         let careless = json!({ "on": ["5xx"], "idempotent": true });
         let get = FailedAttempt {

@@ -1,4 +1,4 @@
-//! Each field of a rule, with a caller or request that it means and one that it does not.
+//! Each field of a rule, with a matching and a non-matching caller or request.
 
 use super::{Ask, caller, one};
 use causeway_model::PortKey;
@@ -147,7 +147,7 @@ fn conditions() {
 }
 
 #[test]
-fn what_applications_read_in_different_ways_is_denied_and_not_allowed() {
+fn ambiguous_requests_match_deny_rules_but_not_allow_rules() {
     let to = |entry: Value| json!({ "to": [entry] });
     let tenant = json!({ "when": { "headers": { "x-tenant": ["a"] } } });
     let hosts = to(json!({ "hosts": ["pay.example.org"] }));

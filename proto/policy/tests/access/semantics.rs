@@ -60,7 +60,7 @@ fn the_verdict_names_the_rule_that_decided() {
 }
 
 #[test]
-fn a_dry_run_tells_only_of_what_it_would_refuse() {
+fn a_dry_run_reports_only_refusals() {
     let ask = Ask::new();
     let would = |policies: &[Value]| ask.decide(&rules(policies)).dry_run_denial().cloned();
     assert_eq!(
@@ -72,7 +72,7 @@ fn a_dry_run_tells_only_of_what_it_would_refuse() {
 }
 
 #[test]
-fn bytes_that_nobody_reads_are_decided_on_the_safe_side() {
+fn opaque_traffic_fails_closed() {
     let port = PortKey::tcp(80);
     // rules, whether opaque bytes may pass, whether a stream for requests may open
     let get = json!({ "methods": ["GET"] });
@@ -146,7 +146,7 @@ fn paths_are_left_alone_until_an_enforced_rule_names_them() {
 }
 
 #[test]
-fn rules_see_claims_only_of_issuers_that_their_policy_believes() {
+fn rules_see_claims_only_of_issuers_that_their_policy_trusts() {
     let admin = policy(
         "enforce",
         &json!([{ "action": "allow", "when": { "claims": { "groups": ["admin"] } } }]),

@@ -1,7 +1,7 @@
 //! `causeway-ctl/1`.
 
 use crate::messages::Examples;
-use crate::nouns::*;
+use crate::values::*;
 use causeway_model::{AccessPolicy, Health, NodeId, Revision, Route, Vip, WorkloadId};
 use causeway_wire::Message;
 use causeway_wire::control::*;

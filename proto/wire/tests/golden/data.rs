@@ -1,7 +1,7 @@
 //! `causeway-data/1`.
 
 use crate::messages::Examples;
-use crate::nouns::*;
+use crate::values::*;
 use causeway_model::{Protocol, WorkloadId};
 use causeway_wire::CloseCode;
 use causeway_wire::data::*;

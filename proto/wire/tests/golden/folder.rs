@@ -1,6 +1,5 @@
-//! A folder of golden files: one subfolder for each release, one file for each sample. Owns how
-//! they are compared and rewritten; it knows nothing of what is in them, so that the registry's
-//! golden files use it too.
+//! Compares and rewrites golden files: one directory per release, one file per sample.
+//! The registry's golden tests use this module too.
 
 use std::collections::BTreeMap;
 use std::fs;

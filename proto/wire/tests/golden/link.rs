@@ -1,7 +1,7 @@
 //! `causeway-link/1`.
 
 use crate::messages::Examples;
-use crate::nouns::*;
+use crate::values::*;
 use causeway_model::{Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
 use causeway_wire::link::*;
 

@@ -16,10 +16,10 @@ mod data;
 mod folder;
 mod link;
 mod messages;
-mod nouns;
 mod packets;
 mod peer;
 mod tokens;
+mod values;
 
 use causeway_wire::control::{ToGateway, ToSidecar};
 use causeway_wire::data::DataMessage;

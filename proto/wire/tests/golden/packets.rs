@@ -1,8 +1,7 @@
-//! What is in packets: connection IDs, probes, and the keys that are derived for them; the numbers
-//! and names of the protocols.
+//! Connection IDs, probes, derived keys, close codes and ALPN names.
 
 use crate::folder::Sample;
-use crate::nouns::cluster_id;
+use crate::values::cluster_id;
 use bytes::{Bytes, BytesMut};
 use causeway_model::{Epoch, NodeId, ServiceHandle, WorkloadId};
 use causeway_wire::cid::{Cid, CidKey, CidKeys};

@@ -2,7 +2,7 @@
 //! its own.
 
 use crate::messages::Examples;
-use crate::nouns::*;
+use crate::values::*;
 use causeway_model::{DryRunRefusal, GatewayRole, NodeId, Revision};
 use causeway_wire::Message;
 use causeway_wire::peer::*;
@@ -32,7 +32,7 @@ pub(crate) fn messages() -> Examples<PeerMessage> {
         .with("facts-updated", FactsUpdated {})
         .with("status", status())
         .with("pair-reports", crate::link::pair_reports())
-        .with("reaches", Reaches { clusters: vec![crate::nouns::cluster_id(3)] })
+        .with("reaches", Reaches { clusters: vec![crate::values::cluster_id(3)] })
         .with("ask-dry-runs", AskDryRuns {})
         .with(
             "dry-run-counts",

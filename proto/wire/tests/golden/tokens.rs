@@ -1,8 +1,8 @@
-//! Tokens, and the proofs of knowing one.
+//! Tokens and proofs of possession.
 
 use crate::folder::Sample;
 use crate::link::introduction;
-use crate::nouns::{cluster_id, parsed};
+use crate::values::{cluster_id, parsed};
 use causeway_model::GatewayRole;
 use causeway_wire::evidence::{Evidence, SignedEvidence, instance_challenge};
 use causeway_wire::join_token::*;

@@ -5,7 +5,7 @@ use crate::*;
 use causeway_model::*;
 
 #[test]
-fn a_workload_that_is_vouched_for_may_serve_what_it_said_and_no_more() {
+fn an_attested_workload_may_serve_only_its_declared_services() {
     let mut r = Replica::new();
     r.ok(attestor("oke", "web", &["web.shop", "api.shop"]));
     let (_, events) = r.effect(admit("web", &["web.shop"]));
@@ -22,7 +22,7 @@ fn a_workload_that_is_vouched_for_may_serve_what_it_said_and_no_more() {
 }
 
 #[test]
-fn nobody_joins_by_an_attestor_that_is_gone_and_who_did_stays() {
+fn a_removed_attestor_admits_no_workload_and_evicts_none() {
     let mut r = Replica::new();
     r.ok(attestor("oke", "web", &["web.shop"]));
     r.ok(admit("web", &["web.shop"]));
@@ -53,7 +53,7 @@ fn attestors_are_bounded() {
 }
 
 #[test]
-fn nobody_who_is_vouched_for_fills_the_registry() {
+fn attested_workloads_cannot_fill_the_registry() {
     let mut r = Replica::new();
     let open = serde_json::json!({ "kubernetes": { "issuer": "a", "jwks": { "keys": [] } } });
     let attestor = std::sync::Arc::new(serde_json::from_value::<Attestor>(open).unwrap());

@@ -98,7 +98,7 @@ fn links_and_what_they_bring_are_limited() {
 }
 
 #[test]
-fn what_one_cluster_says_of_its_trust_is_limited_in_bytes() {
+fn a_clusters_trust_bundle_is_limited_in_bytes() {
     let mut r = Replica::new();
     r.ok(link(None, facts("phx", 2)));
     let name = |n: usize| {

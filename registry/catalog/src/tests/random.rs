@@ -1,5 +1,4 @@
-//! Random sequences of commands: replicas stay equal, refusals change nothing, what is held twice
-//! agrees.
+//! Random command sequences: replicas stay equal, refusals change nothing, and indexes agree.
 
 use super::fixture::*;
 use crate::persistent_map::PersistentMap;

@@ -1,4 +1,4 @@
-//! Every refusal, what it says, and that it changes nothing.
+//! Every refusal: its message, and that it changes nothing.
 
 use super::fixture::*;
 use crate::*;

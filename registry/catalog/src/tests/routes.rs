@@ -72,7 +72,7 @@ fn a_service_has_no_more_routes_than_sidecars_take() {
 }
 
 #[test]
-fn what_is_new_in_routes_is_said_once_every_member_can_read_it() {
+fn new_route_fields_require_support_by_every_member() {
     let limited = |per: &str| -> Arc<Route> {
         let text = r#"{"parentRefs":[{"name":"web.shop"}],
             "rules":[{"rateLimit":{"requestsPerSecond":5PER}}]}"#;

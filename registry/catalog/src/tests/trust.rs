@@ -40,7 +40,7 @@ fn a_rotation_announces_then_signs_then_drops() {
 }
 
 #[test]
-fn a_rotation_that_is_given_up_leaves_what_was() {
+fn an_aborted_rotation_keeps_the_previous_root() {
     let mut r = Replica::new();
     let old = ca(&r);
     r.ok(stage(7));
@@ -88,7 +88,7 @@ fn a_revoked_identity_loses_its_tokens_and_is_forgotten_in_time() {
 }
 
 #[test]
-fn what_a_peer_revokes_and_pauses_is_kept_with_the_link() {
+fn a_peers_revocations_and_pause_are_stored_with_the_link() {
     let mut r = Replica::new();
     r.ok(link(None, facts("phx", 2)));
     r.ok(update_peer("phx", 5));

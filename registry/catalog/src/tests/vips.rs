@@ -70,7 +70,7 @@ fn a_command_names_a_few_at_a_time() {
 }
 
 #[test]
-fn what_sidecars_ask_for_pushes_nothing_out_of_the_audit() {
+fn sidecar_requests_evict_no_audit_entries() {
     let mut r = Replica::new();
     for n in 0..2_000 {
         r.ok(allocate(&[&format!("s{n}.shop")]));
@@ -81,7 +81,7 @@ fn what_sidecars_ask_for_pushes_nothing_out_of_the_audit() {
 }
 
 #[test]
-fn a_cluster_without_addresses_left_says_so() {
+fn address_exhaustion_is_reported() {
     let refusal = CommandRefusal::VipExhausted { name: parsed("web.shop@phx") };
     assert_eq!(refusal.reason(), "vip-exhausted");
     let text = refusal.to_string();

@@ -31,7 +31,7 @@ fn a_watcher_within_the_log_gets_deltas_and_an_older_one_a_snapshot() {
 }
 
 #[test]
-fn a_log_without_room_always_says_snapshot() {
+fn a_log_without_capacity_always_requires_a_snapshot() {
     let mut log = EventLog::with_capacity(Revision(0), 0);
     log.record(Revision(1), &[named(1)]);
     assert_eq!(log.since(Revision(0)), EventReplay::Snapshot);

@@ -23,7 +23,7 @@ fn set(
 }
 
 #[test]
-fn revisions_count_changes_and_a_current_peer_is_told_nothing() {
+fn revisions_count_changes_and_a_current_peer_is_sent_nothing() {
     let mut exporter = Exporter::new(Epoch(7));
     assert_eq!(exporter.set_exports(set(1..=3, 1)).changed, 3);
     assert_eq!(exporter.position(), (Epoch(7), Revision(3)));
@@ -45,7 +45,7 @@ fn a_delta_holds_each_export_once_at_its_last_change() {
 }
 
 #[test]
-fn another_epoch_the_future_and_a_lost_past_get_a_snapshot_when_they_ask() {
+fn a_position_outside_the_log_gets_a_snapshot_on_request() {
     let mut exporter = Exporter::new(Epoch(2));
     for healthy in 0..6 {
         exporter.set_exports(set(0..1000, healthy));
@@ -103,7 +103,7 @@ fn no_frame_is_too_long_and_deltas_lead_from_one_to_the_next() {
 }
 
 #[test]
-fn what_a_peer_would_refuse_is_left_out() {
+fn exports_that_a_peer_would_refuse_are_skipped() {
     let mut exporter = Exporter::new(Epoch(1));
     let mut desired = set(1..=4, 1);
     desired.get_mut(&ServiceHandle(2)).unwrap().name = "s1.shop".parse().unwrap();
@@ -116,7 +116,7 @@ fn what_a_peer_would_refuse_is_left_out() {
 }
 
 #[test]
-fn a_peer_cannot_ask_for_snapshots_in_a_row() {
+fn a_peer_cannot_request_snapshots_in_a_row() {
     let now = Instant::now();
     let mut exporter = Exporter::new(Epoch(1));
     exporter.set_exports(set(1..=2, 1));
@@ -135,7 +135,7 @@ fn a_peer_cannot_ask_for_snapshots_in_a_row() {
 }
 
 #[test]
-fn a_peer_that_has_what_a_digest_said_is_told_what_came_later() {
+fn a_peer_that_confirms_a_digest_gets_only_later_changes() {
     let mut exporter = Exporter::new(Epoch(1));
     exporter.set_exports(set(1..=2, 1));
     let mut cursor = ExportCursor::new(None);
@@ -161,7 +161,7 @@ fn a_peer_that_has_what_a_digest_said_is_told_what_came_later() {
 /// An exporter that is told of some services at a time has what one has that is told of all of
 /// them.
 #[test]
-fn what_is_updated_equals_what_is_set_anew() {
+fn incremental_updates_equal_a_full_replacement() {
     let mut exporter = Exporter::new(Epoch(1));
     let mut all = set(1..=8, 1);
     exporter.set_exports(all.clone());

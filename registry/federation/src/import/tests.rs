@@ -203,7 +203,7 @@ fn frames_that_break_the_protocol_change_nothing() {
 }
 
 #[test]
-fn deltas_follow_each_other_and_a_gap_asks_once() {
+fn deltas_follow_each_other_and_a_gap_is_requested_once() {
     let (mut importer, _, now) = started(rules(10), vec![offer(1, "a")]);
     let change = importer.hear(now, delta(10, 12, vec![offer(2, "b")], &[1])).unwrap();
     assert_eq!(changed(&change), [1, 2]);
@@ -247,7 +247,7 @@ fn a_snapshot_takes_effect_as_a_whole() {
 }
 
 #[test]
-fn an_older_numbering_is_late_at_first_and_believed_after_a_silence() {
+fn an_older_epoch_is_accepted_only_after_an_idle_period() {
     let now = Instant::now();
     let mut importer = Importer::new(rules(10));
     importer.hear(now, part(5, 10, 0, true, vec![offer(1, "a")])).unwrap();

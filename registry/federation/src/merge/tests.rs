@@ -117,7 +117,7 @@ fn among_peers_the_first_link_defines_whatever_the_majority_says() {
 }
 
 #[test]
-fn a_cluster_offers_once_and_nobody_offers_in_our_name() {
+fn duplicate_offers_and_offers_in_the_local_name_are_excluded() {
     let peers = vec![
         peer(offer(1, "iad/a", &["80/http"]), 1),
         peer(offer(2, "iad/a", &["80/http"]), 2),
@@ -200,7 +200,7 @@ proptest! {
     }
 
     #[test]
-    fn what_a_peer_says_does_not_make_it_the_definition(
+    fn a_peers_claims_do_not_make_its_offer_the_definition(
         peers in any_peers(),
         healthy in any::<u32>(),
         stale_for in prop::option::of(any::<u32>()),

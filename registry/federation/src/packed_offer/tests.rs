@@ -54,7 +54,7 @@ fn any_offer() -> impl Strategy<Value = ExportSummary> {
 
 proptest! {
     #[test]
-    fn what_is_packed_opens_as_it_was(offer in any_offer()) {
+    fn packing_round_trips(offer in any_offer()) {
         prop_assert_eq!(check_offer(&peer(), &offer), Ok(()));
         let packed = PackedOffer::new(&peer(), &offer);
         prop_assert_eq!(packed.counts(), (offer.healthy, offer.total));

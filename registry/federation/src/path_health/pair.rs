@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn late_heartbeats_do_not_count_and_a_restarted_peer_counts_anew() {
+    fn late_heartbeats_do_not_count_and_a_restarted_peer_counts_again() {
         let start = Instant::now();
         let mut pair = PairHealth::new(start);
         let heartbeat = |seq| PairHeartbeat {

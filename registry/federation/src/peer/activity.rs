@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_silence_is_over_at_once_and_repeated_ones_are_held() {
+    fn the_first_outage_ends_at_once_and_repeated_ones_are_damped() {
         let start = Instant::now();
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         let mut silence = PeerActivity::default();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_the_last_connection_is_silence() {
+    fn closing_the_last_connection_makes_the_peer_unresponsive() {
         let now = Instant::now();
         let mut silence = PeerActivity::default();
         silence.handle_open();

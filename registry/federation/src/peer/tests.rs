@@ -116,7 +116,7 @@ fn a_service_is_imported_while_any_voice_offers_it() {
 }
 
 #[test]
-fn a_silent_gateway_has_no_voice_while_another_speaks() {
+fn an_unresponsive_gateway_is_ignored_while_another_responds() {
     let mut world = World::new();
     world.open(A);
     world.open(B);
@@ -132,7 +132,7 @@ fn a_silent_gateway_has_no_voice_while_another_speaks() {
 }
 
 #[test]
-fn a_silent_peer_is_stale_kept_and_at_last_withdrawn() {
+fn an_unresponsive_peer_is_stale_kept_and_at_last_withdrawn() {
     let mut world = World::new();
     world.open(A);
     world.tell(A, &[(1, 5)]);
@@ -152,7 +152,7 @@ fn a_silent_peer_is_stale_kept_and_at_last_withdrawn() {
 }
 
 #[test]
-fn what_came_of_a_gateway_that_died_earlier_does_not_come_back() {
+fn rows_of_a_gateway_that_died_earlier_do_not_return() {
     let mut world = World::new();
     world.open(A);
     world.open(B);
@@ -239,7 +239,7 @@ fn stale_world(stale: StalePolicy) -> World {
 }
 
 #[test]
-fn imports_of_a_silent_peer_are_ejected_after_a_time_and_back_at_once() {
+fn imports_of_an_unresponsive_peer_are_ejected_after_a_time_and_back_at_once() {
     let mut world = stale_world(StalePolicy::EjectAfter { seconds: 30 });
     let change = world.pass(29);
     assert_eq!((change.staleness, change.changed.len(), world.held().len()), (Some(true), 0, 2));
@@ -263,7 +263,7 @@ fn imports_of_a_silent_peer_are_ejected_after_a_time_and_back_at_once() {
 }
 
 #[test]
-fn imports_of_a_silent_peer_are_fenced_at_once() {
+fn imports_of_an_unresponsive_peer_are_fenced_at_once() {
     let mut world = stale_world(StalePolicy::Fence);
     let change = world.pass(3);
     assert_eq!((change.staleness, change.changed.len(), world.held().len()), (Some(true), 2, 0));
@@ -282,7 +282,7 @@ fn imports_of_a_silent_peer_are_fenced_at_once() {
 }
 
 #[test]
-fn what_changes_while_imports_are_withheld_is_told_when_they_are_back() {
+fn changes_to_withheld_imports_are_reported_on_recovery() {
     let mut world = stale_world(StalePolicy::Fence);
     world.open(B);
     world.pass(3);

@@ -112,7 +112,7 @@ fn only_the_gateways_that_go_the_best_way_are_used() {
 }
 
 #[test]
-fn a_neighbour_is_told_no_way_through_itself() {
+fn a_neighbor_is_sent_no_path_through_itself() {
     let mut routing = routing([&routes(&[&[2, 3]]), &routes(&[])]);
     routing.open(cluster(4), (NodeId(1), 3));
     routing.handle_routes(cluster(4), (NodeId(1), 3), &routes(&[&[4, 5, 6, 7]]));
@@ -127,7 +127,7 @@ fn a_neighbour_is_told_no_way_through_itself() {
 }
 
 #[test]
-fn what_a_message_takes_back_is_told_from_what_it_adds() {
+fn withdrawals_are_distinguished_from_additions() {
     let mut routing = TransitRib::new(cluster(1));
     routing.open(cluster(2), B1);
     let mut hear = |said: &Routes| routing.handle_routes(cluster(2), B1, said);
@@ -321,7 +321,7 @@ fn graph() -> impl Strategy<Value = (usize, BTreeSet<(usize, usize)>)> {
 
 proptest! {
     #[test]
-    fn once_all_is_said_paths_are_shortest_and_have_no_loop(
+    fn converged_paths_are_shortest_and_have_no_loop(
         (count, edges) in graph(),
         changes in prop::collection::vec(
             (any::<prop::sample::Index>(), any::<bool>(), 0usize..12), 0..12
@@ -369,7 +369,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_that_is_said_does_harm(
+    fn arbitrary_input_does_no_harm(
         said in prop::collection::vec(prop::collection::vec(1u32..8, 0..6), 0..20)
     ) {
         let paths = said.iter().map(|ids| path(ids)).collect();

@@ -78,7 +78,7 @@ fn heartbeat(incarnation: u64, version: u64) -> PresenceMessage {
 }
 
 #[test]
-fn a_silent_workload_is_gone_after_its_lease_and_a_heard_one_stays() {
+fn a_workload_expires_unless_its_lease_is_renewed() {
     let start = Instant::now();
     let mut core = core(A, start);
     core.handle_attach(start, row(1, &["a.b"])).unwrap();
@@ -199,7 +199,7 @@ fn a_dead_gateway_has_its_grace_and_a_removed_one_too() {
 }
 
 #[test]
-fn what_is_silent_together_with_all_siblings_may_be_alive_there() {
+fn a_workload_lost_together_with_all_siblings_may_still_be_alive() {
     let start = Instant::now();
     let at = |millis: u64| start + ms(millis);
     let mut core = core(A, start);
@@ -236,7 +236,7 @@ fn what_is_silent_together_with_all_siblings_may_be_alive_there() {
 }
 
 #[test]
-fn a_gateway_that_is_cut_off_itself_calls_nobody_gone() {
+fn an_isolated_gateway_declares_no_workload_gone() {
     let start = Instant::now();
     let at = |millis: u64| start + ms(millis);
     let mut core = core(A, start);
@@ -570,7 +570,7 @@ proptest! {
     /// Whatever a sibling says, what this gateway and another sibling own stays, is shown as they
     /// say, and counts add up.
     #[test]
-    fn a_hostile_sibling_speaks_only_for_itself(
+    fn a_hostile_sibling_affects_only_its_own_rows(
         messages in prop::collection::vec((any_message(), 0u64..400), 1..60)
     ) {
         let mut now = Instant::now();
@@ -602,7 +602,7 @@ proptest! {
 }
 
 #[test]
-fn a_workload_that_was_stopped_for_a_while_is_back_when_it_is_heard_of_again() {
+fn a_paused_workload_returns_when_it_renews() {
     let start = Instant::now();
     let mut a = core(A, start);
     for workload in 1..=3 {

@@ -44,7 +44,7 @@ fn a_workload_that_dies_is_gone_everywhere_within_two_seconds() {
 }
 
 #[test]
-fn a_goodbye_is_told_at_once() {
+fn a_deregistration_is_sent_at_once() {
     each_seed(10, |seed| {
         let mut world = World::new(seed, 3, PresenceConfig::default(), CALM);
         let id = world.birth(2);
@@ -100,7 +100,7 @@ fn workloads_of_a_restarted_gateway_that_reattach_in_time_are_never_gone() {
 }
 
 #[test]
-fn what_died_with_its_gateway_is_no_ghost() {
+fn workloads_that_died_with_their_gateway_are_removed() {
     each_seed(10, |seed| {
         let mut world = World::new(seed, 3, PresenceConfig::default(), CALM);
         let ids: Vec<WorkloadId> = (0..20).map(|_| world.birth(1)).collect();

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_for_a_lock_leaves_none() {
+    fn checking_for_a_lock_leaves_none() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         fs::write(&path, [1]).unwrap();

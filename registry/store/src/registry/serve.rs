@@ -128,11 +128,11 @@ impl Registry {
             snapshot: Box::new(Cursor::new(record)),
         };
         let installed = self.inner.raft.install_full_snapshot(chunk.ballot.into(), snapshot).await;
-        let handle_vote = installed.map_err(|_| self.stopped_error())?.vote;
-        if handle_vote == chunk.ballot.into() {
+        let vote = installed.map_err(|_| self.stopped_error())?.vote;
+        if vote == chunk.ballot.into() {
             self.record_leader_seen(from);
         }
-        Ok(SnapshotChunkReply::Taken(handle_vote.into()))
+        Ok(SnapshotChunkReply::Taken(vote.into()))
     }
 
     /// Refuses a call meant for another database: this voter has lost what it acknowledged.

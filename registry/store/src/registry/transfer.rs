@@ -94,9 +94,8 @@ impl Registry {
             let asked = self.request_election(best_successor, deadline).await;
             let me = self.inner.node.0;
             let step = deadline.min(Instant::now() + self.inner.timing.election_min);
-            let other = metrics.wait_for(|metrics| {
-                metrics.current_leader.is_some_and(|is_leader| is_leader != me)
-            });
+            let other = metrics
+                .wait_for(|metrics| metrics.current_leader.is_some_and(|leader| leader != me));
             match timeout_at(step, other).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(_)) => return Err(ProposeError::failed(self.stop_cause()).into()),

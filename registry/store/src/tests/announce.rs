@@ -1,4 +1,4 @@
-//! Commands that not every member knows.
+//! Commands that only some members support.
 
 use super::mesh::{Mesh, init, later_command, set_port, until};
 use crate::{ProposeError, StoreConfig};

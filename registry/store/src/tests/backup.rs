@@ -1,4 +1,4 @@
-//! Backups and what comes of them.
+//! Backup and restore.
 
 use super::mesh::{Mesh, admit, init, port, set_port};
 use crate::record::{RecordKind, encode_record, seal_as};
@@ -23,7 +23,7 @@ async fn taken() -> (Vec<u8>, Arc<Catalog>) {
 }
 
 #[tokio::test]
-async fn a_backup_tells_what_it_is() {
+async fn a_backup_describes_itself() {
     let (bytes, catalog) = taken().await;
     let backup = RegistryBackup::read(&bytes).unwrap();
     let facts = &catalog.cluster().unwrap().facts;
@@ -37,7 +37,7 @@ async fn a_backup_tells_what_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_restored_goes_on_after_every_revision_that_was_given_out() {
+async fn a_restore_continues_after_every_issued_revision() {
     let (bytes, catalog) = taken().await;
     let backup = RegistryBackup::read(&bytes).unwrap();
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
@@ -94,7 +94,7 @@ async fn a_directory_in_use_is_left_alone() {
 }
 
 #[tokio::test]
-async fn every_damage_is_told() {
+async fn every_damage_is_reported() {
     let (bytes, catalog) = taken().await;
     let reason = |bytes: &[u8]| RegistryBackup::read(bytes).unwrap_err().reason();
     for text in [&b""[..], b"hello", b"CAUSEWAY-BACKUQ\n0000000000000000"] {
@@ -127,7 +127,7 @@ async fn every_damage_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_restored_later_is_newer_than_what_was_restored_earlier() {
+async fn a_later_restore_has_a_newer_revision() {
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let backup = RegistryBackup::read(&taken().await.0).unwrap();
     let restored = |dir: &tempfile::TempDir, after: u64| {

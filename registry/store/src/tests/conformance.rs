@@ -23,6 +23,6 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
 }
 
 #[test]
-fn the_store_is_what_openraft_expects() {
+fn the_store_passes_the_openraft_suite() {
     Suite::test_all(Builder).unwrap();
 }

@@ -10,7 +10,7 @@ const DIR: &str = "CAUSEWAY_STORE_CRASH_DIR";
 
 /// Not a test of its own: the process that is killed. It prints each change that was acknowledged.
 #[tokio::test]
-#[ignore = "run by what_was_acknowledged_survives_a_kill, as a process of its own"]
+#[ignore = "run by acknowledged_writes_survive_a_kill, as a process of its own"]
 async fn writer() {
     let Some(dir) = std::env::var_os(DIR).map(PathBuf::from) else { return };
     let mesh = Arc::new(Mesh::default());
@@ -27,7 +27,7 @@ async fn writer() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_survives_a_kill() {
+async fn acknowledged_writes_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged = 0;
     for round in 0..4 {

@@ -1,4 +1,4 @@
-//! Files that are not what was written.
+//! Corrupt database files.
 
 use super::mesh::{Mesh, init, set_port};
 use crate::disk::{LOG, RegistryDisk, STATE};
@@ -183,7 +183,7 @@ async fn a_missing_owner_or_snapshot_is_refused() {
 }
 
 #[tokio::test]
-async fn a_later_release_is_told_from_damage() {
+async fn a_later_release_is_not_reported_as_damage() {
     let (dir, path) = written().await;
     with_database(&path, |transaction| {
         let record = crate::record::seal_as(RecordKind::Vote, 2, b"something else");

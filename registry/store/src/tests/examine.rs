@@ -1,4 +1,4 @@
-//! The look at a database whose gateway does not run.
+//! Offline inspection of a database.
 
 use super::damage::{with_database, written};
 use super::mesh::{Mesh, init, set_port};
@@ -72,7 +72,7 @@ async fn a_sound_database_is_described_and_left_as_it_is() {
 }
 
 #[tokio::test]
-async fn the_replayed_log_is_what_the_state_machine_says() {
+async fn the_replayed_log_matches_the_state_machine() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let config = StoreConfig {
         snapshot_every: 8,
@@ -99,7 +99,7 @@ async fn the_replayed_log_is_what_the_state_machine_says() {
 }
 
 #[tokio::test]
-async fn a_database_in_use_is_told_as_that() {
+async fn a_database_in_use_is_reported() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let registry = mesh.open(dir.path(), 1).await;
     registry.initialise(init()).await.unwrap();
@@ -112,7 +112,7 @@ async fn a_database_in_use_is_told_as_that() {
 }
 
 #[tokio::test]
-async fn whoever_looks_keeps_no_gateway_from_starting() {
+async fn an_inspection_does_not_block_a_gateway_start() {
     let (dir, path) = written().await;
     let mut opened = None;
     let looked = crate::disk::inspect(&path, |_, _| {
@@ -129,7 +129,7 @@ async fn whoever_looks_keeps_no_gateway_from_starting() {
 }
 
 #[tokio::test]
-async fn every_damaged_record_is_told_with_the_words_of_a_start() {
+async fn every_damaged_record_is_reported_as_at_startup() {
     let (dir, path) = written().await;
     let last = examine(dir.path()).last.unwrap();
     with_database(&path, |transaction| {
@@ -163,7 +163,7 @@ async fn every_damaged_record_is_told_with_the_words_of_a_start() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_together_is_told() {
+async fn inconsistencies_are_reported() {
     let last = |path: &Path| examine(path.parent().unwrap()).last.unwrap();
     let cut_off = |path: &Path| {
         let last = last(path);
@@ -226,7 +226,7 @@ async fn what_does_not_fit_together_is_told() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_is_not_of_this_log_is_told() {
+async fn a_snapshot_of_another_log_is_reported() {
     let (dir, path) = written().await;
     let report = examine(dir.path());
     let covered = report.snapshot.unwrap().0;
@@ -285,7 +285,7 @@ async fn virtual_addresses_are_kept_and_no_damage() {
 }
 
 #[tokio::test]
-async fn what_is_no_database_is_told_as_a_start_does() {
+async fn an_invalid_database_is_reported_as_at_startup() {
     let (dir, path) = written().await;
     let whole = std::fs::read(&path).unwrap();
     let mut header = whole.clone();

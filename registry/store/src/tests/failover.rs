@@ -133,7 +133,7 @@ async fn followers_that_come_and_go_hold_nothing_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_nobody_hears_is_replaced() {
+async fn a_leader_that_cannot_send_is_replaced() {
     let group = Voters::new(4).await;
     // it hears the others, and they do not hear it
     for other in [2, 3, 4] {
@@ -151,7 +151,7 @@ async fn a_leader_that_nobody_hears_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_hears_nobody_acknowledges_nothing() {
+async fn a_leader_that_cannot_receive_acknowledges_nothing() {
     let group = Voters::new(3).await;
     // it is heard, and hears no answer: it cannot count a majority
     for other in [2, 3] {

@@ -132,7 +132,7 @@ async fn a_snapshot_that_is_none_does_not_end_the_node() {
 }
 
 #[tokio::test]
-async fn a_leader_that_was_replaced_is_not_heard() {
+async fn a_replaced_leader_is_ignored() {
     let (_dir, mesh, registry) = node().await;
     let stale = StoredVote { term: 0, ..ballot(2) };
     let append = |ballot| {

@@ -37,7 +37,7 @@ async fn everything_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn the_catalog_decides_and_watchers_are_told() {
+async fn the_catalog_decides_and_watchers_are_notified() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let registry = mesh.open(dir.path(), 1).await;
     let mut watch = registry.watch();
@@ -64,7 +64,7 @@ async fn the_catalog_decides_and_watchers_are_told() {
 }
 
 #[tokio::test]
-async fn the_status_tells_who_leads() {
+async fn the_status_reports_the_leader() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let registry = mesh.open(dir.path(), 1).await;
     assert_eq!(registry.status().role, RegistryRole::Learner);

@@ -1,4 +1,4 @@
-//! Several voters: who they are, and how that changes.
+//! Selection and replacement of voters.
 
 use super::mesh::{Cut, Mesh, SOON, admit, init, port, set_port, until};
 use crate::voters::choose_voters;
@@ -120,7 +120,7 @@ async fn learners_become_voters_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_vote_is_not_given_to_who_could_block_the_group() {
+async fn a_member_that_could_block_the_group_is_not_promoted() {
     let group = Voters::alone(4).await;
     let one = group.node(1);
     let refused = async |voters: &[u64], why: &str| {
@@ -171,7 +171,7 @@ async fn the_lead_changes_hands_within_a_second() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_hands_over_to_nobody() {
+async fn there_is_no_handover_without_a_second_process() {
     let group = Voters::alone(2).await;
     let error = group.node(1).transfer_leadership().await.unwrap_err();
     assert_eq!(error.reason(), "membership");

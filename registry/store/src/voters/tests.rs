@@ -45,7 +45,7 @@ fn a_group_grows_by_two() {
 }
 
 #[test]
-fn only_who_caught_up_and_signs_gets_a_vote() {
+fn only_signing_gateways_that_caught_up_are_promoted() {
     let behind = |behind| VoterCandidate { behind, ..fine(3) };
     let forwarder = VoterCandidate { is_signer: false, ..fine(3) };
     for third in [behind(None), behind(Some(MAX_VOTER_LAG + 1)), forwarder, draining(3), dead(3, 1)]
@@ -57,7 +57,7 @@ fn only_who_caught_up_and_signs_gets_a_vote() {
 }
 
 #[test]
-fn who_drains_or_died_is_replaced_if_somebody_can() {
+fn a_draining_or_dead_voter_is_replaced_if_possible() {
     for gone in [draining(3), dead(3, 30), VoterCandidate { is_signer: false, ..fine(3) }] {
         let three = nodes(&[1, 2, 3]);
         let spare = [fine(1), fine(2), gone.clone(), fine(4)];
@@ -73,14 +73,14 @@ fn who_drains_or_died_is_replaced_if_somebody_can() {
 }
 
 #[test]
-fn who_is_not_ready_gets_no_vote_and_keeps_the_one_it_has() {
+fn an_unready_member_is_neither_promoted_nor_demoted() {
     let unready = |node| VoterCandidate { unready: true, ..fine(node) };
     assert_eq!(choose_voters(&nodes(&[1]), &[fine(1), fine(2), unready(3)]), None);
     assert_eq!(choose_voters(&nodes(&[1, 2, 3]), &[fine(1), fine(2), unready(3), fine(4)]), None);
 }
 
 #[test]
-fn who_stops_gives_up_its_vote_when_the_others_need_it() {
+fn a_stopping_voter_steps_down_when_the_quorum_needs_it() {
     let three = nodes(&[1, 2, 3]);
     assert_eq!(
         voters_after_shutdown(&three, NodeId(3), &all(1..=4)),

@@ -1,6 +1,6 @@
 //! The commands of a catalog's life, each at least once, in an order in which most are carried out.
 
-use crate::nouns::*;
+use crate::values::*;
 use causeway_catalog::*;
 use causeway_model::*;
 use std::sync::Arc;
@@ -302,7 +302,7 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
         SetAccessPolicy { name: parsed("callers.shop"), policy }.into()
     };
     let ports = vec![parsed("22/opaque"), parsed("80/tcp")].try_into().unwrap();
-    let define = DefineService { service: parsed("payments.shop"), ports: crate::nouns::ports() };
+    let define = DefineService { service: parsed("payments.shop"), ports: crate::values::ports() };
     let changes = vec![
         ChangeIf { was: Precondition::Service(None), change: define.clone().into() },
         ChangeIf {

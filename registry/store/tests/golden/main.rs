@@ -16,8 +16,8 @@
 mod commands;
 #[path = "../../../../proto/wire/tests/golden/folder.rs"]
 mod folder;
-mod nouns;
 mod presence;
+mod values;
 
 use causeway_catalog::{Catalog, Command, CommandBody, CommandRefusal};
 use causeway_model::{ClaimName, IssuerKeys, Revision};
@@ -169,7 +169,7 @@ fn a_stored_catalog_goes_on_where_it_was() {
 /// Policies were stored before a claim could be inside of another, and before issuers published
 /// their keys.
 #[test]
-fn what_policies_say_is_read_as_it_was_and_by_those_who_know_no_uri() {
+fn stored_policies_round_trip_and_are_readable_without_uri_support() {
     let claim: ClaimName = from_slice_unlimited(&to_vec_unlimited(&"a]").unwrap()).unwrap();
     assert_eq!(claim.as_str(), "a]");
     let uri = "https://login.example/keys";

@@ -1,7 +1,7 @@
-//! What gateways tell each other of liveness, in frames' encoding.
+//! Presence messages between gateways.
 
 use crate::folder::Sample;
-use crate::nouns::*;
+use crate::values::*;
 use causeway_model::{Health, WorkloadId};
 use causeway_presence::{
     Incarnation, PresenceMessage, RowChange, TableDigest, WorkloadRow, WorkloadService,

@@ -1,4 +1,4 @@
-//! An issuer of end users' tokens, and the place where it publishes its keys.
+//! A test issuer of end-user tokens, and the server that publishes its keys.
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};

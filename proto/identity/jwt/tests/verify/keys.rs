@@ -62,7 +62,7 @@ fn two_keys_may_not_have_one_name() {
 }
 
 #[test]
-fn of_a_published_set_what_cannot_be_used_is_left_out() {
+fn unusable_keys_of_a_published_set_are_skipped() {
     let published =
         |keys: &[Value]| Jwks::parse_published(json!({ "keys": keys }).to_string().as_bytes());
     let useless = [
@@ -132,7 +132,7 @@ fn keys_for_encryption_are_left_out() {
 }
 
 #[test]
-fn what_is_no_set_says_so() {
+fn malformed_key_sets_are_refused() {
     for text in ["", "{}", "[]", r#"{"keys":{}}"#, r#"{"keys":[{}]}"#] {
         assert_eq!(Jwks::parse(text).unwrap_err().reason(), "bad-key-set", "{text}");
     }

@@ -31,7 +31,7 @@ fn claims() -> Value {
 }
 
 #[test]
-fn a_token_of_each_kind_of_key_says_who_it_is_about() {
+fn tokens_of_every_key_type_verify() {
     let signers = Signer::all();
     let issuer = issuer(&signers.iter().collect::<Vec<_>>());
     for signer in &signers {
@@ -91,7 +91,7 @@ fn clocks_may_differ_by_a_minute() {
 }
 
 #[test]
-fn an_issuer_for_everybody_asks_for_no_audience() {
+fn an_issuer_without_audiences_accepts_any() {
     let ann = Signer::p256("one");
     let mut issuer = issuer(&[&ann]);
     let mut claims = claims();

@@ -107,7 +107,7 @@ fn a_key_signs_with_one_algorithm() {
 }
 
 #[test]
-fn what_is_no_token_is_said_to_be_none() {
+fn malformed_tokens_are_refused() {
     let ann = Signer::p256("one");
     let issuer = issuer(&[&ann]);
     let good = token(&ann, &claims());

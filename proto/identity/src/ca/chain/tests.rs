@@ -262,7 +262,7 @@ fn the_chain_and_the_key_belong_together() {
 }
 
 #[test]
-fn an_end_that_is_near_is_told() {
+fn an_upcoming_expiry_is_reported() {
     let root = root();
     let signer =
         root.sign(|params| params.not_after = timestamp::to_date(now() + 40 * DAY).unwrap());

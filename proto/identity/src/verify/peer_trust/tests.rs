@@ -41,7 +41,7 @@ fn reason<T>(result: Result<T, VerifyError>) -> &'static str {
 }
 
 #[test]
-fn what_was_issued_until_the_revocation_is_refused_and_what_comes_after_is_not() {
+fn only_certificates_issued_until_the_revocation_are_refused() {
     let iad = ca("iad.mesh");
     let path = "/ns/a/sa/b";
     let subject = RevokedSubject::Identity("spiffe://iad.mesh/ns/a/sa/b".parse().unwrap());
@@ -70,7 +70,7 @@ fn what_was_issued_until_the_revocation_is_refused_and_what_comes_after_is_not()
 }
 
 #[test]
-fn a_stranger_does_not_learn_who_is_revoked() {
+fn an_unauthenticated_peer_does_not_learn_who_is_revoked() {
     let (iad, posing) = (ca("iad.mesh"), ca("iad.mesh"));
     let subject = RevokedSubject::Identity("spiffe://iad.mesh/ns/a/sa/b".parse().unwrap());
     let store = store(revoking(&iad, subject, u64::MAX));
@@ -88,7 +88,7 @@ fn a_key_is_revoked_whatever_its_name() {
     assert_eq!(verdict(&store, &chain), "revoked");
     assert_eq!(reason(store.check_trust(&standing)), "revoked");
     let error = store.check_trust(&standing).unwrap_err().to_string();
-    assert!(error.contains("ever"), "{error}");
+    assert!(error.contains("past and future"), "{error}");
     assert_eq!(verdict(&store, &issue(&iad, "/ns/a/sa/b", at(REVOKED))), "ok");
 }
 
@@ -107,7 +107,7 @@ fn the_latest_of_a_full_list_counts() {
 }
 
 #[test]
-fn a_live_peer_is_judged_by_every_change() {
+fn a_connected_peer_is_reevaluated_on_every_change() {
     let (iad, next) = (ca("iad.mesh"), ca("iad.mesh"));
     let chain = issue(&iad, "/ns/a/sa/b", at(REVOKED));
     let store = store(iad.bundle());
@@ -139,7 +139,7 @@ fn a_live_peer_is_judged_by_every_change() {
 }
 
 #[test]
-fn during_a_rotation_each_svid_tells_its_root() {
+fn during_a_rotation_each_svid_identifies_its_root() {
     let (old, new, phx) = (ca("iad.mesh"), ca("iad.mesh"), ca("phx.mesh"));
     let roots = vec![new.root_der().to_vec(), old.root_der().to_vec()];
     let both = TrustBundle::new(old.trust_domain().clone(), roots).unwrap();

@@ -101,7 +101,7 @@ impl Simulation {
 }
 
 #[test]
-fn it_finds_what_a_server_has_room_for() {
+fn the_limit_converges_on_the_servers_capacity() {
     for (workers, ms) in [(20, 20), (100, 100), (5, 5), (400, 200)] {
         let mut simulation = Simulation::new(workers, ms);
         let capacity = workers as f64 * 1000.0 / ms as f64;
@@ -142,7 +142,7 @@ fn it_learns_that_requests_take_longer_than_before() {
 }
 
 #[test]
-fn nobody_is_turned_away_where_there_is_room() {
+fn no_request_is_rejected_below_capacity() {
     let mut simulation = Simulation::new(100, 40);
     // a quarter of what it can do
     simulation.run(2, 625.0);

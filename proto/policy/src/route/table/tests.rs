@@ -1,5 +1,4 @@
-//! Each kind of rule with requests that it is for and others, and precedence against a naive
-//! reading of the Gateway API.
+//! Each kind of rule, with matching and non-matching requests.
 
 mod precedence;
 
@@ -490,7 +489,7 @@ fn a_browser_is_answered_for_the_request_that_would_follow() {
 }
 
 #[test]
-fn everything_that_cannot_be_compiled_is_told() {
+fn everything_that_cannot_be_compiled_is_reported() {
     let pattern = |text: &str| json!({ "type": "RegularExpression", "name": "a", "value": text });
     let spec = json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": [
         {

@@ -1,4 +1,4 @@
-//! Random policies, and random requests that often are what they are about.
+//! Random policies, and random requests that often match them.
 
 use crate::{Ask, caller};
 use causeway_model::AccessPort;

@@ -211,7 +211,7 @@ fn a_direct_third_connection_serves_as_well() {
 }
 
 #[test]
-fn without_another_connection_both_ends_call_it_silent() {
+fn without_another_connection_both_ends_report_silent() {
     let (a1, _, b1, _) = four();
     for cut in [vec![(a1, b1)], vec![(b1, a1)], vec![(a1, b1), (b1, a1)]] {
         let mut world = World::new(&[(a1, b1)]);
@@ -253,7 +253,7 @@ fn a_gateway_that_dies_is_silent_and_never_one_way() {
 }
 
 #[test]
-fn a_peer_has_no_say_in_what_we_hear_and_cannot_fill_the_memory() {
+fn a_peer_cannot_report_for_local_gateways_or_exhaust_memory() {
     let (a1, _, b1, _) = four();
     let mut world = World::new(&[(a1, b1)]);
     world.run(5, |_, _| {});

@@ -1,5 +1,4 @@
-//! What a gateway has may be here already, from another one of its cluster or from before it
-//! restarted.
+//! Reuse of exports received from another gateway of the peer, or before a restart.
 
 use super::*;
 use crate::peer::digest_sync::SHARE_SET_DELAY;
@@ -15,7 +14,7 @@ fn set(world: &mut World, node: NodeId, list: &[(u64, u32)]) {
 }
 
 #[test]
-fn what_another_gateway_told_is_not_asked_for_again() {
+fn exports_received_from_another_gateway_are_not_fetched_again() {
     let mut world = World::new();
     world.open(A);
     world.open(B);
@@ -42,7 +41,7 @@ fn what_another_gateway_told_is_not_asked_for_again() {
 }
 
 #[test]
-fn a_gateway_that_restarted_with_the_same_exports_is_not_asked() {
+fn a_restart_with_the_same_exports_needs_no_snapshot() {
     let mut world = World::new();
     world.open(A);
     world.tell(A, &[(1, 5)]);
@@ -54,7 +53,7 @@ fn a_gateway_that_restarted_with_the_same_exports_is_not_asked() {
 }
 
 #[test]
-fn what_a_voice_adopts_shows_in_the_answers() {
+fn offers_adopted_by_an_active_gateway_appear_in_queries() {
     let mut world = World::new();
     world.open(A);
     world.open(B);
@@ -69,7 +68,7 @@ fn what_a_voice_adopts_shows_in_the_answers() {
 }
 
 #[test]
-fn a_flood_of_digests_has_nobody_look_at_all_offers_each_time() {
+fn a_flood_of_digests_does_not_rescan_all_offers() {
     let mut world = World::new();
     world.open(A);
     world.open(B);
@@ -99,7 +98,7 @@ fn a_flood_of_digests_has_nobody_look_at_all_offers_each_time() {
 }
 
 #[test]
-fn snapshots_come_one_after_the_other_and_nobody_waits_for_ever() {
+fn snapshots_are_fetched_one_at_a_time_without_starvation() {
     let mut world = World::new();
     world.open(A);
     world.open(B);

@@ -1,11 +1,11 @@
-//! Which rule a request gets, against the Gateway API's text read off one line after the other.
+//! Rule precedence, compared with a literal implementation of the Gateway API specification.
 
 use super::*;
 use causeway_model::route::{MethodMatch, PathMatch, ValueMatch};
 use proptest::prelude::*;
 
 #[test]
-fn the_better_match_counts_wherever_it_stands() {
+fn the_better_match_wins_in_any_position() {
     let path = |kind: &str, value: &str| json!({ "path": { "type": kind, "value": value } });
     let header = |name: &str| json!({ "name": name, "type": "Present" });
     // the second of each pair counts, whichever stands first

@@ -1,4 +1,4 @@
-//! What commands do, from a cluster's start on.
+//! The effect of each command, from the start of a cluster on.
 
 use super::fixture::*;
 use crate::*;
@@ -90,7 +90,7 @@ fn a_service_is_defined_before_anybody_may_serve_it_and_its_ports_change() {
 }
 
 #[test]
-fn nobody_joins_with_the_credential_of_an_operator() {
+fn an_operator_credential_is_no_join_token() {
     let mut r = Replica::new();
     let kind = TokenKind::Operator { name: parsed("ana"), role: OperatorRole::Admin };
     let credential = CreateToken { kind, ..token(1, "x", "x.x", "") };
@@ -316,7 +316,7 @@ fn a_link_made_again_replaces_the_old_one() {
 }
 
 #[test]
-fn what_a_peer_says_of_itself_only_grows_newer() {
+fn a_peers_state_only_moves_to_newer_revisions() {
     let mut r = Replica::new();
     r.ok(link(None, facts("phx", 2)));
     assert_eq!(r.effect(update_peer("phx", 3)).1, [CatalogEvent::LinkChanged(parsed("phx"))]);
@@ -360,7 +360,7 @@ fn keys_and_verifiers_do_not_show_in_logs() {
 }
 
 #[test]
-fn the_audit_says_who_asked_for_what() {
+fn the_audit_log_records_actor_and_command() {
     let mut r = Replica::new();
     r.refuse(use_token(1));
     let entry = r.catalog.audit().last().unwrap();

@@ -1,4 +1,4 @@
-//! The nouns that the samples are made of. Every variant of every enum in them is in some sample.
+//! Model values for the samples. Every enum variant appears in some sample.
 
 use causeway_model::*;
 use causeway_wire::cid::Cid;

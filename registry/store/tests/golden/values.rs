@@ -1,4 +1,4 @@
-//! The nouns that the samples are made of.
+//! Model values for the samples.
 
 use causeway_model::*;
 

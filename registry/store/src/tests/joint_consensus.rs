@@ -1,4 +1,4 @@
-//! A change of the voters whose leader died half-way: the old voters and the new ones both count.
+//! A membership change whose leader died during joint consensus.
 
 use super::mesh::{SOON, port, set_port, until};
 use super::voting::{Voters, ids};
