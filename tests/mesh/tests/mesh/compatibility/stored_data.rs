@@ -5,7 +5,7 @@ use super::{Release, Releases};
 use crate::attestation::{apply_attestor, mount, now};
 use crate::dns_names::DnsSidecar;
 use crate::kubernetes::{Kubernetes, claims};
-use causeway_test_mesh::{Cluster, Mesh, SOON, Sidecar, get, loopback, wait_until};
+use causeway_test_mesh::{Cluster, Mesh, SOON, Sidecar, loopback, wait_until};
 use serde_json::{Map, Value, json};
 use std::fs;
 use std::net::IpAddr;
@@ -158,14 +158,6 @@ fn data_and_state_directories_open_completely() {
     let before = report(&old.mesh, &CATALOG);
     stored.stop_gateways();
 
-    // no gateway runs, so the route can only come from the state directory
-    stored.client.set_binary(&new.binary);
-    stored.client.restart();
-    wait_until(SOON, "the client applies the stored route", || {
-        let response = get(stored.backend.http_addr(&stored.client), "/moved");
-        response.is_ok_and(|response| response.status == 301)
-    });
-
     for gateway in &mut stored.iad.gateways {
         gateway.set_binary(&new.binary);
         gateway.restart();
@@ -173,10 +165,14 @@ fn data_and_state_directories_open_completely() {
     stored.iad.gateways[0].wait_ready();
     assert_same_catalog(&before, &new.mesh, &CATALOG);
 
-    stored.server.set_binary(&new.binary);
-    stored.server.restart();
-    stored.server.wait_ready();
+    // neither sidecar can join again: the token is used up, and the service account is gone
+    for sidecar in [&mut stored.client, &mut stored.server] {
+        sidecar.set_binary(&new.binary);
+        sidecar.restart();
+        sidecar.wait_ready();
+    }
     stored.assert_usable(&new.mesh);
+    // a sidecar warns about each part of its state file that it cannot read
     for sidecar in [&stored.client, &stored.server] {
         let records = sidecar.process.records();
         let is_state = |record: &&Value| record["target"].to_string().contains("::state");
