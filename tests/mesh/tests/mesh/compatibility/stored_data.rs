@@ -87,8 +87,6 @@ impl Populated {
         cli(mesh, "iad", &format!("token revoke {}", revoked["id"].as_str().unwrap()));
         cli(mesh, "iad", &format!("revoke --key key:{}", "ab".repeat(32)));
         cli(mesh, "iad", "revoke test/dns");
-        let unused_token = cli(mesh, "iad", "token create --account late");
-        let unused_invitation = cli(mesh, "iad", "link invite --for lhr");
         // the old root stays trusted, so the catalog has two
         cli(mesh, "iad", "ca rotate --keep 1h");
         wait_until(SOON, "the new root signs", || {
@@ -96,6 +94,9 @@ impl Populated {
             let roots = ca["roots"].as_array().unwrap();
             roots.iter().any(|root| root["state"] == "kept")
         });
+        // these pin the signing root, so they are made after the rotation
+        let unused_token = cli(mesh, "iad", "token create --account late");
+        let unused_invitation = cli(mesh, "iad", "link invite --for lhr");
         Self { iad, phx, backend, server, client, vip, unused_token, unused_invitation }
     }
 
