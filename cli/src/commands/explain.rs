@@ -49,7 +49,8 @@ fn list(kinds: &[KindInfo]) -> String {
 
 /// Renders a kind's description, fields and example.
 fn explain(kind: &KindInfo) -> String {
-    let mut text = format!("{}: {}\n\nFields of spec:\n", kind.name, kind.about);
+    let heading = wrap(&format!("{}: {}", kind.name, kind.about), 100).join("\n");
+    let mut text = format!("{heading}\n\nFields of spec:\n");
     fields(kind.schema.pointer("/properties/spec/properties"), 2, &mut text);
     text.push_str("\nOmitted fields take their defaults. `status` is read-only.\n\nExample:\n");
     for line in kind.example.lines() {
@@ -167,8 +168,8 @@ mod tests {
     fn every_kind_is_explained_with_types_defaults_limits_and_an_example() {
         for kind in kinds() {
             let text = explain(&kind);
-            // Outside the description, this word is the type of a field without a schema.
-            assert!(!text.replace(&kind.about, "").contains("anything"), "{text}");
+            // Below the heading, this word is the type of a field without a schema.
+            assert!(!text.split_once("Fields of spec:").unwrap().1.contains("anything"), "{text}");
             assert!(text.contains("\nExample:\n  apiVersion: causeway/v1\n"), "{text}");
             assert!(text.lines().all(|line| line.chars().count() <= 140), "{text}");
         }
