@@ -60,7 +60,8 @@ impl Populated {
         let (mut iad, phx) = mesh.pair(1);
         let removed = iad.add_forwarder().node();
         let drained = iad.add_forwarder().node();
-        iad.gateways.remove(1);
+        let data_dir = iad.gateways.remove(1).data_dir;
+        fs::remove_dir_all(data_dir).unwrap();
         cli(mesh, "iad", &format!("gateways remove {removed}"));
         cli(mesh, "iad", &format!("gateways drain {drained}"));
 
