@@ -14,7 +14,7 @@ use data_encoding::HEXLOWER;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
-const LOG_TARGET: &str = "causeway_gateway::admin::authorize";
+const LOG_TARGET: &str = "causeway_gateway::admin";
 
 /// Name of the shared credential.
 pub(crate) const SHARED_NAME: &str = "gateways";

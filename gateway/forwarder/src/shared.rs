@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc};
 
-const LOG_TARGET: &str = "causeway_forwarder";
+const LOG_TARGET: &str = "causeway_gateway::forwarder";
 
 /// A thread's request to admit a source whose probe echoed its cookie.
 pub(super) struct SourceAdmission {

@@ -25,7 +25,7 @@ use causeway_wire::link::{
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-const EXPORT_LOG_TARGET: &str = "causeway_gateway::links::session::exports";
+const EXPORT_LOG_TARGET: &str = "causeway_gateway::links::session::tell";
 const IMPORT_LOG_TARGET: &str = "causeway_gateway::links::session::hear";
 
 /// Export changes within this time are batched.

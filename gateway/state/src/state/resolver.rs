@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::hub::drive::names";
+const LOG_TARGET: &str = "causeway_gateway::hub::drive::tables";
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of cached names.
@@ -155,7 +155,7 @@ async fn resolve(addr: &HostPort) -> Result<Vec<SocketAddr>, String> {
 }
 
 fn warn_unresolved(addr: &HostPort, cause: &str) {
-    tracing::warn!(target: LOG_TARGET, address = %addr, cause, "cannot resolve a gateway address");
+    tracing::warn!(target: LOG_TARGET, address = %addr, cause, error = cause, "cannot resolve a gateway address");
 }
 
 async fn resolve_all(addrs: &[HostPort]) -> Vec<SocketAddr> {

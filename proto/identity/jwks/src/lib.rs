@@ -27,7 +27,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-const LOG_TARGET: &str = "causeway_issuers";
+const LOG_TARGET: &str = "causeway_sidecar::http::end_user::published";
 
 /// Timing of key set refreshes.
 #[derive(Clone, Copy, Debug)]

@@ -313,7 +313,7 @@ impl SessionSupervisor {
                 if changed && !ends {
                     let (reason, message) = (error.reason, error.message);
                     tracing::warn!(
-                        target: LOG_TARGET, gateway = %node, reason, message,
+                        target: LOG_TARGET, gateway = %node, reason, message, fatal,
                         "the gateway refused to register this workload"
                     );
                 }
