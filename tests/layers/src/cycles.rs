@@ -82,7 +82,8 @@ mod tests {
             "mod deep { use crate::a::inner::X; }",
         ] {
             let source = format!(
-                "use a::inner::X as Reexported; use a::*; mod b {{ {b} }} mod c {{ use crate::b::f; }}
+                "use a::inner::X as Reexported; use a::*; mod b {{ {b} }}
+                 mod c {{ use crate::b::f; }}
                  mod a {{ fn g() {{}} mod inner {{ use crate::c::C; struct X; }} }}"
             );
             assert!(cycles(&source).concat().starts_with("cycle of 3 modules"), "{b}");
@@ -92,7 +93,8 @@ mod tests {
     #[test]
     fn submodules_tests_and_other_crates_make_no_cycle() {
         let source = "
-            mod a { use child::C; use crate::http::H; struct A; mod child { use super::A; struct C; } }
+            mod a { use child::C; use crate::http::H; struct A;
+                    mod child { use super::A; struct C; } }
             mod b { use crate::a::A; }
             mod http { struct H; #[cfg(test)] mod tests { use crate::b::B; } use a::External; }";
         assert_eq!(cycles(source), [""; 0]);
