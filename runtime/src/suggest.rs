@@ -15,7 +15,7 @@ pub fn closest_name<'a>(
     candidates: impl IntoIterator<Item = &'a str>,
 ) -> Option<&'a str> {
     let scored = candidates.into_iter().map(|c| (normalized_damerau_levenshtein(name, c), c));
-    let (similarity, best) = scored.max_by(|(a, _), (b, _)| a.total_cmp(b))?;
+    let (similarity, best) = scored.max_by(|(a, x), (b, y)| a.total_cmp(b).then(y.cmp(x)))?;
     (similarity >= MIN_SIMILARITY).then_some(best)
 }
 

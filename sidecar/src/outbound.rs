@@ -72,7 +72,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 const CAPTURED_LOG_TARGET: &str = "causeway_sidecar::captured";
@@ -337,7 +337,9 @@ async fn accept_loop(
                         "cannot accept a connection"
                     ),
                 }
-                sleep(ACCEPT_BACKOFF).await;
+                if timeout(ACCEPT_BACKOFF, &mut draining).await.is_ok() {
+                    return Ok(());
+                }
             }
         }
     }

@@ -117,13 +117,13 @@ pub(crate) async fn run(
     let others =
         || state.with_peer(peer.cluster.id, |peer| peer.sessions.values().any(|&count| count > 0));
     // A new link may not have reached all of the peer's gateways.
-    let linked_lately = || {
+    let recently_linked = || {
         let link = state.catalog().link_by_id(peer.cluster.id).map(|link| link.established_at);
         link.is_some_and(|at| {
             causeway_runtime::clock::unix_now().saturating_sub(at) < LINK_PROPAGATION_SECS
         })
     };
-    let is_new = end.is_unknown_to_peer() && (others() == Some(true) || linked_lately());
+    let is_new = end.is_unknown_to_peer() && (others() == Some(true) || recently_linked());
     if end.is_fault() && !is_new {
         tracing::warn!(
             target: LOG_TARGET, %cluster, %node, %remote, dialled, reason,

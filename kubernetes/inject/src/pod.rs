@@ -45,10 +45,10 @@ pub(crate) fn add(
         pod.pointer(path).and_then(Value::as_object).cloned().unwrap_or_default()
     };
     let (labels, annotations) = (map(pod, "/metadata/labels"), map(pod, "/metadata/annotations"));
-    let says = |value: &str| {
+    let is_set_to = |value: &str| {
         [&labels, &annotations].iter().any(|all| all.get(INJECT) == Some(&json!(value)))
     };
-    if says("disabled") {
+    if is_set_to("disabled") {
         return Ok(Err(SkipReason::Disabled));
     }
     let options = PodAnnotations::read(&annotations)?;

@@ -293,9 +293,9 @@ impl Importer {
 
     /// Whether a snapshot is requested or in progress and has not timed out.
     pub(crate) fn is_fetching(&self, now: Instant) -> bool {
-        let lately = |at: Instant| now.saturating_duration_since(at) < SNAPSHOT_WAIT_TIMEOUT;
+        let is_recent = |at: Instant| now.saturating_duration_since(at) < SNAPSHOT_WAIT_TIMEOUT;
         match &self.assembly {
-            Some(assembly) => assembly.is_progressing(now) && lately(assembly.started_at()),
+            Some(assembly) => assembly.is_progressing(now) && is_recent(assembly.started_at()),
             None => self.awaiting_since.is_some_and(|requested_at| {
                 now.saturating_duration_since(requested_at) < SNAPSHOT_RETRY_INTERVAL
             }),

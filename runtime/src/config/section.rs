@@ -191,10 +191,15 @@ impl ConfigSection {
         T: FromStr<Err: fmt::Display> + 'static,
     {
         let parsed = given.parse::<T>();
-        let told = |error| type_hint::<T>().map_or_else(|| format!("{error}"), str::to_owned);
+        let describe = |error| type_hint::<T>().map_or_else(|| format!("{error}"), str::to_owned);
         parsed
             .map_err(|error| {
-                self.record_error(format!("--{key}"), Some(display_value(given)), told(error), None)
+                self.record_error(
+                    format!("--{key}"),
+                    Some(display_value(given)),
+                    describe(error),
+                    None,
+                )
             })
             .ok()
     }

@@ -304,8 +304,9 @@ pub(super) async fn send_until_reply<D: EarlyData>(
             biased;
             reading = D::write(writer, rest), if peer_reading && !wanted => peer_reading = reading,
             reply = &mut reply => return Ok(reply),
-            chunks = data.read(meter, wanted) => rest.extend(chunks?),
+            // before the read, because more data can make the attempt unrepeatable
             error = wait_suspect(abandon) => return Err(error),
+            chunks = data.read(meter, wanted) => rest.extend(chunks?),
         }
         if rest.is_empty() {
             data.finish_if_complete(writer);

@@ -69,13 +69,13 @@ fn policies_trusting_token(
     claims: &Claims,
 ) -> Vec<PolicyName> {
     let issuers = claims.get("iss");
-    let believes = |policy: &AccessPolicy| {
+    let trusts_issuer = |policy: &AccessPolicy| {
         let mut named = policy.issuers().iter().map(|known| known.issuer.as_str());
         issuers.is_none_or(|issuers| named.any(|name| issuers.iter().any(|issuer| issuer == name)))
     };
     policy
         .jwt_policies(service)
-        .filter(|(_, policy)| believes(policy))
+        .filter(|(_, policy)| trusts_issuer(policy))
         .map(|(name, _)| name.clone())
         .collect()
 }

@@ -81,8 +81,8 @@ fn ready_gateways(state: &GatewayState, now: Instant) -> BTreeSet<NodeId> {
     let nodes = state.gateways().into_iter().map(|gateway| gateway.node);
     let own_ready = state.readiness_blockers().is_empty();
     let soft = state.soft();
-    let says_so = |node| soft.siblings.get(now, node).is_some_and(|(status, _)| status.ready);
-    let is_ready = |node| says_so(node) && soft.siblings.dead_for(now, node).is_none();
+    let reports_ready = |node| soft.siblings.get(now, node).is_some_and(|(status, _)| status.ready);
+    let is_ready = |node| reports_ready(node) && soft.siblings.dead_for(now, node).is_none();
     nodes.filter(|node| if *node == own { own_ready } else { is_ready(*node) }).collect()
 }
 

@@ -51,8 +51,11 @@ pub(super) fn create_cluster(
     let node = NodeId(rand::random::<u64>().max(1));
     let svid = ca_key::issue_svid(&ca, &SpiffeId::gateway(&trust_domain, node))
         .map_err(NodeError::identity("signing this gateway's SVID"))?;
-    let sealed_ca = ca_key::seal(&cluster, &ca.export_key(), Some(&seal))
-        .map_err(|error| NodeError::seal(&cluster, &error))?;
+    let sealed_ca =
+        ca_key::seal(&cluster, &ca.export_key(), Some(&seal)).map_err(|error| match error {
+            ca_key::CaKeyError::Identity(error) => NodeError::identity("sealing the CA key")(error),
+            error => NodeError::seal(&cluster, &error),
+        })?;
     if config.seal_key_file.is_none() {
         files.save_seal(&seal)?;
     }

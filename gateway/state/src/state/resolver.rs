@@ -155,7 +155,10 @@ async fn resolve(addr: &HostPort) -> Result<Vec<SocketAddr>, String> {
 }
 
 fn warn_unresolved(addr: &HostPort, cause: &str) {
-    tracing::warn!(target: LOG_TARGET, address = %addr, cause, error = cause, "cannot resolve a gateway address");
+    tracing::warn!(
+        target: LOG_TARGET, address = %addr, cause, error = cause,
+        "cannot resolve a gateway address"
+    );
 }
 
 async fn resolve_all(addrs: &[HostPort]) -> Vec<SocketAddr> {

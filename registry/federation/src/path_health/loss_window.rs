@@ -29,10 +29,10 @@ impl LossWindow {
     /// The loss in percent, given that nothing has arrived for `idle`; `None` without enough
     /// samples.
     pub(super) fn loss(&self, now: Instant, idle: Duration) -> Option<u8> {
-        let lately = |at: &Instant| now.saturating_duration_since(*at) <= WINDOW;
+        let is_recent = |at: &Instant| now.saturating_duration_since(*at) <= WINDOW;
         let (_, to, arrived_to) = self.0.back()?;
         let (_, from, arrived_from) =
-            self.0.iter().find(|(at, ..)| lately(at)).or(self.0.back())?;
+            self.0.iter().find(|(at, ..)| is_recent(at)).or(self.0.back())?;
         let (sent, arrived) = (to - from, arrived_to - arrived_from);
         // one may still be in flight
         let missing = idle.min(WINDOW).as_millis() / HEARTBEAT_INTERVAL.as_millis();
