@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flag_wins_then_the_variable_then_the_only_one() {
+    fn context_precedence_is_flag_then_variable_then_sole_context() {
         let two = Setting::new(&["iad", "phx"], Some("phx"));
         assert_eq!(two.find(&context("iad")).unwrap().file, file("iad"));
         assert_eq!(two.find(&ClusterArgs::default()).unwrap().file, file("phx"));
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_given_wins_over_every_context() {
+    fn a_credential_file_overrides_any_context() {
         let setting = Setting::new(&["iad"], Some("iad"));
         let path = context_path(setting.dir.path(), "iad").unwrap();
         let ca = setting.path("ca.pem", "OTHER");
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_credential_needs_the_rest() {
+    fn a_bare_credential_needs_an_https_address_and_a_ca() {
         let setting = Setting::new(&[], None);
         let credential = Some(setting.path("credential", "s3cret\n"));
         let mut target =
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_list_the_contexts_there_are() {
+    fn errors_list_the_available_contexts() {
         let two = Setting::new(&["phx", "iad"], None);
         let unknown = failure(two.find(&context("fra")));
         assert_eq!(

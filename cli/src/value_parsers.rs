@@ -54,7 +54,7 @@ mod tests {
     use clap::Parser;
 
     #[test]
-    fn a_mistake_names_the_flag_the_value_and_what_is_allowed() {
+    fn an_error_names_the_flag_the_value_and_the_expected_format() {
         let rows = [
             ("token create --uses x", "'x' for '--uses <N>': expected an integer from 1 to 100000"),
             ("token create --uses 0", "'0' for '--uses <N>': expected an integer from 1 to 100000"),
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn good_values_arrive_in_the_type_of_their_flag() {
+    fn valid_values_parse_into_the_type_of_their_flag() {
         for line in [
             "token create --uses 2",
             "audit --limit 7",

@@ -19,7 +19,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn help_and_release_go_to_standard_output() {
+fn help_and_version_go_to_stdout() {
     let dir = tempfile::tempdir().unwrap();
     let help = causeway(&["--help"], dir.path());
     assert!(help.status.success() && text(&help.stdout).contains("causeway demo"), "{help:?}");
@@ -67,7 +67,7 @@ fn all_configuration_errors_are_reported_and_nothing_starts() {
 }
 
 #[test]
-fn a_check_prints_what_would_run() {
+fn check_prints_the_effective_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let args = [
         "sidecar",
@@ -125,9 +125,9 @@ fn a_closed_pipe_is_not_an_error() {
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
 }
 
-/// Every example that is installed with the packages is a configuration that would run.
+/// Every example configuration that ships in the packages passes `--check`.
 #[test]
-fn every_example_configuration_is_right() {
+fn every_example_configuration_is_valid() {
     let dir = tempfile::tempdir().unwrap();
     let examples = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/examples");
     let mut checked = Vec::new();
@@ -157,7 +157,7 @@ fn every_example_configuration_is_right() {
 
 /// The example documents are valid, and so are those that `explain` prints.
 #[test]
-fn every_example_document_is_right() {
+fn every_example_document_is_valid() {
     let dir = tempfile::tempdir().unwrap();
     let examples = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/examples");
     let output = causeway(&["apply", "--check", "-f", examples.to_str().unwrap()], dir.path());
@@ -173,10 +173,10 @@ fn every_example_document_is_right() {
     }
 }
 
-/// The sidecar that `causeway inject` adds to the example for Kubernetes would start, and finds its
-/// token where the pod mounts it.
+/// The sidecar that `causeway inject` adds to the Kubernetes example passes `--check` and reads its
+/// token from the path where the pod mounts it.
 #[test]
-fn the_sidecar_of_an_injected_pod_is_right() {
+fn an_injected_sidecar_has_a_valid_configuration() {
     let file =
         std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/kubernetes/workload.yaml");
     let dir = tempfile::tempdir().unwrap();
@@ -241,7 +241,7 @@ fn every_document_error_is_reported_with_its_line() {
         assert!(reported.contains(part), "{part} is not in {reported}");
     }
     assert_eq!(reported.matches("cause: ").count(), 4, "{reported}");
-    // `diff` has a code of its own for failures
+    // `diff` uses a separate exit code for failures.
     let output = causeway(&["diff", "-f", file.to_str().unwrap()], dir.path());
     assert_eq!(output.status.code(), Some(2), "{output:?}");
 }

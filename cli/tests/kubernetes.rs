@@ -1,4 +1,4 @@
-//! `--kube-context` with a `kubectl` that is mocked.
+//! Tests `--kube-context` with a mock `kubectl`.
 
 #![expect(clippy::unwrap_used, reason = "a failed unwrap shows where the test stopped")]
 
@@ -17,7 +17,8 @@ fn binary() -> Command {
     Command::new(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_causeway").into()))
 }
 
-/// Runs the binary. Each answer is the output of `kubectl` commands that contain its text.
+/// Runs the binary. For each pair in `answers`, the mock `kubectl` prints the value if its command
+/// line contains the string.
 fn causeway(args: &[&str], answers: &[(&str, Value)]) -> Output {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("answers");
@@ -39,7 +40,7 @@ fn list(items: &[Value]) -> Value {
     json!({ "apiVersion": "v1", "kind": "List", "items": items })
 }
 
-/// The pod of a gateway of a release that is called `mesh`.
+/// A gateway pod of a Helm release named `mesh`.
 fn gateway() -> Value {
     let running = json!({ "running": { "startedAt": "2026-01-01T00:00:05Z" } });
     let arguments =
@@ -61,7 +62,8 @@ fn stdout(output: &Output) -> &str {
     std::str::from_utf8(&output.stdout).unwrap()
 }
 
-/// What `causeway check` finds, as `STATE NAME`, except for the gateway, which is unreachable here.
+/// The results of `causeway check` as `STATE NAME`. Omits the admin API check, because no gateway
+/// is reachable here.
 fn findings(answers: &[(&str, Value)]) -> Vec<String> {
     let output = causeway(&["check", "--kube-context", "phx", "-o", "json"], answers);
     let found: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -88,7 +90,7 @@ fn inject_uses_the_settings_of_the_installation() {
 #[test]
 fn check_warns_if_it_cannot_list_all_namespaces() {
     let answers = [("app.kubernetes.io/part-of=causeway", list(&[gateway()]))];
-    // the webhook's configuration has the same label, but is not in a namespace
+    // The webhook configuration has the same label but is cluster-scoped.
     assert_eq!(findings(&answers), ["ok pods of Causeway", "warning all namespaces"]);
 }
 

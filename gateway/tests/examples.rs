@@ -1,4 +1,4 @@
-//! The example configuration is one that a gateway takes.
+//! Checks that the example gateway configuration is valid.
 
 use causeway_gateway::config::{GatewayOptions, load};
 use std::path::Path;

@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn reads_may_move_between_threads() {
-        // compiles: the scratch buffer is borrowed within a poll only
+        // Compiles only if the scratch buffer is not borrowed across polls.
         fn check(recv: &mut RecvStream) {
             sendable(&read_ready(recv));
         }

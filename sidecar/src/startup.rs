@@ -368,7 +368,7 @@ mod tests {
         assert!(error.contains("cannot join the cluster: no token was given"), "{error}");
     }
 
-    /// A token of a cluster whose gateway is not there.
+    /// A token for a cluster whose gateway is not running.
     fn token() -> JoinToken {
         let core = TokenCore {
             id: [1; 8],
@@ -385,8 +385,8 @@ mod tests {
 
     #[tokio::test]
     async fn captured_connections_are_accepted_before_joining() {
-        // below those that the system chooses: a connection to one of these can meet itself while
-        // nobody listens
+        // Stay below the ephemeral range, where a connection to a closed port can connect to
+        // itself.
         let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let port = SocketAddr::from(([127, 0, 0, 1], (20_000..30_000).find(free).unwrap()));
         let dir = tempfile::tempdir().unwrap();
@@ -410,7 +410,7 @@ mod tests {
             };
             connection.read(&mut [0]).await
         };
-        // no rule brought it here, and whoever takes it says so
+        // No capture rule redirected this connection, so the sidecar resets it.
         let said = tokio::select! {
             started = Sidecar::start(config) => panic!("{started:?}"),
             said = timeout(Duration::from_secs(20), said) => said.expect("nobody takes it"),

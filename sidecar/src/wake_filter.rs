@@ -103,8 +103,8 @@ mod tests {
         }
     }
 
-    /// Polls `bell` for `task`; whether that asked what is behind it, which has nothing and leaves
-    /// its waker in `left`.
+    /// Polls `filter` as `task`, and returns whether the inner future was polled. That future stays
+    /// pending and stores its waker in `left`.
     fn asks(filter: &mut WakeFilter, task: &Arc<Task>, left: &mut Option<Waker>) -> bool {
         let waker = Waker::from(Arc::clone(task));
         let mut asked = false;
@@ -150,7 +150,7 @@ mod tests {
         let mut cx = Context::from_waker(Waker::noop());
         assert!(filter.poll(&mut cx, ring).is_pending());
         assert!(filter.poll(&mut cx, |_| Poll::Ready(())).is_ready());
-        // one that had something is asked again, for it may have more
+        // A source that was ready is polled again, because it may have more.
         assert!(filter.poll(&mut cx, |_| Poll::Ready(())).is_ready());
     }
 

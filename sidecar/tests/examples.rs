@@ -1,4 +1,4 @@
-//! The example configuration is one that a sidecar takes.
+//! Checks that the example sidecar configuration is valid.
 
 use causeway_sidecar::{SidecarConfig, SidecarOptions};
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Makes the client and the server of the gRPC service in `src/grpc.rs`, which has a method of each
-//! kind. No `protoc` is needed: messages are text.
+//! Generates the client and server of the gRPC service in `src/grpc.rs`, which has one method of
+//! each kind. Messages are plain text, so `protoc` is not needed.
 
 use tonic_build::manual::{Builder, Method, MethodBuilder, Service};
 

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queries_are_encoded_and_absent_ones_left_out() {
+    fn query_parameters_are_encoded_and_absent_ones_omitted() {
         let request =
             AdminRequest::get("/v1/services").query("name", None).query("region", Some("a b&c=ü"));
         assert_eq!(request.path(), "/v1/services?region=a%20b%26c%3D%C3%BC");

@@ -232,7 +232,7 @@ fn a_closed_port_and_a_server_without_tls_are_reported() {
 }
 
 #[test]
-fn another_gateway_of_the_context_answers_when_the_first_cannot_be_reached() {
+fn the_client_fails_over_to_another_gateway_of_the_context() {
     let server = Server::start();
     let closed = TcpListener::bind("127.0.0.1:0").unwrap();
     let gone = format!("https://{}", closed.local_addr().unwrap());
@@ -263,7 +263,7 @@ fn a_request_without_a_response_times_out() {
 }
 
 #[test]
-fn a_watch_gives_one_event_a_line_until_it_ends() {
+fn a_watch_yields_one_event_per_line_until_it_ends() {
     let server = Server::start();
     let mut watch = server
         .api()
@@ -287,7 +287,7 @@ fn a_watch_ends_with_an_error_when_the_line_is_not_an_event() {
 }
 
 #[test]
-fn roots_that_cannot_be_used_are_named() {
+fn invalid_root_certificates_are_reported() {
     let roots = |pem: &str| super::roots(pem, "context iad").unwrap_err();
     assert!(roots("").causes[0].contains("no certificate"));
     let junk = format!(
@@ -299,7 +299,7 @@ fn roots_that_cannot_be_used_are_named() {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // the runtime would wait for connections that clients keep
+        // A normal shutdown would wait for the connections that clients keep open.
         let runtime =
             std::mem::replace(&mut self.runtime, causeway_runtime::DataRuntime::build().unwrap());
         runtime.shutdown_background();

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_of_an_answer_and_of_a_list_are_found() {
+    fn warnings_are_extracted_from_objects_and_lists() {
         let warning = r#"{"reason":"name-unknown","path":"to","name":"phz",
             "closest":"phx","message":"no phz"}"#;
         let one = format!(r#"{{"service":"a.b","warnings":[{warning}]}}"#);

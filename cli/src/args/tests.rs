@@ -136,7 +136,7 @@ fn every_command_has_help_and_an_example() {
     }
 }
 
-/// Every user of a machine sees the command lines of its processes.
+/// Every user on a machine can see the command lines of its processes.
 #[test]
 fn no_example_shows_a_token_on_a_command_line() {
     let mut found = vec![("causeway".to_owned(), CausewayCli::command())];
@@ -170,7 +170,7 @@ fn every_example_fits_a_terminal() {
 }
 
 #[test]
-fn wrong_input_is_refused_with_the_rule() {
+fn invalid_arguments_are_rejected_with_the_expected_format() {
     let refused = |line: &str| match CausewayCli::try_parse_from(line.split(' ')) {
         Ok(_) => panic!("{line} was taken"),
         Err(error) => (error.exit_code(), error.to_string()),
@@ -213,7 +213,7 @@ fn help_footers_wrap_only_between_words_of_a_paragraph() {
     }
 }
 
-/// The flags of a process that are also keys of its file.
+/// The flags of a process that are also keys in its configuration file.
 fn setting_flags(process: &str) -> BTreeSet<String> {
     let root = CausewayCli::command();
     let flags =

@@ -255,7 +255,7 @@ mod tests {
     use causeway_api::CaRootInfo;
 
     #[test]
-    fn a_rotation_is_shown_with_what_it_waits_for() {
+    fn a_rotation_is_shown_with_its_blockers() {
         let root = |fingerprint: &str, state: &str, in_use| CaRootInfo {
             fingerprint: fingerprint.into(),
             state: state.into(),

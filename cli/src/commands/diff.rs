@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_is_unified() {
+    fn changes_are_printed_as_a_unified_diff() {
         let head = "--- export/orders.shop (cluster)\n+++ export/orders.shop (mesh.yaml:2)\n";
         let reported =
             unified_diff(&planned(Some(json!({ "to": ["lhr", "phx"] }))), &found()).unwrap();

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn every_wrong_flag_is_reported_at_once() {
+    fn all_invalid_flags_are_reported_together() {
         let errors =
             load(None, args("--cluster IAD --listen here --drain soon").options()).unwrap_err();
         let failure = config_error("gateway", &errors);

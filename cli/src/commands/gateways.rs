@@ -324,7 +324,7 @@ NODE  NAME    ROLE     REGISTRY  STATE     ZONE  ALIVE  RTT    LAG  SIDECARS  \
     }
 
     #[test]
-    fn a_gateway_is_found_by_its_name_or_the_beginning_of_its_id() {
+    fn a_gateway_is_found_by_name_or_id_prefix() {
         let mut gateways = [
             gateway("01ab", "leader", None),
             gateway("01cd", "voter", None),

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_can_be_read_again() {
+    fn printed_documents_round_trip() {
         #[derive(clap::Parser)]
         struct Read {
             #[command(flatten)]
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_of_one_kind_have_their_columns() {
+    fn a_table_of_one_kind_has_a_column_per_field() {
         let all = documents();
         let expected = "\
 NAME  MERGE-NAMESPACES  PAUSED  STALE              TRANSIT

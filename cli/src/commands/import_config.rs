@@ -158,7 +158,7 @@ mod tests {
         TestCli::parse_from(["x"].iter().chain(flags)).args
     }
 
-    /// The manifests that are converted here and, by real processes, in `tests/mesh`.
+    /// The example manifests. `tests/mesh` also converts them, using real processes.
     fn examples() -> Vec<PathBuf> {
         let examples_dir =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../kubernetes/istio/examples");

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_needed_where_no_installation_has_one() {
+    fn an_image_is_required_without_a_kube_context() {
         let given = parse("-f - --image causeway:1").unwrap().settings().unwrap();
         let expected =
             InjectionSettings { image: "causeway:1".to_owned(), ..InjectionSettings::default() };

@@ -548,7 +548,7 @@ GATEWAY  ADDRESS         PORTS  RTT     CONTROL  CTL RTT  LOSS IN  LOSS OUT  VER
     }
 
     #[test]
-    fn a_token_is_read_without_what_surrounds_it() {
+    fn token_input_is_trimmed_and_bounded() {
         assert_eq!(read_token(" cwl1_abc\n\n".as_bytes()).unwrap(), "cwl1_abc");
         let endless = read_token(std::io::repeat(b'x')).unwrap();
         assert!(endless.len() <= MAX_TOKEN + 1024);

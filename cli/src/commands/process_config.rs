@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_written_as_they_are_read() {
+    fn keys_are_written_in_kebab_case() {
         let table: toml::Table =
             "data_dir = 'd'\n[transport]\ndatagram_size = 1452".parse().unwrap();
         assert_eq!(

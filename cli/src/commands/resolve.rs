@@ -75,7 +75,7 @@ mod tests {
     use causeway_api::EndpointInfo;
 
     #[test]
-    fn endpoints_are_listed_and_offers_without_any() {
+    fn endpoints_and_offers_without_endpoints_are_listed() {
         let mut service = service("payments.shop");
         service.offers[0].endpoints.push(EndpointInfo {
             workload: "0a".into(),

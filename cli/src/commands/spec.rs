@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn mentions_of_one_service_are_merged() {
+    fn repeated_service_arguments_are_merged() {
         let shown = |texts: &[&str]| {
             let specs: Vec<_> = texts.iter().map(|text| spec(text)).collect();
             merge(&specs).map(|specs| specs.iter().map(ToString::to_string).collect::<Vec<_>>())

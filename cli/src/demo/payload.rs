@@ -58,7 +58,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_join_to_the_whole(
+        fn chunks_concatenate_to_the_full_payload(
             offset in 0..u64::from(u32::MAX), first in 0usize..100, second in 0usize..100
         ) {
             let whole = content(offset, first + second);
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_that_is_missing_or_twice_is_found() {
+    fn missing_and_duplicated_chunks_are_detected() {
         let whole = content(0, 4096);
         let missing = [&whole[..1000], &whole[1452..]].concat();
         let twice = [&whole[..1000], &whole[500..]].concat();

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_taken_address_is_named() {
+    fn an_address_in_use_is_reported() {
         let held = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = held.local_addr().unwrap();
         let failure = check_tcp(addr).unwrap_err();

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_download_is_whole_and_can_be_checked() {
+    async fn a_download_is_complete_and_verifiable() {
         let (_services, addr) = services();
         let answer = http_client::get(addr, "/bytes/200001").await.unwrap();
         assert_eq!((answer.status, answer.body.len()), (200, 200_001));

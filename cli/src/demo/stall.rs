@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_counts_where_it_touches_the_window() {
+    fn a_gap_counts_if_it_overlaps_the_window() {
         let reads = reads(&[0, 10, 200, 210, 300, 305]);
         for (from, to, gap) in [
             (5, 10, 10),
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kill_has_the_longest_gap_of_all_streams() {
+    fn a_failover_stall_is_the_longest_gap_of_any_stream() {
         let at = ms(2000);
         let steady = |step: u64, hole: std::ops::Range<u64>| {
             reads(

@@ -241,7 +241,7 @@ mod tests {
     const PHX_1: DemoSidecar = DemoSidecar { cluster: DemoCluster::Phx, number: 1 };
 
     #[test]
-    fn no_address_is_given_twice_and_all_are_loopback() {
+    fn addresses_are_unique_and_on_loopback() {
         let mut seen = BTreeSet::new();
         for gateway in gateways(5) {
             for addr in [gateway.overlay(), gateway.admin(), gateway.telemetry()] {
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_serves_its_own_cluster_and_leads_to_the_other() {
+    fn a_sidecar_serves_its_local_service_and_proxies_the_remote_one() {
         let args = PHX_1.args(Path::new("/d"), "127.0.0.1:9000".parse().unwrap()).join(" ");
         assert_eq!(
             args,

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_returns_what_was_found() {
+    async fn polling_returns_the_first_successful_result() {
         let mut looks = 0;
         let found = until("three", Duration::from_secs(10), async || {
             looks += 1;

@@ -56,7 +56,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_secret_that_allows_most_is_used() {
+    fn the_most_privileged_secret_is_used() {
         let secrets = ROLES.map(|role| format!("mesh-causeway-{role}"));
         let secret = |role: &str, context: &str| {
             json!({

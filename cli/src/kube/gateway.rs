@@ -94,7 +94,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// A pod of the chart, as far as it matters here.
+    /// A gateway pod from the Helm chart, with only the fields that the tests need.
     fn pod(name: &str, is_ready: bool) -> Value {
         let running = json!({ "running": { "startedAt": "2026-01-01T00:00:05Z" } });
         json!({
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_that_works_is_chosen_and_names_its_installation() {
+    fn a_ready_gateway_is_preferred_and_yields_the_name_prefix() {
         let pods = [
             pod("mesh-causeway-agent-x7k2p", true),
             pod("mesh-causeway-proxy-5d8f9c7b6-2vx8q", true),

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_port_is_that_on_this_machine() {
+    fn the_local_port_is_parsed_from_kubectl_output() {
         assert_eq!(port("Forwarding from 127.0.0.1:40123 -> 7444\n"), Some(40123));
         assert_eq!(port(""), None);
     }

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn several_lines_stay_together_and_nothing_reaches_the_terminal_raw() {
+    fn multiline_errors_are_indented_and_control_characters_replaced() {
         assert_eq!(describe(&anyhow!("one\ntwo\u{1b}[31m")), "error: one\n       two?[31m");
     }
 

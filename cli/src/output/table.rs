@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up_and_nothing_trails() {
+    fn columns_line_up_without_trailing_spaces() {
         let mut table = TextTable::new(["NAME", "PORTS", "STALE"]);
         table.row(["payments.shop".into(), "80/http,81/tcp".into(), String::new()]);
         table.row(["a.b".into(), String::new(), "12s".into()]);

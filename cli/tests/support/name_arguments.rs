@@ -10,7 +10,7 @@ pub(crate) enum Argument {
     Existing {
         /// A command line with a misspelled name in its place.
         misspelled: &'static str,
-        /// What its output suggests.
+        /// The name that the command should suggest.
         meant: &'static str,
     },
     /// The name of something that is created or need not exist.
@@ -21,9 +21,9 @@ const fn existing(misspelled: &'static str, meant: &'static str) -> Argument {
     Existing { misspelled, meant }
 }
 
-/// The command, the argument's id, and what it takes. A test runs the command lines one after the
-/// other, in a cluster `iad` that is linked with `phx`, has a service `orders.shop`, which is
-/// exported, and a credential of `ana`.
+/// The command, argument id and kind of each name argument. A test runs the command lines in order
+/// against a cluster `iad` that is linked to `phx`, exports the service `orders.shop` and has a
+/// credential for `ana`.
 pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("credential create", "name", New),
     ("credential revoke", "name", existing("credential revoke anna", "ana")),

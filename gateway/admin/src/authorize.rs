@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_needs_the_role_for_what_it_does() {
+    fn each_request_requires_the_expected_role() {
         use OperatorRole::{Admin, Operator, Viewer};
         for (request, role) in [
             ("GET /v1/status", Viewer),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_is_read_as_it_is_written() {
+    fn a_credential_round_trips() {
         let (id, secret) = (TokenId([7; 8]), [9; 32]);
         let text = format_credential(id, &secret);
         assert_eq!(parse_credential(&text), Some((id, secret)));

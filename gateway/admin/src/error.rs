@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_of_links_have_a_status() {
+    fn link_errors_map_to_http_statuses() {
         let cluster: causeway_model::ClusterName = "phx".parse().unwrap();
         let status = |error: LinkError| ApiError::from(error).status.as_u16();
         assert_eq!(status(LinkError::NotReady), 503);

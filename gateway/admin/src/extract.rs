@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_may_be_written_short() {
+    fn an_identity_may_use_the_short_form() {
         let domain: TrustDomain = "iad.mesh".parse().unwrap();
         let id = "spiffe://iad.mesh/ns/shop/sa/payments";
         assert_eq!(parse_identity(&domain, "shop/payments").unwrap().to_string(), id);

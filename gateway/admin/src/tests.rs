@@ -64,7 +64,7 @@ pub(crate) async fn send(
     } else {
         format!("Authorization: {authorization}\r\n")
     };
-    // A server that refuses early does not read the rest.
+    // The write may fail, because a server that rejects the request early does not read the rest.
     let _ = stream.write_all(format!("{head}{authorization}\r\n{body}").as_bytes()).await;
     let mut response = Vec::new();
     let _ = timeout(SOON, stream.read_to_end(&mut response)).await.unwrap();

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_no_names_of_types() {
+    fn errors_do_not_expose_rust_type_names() {
         for (error, expected) in [
             (
                 "invalid type: string \"x\", expected u32",

@@ -270,7 +270,7 @@ mod tests {
         ]
     }
 
-    /// The same, worked out anew from what happened.
+    /// A reference model that recomputes the source table from the steps.
     #[derive(Default)]
     struct Model {
         probed: BTreeMap<SocketAddr, (SourceClass, u64)>,

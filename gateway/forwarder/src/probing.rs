@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_grows_with_the_load_of_probes_and_shrinks_again() {
+    fn the_probe_interval_adapts_to_load() {
         let mut pace = ProbeThrottle::new();
         let mut asked = 0;
         for i in 0..64_000u64 {

@@ -172,7 +172,7 @@ mod tests {
                 }
                 pictures.push((map.clone(), model.clone()));
             }
-            // what was taken earlier is as it was
+            // Earlier clones are unaffected by later changes.
             for (map, model) in pictures {
                 let entries: BTreeMap<u64,
                 u32> = map.iter().map(|(&key, &value)| (key, value)).collect();

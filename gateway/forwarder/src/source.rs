@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_passes_its_burst_and_then_its_rate() {
+    fn the_limiter_allows_a_burst_and_then_the_steady_rate() {
         let rate = AtomicRateLimiter::new(100);
         let second = 1_000_000_000;
         let start = 5 * second;

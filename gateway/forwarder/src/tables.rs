@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_have_a_tag_under_every_key_and_none_when_they_are_gone() {
+    fn endpoints_have_one_tag_per_key_until_they_are_removed() {
         let mut inputs = ForwarderInputs::new(&params());
         let keys = |epochs: &[u8]| {
             CidKeys::new(

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_introduction_passes() {
+    fn a_valid_introduction_is_accepted() {
         check(&introduction()).unwrap();
     }
 

@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_are_for_gateways_that_are_no_forwarders() {
+    fn only_gateway_identities_may_open_a_link() {
         let node = |path: &str| gateway_node(&format!("spiffe://phx.mesh{path}").parse().unwrap());
         assert_eq!(node("/causeway/gateway/0000000000000007"), Ok(NodeId(7)));
         for (path, said) in [

@@ -125,7 +125,7 @@ mod tests {
         ReportHealth { service: "a.b".parse().unwrap(), health: Health::Healthy }.into()
     }
 
-    /// As long as it may be.
+    /// A dry-run report of the maximum length.
     fn dry_runs() -> ToGateway {
         let refusal = DryRunRefusal {
             service: "a.b".parse().unwrap(),
@@ -155,10 +155,10 @@ mod tests {
         Register { request: 1, services, locality: None, weight: 1, overlay: Vec::new() }.into()
     }
 
-    /// The busiest sidecar that is possible: all it may serve, use and watch, and lists as often as
-    /// its pace allows, for a minute.
+    /// The busiest legitimate sidecar: it serves, uses and watches the maximum, and sends updates
+    /// as fast as its throttles allow for a minute.
     #[test]
-    fn a_busy_sidecar_never_waits() {
+    fn a_busy_sidecar_is_never_throttled() {
         let (start, mut limits) = (Instant::now(), SidecarRateLimits::new());
         assert!(!limits.charge(start, &register(), 0));
         assert!(!limits.charge(start, &subscribe(), MAX_SUBSCRIPTIONS));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_each_kind_is_held_to_its_rate() {
+    fn each_message_kind_is_limited_to_its_rate() {
         let read_in_100_s = |message: ToGateway, new_subscriptions| {
             let (start, mut limits) = (Instant::now(), SidecarRateLimits::new());
             let (mut now, mut read) = (start, 0);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fifth_certificate_waits() {
+    fn the_fifth_certificate_request_triggers_throttling() {
         let (now, mut limits) = (Instant::now(), SidecarRateLimits::new());
         let waits: Vec<bool> = (0..5).map(|_| limits.charge(now, &renew(), 0)).collect();
         assert_eq!(waits, [false, false, false, false, true]);

@@ -29,7 +29,7 @@ use tokio::time::timeout;
 
 const ID: &str = "spiffe://iad.mesh/ns/shop/sa/payments";
 
-/// A sidecar that can send any message.
+/// A mock sidecar that can send arbitrary messages.
 struct Sidecar {
     client: Client,
     writer: FrameWriter,
@@ -51,7 +51,7 @@ impl Sidecar {
         timeout(SOON, self.writer.send::<ToGateway>(&message.into())).await.unwrap().unwrap();
     }
 
-    /// The next message that `pick` takes; everything before it is passed over.
+    /// Returns the next message that `pick` accepts, discarding earlier ones.
     async fn receive<T>(&mut self, pick: impl Fn(ToSidecar) -> Option<T>) -> T {
         let heard = async {
             loop {
@@ -92,7 +92,7 @@ fn register(request: u32) -> Register {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_reports_is_slowed_down_and_nothing_of_it_is_lost() {
+async fn a_flood_of_reports_is_throttled_without_loss() {
     let gateway = start_gateway().await;
     let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
     sidecar.send(register(1)).await;
@@ -100,7 +100,7 @@ async fn a_flood_of_reports_is_slowed_down_and_nothing_of_it_is_lost() {
     let began = Instant::now();
     let report =
         || ReportHealth { service: "payments.shop".parse().unwrap(), health: Health::Healthy };
-    // the burst, and half a second's worth
+    // The burst plus half a second's worth of messages.
     for _ in 0..562 {
         sidecar.send(report()).await;
     }
@@ -113,11 +113,11 @@ async fn a_flood_of_reports_is_slowed_down_and_nothing_of_it_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_are_slowed_down_before_and_after_a_sidecar_is_attached() {
+async fn certificate_requests_are_throttled_before_and_after_attaching() {
     let gateway = start_gateway().await;
     for workload in [None, Some(workload(&gateway))] {
         let mut sidecar = Sidecar::start(&gateway, workload).await;
-        // an answer to each of the first ones, and to the one that makes the rest wait
+        // The requests within the burst get a reply, and so does the one that triggers throttling.
         for request in 1..=6 {
             sidecar.send(Renew { request, csr: vec![0; 9000] }).await;
         }
@@ -163,7 +163,7 @@ async fn connections_per_workload_are_limited_and_the_refusal_names_the_limit() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_of_later_releases_are_counted() {
+async fn unknown_frames_are_skipped_and_counted() {
     let gateway = start_gateway().await;
     let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
     for kind in [900_u16, 901, 902] {
@@ -206,7 +206,7 @@ async fn join(gateway: &Fixture, key: &KeyPair) -> Result<(), String> {
     ask(gateway, joins).await
 }
 
-/// Makes token 7 for `uses` workloads.
+/// Creates token 7, valid for `uses` workloads.
 async fn make_token(gateway: &Fixture, uses: u32) {
     let id = 7_u64.to_be_bytes();
     let verifier = TokenVerifier(gateway.state.node.mask_verifier(&id, [7; 32]).unwrap());
@@ -216,7 +216,7 @@ async fn make_token(gateway: &Fixture, uses: u32) {
     gateway.state.propose("test", token).await.unwrap();
 }
 
-/// How often the registry was written to, and how much its audit has.
+/// The registry's revision and the length of its audit log.
 fn written(gateway: &Fixture) -> (causeway_model::Revision, usize) {
     let catalog = gateway.state.catalog();
     (catalog.revision(), catalog.audit().len())
@@ -229,7 +229,7 @@ async fn only_the_same_key_may_retry_a_join() {
     let [first, second, other] = [(); 3].map(|()| KeyPair::generate().unwrap());
     assert_eq!(join(&gateway, &first).await, Ok(()));
     let once = written(&gateway);
-    // while a use is left, and when none is
+    // The retry succeeds both before and after the token is used up.
     assert_eq!(join(&gateway, &first).await, Ok(()));
     assert_eq!(written(&gateway), once);
     assert_eq!(join(&gateway, &second).await, Ok(()));
@@ -244,7 +244,7 @@ async fn only_the_same_key_may_retry_a_join() {
         twice,
         "a spent token writes nothing, and pushes nothing out of the audit"
     );
-    // a token that is revoked is so for everybody
+    // A revoked token is refused for every key.
     let id = 7_u64.to_be_bytes().into();
     gateway.state.propose("test", causeway_catalog::RevokeToken { id }).await.unwrap();
     for key in [&first, &other] {
@@ -268,7 +268,7 @@ async fn nothing_is_parsed_before_the_token_proof() {
     gateway.stop().await;
 }
 
-/// A sidecar that asks to serve `payments.shop` at `port`.
+/// A sidecar and its request to serve `payments.shop` on `port`.
 fn asking(gateway: &Fixture, port: &str) -> (AttachedSidecar, Register) {
     let sidecar = AttachedSidecar {
         identity: id(gateway),
@@ -286,7 +286,7 @@ fn asking(gateway: &Fixture, port: &str) -> (AttachedSidecar, Register) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ports_that_a_controller_assigns_may_be_ahead_of_those_of_the_service() {
+async fn controller_assigned_ports_may_differ_from_the_declared_ones() {
     let gateway = start_gateway().await;
     declare(&gateway, 7, "payments.shop").await;
     for (port, source, expected) in [
@@ -319,7 +319,7 @@ async fn without_a_leader_no_registration_is_refused_permanently() {
     gateway.stop().await;
 }
 
-/// Lets the registry know a service of that name.
+/// Declares `service` in the registry.
 async fn declare(gateway: &Fixture, id: u64, service: &str) {
     let services = vec![causeway_catalog::ServiceDeclaration {
         name: service.parse().unwrap(),
@@ -429,9 +429,9 @@ async fn told_trust(sidecar: &mut Sidecar) -> (Vec<String>, Vec<String>) {
     }
 }
 
-/// Each of them fits into a message, and all of them together would not.
+/// Each trust bundle fits in one message, but all of them together do not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_links_with_full_lists_of_revocations_cut_no_sidecar_off() {
+async fn large_revocation_lists_on_many_links_do_not_disconnect_sidecars() {
     let gateway = start_gateway().await;
     let own = gateway.state.node.cluster().trust_domain.to_string();
     let mut expected = vec![own.clone()];
@@ -480,7 +480,7 @@ async fn many_links_with_full_lists_of_revocations_cut_no_sidecar_off() {
     expected.sort();
     let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
     let (mut bundles, mut domains) = told_trust(&mut sidecar).await;
-    // the last of the links may have been seen a little later
+    // The gateway may process the last link slightly later.
     while domains != expected {
         let (more, now) = told_trust(&mut sidecar).await;
         bundles.extend(more);
@@ -489,7 +489,7 @@ async fn many_links_with_full_lists_of_revocations_cut_no_sidecar_off() {
     bundles.sort();
     bundles.dedup();
     assert_eq!(bundles, expected);
-    // a removal takes only a few bytes
+    // Removing a link sends only the list of domains, no bundles.
     gateway
         .state
         .propose("test", causeway_catalog::RemoveLink { cluster: "c3".parse().unwrap() })
@@ -526,7 +526,7 @@ async fn many_links_with_full_lists_of_revocations_cut_no_sidecar_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_workload_that_renewed_is_gone_at_once_when_it_is_revoked() {
+async fn a_renewed_workload_is_evicted_as_soon_as_all_its_keys_are_revoked() {
     let gateway = start_gateway().await;
     let workload = workload(&gateway);
     let mut sidecar = Sidecar::start(&gateway, Some(workload)).await;
@@ -546,7 +546,7 @@ async fn a_workload_that_renewed_is_gone_at_once_when_it_is_revoked() {
     let svid = causeway_identity::Svid::new(issued.chain, new).unwrap();
     let renewed = keys();
     assert!(renewed.len() == 2 && renewed.is_superset(&first) && renewed.contains(svid.key_hash()));
-    // what it registers anew over the same connection loses neither
+    // Registering again on the same connection keeps both keys.
     sidecar.send(register(3)).await;
     assert_eq!(sidecar.registered().await, 3);
     assert_eq!(keys(), renewed);
@@ -556,7 +556,7 @@ async fn a_workload_that_renewed_is_gone_at_once_when_it_is_revoked() {
         subjects: keys.iter().map(|key| RevokedSubject::Key(*key)).collect(),
         ends_at: u64::MAX,
     };
-    // with the older one alone it comes back with the other: it is not gone
+    // If only the older key is revoked, the workload stays alive and reconnects with the newer one.
     gateway.state.propose("test", revoke(&Vec::from_iter(first))).await.unwrap();
     let closed = timeout(SOON, sidecar.client.connection.closed()).await.unwrap();
     assert!(close_reason_text(&closed).contains("revoked"), "{closed}");

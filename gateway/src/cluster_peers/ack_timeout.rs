@@ -61,7 +61,7 @@ impl AckTracker {
 mod tests {
     use super::*;
 
-    /// How many looks it takes until a connection is dead that nobody acknowledges anything on.
+    /// Counts the checks until a connection without new acknowledgments is declared dead.
     fn ticks(tracker: &mut AckTracker) -> u32 {
         let acknowledged = tracker.acknowledged;
         (1..).find(|_| tracker.check(acknowledged)).unwrap()

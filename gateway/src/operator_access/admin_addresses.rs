@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_the_operator_gives_go_first() {
+    fn configured_admin_names_take_precedence() {
         let configured = ["admin.example.org", "10.9.9.9:443"];
         let (external, cert_names) = names("10.0.0.1:7444", &configured, &["10.0.0.2:7443"], &[]);
         assert_eq!(external, "admin.example.org:7444");

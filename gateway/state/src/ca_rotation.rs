@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn many_sidecars_renew_over_a_longer_time() {
+    fn the_renewal_spread_grows_with_the_number_of_sidecars() {
         assert_eq!(renewal_spread(0), Duration::from_millis(500));
         assert_eq!(renewal_spread(50_000), Duration::from_secs(250));
     }

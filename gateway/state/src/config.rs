@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_of_flags_and_file_is_named_at_once() {
+    fn all_flag_and_file_errors_are_reported_together() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("gateway.toml");
         std::fs::write(
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_required_key_with_a_wrong_value_is_one_mistake() {
+    fn an_invalid_required_key_is_reported_once() {
         let wrong = GatewayOptions {
             cluster: Some("IAD".into()),
             region: Some("r".into()),
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_nobody_can_reach_must_be_advertised() {
+    fn a_wildcard_listen_address_requires_an_advertised_one() {
         let base = || GatewayOptions {
             cluster: Some("iad".into()),
             region: Some("r".into()),

@@ -207,7 +207,7 @@ mod tests {
     use crate::fixture::Mounted;
 
     #[test]
-    fn a_good_disk_is_left_as_it_was() {
+    fn the_write_probe_leaves_no_files_behind() {
         let dir = tempfile::tempdir().unwrap();
         check_writable(dir.path()).unwrap();
         std::fs::write(dir.path().join(PROBE_FILE), "of a process that was killed meanwhile")

@@ -193,7 +193,7 @@ mod tests {
             self.dry_runs.handle_catalog(self.at(secs), &self.catalog);
         }
 
-        /// Policy `NAME.shop` with one rule that denies.
+        /// Sets the policy `NAME.shop`, with a single deny rule.
         fn policy(&mut self, secs: u64, name: &str, service: &str, mode: &str) {
             let text = format!(
                 r#"{{"service":"{service}","mode":"{mode}","rules":[{{"action":"deny"}}]}}"#
@@ -219,7 +219,7 @@ mod tests {
         }
     }
 
-    /// One that `rule` of a policy denied a second before it is reported.
+    /// A refusal by `rule` that occurred one second before the report.
     fn refusal(service: &str, rule: Option<(&str, u16)>) -> DryRunRefusal {
         DryRunRefusal {
             service: service.parse().unwrap(),
@@ -241,7 +241,8 @@ mod tests {
         world.report(10, &both);
         let (pay, db) = (("pay.shop".to_owned(), 2), ("db.shop".to_owned(), 2));
         assert_eq!(world.counted(), [db.clone(), pay]);
-        // one for the whole namespace is about both; what was seen before it came does not count
+        // A namespace-wide policy resets both services. Refusals from before it was set do not
+        // count.
         world.policy(20, "c", "*.shop", "dry-run");
         assert!(world.counted().is_empty());
         world.report(20, &both);
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_complete_since_the_last_gateway_was_removed() {
+    fn the_coverage_period_restarts_when_a_gateway_is_removed() {
         let mut world = World::new();
         let counting = |world: &World| world.dry_runs.counts(world.at(60)).for_ms;
         assert_eq!(counting(&world), 60_000);

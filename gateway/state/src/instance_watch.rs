@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_instance_is_gone_after_a_grace_unless_it_appears() {
+    fn an_instance_still_unknown_after_the_grace_period_is_gone() {
         let start = Instant::now();
         let mut watched = WatchedInstances::new(start);
         watched.set(start, ids(&[1, 2, 3]), |id| id.0 == 1);

@@ -35,7 +35,8 @@ mod tests {
         let of = |claimed: &[&str]| differences(&service, &ports(claimed), &declared);
         assert_eq!(of(&["80/grpc"]), ["service pay.shop declares port 80 as http, not as grpc"]);
         assert_eq!(of(&["80/opaque", "81/opaque"]).len(), 2);
-        // without a protocol it is the declared one, and another port is no contradiction
+        // A port without a protocol uses the declared one, and an undeclared port is not a
+        // mismatch.
         let none: [&str; 0] = [];
         assert_eq!(of(&["80", "81/http", "82", "53/udp", "90/grpc"]), none);
     }

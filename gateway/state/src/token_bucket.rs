@@ -67,7 +67,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn a_burst_passes_and_then_one_for_each_period() {
+    fn the_bucket_allows_a_burst_and_then_one_per_period() {
         let start = Instant::now();
         let mut bucket = DebtBucket::new(10 * MS, 5);
         let passed = |bucket: &mut DebtBucket, now| {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn no_cost_overflows() {
+    fn extreme_costs_do_not_overflow() {
         let start = Instant::now();
         let mut bucket = DebtBucket::new(Duration::MAX, u32::MAX);
         bucket.charge(start, u32::MAX);

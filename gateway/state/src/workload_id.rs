@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_of_the_identity_it_was_minted_for_under_any_key_in_use() {
+    fn an_id_verifies_only_for_its_identity_under_any_active_key() {
         let [a, b]: [SpiffeId; 2] =
             ["spiffe://iad.mesh/ns/shop/sa/a", "spiffe://iad.mesh/ns/shop/sa/b"]
                 .map(|id| id.parse().unwrap());

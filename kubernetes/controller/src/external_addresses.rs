@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn node_ports_are_open_for_the_families_of_their_service() {
+    fn node_ports_use_only_the_ip_families_of_their_service() {
         let service = |families: Value| -> Service {
             serde_json::from_value(json!({ "metadata": {}, "spec": { "ipFamilies": families } }))
                 .unwrap()
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_balancer_has_an_address_once_it_is_made() {
+    fn a_load_balancer_has_an_address_once_it_is_provisioned() {
         let service = |ingress: Value| -> Service {
             let ports =
                 json!([{ "port": 7443, "protocol": "TCP" }, { "port": 7443, "protocol": "UDP" }]);

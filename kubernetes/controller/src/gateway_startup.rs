@@ -278,7 +278,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn a_gateway_that_has_run_may_have_the_registry() {
+    fn an_initialized_or_restarted_gateway_pod_counts_as_having_run() {
         let pod = |initialized: &str, gateway: Value| -> Pod {
             let conditions = json!([{ "type": "Initialized", "status": initialized }]);
             let mut container = json!({
@@ -290,7 +290,7 @@ mod tests {
         };
         assert!(!has_run(&pod("False", json!({}))));
         assert!(has_run(&pod("True", json!({}))));
-        // its node was started again, and it is being prepared
+        // The pod's node restarted, and the pod is initializing again.
         assert!(has_run(&pod("False", json!({ "restartCount": 1 }))));
         assert!(has_run(&pod(
             "False",

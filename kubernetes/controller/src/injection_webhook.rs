@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_left_as_they_are_or_refused_with_the_cause() {
+    fn unsuitable_pods_are_skipped_or_refused_with_the_cause() {
         let spec = json!({ "hostNetwork": true, "containers": [{ "name": "app" }] });
         let review_response = ask(&json!({ "metadata": {}, "spec": spec }));
         assert!(review_response["allowed"] == true && review_response["patch"].is_null());

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_is_found_by_its_address() {
+    fn a_network_namespace_is_found_by_its_address() {
         let proc = tempfile::tempdir().unwrap();
         let process = |id: &str, network: &str, address: &str| {
             let path = proc.path().join(id);

@@ -51,7 +51,7 @@ mod tests {
     use crate::admin::tests::gateway;
 
     #[test]
-    fn a_pod_is_ready_once_no_vote_is_missing() {
+    fn a_pod_is_ready_once_no_voter_is_missing() {
         let of = |all: &[(&str, Option<bool>)]| {
             let one = |(registry, alive): &(&str, Option<bool>)| GatewayDetail {
                 registry: (*registry).to_owned(),

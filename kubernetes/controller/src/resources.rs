@@ -544,7 +544,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_objects_are_not_applied_again_at_the_same_time() {
+    fn resyncs_of_many_objects_are_spread_over_time() {
         let stored = |number: u32| {
             let object = json!({
                 "apiVersion": "v1", "kind": "Service",

@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 
 fn run(arguments: &[&str]) -> io::Result<Output> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_causeway-controller"));
-    // as outside of any Kubernetes cluster
+    // Simulate running outside a Kubernetes cluster.
     command.env_clear().env("HOME", "/nonexistent").args(arguments).output()
 }
 

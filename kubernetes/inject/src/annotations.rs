@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelled_annotation_is_refused_with_the_one_that_was_meant() {
+    fn a_misspelled_annotation_is_refused_with_a_suggestion() {
         let error = read("causeway.mesh/exclude-outbound-port", "5432").unwrap_err().to_string();
         assert!(error.contains("did you mean causeway.mesh/exclude-outbound-ports?"), "{error}");
         let error = read("causeway.mesh/zzz", "1").unwrap_err().to_string();

@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_excluded_is_closed() {
+    fn ports_are_closed_unless_excluded() {
         let of = |excluded: &[&str], open: &[u16]| {
             let open_ports = excluded.iter().map(ToString::to_string).collect();
             closed_ports(

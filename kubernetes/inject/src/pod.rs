@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn with_an_agent_the_sidecar_has_its_rules_installed_without_a_privilege() {
+    fn with_a_node_agent_the_sidecar_needs_no_privileges() {
         let settings = InjectionSettings {
             capture: CaptureInstaller::Agent(7449),
             ..InjectionSettings::default()
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_serves_both_families_and_knows_where_services_have_addresses() {
+    fn a_sidecar_is_dual_stack_and_gets_the_service_ips() {
         let service_ips = ["10.96.3.4", "fd00:10:96::7"].map(|ip| ip.parse().unwrap()).to_vec();
         let mut pod = pod(&json!({}));
         add(

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_is_wrong_is_named() {
+    fn the_error_names_the_malformed_workload() {
         let settings = InjectionSettings::default();
         let mut manifests = [json!({ "kind": "Deployment", "metadata": { "name": "web" } })];
         let (workload, error) = inject(&mut manifests, "shop", &settings).unwrap_err();

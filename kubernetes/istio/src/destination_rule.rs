@@ -294,7 +294,8 @@ mod tests {
     use crate::finding::FindingEffect;
     use crate::{IstioSettings, convert};
 
-    /// The rule that a DestinationRule with this policy becomes, and its findings.
+    /// Converts a DestinationRule with this traffic policy. Returns the route rule and the
+    /// findings.
     fn converted(policy: &Value) -> (Value, Vec<(String, FindingEffect)>) {
         let object = json!({
             "apiVersion": "networking.istio.io/v1", "kind": "DestinationRule",
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_go_by_header_cookie_or_caller() {
+    fn session_affinity_uses_a_header_a_cookie_or_the_source() {
         let session =
             |hash: Value| converted(&json!({ "loadBalancer": { "consistentHash": hash } }));
         assert_eq!(

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_read_as_go_and_protobuf_write_it() {
+    fn go_and_protobuf_durations_are_parsed() {
         let rows = [
             ("10s", "10s"),
             ("1.500s", "1s500ms"),

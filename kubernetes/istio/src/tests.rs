@@ -15,7 +15,7 @@ fn virtual_service(name: &str, namespace: &str, host: &str) -> Value {
 fn documents_have_the_names_of_their_objects() {
     let rows = [
         (virtual_service("orders", "shop", "orders"), "orders.shop"),
-        // it is for a service of another namespace
+        // This route targets a service in another namespace.
         (virtual_service("orders", "istio-system", "pay.shop.svc.cluster.local"), "orders-2.shop"),
         (virtual_service("a.b", "shop", "web.shop"), "a-b.shop"),
     ];
@@ -31,7 +31,7 @@ fn documents_have_the_names_of_their_objects() {
 }
 
 #[test]
-fn a_list_is_its_items() {
+fn the_items_of_a_list_are_converted() {
     let items = [virtual_service("a", "shop", "a"), virtual_service("b", "shop", "www.b.org")];
     let list = json!({ "apiVersion": "v1", "kind": "List", "items": items });
     let conversion = convert(&[json!({ "kind": "ConfigMap" }), list], &IstioSettings::default());
@@ -69,7 +69,7 @@ fn every_istio_object_is_converted_or_reported() {
         let findings = convert(&[object], &IstioSettings::default()).findings;
         assert!(findings.iter().any(|finding| finding.effect == FindingEffect::Refused), "{kind}");
     }
-    // malformed ones, too
+    // Malformed objects are reported too.
     for spec in [json!(null), json!([]), json!({ "hosts": 5, "host": 5, "rules": 5, "http": [5] })]
     {
         for (group, kind) in [

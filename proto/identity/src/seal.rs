@@ -113,7 +113,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn only_the_same_key_and_purpose_open() {
+    fn unsealing_needs_the_same_key_and_purpose() {
         let key = SealKey::generate().unwrap();
         let sealed = key.seal(b"secret", b"ca").unwrap();
         assert_eq!(key.open(&sealed, b"ca").unwrap().as_slice(), b"secret");

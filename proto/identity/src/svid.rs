@@ -149,12 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn life_is_counted_from_the_certificate() {
+    fn lifetimes_are_derived_from_the_certificate() {
         let (_, chain, key, now) = issue();
         let svid = Svid::new(chain, key).unwrap();
         assert_eq!(svid.id().to_string(), "spiffe://iad.mesh/causeway/gateway/0000000000000007");
         assert_eq!(svid.not_before(), now - MAX_CLOCK_SKEW);
-        // it lives 5 + 15 minutes, so two thirds end 800 s after it began
+        // The validity is 5 + 15 minutes, so two thirds of it end 800 s after `not_before`.
         assert_eq!(svid.renew_at(), now + Duration::from_secs(500));
         assert_eq!(svid.expires_in(now), Duration::from_secs(900));
         assert_eq!(svid.issued_at(), now);

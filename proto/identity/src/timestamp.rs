@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_read_well_and_never_panic() {
+    fn times_are_formatted_without_panic() {
         assert_eq!(to_rfc3339(from_unix(1_700_000_000)), "2023-11-14T22:13:20Z");
         assert_eq!(distance(from_unix(0), from_unix(7200)), "2 hours");
         assert_eq!(distance(from_unix(9), from_unix(0)), "0 seconds");

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_of_others_may_be_older() {
+    fn external_servers_may_use_older_tls_versions() {
         let suites = external_provider().cipher_suites.clone();
         for version in EXTERNAL_VERSIONS {
             assert!(suites.iter().any(|suite| suite.version().version == version.version));

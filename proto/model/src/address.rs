@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_port_prints_as_it_parses() {
+    fn a_host_port_round_trips() {
         for good in ["127.0.0.1:7443", "[2001:db8::1]:7443", "gw.example.org:1"] {
             assert_eq!(good.parse::<HostPort>().unwrap().to_string(), good);
         }

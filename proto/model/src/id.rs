@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_print_as_they_parse() {
+    fn ids_round_trip() {
         let id = WorkloadId(0xdead_beef);
         assert_eq!(id.to_string().parse::<WorkloadId>().unwrap(), id);
         assert!("".parse::<WorkloadId>().is_err());

@@ -182,7 +182,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_name_prints_as_it_parses(s in "\\PC{0,80}") {
+        fn a_name_round_trips(s in "\\PC{0,80}") {
             if let Ok(name) = s.parse::<ServiceName>() {
                 prop_assert_eq!(name.to_string(), s);
             }

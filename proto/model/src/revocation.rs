@@ -132,7 +132,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn subjects_read_as_they_are_written() {
+    fn subjects_round_trip() {
         let id: SpiffeId = "spiffe://iad.mesh/ns/shop/sa/payments".parse().unwrap();
         let subject = RevokedSubject::Identity(id.clone());
         assert_eq!(subject.to_string(), id.to_string());
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_those_of_the_text_and_never_too_small() {
+    fn the_encoded_length_is_the_text_length_plus_overhead() {
         let id = Revocation {
             subject: "spiffe://iad.mesh/ns/shop/sa/payments".parse().unwrap(),
             issued_before: 9,
@@ -175,7 +175,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_key_prints_as_it_parses(hash: [u8; 32]) {
+        fn a_key_round_trips(hash: [u8; 32]) {
             let subject = RevokedSubject::Key(hash);
             prop_assert_eq!(subject.to_string().parse::<RevokedSubject>().unwrap(), subject);
         }

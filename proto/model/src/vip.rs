@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_has_an_address_of_each_family_and_is_read_back() {
+    fn a_vip_round_trips_through_ipv4_and_ipv6() {
         for number in [1, 0x0001_0203, Vip::MAX] {
             let vip = Vip::new(number).unwrap();
             for ip in [IpAddr::from(vip.v4()), vip.v6().into()] {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn no_other_address_is_taken_for_one() {
+    fn other_addresses_are_not_vips() {
         for ip in [
             "240.0.0.0",
             "240.255.255.255",
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_read_as_it_is_written() {
+    fn a_name_round_trips() {
         for text in ["payments.shop", "payments.shop@phx"] {
             assert_eq!(text.parse::<VipName>().unwrap().to_string(), text);
         }

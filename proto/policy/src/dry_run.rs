@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_comes_the_memory_is_bounded_and_no_service_takes_all_of_it() {
+    fn entries_are_bounded_in_total_and_per_service() {
         let (now, mut tally) = (Instant::now(), DryRunCounter::new(6, 4));
         (0..100).for_each(|caller| tally.add(now, refusal("pay.shop", caller, 1, 0)));
         (0..3).for_each(|caller| tally.add(now, refusal("db.shop", caller, 5, 0)));

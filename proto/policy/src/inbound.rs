@@ -298,7 +298,7 @@ mod tests {
         )
     }
 
-    /// The reason why a stream of opaque bytes is refused; nothing when it is not.
+    /// Returns why an opaque stream is refused, or `None` if it is allowed.
     fn refused(
         policy: &InboundPolicy,
         peer: &str,
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn each_row_of_the_table_is_decided() {
+    fn decisions_depend_on_client_service_and_port() {
         let (own, phx, lhr) = ("spiffe://iad.mesh", "spiffe://phx.mesh", "spiffe://lhr.mesh");
         let rows = [
             (own, "/ns/shop/sa/web", "pay.shop", 80, "allow"),
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_opaque_takes_no_requests() {
+    fn an_opaque_port_refuses_http_requests() {
         let mut policy = policy();
         let (name, caller) =
             (service("pay.shop"), Caller::new("spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap()));
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_name_what_was_asked_for_and_survive_a_round_trip() {
+    fn refusals_name_the_service_and_round_trip() {
         let peer = "spiffe://phx.mesh/ns/shop/sa/web";
         let reason = refused(&policy(), peer, "db.shop", PortKey::udp(5432)).unwrap();
         let text = reason.to_string();
@@ -413,7 +413,7 @@ mod tests {
     const DOMAINS: [&str; 3] = ["iad.mesh", "phx.mesh", "lhr.mesh"];
     const PATHS: [&str; 3] = ["/ns/shop/sa/web", "/causeway/gateway/0000000000000007", "/other"];
 
-    /// The rules of the design, section 10, read off one after the other from flat lists.
+    /// A naive implementation of the rules in section 10 of the design, using flat lists.
     fn reference(
         served: &[(usize, u16)],
         exports: &[(usize, usize)],

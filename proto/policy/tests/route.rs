@@ -1,4 +1,4 @@
-//! A proxy's use of the routes, in virtual time: ten endpoints, of which one fails half of its
+//! Simulates a proxy that uses a route, in virtual time. One of its ten endpoints fails half of its
 //! requests.
 
 use causeway_model::Revision;
@@ -41,15 +41,15 @@ impl Random {
     }
 }
 
-/// Ten endpoints with a breaker each. The first fails half of what it gets.
+/// Ten endpoints, each with a circuit breaker. The first fails half of its requests.
 struct Endpoints {
     breakers: Vec<Breaker>,
     asked: [u32; 10],
 }
 
 impl Endpoints {
-    /// Sends a request to one that takes requests, other than `last`. Returns which one, and
-    /// whether it answered well.
+    /// Sends a request to an available endpoint other than `last`. Returns the endpoint and whether
+    /// the request succeeded.
     fn ask(&mut self, last: Option<usize>, now: Instant, random: &mut Random) -> (usize, bool) {
         loop {
             let at = usize::try_from(random.bits() % 10).unwrap_or_default();
@@ -69,7 +69,7 @@ impl Endpoints {
 }
 
 #[test]
-fn a_failing_endpoint_is_not_seen_by_clients_and_retries_keep_to_their_budget() {
+fn retries_mask_a_failing_endpoint_within_their_budget() {
     let (start, name) = (Instant::now(), "canary.shop".parse::<RouteName>().unwrap());
     let route: Route = serde_json::from_str(ROUTE).unwrap();
     let source = RouteSource { name: &name, created: Revision(1), route: &route };

@@ -143,7 +143,8 @@ mod tests {
 
     const MTU: u16 = 1200;
 
-    /// BBR while it looks for the least round-trip time: four packets, until no more are under way.
+    /// Mimics BBR in ProbeRTT: a window of four packets until the data in flight has drained to
+    /// that size.
     #[derive(Clone)]
     struct Searching(Arc<AtomicU64>);
 
@@ -188,7 +189,7 @@ mod tests {
         };
         assert_eq!(roomy.window(), 32 * 1200);
 
-        // a full window looks to BBR like one of its own, so that its search ends
+        // BBR sees a full window as its own smaller one, so that ProbeRTT can end.
         roomy.on_end_acks(began, roomy.window(), false, Some(1));
         assert_eq!(seen.load(Ordering::Relaxed), 4 * 1200);
 

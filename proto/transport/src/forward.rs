@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_for_one_destination_leave_together_and_keep_sizes_order_and_ecn() {
+    fn batched_datagrams_keep_their_sizes_order_and_ecn() {
         let [a, b] = [
             ForwardSocket::bind_any_port(local(0).ip()).unwrap(),
             ForwardSocket::bind_any_port(local(0).ip()).unwrap(),

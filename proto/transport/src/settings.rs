@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_right_and_are_what_an_empty_section_gives() {
+    fn the_defaults_are_valid_and_match_an_empty_section() {
         let settings = TransportSettings::default();
         assert_eq!(settings.check(), Vec::<String>::new());
         assert_eq!(settings.clamped(), settings);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn control_connections_are_given_up_early_and_never_later_than_data() {
+    fn the_control_idle_timeout_is_short_and_capped_by_the_data_one() {
         let shown = |settings: &TransportSettings| format!("{:?}", settings.control());
         let usual = shown(&TransportSettings::default());
         assert!(usual.contains("max_idle_timeout: Some(4000)"), "{usual}");

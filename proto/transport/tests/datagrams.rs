@@ -10,20 +10,21 @@ use causeway_wire::datagram::{FLOW_PREFIX, FlowId};
 use std::time::Duration;
 use support::{Pair, until};
 
-/// What an Ethernet frame leaves to an application that leaves some room for tunnels.
+/// A typical payload size for an application that leaves room for tunnel headers in an Ethernet
+/// frame.
 const USUAL: usize = 1400;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_payload_of_1400_bytes_fits_once_the_path_is_known() {
+async fn a_payload_of_1400_bytes_fits_after_mtu_discovery() {
     let pair = Pair::connected().await;
     assert_eq!((pair.client.side(), pair.server.side()), (Side::Client, Side::Server));
-    // before the search for the path's size has ended, it takes a stream
+    // Until path MTU discovery finishes, a payload of this size has to use a stream.
     assert!(pair.client.max_datagram_size().is_some_and(|size| size > 1100));
     for connection in [&pair.client, &pair.server] {
         let room = || connection.max_datagram_size().unwrap();
         until("1,400 bytes fit", || room() >= FLOW_PREFIX + USUAL).await;
-        // 1,452 bytes less short header, packet number, tag and the bound of the frame's header:
-        // nothing is left
+        // An exact fit: 1,452 bytes minus the short header, packet number, tag and maximum frame
+        // header.
         assert_eq!(room(), FLOW_PREFIX + USUAL);
     }
     let flow = FlowId(0xffff);
@@ -47,7 +48,7 @@ async fn unread_datagrams_are_bounded_and_the_newest_stay() {
     let most = TransportSettings::default().datagram_receive_buffer as usize;
     let received = || usize::try_from(pair.server.stats().frame_rx.datagram).unwrap();
     let mut sent = 0_usize;
-    // a socket's buffer may lose some of them
+    // Some datagrams may be dropped by the socket buffer.
     while received() < 2 * most / 1000 {
         let mut datagram = vec![0; 1000];
         datagram[..8].copy_from_slice(&sent.to_be_bytes());
@@ -73,7 +74,7 @@ async fn unread_datagrams_are_bounded_and_the_newest_stay() {
         kept.push(usize::from_be_bytes(*got.unwrap().first_chunk().unwrap()));
     }
     assert!(!kept.is_empty() && kept.len() * 1000 <= most, "{} were kept", kept.len());
-    // those that were thrown away came before
+    // The oldest datagrams were the ones dropped.
     let thrown = received() - kept.len();
     assert!(
         kept.is_sorted() && kept[0] >= thrown,

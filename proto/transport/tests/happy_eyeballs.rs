@@ -16,7 +16,7 @@ use tokio::time::timeout;
 /// Longer than any test runs.
 const LONG: Duration = Duration::from_secs(3600);
 
-/// Somebody who takes connections.
+/// Starts a server that accepts connections.
 fn answering(identities: &Identities) -> SocketAddr {
     let tls = QuicServerConfig::try_from(identities.server("pay")).unwrap();
     let config = quinn::ServerConfig::with_crypto(Arc::new(tls));
@@ -43,7 +43,7 @@ async fn an_unresponsive_address_does_not_delay_the_next() {
     let call = |addr| endpoint.connect(addr, cluster(), NodeId::ANY, tls.clone(), NAME);
     let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let (silent, answering) = (silent.local_addr().unwrap(), answering(&identities));
-    // an address of a family that the endpoint does not reach fails at once
+    // An address of a family that the endpoint cannot reach fails immediately.
     let other: SocketAddr = "[::1]:1".parse().unwrap();
     let called = race_connect(vec![other, silent, answering], LONG, call);
     let connection = timeout(Duration::from_secs(10), called).await.unwrap().unwrap();

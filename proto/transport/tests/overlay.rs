@@ -1,4 +1,4 @@
-//! Connections over the overlay, through gateways that come and go.
+//! Overlay connections through gateways that fail and recover.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on must fail")]
 
@@ -40,12 +40,12 @@ async fn two_sidecars_authenticate_each_other_through_gateways() {
     assert_ne!(key, exporter(&pair.server, b"label", b"other").unwrap());
     assert_eq!((pair.a.endpoint.open_connections(), pair.b.endpoint.open_connections()), (1, 1));
 
-    // the same endpoint again: its id is another connection's first flight
+    // A second connection to the same endpoint ID is treated as a new connection.
     let (second, _server) = pair.a.connect(&pair.b, pair.identities.client("a", "b")).await;
     assert_eq!(pair.a.endpoint.open_connections(), 2);
     close(&second, CloseCode::Done, "");
 
-    // the other way round, by a service's handle
+    // Connect in the other direction, using a service handle.
     let destination =
         OverlayDestination::Service { cluster: support::cluster(), handle: ServiceHandle(10) };
     let tls = pair.identities.client("b", "a");
@@ -104,7 +104,8 @@ async fn a_stream_outlives_the_gateway_it_went_through() {
         .unwrap();
     busiest.stopped.store(true, Ordering::Relaxed);
     let stopped = Instant::now();
-    // what was in flight still arrives: the transfer goes on when more than the windows hold has
+    // Data in flight still arrives, so received bytes alone do not prove recovery. Wait for the
+    // failover first.
     until("a gateway in use is missed", || {
         pair.a.overlay.switches() + pair.b.overlay.switches() > 0
     })
@@ -146,7 +147,7 @@ async fn traffic_goes_on_when_the_last_gateway_comes_back() {
 }
 
 #[tokio::test]
-async fn a_gateway_that_was_started_again_is_seen_even_if_no_answer_is_missed() {
+async fn a_gateway_restart_is_detected_without_a_missed_probe() {
     let gateway = FakeGateway::start(1).await;
     let sidecar = Sidecar::start(10, None).with_gateways(&[&gateway]).await;
     let status = || sidecar.overlay.gateways()[0].clone();
@@ -180,7 +181,7 @@ async fn packets_from_unknown_sources_are_dropped_and_counted() {
 }
 
 #[tokio::test]
-async fn answers_with_a_wrong_tag_make_no_gateway_alive() {
+async fn replies_with_a_wrong_tag_do_not_mark_a_gateway_alive() {
     let gateway = FakeGateway::start(1).await;
     gateway.forges.store(true, Ordering::Relaxed);
     let sidecar = Sidecar::start(10, None);
@@ -201,7 +202,7 @@ async fn a_gateway_is_reached_at_its_first_responsive_address() {
     let gateway = FakeGateway::start(1).await;
     let silent = FakeGateway::start(2).await;
     silent.stopped.store(true, Ordering::Relaxed);
-    // dual stack: the gateway is an IPv4 one
+    // A dual-stack socket with an IPv4 gateway.
     let settings = TransportSettings::default();
     let sidecar = Sidecar::start_on("[::]:0", 10, None, &settings);
     sidecar.overlay.set_gateways(vec![OverlayGateway {
@@ -220,7 +221,7 @@ async fn a_direct_path_is_used_only_while_it_responds() {
     let (a, b) = (&pair.a.overlay, &pair.b.overlay);
     let key = exporter(&pair.client, b"direct", b"").unwrap();
     a.set_direct(WorkloadId(11), b.local_addr(), key);
-    // b does not know a's address yet: it answers no probe from there, and a goes on by gateways
+    // b does not have a's address yet, so it ignores a's probes and a keeps using the gateways.
     until("b drops a's probes", || b.metrics().foreign_source.get() > 0).await;
     echo(&pair).await;
     assert!(!a.is_direct(WorkloadId(11)));
@@ -252,7 +253,7 @@ async fn a_direct_path_with_another_key_is_not_used() {
     assert!(!a.is_direct(WorkloadId(11)) && !b.is_direct(WorkloadId(10)));
 }
 
-/// One stream there and back.
+/// Echoes a message over one stream.
 async fn echo(pair: &Pair) {
     let (mut send, mut receive) = pair.client.open_bi().await.unwrap();
     send.write_all(b"ping").await.unwrap();

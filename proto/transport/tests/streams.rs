@@ -33,7 +33,7 @@ impl Message for Note {
 
 async fn streams(pair: &Pair) -> (SendStream, RecvStream) {
     let (mut send, _) = pair.client.open_bi().await.unwrap();
-    // a stream exists for the peer once something was sent on it
+    // The peer sees a stream only after data is sent on it.
     send.write_all(&[0, 0, 0, 4, 0, 9, 0, 1]).await.unwrap();
     let (_, receive) = pair.server.accept_bi().await.unwrap();
     (send, receive)
@@ -51,10 +51,10 @@ async fn messages_arrive_whole_and_unknown_ones_are_skipped() {
         assert_eq!(got.unwrap(), Some(note));
     }
     assert_eq!(reader.skipped(), 1);
-    // too large a message fails before anything is written
+    // An oversized message fails before anything is written.
     let error = writer.send(&Note(vec![7; 2 << 20])).await.unwrap_err();
     assert_eq!(error.reason(), "too-large");
-    // half a message, a reader that gives up, then the rest
+    // A read that is canceled halfway through a message loses no data.
     let bytes = Note(vec![8; 100]).to_frame().unwrap();
     writer.get_mut().write_all(&bytes[..50]).await.unwrap();
     assert!(tokio::time::timeout(Duration::from_millis(50), reader.next::<Note>()).await.is_err());

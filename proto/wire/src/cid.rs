@@ -303,7 +303,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_workload_id_opens_under_its_key_only(
+        fn a_workload_id_decodes_only_with_its_key(
             id in 1u32..=ClusterId::MAX, workload: u64, nonce: u64, key: [u8; 16], other: [u8; 16],
             epoch: u64,
         ) {
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_two_epochs_are_open_at_once_and_the_newest_mints() {
+    fn keys_of_two_epochs_decode_and_the_newest_encodes() {
         let keys = CidKeys::new(cluster(5), [(Epoch(1), [1; 16]), (Epoch(2), [2; 16])]);
         let old = CidKey::new(Epoch(1), [1; 16]).encode(cluster(5), WorkloadId(9), 1);
         assert_eq!(keys.decode(&old), Some(WorkloadId(9)));
@@ -351,7 +351,7 @@ mod tests {
         assert_eq!(cid.to_string(), "3000000100000000000000020000000000000003");
         assert_eq!((cid.node(), cid.random(), cid.handle()), (Some(NodeId(2)), 3, None));
         let cid = CidKey::new(Epoch(0x23), [0; 16]).encode(cluster(1), WorkloadId(0), 0);
-        // AES-128 of the zero block under the zero key (FIPS 197 test vectors)
+        // AES-128 of the zero block with the zero key (FIPS 197 test vectors).
         assert_eq!(cid.to_string(), "1300000166e94bd4ef8a2c3b884cfa59ca342b2e");
     }
 }

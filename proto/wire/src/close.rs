@@ -133,7 +133,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn numbers_and_reasons_are_unique_and_read_back() {
+    fn codes_and_reasons_are_unique_and_round_trip() {
         let numbers: BTreeSet<u32> = CloseCode::ALL.iter().map(|c| c.code()).collect();
         let reasons: BTreeSet<&str> = CloseCode::ALL.iter().map(|c| c.reason()).collect();
         assert_eq!((numbers.len(), reasons.len()), (CloseCode::ALL.len(), CloseCode::ALL.len()));

@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_has_its_header_at_least() {
+    fn a_frame_shorter_than_its_header_is_refused() {
         let parse = |rest: &'static [u8]| Frame::parse(Bytes::from_static(rest));
         assert_eq!(parse(&[0, 7, 0]), Err(CodecError::Length(7)));
         assert_eq!(parse(&[0, 7, 0, 1]), Ok(Frame { kind: 7, version: 1, body: Bytes::new() }));

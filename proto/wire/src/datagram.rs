@@ -152,8 +152,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The payloads of a stream that arrives in `pieces`, and how it ended: in an error, between
-    /// two capsules, or inside one.
+    /// Decodes a stream that arrives in `pieces`. Returns the payloads, and either an error or
+    /// whether the stream ended on a capsule boundary.
     fn read<'a>(
         pieces: impl IntoIterator<Item = &'a [u8]>,
     ) -> (Vec<Bytes>, Result<bool, CapsuleError>) {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_numbers_of_the_standard_are_read() {
+    fn the_rfc_9000_varint_examples_are_decoded() {
         // RFC 9000 appendix A.1
         for (bytes, value) in [
             (&[0xc2, 0x19, 0x7c, 0x5e, 0xff, 0x14, 0xe8, 0x8c][..], 151_288_809_941_952_652),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn every_length_that_a_payload_can_have_is_read_back() {
+    fn payloads_up_to_the_maximum_length_round_trip() {
         for length in [0, 1, 63, 64, 1400, 16_383, 16_384, 65_507, MAX_PAYLOAD] {
             let payload = vec![7; length];
             let mut stream = BytesMut::new();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn other_capsules_are_skipped_and_endless_ones_refused() {
+    fn unknown_capsules_are_skipped_and_oversized_ones_refused() {
         let stream = [0x40, 0x37, 2, 1, 1, 0, 1, 9];
         assert_eq!(read([&stream[..]]), (vec![Bytes::from_static(&[9])], Ok(true)));
         let endless = [0x37, 0x80, 0x01, 0x00, 0x00];
@@ -223,7 +223,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_the_same_in_pieces(
+        fn decoding_does_not_depend_on_chunking(
             bytes in prop::collection::vec(any::<u8>(), 0..300), step in 1usize..20
         ) {
             prop_assert_eq!(read(bytes.chunks(step)), read([&bytes[..]]));

@@ -87,20 +87,20 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn evidence_is_never_shown() {
+    fn evidence_is_redacted_in_debug_output() {
         let signed = SignedEvidence { text: "secret".into(), signature: b"secret".to_vec() };
         assert!(!format!("{signed:?}{:?}", Evidence::from(&signed)).contains("secret"));
     }
 
     proptest! {
         #[test]
-        fn evidence_reads_as_it_was_written(text: String, signature: Vec<u8>) {
+        fn evidence_round_trips(text: String, signature: Vec<u8>) {
             let signed = SignedEvidence { text, signature };
             prop_assert_eq!(Evidence::from(&signed).0.parse::<SignedEvidence>(), Ok(signed));
         }
 
         #[test]
-        fn noise_does_not_panic(noise: String) {
+        fn arbitrary_text_does_not_panic(noise: String) {
             let _ = noise.parse::<SignedEvidence>();
         }
     }

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_reads_as_printed_and_hides_its_secret() {
+    fn a_token_round_trips_and_hides_its_secret() {
         let text = token().to_string();
         assert_eq!(format!(" {text}\n").parse::<JoinToken>().unwrap(), token());
         assert!(!format!("{:?}", token()).contains("[2, 2"));

@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn more_paths_and_longer_ones_than_there_may_be_are_not_read() {
+    fn too_many_or_too_long_paths_are_refused() {
         let read = |routes: &Routes| from_slice::<Routes>(&to_vec(routes).unwrap());
         for (paths, clusters) in [(0, 0), (3, 0), (MAX_PATHS, MAX_PATH)] {
             let said = routes(paths, clusters);

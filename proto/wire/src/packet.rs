@@ -204,7 +204,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn both_readers_agree(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn dcid_agrees_with_the_header_parser(
+            bytes in proptest::collection::vec(any::<u8>(), 0..80)
+        ) {
             if let Ok(header) = PacketHeader::parse(&bytes) {
                 prop_assert_eq!(dcid(&bytes), Some(&header.dcid.0));
             }

@@ -236,7 +236,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_probe_is_read_as_written_and_any_change_breaks_its_tag(
+        fn a_probe_round_trips_and_any_change_breaks_its_tag(
             seq: u64, flags: [bool; 2], at in 0usize..PROBE_LEN, bit in 0u8..8
         ) {
             let key = workload_key(&[1; 32], WorkloadId(5));
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_read_as_written_and_is_not_a_probe() {
+    fn a_reply_round_trips_and_is_not_a_probe() {
         let answer = ProbeReply {
             scope: ProbeScope::Link,
             state: ResponderState::NotReady,

@@ -236,7 +236,7 @@ mod tests {
                         prop_assert_eq!(any, changed.map(|value| *value ^= bits).count() > 0);
                     }
                 }
-                // the copy that a reader holds stays what it was
+                // A reader's clone is not affected by the change.
                 prop_assert!(before.iter().eq(expected.iter()));
                 prop_assert!(map.iter().eq(model.iter()));
             }
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_beside_a_reader_copies_no_more_than_one_value() {
+    fn changing_a_shared_map_copies_at_most_one_value() {
         let mut map: PersistentMap<u32, Counted> = (0..100_000).map(|key| (key, Counted)).collect();
         let reader = map.clone();
         COPIES.set(0);

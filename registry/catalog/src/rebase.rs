@@ -96,7 +96,7 @@ mod tests {
             assert!(applied.outcome.is_ok(), "{:?}", applied.outcome);
         }
         let backup = catalog.clone();
-        // the lost cluster went on to here, and changed whom it trusts on the way
+        // The lost cluster reached this revision and changed its trust bundle after the backup.
         let seen = Revision(1_000);
         let start = Revision(1_000_000);
         catalog.rebase(start);

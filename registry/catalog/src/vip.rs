@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn a_number_follows_from_the_hash_and_is_stable() {
         let mut table = VipTable::default();
-        // what is written here is what every release has to answer: applications keep addresses
+        // Every release must produce these addresses, because applications cache them.
         for (name, ip) in
             [("payments.shop", "240.115.50.95"), ("payments.shop@phx", "240.168.247.110")]
         {
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn names_whose_hashes_collide_have_numbers_of_their_own() {
+    fn names_with_colliding_hashes_get_distinct_vips() {
         let mut at: BTreeMap<u32, VipName> = BTreeMap::new();
         let collision = (0..).find_map(|n| {
             let name = name(n);
@@ -187,14 +187,14 @@ mod tests {
         let (a, b) = (table.allocate(&first).unwrap(), table.allocate(&second).unwrap());
         assert_eq!(b.get(), a.get() % Vip::MAX + 1);
         assert_eq!((table.vip(&first), table.vip(&second)), (Some(a), Some(b)));
-        // whoever asks first has the number
+        // The name that is allocated first gets the number.
         let mut turned = VipTable::default();
         assert_eq!((turned.allocate(&second), turned.allocate(&first)), (Some(a), Some(b)));
         assert_ne!(table, turned);
     }
 
     #[test]
-    fn a_full_space_gives_nothing_and_keeps_what_it_gave() {
+    fn a_full_space_refuses_new_names_and_keeps_existing_ones() {
         let space = VipSpace { numbers: 7, names: 7 };
         let mut table = VipTable::default();
         let given: Vec<Vip> = (0..7).map(|n| table.allocate_in(space, &name(n)).unwrap()).collect();

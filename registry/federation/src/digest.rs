@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_counts() {
+    fn every_field_affects_the_hash() {
         let base = summary();
         let changed = [
             ExportSummary { name: "pay.shops".parse().unwrap(), ..base.clone() },
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn handle_and_content_count() {
+    fn handle_and_content_affect_the_digest() {
         let (a, b) = (ServiceHandle(1), ServiceHandle(2));
         assert_ne!(term(a, 10), term(a, 11));
         assert_ne!(term(a, 10).wrapping_add(term(b, 20)), term(a, 20).wrapping_add(term(b, 10)));

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_endpoint_ids_of_the_peer_are_taken() {
+    fn only_valid_endpoints_of_the_peer_are_accepted() {
         let (mut cache, now) = (cache(), Instant::now());
         let good = endpoint(1, 2, 1, 0);
         let workload = CidKey::new(Epoch(1), [1; 16]).encode(id(2), WorkloadId(9), 1);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded_by_what_is_in_use() {
+    fn the_cache_is_bounded_and_holds_only_used_services() {
         let (mut cache, now) = (cache(), Instant::now());
         let many = (0..100).map(|i| endpoint(i, 2, 1, i)).collect();
         assert_eq!(cache.handle_endpoints(now, told(many)).dropped, 100 - MAX_LINK_ENDPOINTS);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn another_random_half_is_no_change() {
+    fn a_new_random_part_of_a_cid_is_not_a_change() {
         let (mut cache, now) = (cache(), Instant::now());
         assert!(cache.handle_endpoints(now, told(Vec::new())).changed, "none is news, too");
         assert!(cache.handle_endpoints(now, told(vec![endpoint(1, 2, 1, 1)])).changed);

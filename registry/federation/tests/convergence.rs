@@ -122,7 +122,7 @@ impl World {
         });
     }
 
-    /// The peer's services change; a name that was removed may come back under another handle.
+    /// Changes the peer's services. A removed name may return with another handle.
     fn change_services(&mut self) {
         self.dirty = true;
         for _ in 0..=self.rng.below(30) {
@@ -151,7 +151,7 @@ impl World {
         }
     }
 
-    /// A process restarts; now and then its clock was set back, and so is its epoch.
+    /// Restarts a process. Sometimes its clock, and therefore its epoch, goes backward.
     fn restart(&mut self) {
         self.seen.restarts += 1;
         let node = NODES[usize::try_from(self.rng.below(2)).unwrap()];
@@ -173,7 +173,7 @@ impl World {
         self.learn(change.changed);
     }
 
-    /// What a listener that only follows the changes believes.
+    /// Updates the state of a subscriber that sees only change notifications.
     fn learn(&mut self, changed: BTreeSet<causeway_model::ServiceName>) {
         for name in changed {
             match self.imports.by_name(&name) {
@@ -318,7 +318,7 @@ fn run(seed: u64) -> Seen {
     }
     world.hostile = false;
     let healed = world.now;
-    // what the network still holds arrives; the last change is one more of ours
+    // Make one last change, then let the frames still in flight arrive.
     world.change_services();
     while world.now < healed + Duration::from_secs(10) {
         world.step();
@@ -330,7 +330,7 @@ fn run(seed: u64) -> Seen {
 }
 
 #[test]
-fn the_importer_heals_and_keeps_no_ghost() {
+fn the_importer_converges_without_stale_entries() {
     let mut seen = Seen::default();
     let seeds = std::env::var("SEEDS").map_or(8, |count| count.parse().unwrap());
     for seed in 1..=seeds {
@@ -341,7 +341,7 @@ fn the_importer_heals_and_keeps_no_ghost() {
         seen.resumed += run.resumed;
         seen.adopted += run.adopted;
     }
-    // the test reached what it is about
+    // Check that the runs exercised every scenario.
     let counts = [seen.gaps, seen.asked, seen.restarts, seen.resumed];
     assert!(counts.iter().all(|count| *count > 0) && seen.adopted > 0, "{seen:?}");
 }

@@ -59,7 +59,7 @@ fn many(range: std::ops::Range<u64>) -> Vec<ExportSummary> {
     range.map(|handle| offer(handle, &format!("s{handle}"))).collect()
 }
 
-/// A peer with one gateway that says whatever the test wants.
+/// A peer with one gateway that sends arbitrary frames.
 struct Peer {
     now: Instant,
     imports: PeerImports,
@@ -72,7 +72,7 @@ impl Peer {
         peer
     }
 
-    /// A snapshot of one part at epoch 1, revision 10.
+    /// Creates a peer and delivers a single-part snapshot at epoch 1, revision 10.
     fn with(rules: ImportRules, offers: Vec<ExportSummary>) -> (Self, ImportChange) {
         let mut peer = Self::new(rules);
         let change = peer.part(1, 10, 0, true, offers).unwrap();
@@ -129,7 +129,7 @@ fn reasons(change: &ImportChange) -> Vec<&'static str> {
 }
 
 #[test]
-fn identities_of_others_are_refused() {
+fn foreign_and_non_workload_identities_are_refused() {
     let with = |handle, id: &str| ExportSummary {
         identities: vec![offer(0, "x").identities[0].clone(), id.parse().unwrap()],
         ..offer(handle, &format!("s{handle}"))
@@ -152,7 +152,7 @@ fn identities_of_others_are_refused() {
 }
 
 #[test]
-fn more_than_the_cap_is_kept_out_and_counted() {
+fn offers_over_the_cap_are_dropped_and_counted() {
     let (mut peer, change) = Peer::with(ImportRules { max_imports: 100, ..rules() }, many(0..500));
     assert_eq!((peer.imports.len(), change.over_cap, peer.imports.is_over_cap()), (100, 400, true));
     for round in 0..50 {
@@ -160,15 +160,14 @@ fn more_than_the_cap_is_kept_out_and_counted() {
         let change = peer.delta(10 + round, 11 + round, offers, &[]).unwrap();
         assert_eq!((peer.imports.len(), change.over_cap), (100, 500));
     }
-    // refused offers take places as well: they do not grow without bound, and cannot push out what
-    // is lower
+    // Refused offers also count toward the cap, so they are bounded and cannot evict lower handles.
     let bad = |handle| ExportSummary { identities: Vec::new(), ..offer(handle, "bad") };
     peer.delta(60, 61, (5000..5500).map(bad).collect(), &[]).unwrap();
     assert_eq!(peer.imports.len(), 100);
 }
 
 #[test]
-fn more_bytes_than_the_bound_are_kept_out() {
+fn offers_over_the_byte_limit_are_dropped() {
     let long = |n: u64| ExportSummary {
         identities: (0..64)
             .map(|i| {
@@ -184,7 +183,7 @@ fn more_bytes_than_the_bound_are_kept_out() {
 }
 
 #[test]
-fn a_cap_that_shrinks_drops_at_once_and_one_that_grows_fetches() {
+fn lowering_the_cap_drops_offers_and_raising_it_refetches() {
     let (mut peer, _) = Peer::with(rules(), many(0..100));
     let now = peer.now;
     let change = peer.imports.set_rules(now, ImportRules { max_imports: 10, ..rules() });
@@ -201,7 +200,7 @@ fn a_cap_that_shrinks_drops_at_once_and_one_that_grows_fetches() {
 }
 
 #[test]
-fn the_first_of_two_counts() {
+fn the_first_of_two_clashing_offers_wins() {
     let (mut peer, change) =
         Peer::with(rules(), vec![offer(1, "a"), offer(1, "b"), offer(2, "a"), offer(3, "c")]);
     assert_eq!(reasons(&change), ["handle-clash", "name-clash"]);
@@ -213,7 +212,7 @@ fn the_first_of_two_counts() {
 }
 
 #[test]
-fn removal_of_what_was_never_offered_is_nothing() {
+fn removing_unknown_handles_has_no_effect() {
     let (mut peer, _) = Peer::with(rules(), vec![offer(1, "a")]);
     let removed: Vec<u64> = (2..100_000).collect();
     assert!(peer.delta(10, 11, Vec::new(), &removed).unwrap().is_empty());
@@ -221,7 +220,7 @@ fn removal_of_what_was_never_offered_is_nothing() {
 }
 
 #[test]
-fn deltas_that_do_not_connect_change_nothing_and_ask_seldom() {
+fn deltas_with_gaps_change_nothing_and_rarely_request_snapshots() {
     let (mut peer, _) = Peer::with(rules(), vec![offer(1, "a")]);
     let mut asked = 0;
     for round in 0..1000 {
@@ -235,14 +234,14 @@ fn deltas_that_do_not_connect_change_nothing_and_ask_seldom() {
 }
 
 #[test]
-fn snapshot_parts_out_of_order_are_dropped_with_what_came_before() {
+fn an_out_of_order_part_discards_the_partial_snapshot() {
     let mut peer = Peer::new(rules());
     assert!(peer.part(1, 10, 1, false, many(0..100)).is_err());
     assert!(peer.part(1, 10, 0, false, many(0..100)).is_ok());
     assert!(peer.part(1, 10, 2, true, many(100..200)).is_err());
     assert!(peer.part(1, 10, 1, true, many(100..200)).is_err());
     assert!(peer.imports.is_empty());
-    // parts of several snapshots, mixed: only one is being received at a time
+    // Interleaved parts of several snapshots. Only one snapshot is assembled at a time.
     for at in (0..200).map(|round| 10 + round) {
         peer.part(1, at, 0, false, many(0..100)).unwrap();
         assert!(peer.part(1, at + 500, 1, false, many(100..200)).is_err());
@@ -251,7 +250,7 @@ fn snapshot_parts_out_of_order_are_dropped_with_what_came_before() {
 }
 
 #[test]
-fn a_snapshot_without_end_is_a_violation() {
+fn an_endless_snapshot_is_a_violation() {
     let mut peer = Peer::new(ImportRules { max_imports: 50, ..rules() });
     let error =
         (0..=u32::MAX).find_map(|index| peer.part(1, 10, index, false, many(0..8)).err()).unwrap();
@@ -261,7 +260,7 @@ fn a_snapshot_without_end_is_a_violation() {
 }
 
 #[test]
-fn epochs_that_go_back_are_late_at_first_and_never_mixed() {
+fn an_older_epoch_is_ignored_at_first_and_never_mixed_in() {
     let (mut peer, _) = Peer::with(rules(), many(0..5));
     assert!(peer.part(0, 99, 0, true, many(5..9)).unwrap().is_empty());
     assert_eq!(peer.digest(0, 99, 1), DigestAction::Wait);
@@ -276,7 +275,7 @@ fn epochs_that_go_back_are_late_at_first_and_never_mixed() {
 }
 
 #[test]
-fn the_end_of_the_numbers_is_no_end() {
+fn a_peer_recovers_from_the_maximum_epoch_and_revision() {
     let mut peer = Peer::new(rules());
     peer.part(u64::MAX, u64::MAX, 0, true, many(0..5)).unwrap();
     let last = |from, to| Exports {
@@ -290,8 +289,8 @@ fn the_end_of_the_numbers_is_no_end() {
     assert!(peer.say(last(u64::MAX, u64::MAX)).unwrap().is_empty(), "it leads nowhere");
     assert!(peer.say(last(u64::MAX, 0)).unwrap_err().is_violation());
     assert_eq!(peer.digest(u64::MAX, u64::MAX, 1), DigestAction::RequestSnapshot);
-    // the peer is not shut out for ever: a new numbering is believed once this one is not confirmed
-    // any longer
+    // The peer is not locked out forever: a new epoch is accepted once the current one is no longer
+    // confirmed.
     peer.now += Duration::from_secs(5);
     assert_eq!(peer.digest(7, 7, 1), DigestAction::RequestSnapshot);
     peer.part(7, 7, 0, true, many(0..2)).unwrap();
@@ -304,7 +303,7 @@ fn digests_that_never_match_cause_no_storm() {
     let mut asked = 0;
     for second in 0..3600 {
         peer.now += DIGEST_INTERVAL / 10;
-        // a hundred a second, each another one, and each request is answered
+        // Send 100 different digests per second and respond to every snapshot request.
         for wrong in 0..10 {
             if peer.digest(1, 10, 1 + second * 10 + wrong) == DigestAction::RequestSnapshot {
                 asked += 1;
@@ -313,7 +312,7 @@ fn digests_that_never_match_cause_no_storm() {
         }
     }
     assert!((3..12).contains(&asked), "{asked} snapshots in six minutes");
-    // digests of revisions that do not exist
+    // Send digests for revisions that do not exist.
     let mut asked = 0;
     for round in 0..3600 {
         peer.now += DIGEST_INTERVAL / 10;
@@ -322,7 +321,7 @@ fn digests_that_never_match_cause_no_storm() {
     assert!(asked <= 180, "{asked}: one in two seconds at most");
 }
 
-/// What is told of `pay.shop` in cluster iad, which is at iad/a.
+/// Merges the offers for `pay.shop` as seen from cluster iad, in locality iad/a.
 fn merge(local: bool, peers: Vec<PeerOffer>) -> (Vec<String>, Vec<(String, &'static str)>) {
     let own = facts("iad", 1, "iad", "a");
     let local =
@@ -370,7 +369,7 @@ fn a_local_name_is_not_taken_over() {
 }
 
 #[test]
-fn port_sets_that_contradict_are_settled_by_the_order_of_links() {
+fn conflicting_port_sets_are_resolved_by_link_order() {
     let (phx, lhr) = (facts("phx", 2, "iad", "a"), facts("lhr", 3, "lhr", "a"));
     let older = linked(told(&lhr, 1, "80/http"), true, 5);
     let newer = linked(told(&phx, 99, "80/tcp"), true, 6);
@@ -380,7 +379,7 @@ fn port_sets_that_contradict_are_settled_by_the_order_of_links() {
 }
 
 #[test]
-fn made_up_health_does_not_move_an_offer_forward() {
+fn false_health_does_not_raise_the_priority_of_an_offer() {
     let (phx, lhr) = (facts("phx", 2, "phx", "a"), facts("lhr", 3, "iad", "a"));
     let (peer, change) = Peer::with(
         rules(),
@@ -400,8 +399,8 @@ fn made_up_health_does_not_move_an_offer_forward() {
 }
 
 #[test]
-fn a_locality_that_is_claimed_counts_for_nothing() {
-    // it says that all its endpoints run where we are
+fn a_claimed_locality_does_not_affect_the_order() {
+    // The peer claims that all its endpoints are in our locality.
     let here = facts("iad", 1, "iad", "a").locality;
     let (peer, change) =
         Peer::with(rules(), vec![ExportSummary { localities: vec![(here, 1)], ..offer(1, "pay") }]);
@@ -413,7 +412,7 @@ fn a_locality_that_is_claimed_counts_for_nothing() {
 }
 
 #[test]
-fn flapping_offers_cost_what_is_sent() {
+fn flapping_offers_cause_one_event_per_change() {
     let (mut peer, _) = Peer::with(rules(), many(0..500));
     let mut changed = 0;
     for round in 0..1000_u64 {
@@ -427,13 +426,13 @@ fn flapping_offers_cost_what_is_sent() {
 }
 
 #[test]
-fn a_flapping_connection_reorders_nothing_again_and_again() {
+fn a_flapping_connection_is_damped() {
     for stale in
         [StalePolicy::ServeLast, StalePolicy::Fence, StalePolicy::EjectAfter { seconds: 4 }]
     {
         let (mut peer, _) = Peer::with(ImportRules { stale, ..rules() }, many(0..100));
         let (mut events, mut changed) = (0, 0);
-        // a hundred times a second: the connection closes and comes back, and is confirmed
+        // The connection closes, reopens and is confirmed 100 times per second.
         for _ in 0..3000 {
             peer.now += Duration::from_millis(10);
             let closed = peer.imports.handle_closed(peer.now, NODE);
@@ -456,7 +455,7 @@ fn gateways_of_a_peer_that_contradict_each_other_stay_within_the_bounds() {
     let now = Instant::now();
     for node in 1..=MAX_PEER_NODES as u64 {
         imports.handle_open(now, NodeId(node)).unwrap();
-        // each has the same names under other handles
+        // Each gateway offers the same names under different handles.
         let offers = (0..200).map(|n| offer(node * 1000 + n, &format!("s{n}"))).collect();
         let snapshot = Some(SnapshotPart { index: 0, last: true });
         let (from, to) = (Revision(0), Revision(1));

@@ -1,6 +1,6 @@
-//! What an imported service costs in memory, and a cold sync in time: up to 20 linked clusters of
-//! 5,000 services in the normal run, 100 of them with `--ignored`. The figures are printed
-//! (`--nocapture`).
+//! Measures the memory per imported service and the duration of a cold sync. The normal run uses up
+//! to 20 linked clusters of 5,000 services, and `--ignored` uses 100. Run with `--nocapture` to see
+//! the figures.
 
 #![allow(clippy::unwrap_used, unsafe_code, reason = "a test; it counts allocations")]
 
@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The bytes in use, as glibc's allocator hands them out: a header of 8 bytes, in steps of 16, 32
-/// at least.
+/// The bytes in use, modeled on glibc's allocator: an 8-byte header, rounded up to a multiple of
+/// 16, and at least 32.
 static IN_USE: AtomicUsize = AtomicUsize::new(0);
-/// One measurement at a time.
+/// Serializes the measurements.
 static ALONE: Mutex<()> = Mutex::new(());
-/// The most bytes that an imported service may take, all in.
+/// The maximum bytes per imported service, including all overhead.
 const LIMIT: usize = 400;
 
 struct Counting;
@@ -29,11 +29,12 @@ fn cost(layout: Layout) -> usize {
     (layout.size() + 8).next_multiple_of(16).max(32)
 }
 
-// SAFETY: every call is passed on to the system's allocator as it came; the count is beside it.
+// SAFETY: every call is forwarded unchanged to the system allocator. Counting does not affect the
+// allocations.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         IN_USE.fetch_add(cost(layout), Ordering::Relaxed);
-        // SAFETY: the caller keeps the contract, which is the same.
+        // SAFETY: the caller upholds the same contract that `System` requires.
         unsafe { System.alloc(layout) }
     }
 
@@ -56,7 +57,7 @@ fn facts(cluster: u32) -> ClusterFacts {
     }
 }
 
-/// A service as they are: two ports, two identities of its own, endpoints in three zones.
+/// A typical service: two ports, two identities and endpoints in three zones.
 fn summary(cluster: u32, number: u64) -> ExportSummary {
     let name = format!("payments-{number:05}");
     let identity =
@@ -75,7 +76,7 @@ fn summary(cluster: u32, number: u64) -> ExportSummary {
     }
 }
 
-/// What one cluster tells a new connection, as bytes.
+/// The encoded frames that one cluster sends on a new connection.
 fn told(cluster: u32, services: u64) -> Vec<u8> {
     let mut exporter = Exporter::new(Epoch(1));
     let all: BTreeMap<_, _> =
@@ -86,7 +87,7 @@ fn told(cluster: u32, services: u64) -> Vec<u8> {
     frames.chain([digest]).flat_map(|message| message.to_frame().unwrap()).collect()
 }
 
-/// `bytes` arrive from each of `nodes` at the same time, in pieces, as streams deliver them.
+/// Delivers `bytes` from all `nodes` concurrently, in chunks, as streams would.
 fn hear(imports: &mut PeerImports, now: Instant, nodes: &[NodeId], bytes: &[u8]) {
     let mut decoders: Vec<_> = nodes.iter().map(|node| (*node, FrameDecoder::new())).collect();
     for node in nodes {
@@ -115,7 +116,7 @@ fn take(imports: &mut PeerImports, now: Instant, node: NodeId, message: LinkMess
     }
 }
 
-/// The time that this thread has been on a processor: other tests share the machine.
+/// The CPU time of this thread. Wall time is unreliable because other tests share the machine.
 fn worked() -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(stat.split_whitespace().next().unwrap().parse().unwrap())
@@ -126,7 +127,8 @@ struct Measured {
     sync: Duration,
 }
 
-/// `clusters` of `services` each, told by `tellers` gateways each.
+/// Imports `clusters` clusters, each with `services` services and `tellers` gateways that send
+/// them.
 fn measure(clusters: u32, services: u64, tellers: u64) -> Measured {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let mut all = Vec::with_capacity(clusters as usize);
@@ -137,7 +139,7 @@ fn measure(clusters: u32, services: u64, tellers: u64) -> Measured {
         let (start, begun) = (Instant::now(), worked());
         let mut imports = PeerImports::new(ImportRules::new(facts(cluster)));
         let nodes: Vec<NodeId> = (1..=tellers).map(NodeId).collect();
-        // half of what tells them comes at once, the rest later
+        // Half of the gateways send concurrently at first, and the rest later.
         let (first, later) = nodes.split_at(nodes.len().div_ceil(2));
         hear(&mut imports, start, first, &told);
         hear(&mut imports, start, later, &told);

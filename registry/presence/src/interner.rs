@@ -67,7 +67,7 @@ mod tests {
     use crate::row::tests::row;
 
     #[test]
-    fn equal_names_become_one_and_what_is_kept_is_bounded() {
+    fn equal_names_are_shared_and_the_interner_is_bounded() {
         let mut names = NameInterner::default();
         let (mut a, mut b) = (row(1, &["a.b"]), row(2, &["a.b"]));
         let text = |row: &WorkloadRow| row.identity.path().as_ptr();

@@ -57,7 +57,7 @@ mod tests {
         assert!(timeout(Duration::from_secs(1), &mut first).await.is_err());
         notified.insert(1);
         first.await;
-        // also if that came before it was asked for
+        // A signal that arrived before the wait also counts.
         notified.wait_for(2).await;
     }
 

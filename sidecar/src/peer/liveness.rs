@@ -73,7 +73,8 @@ mod tests {
         Duration::from_millis(count)
     }
 
-    /// Looks each 250 ms, as long as `received` says, and tells when the doubt began.
+    /// Polls every 250 ms with the counts from `received`. Returns when the connection became
+    /// suspect, in milliseconds.
     fn doubt(
         mut hearing: ConnectionLiveness,
         start: Instant,
@@ -93,7 +94,7 @@ mod tests {
         hearing.expect_ack(now);
         assert_eq!(doubt(hearing, now, RTT, |_| 7), Some(1000));
         assert_eq!(doubt(hearing, now, ms(500), |_| 7), Some(2000));
-        // what is sent later starts no new clock
+        // Later sends do not restart the timer.
         hearing.expect_ack(now + ms(900));
         assert_eq!(doubt(hearing, now, RTT, |_| 7), Some(1000));
     }
@@ -103,7 +104,7 @@ mod tests {
         let now = Instant::now();
         let mut hearing = ConnectionLiveness::new(7, now);
         assert_eq!(doubt(hearing, now, RTT, |_| 7), Some(3000));
-        // as one whose opening was acknowledged, and whose server takes its time
+        // The header was acknowledged, but the server is slow to respond.
         hearing.expect_ack(now);
         assert_eq!(doubt(hearing, now, RTT, |at| 7 + u64::from(at >= 250)), Some(3250));
         assert_eq!(doubt(hearing, now, RTT, |at| at / 2000), None);
@@ -125,7 +126,7 @@ mod tests {
         let now = Instant::now();
         let mut hearing = ConnectionLiveness::new(7, now);
         hearing.expect_ack(now);
-        // this process was stopped, and what came is still in the socket
+        // This process was paused, so received packets are still in the socket.
         hearing.update(7, now + ms(9000));
         assert!(!hearing.is_suspect(now + ms(9000), RTT, KEEP_ALIVE));
         hearing.update(7, now + ms(9999));
@@ -139,7 +140,7 @@ mod tests {
         let now = Instant::now();
         let mut hearing = ConnectionLiveness::new(7, now);
         hearing.expect_ack(now);
-        // its first answers are lost: the probes at 0.2 and 0.5 s are answered
+        // The first replies are lost, but the probes at 0.2 and 0.5 s get replies.
         assert_eq!(doubt(hearing, now, RTT, |at| if at < 750 { 7 } else { at }), None);
     }
 }

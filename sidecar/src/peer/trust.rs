@@ -165,7 +165,7 @@ impl TrustMonitor {
 
 #[cfg(test)]
 impl TrustMonitor {
-    /// How many connections are watched.
+    /// The number of monitored connections.
     pub(crate) fn monitored(&self) -> usize {
         self.table.lock().len()
     }

@@ -14,7 +14,7 @@ async fn a_message_written_in_parts_is_not_delayed() {
     let (near, _) = listener.accept().await.unwrap();
     let mut at_once = 0;
     for _ in 0..50 {
-        // after an exchange systems wait for something that an acknowledgement can go with
+        // After a request and a response, the kernel starts to delay ACKs.
         near.try_write(b"question").unwrap();
         assert_eq!(&read_tcp(&far).await.unwrap()[..], b"question");
         far.try_write(b"head").unwrap();
@@ -27,7 +27,7 @@ async fn a_message_written_in_parts_is_not_delayed() {
             answer.extend(read_tcp(&near).await.unwrap());
         }
     }
-    // a busy system may take a moment now and then
+    // Allow for occasional delays on a busy machine.
     assert!(at_once > 25, "{at_once}");
 }
 
@@ -65,7 +65,7 @@ async fn a_short_read_clears_readiness_and_later_data_is_noticed() {
         near.readable().await.unwrap();
         let got = loop {
             match try_read_slab(&near, usize::MAX) {
-                // an accepted connection is taken for readable until the first event
+                // An accepted connection counts as readable until the first event.
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     near.readable().await.unwrap()
                 }
@@ -75,7 +75,7 @@ async fn a_short_read_clears_readiness_and_later_data_is_noticed() {
         assert_eq!(got, &text[..]);
         assert!(!is_readable(&near));
     }
-    // a read that was bounded may have left something
+    // A read that hit its limit may have left data behind.
     far.write_all(b"three").await.unwrap();
     near.readable().await.unwrap();
     assert_eq!(try_read_slab(&near, 2).unwrap(), &b"th"[..]);

@@ -90,7 +90,7 @@ mod tests {
         let keys: Vec<&str> = errors.errors.iter().map(|mistake| mistake.key.as_str()).collect();
         assert_eq!(keys, ["token-file", "issuer-ca-file"], "{errors}");
         assert!(errors.to_string().contains("causeway token create"), "{errors}");
-        // a token may be deleted once it was used
+        // A token may be deleted after use.
         std::fs::create_dir(&state).unwrap();
         std::fs::write(state.join("identity.pem"), "").unwrap();
         std::fs::write(&gone, "no token").unwrap();

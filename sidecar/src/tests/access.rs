@@ -26,7 +26,7 @@ fn rule(pair: &Pair, mode: &str, rules: &Value) {
     believing(pair, &json!([]), mode, rules);
 }
 
-/// The same, of a policy that believes the issuers `jwt`.
+/// Like `rule`, with a policy that trusts the issuers in `jwt`.
 fn believing(pair: &Pair, jwt: &Value, mode: &str, rules: &Value) {
     let service = super::mesh::service();
     let policy = json!({ "service": "pay.shop", "mode": mode, "jwt": jwt, "rules": rules });
@@ -59,7 +59,7 @@ async fn a_rule_allows_some_requests_and_explains_denials() {
     );
     let rows = [
         ("GET", "pay.shop", "/public/a", Some("/public/a")),
-        // the application gets the path that the rule saw
+        // The application receives the path that the rule matched.
         ("GET", "pay.shop", "/public/a/..//b?c=/../d", Some("/public/b?c=/../d")),
         ("POST", "pay.shop", "/public/a", None),
         ("GET", "pay.shop", "/admin", None),
@@ -208,7 +208,7 @@ async fn a_rule_matches_end_user_claims() {
         (get("/public"), 200, ""),
         (authorized("/", &forged), 401, "invalid-token"),
         (authorized("/", &late), 401, "invalid-token"),
-        // what is open to all is not open to liars
+        // An invalid token is refused even on a public path.
         (authorized("/public", &late), 401, "invalid-token"),
         (hidden, 401, "invalid-token"),
     ];
@@ -231,7 +231,7 @@ async fn a_rule_matches_end_user_claims() {
     }
     pair.server.shows("causeway_sidecar_requests_total{direction=\"inbound\"} 9").await;
 
-    // bytes that nobody reads could hold any token
+    // Opaque traffic could contain any token, so it is refused.
     believing(&pair, &json!([ann.named()]), "enforce", &json!([{ "action": "allow" }]));
     assert_eq!(send(&pair, get("/")).await.status(), 200);
     let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
@@ -287,7 +287,7 @@ async fn tokens_are_not_verified_without_a_jwt_policy() {
     }
 }
 
-/// A request whose body, and the answer that echoes it, goes on.
+/// An open request with a streaming body, which the response echoes.
 pub(super) struct StreamingCall {
     say: mpsc::Sender<Result<Frame<Bytes>, hyper::Error>>,
     answer: Response<Incoming>,
@@ -314,12 +314,12 @@ impl StreamingCall {
     }
 
     async fn goes_on(&mut self) -> bool {
-        // where the request has ended, so has the answer
+        // If the request has ended, so has the response.
         let _ = self.say.send(Ok(Frame::data("more".into()))).await;
         matches!(timeout(SOON, self.answer.body_mut().frame()).await.unwrap(), Some(Ok(_)))
     }
 
-    /// Waits until it is cut short.
+    /// Waits until the response is aborted.
     pub(super) async fn ends(&mut self) {
         let end = timeout(SOON, self.answer.body_mut().frame()).await.unwrap();
         assert!(matches!(end, Some(Err(_))), "it is cut short, not ended: {end:?}");
@@ -343,7 +343,7 @@ async fn an_open_request_survives_token_expiry_but_not_loss_of_trust() {
     let allowed =
         |groups: &Value| json!([{ "action": "allow", "when": { "claims": { "groups": groups } } }]);
     believing(&pair, &json!([ann.named()]), "enforce", &allowed(&json!(["a", "b"])));
-    // clocks may differ: it is valid for that much longer
+    // The leeway for clock skew extends the token's validity.
     let over = unix_now() + 5;
     let token =
         |group: &str| ann.token(over - causeway_jwt::LEEWAY_SECS, &json!({ "groups": group }));

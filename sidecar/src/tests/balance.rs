@@ -15,8 +15,7 @@ use tokio::time::{sleep, timeout};
 
 const TAGS: [&[u8]; 4] = [b"0", b"1", b"2", b"3"];
 
-/// A client, and servers with the instances 10, 11 and so on, each of which answers with its
-/// number.
+/// A client, and servers with instance IDs from 10 up. Each server replies with its index.
 struct ManyEndpoints {
     client: Node,
     servers: Vec<Node>,
@@ -25,13 +24,13 @@ struct ManyEndpoints {
     clusters: Vec<Cluster>,
 }
 
-/// Servers in the clusters with the places that `places` says; cluster 0 is the client's, and
-/// cluster 1 in the same region.
+/// Starts a server in each cluster that `places` lists. Cluster 0 is the client's, and cluster 1 is
+/// in the same region.
 async fn many(places: &[usize], upstreams: &[SocketAddr]) -> ManyEndpoints {
     many_limited(places, upstreams, "").await
 }
 
-/// The same where the first server has `limits`, as lines of that table.
+/// Like `many`, with `limits` as the first server's `[limits]` table.
 async fn many_limited(places: &[usize], upstreams: &[SocketAddr], limits: &str) -> ManyEndpoints {
     let clusters: Vec<Cluster> = ["iad", "phx", "lhr"]
         .into_iter()
@@ -76,7 +75,7 @@ async fn echoes() -> [SocketAddr; 4] {
     [echo(TAGS[0]).await, echo(TAGS[1]).await, echo(TAGS[2]).await, echo(TAGS[3]).await]
 }
 
-/// Which server answers one connection.
+/// Makes one connection and returns the tag of the server that replied.
 async fn whose(listen: SocketAddr) -> Option<u8> {
     ask(listen, b"").await.ok()?.first().copied()
 }
@@ -102,8 +101,8 @@ async fn equal_endpoints_get_equal_shares() {
     for _ in 0..400 {
         *counts.entry(whose(many.listen).await.unwrap()).or_default() += 1;
     }
-    // how even it is in the long run the simulation shows; here other tests take the processor now
-    // and then
+    // The bound is loose because other tests share the CPU. The simulation checks long-term
+    // evenness.
     let (least, most) = (counts.values().min().unwrap(), counts.values().max().unwrap());
     assert!(counts.len() == 4 && *most <= 3 * least, "{counts:?}");
 }
@@ -124,7 +123,7 @@ async fn a_refusing_endpoint_is_ejected_and_tried_again() {
     }
     assert!(count > 20, "{count}");
     many.client.shows("causeway_sidecar_balance_ejected{service=\"pay.shop\",port=\"80\"} 1").await;
-    // the first, and after half a second and one more second
+    // Once at the start, again after 0.5 s, and again 1 s later.
     let ejections =
         many.client.value("causeway_sidecar_balance_ejections_total{reason=\"refused\"}");
     assert!((1..=4).contains(&ejections), "{ejections} ejections");
@@ -143,7 +142,7 @@ async fn a_refusing_endpoint_is_ejected_and_tried_again() {
     many.client.shows("causeway_sidecar_balance_ejected{service=\"pay.shop\",port=\"80\"} 0").await;
 }
 
-/// An application that hangs: the queue of those whom it has not accepted is full.
+/// A hung application: its accept queue is full.
 fn hung() -> (Socket, std::net::TcpStream) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
@@ -162,7 +161,7 @@ async fn a_hanging_application_is_ejected_without_failed_connections() {
     let mut took = Vec::new();
     while began.elapsed() < Duration::from_secs(4) {
         let asked = Instant::now();
-        // what was said is said again to the other one, for nobody has heard it
+        // The data never reached an application, so it is replayed to the other endpoint.
         assert_eq!(
             ask(many.listen, b"said").await.unwrap(),
             b"0said",
@@ -171,7 +170,7 @@ async fn a_hanging_application_is_ejected_without_failed_connections() {
         );
         took.push(asked.elapsed());
     }
-    // the first, and one after half a second and one more second
+    // Once at the start, again after 0.5 s, and again 1 s later.
     let slow = took.iter().filter(|took| **took >= Duration::from_millis(900)).count();
     assert!((1..=3).contains(&slow) && took.len() > 50, "{slow} slow ones of {}", took.len());
     assert!(many.client.value("causeway_sidecar_balance_ejections_total{reason=\"silent\"}") >= 1);
@@ -188,7 +187,7 @@ async fn an_endpoint_at_its_stream_limit_is_skipped_but_not_ejected() {
         tags.push(timeout(SOON, tcp.read_u8()).await.unwrap().unwrap());
         open.push(tcp);
     };
-    // the more the other one has, the sooner it is this one's turn, however slow it was at first
+    // As load on the other endpoint grows, this one gets picked, however slow it was at first.
     let full = async {
         while !many.client.text().contains("retries_total{reason=\"overloaded\"}") {
             connect().await;
@@ -199,7 +198,7 @@ async fn an_endpoint_at_its_stream_limit_is_skipped_but_not_ejected() {
     for _ in 0..16 {
         connect().await;
     }
-    // only the first waits in vain for room
+    // Only the first connection waits for a free stream.
     assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
     assert_eq!(tags.iter().filter(|tag| **tag == b'0').count(), 2, "{tags:?}");
     assert!(!many.client.text().contains("balance_ejections_total{"), "{}", many.client.text());
@@ -209,7 +208,7 @@ async fn an_endpoint_at_its_stream_limit_is_skipped_but_not_ejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_all_endpoints_are_unhealthy_they_are_tried_and_only_the_first_connection_waits() {
+async fn if_all_endpoints_are_unhealthy_only_the_first_connection_waits() {
     let many = many(&[0, 0], &echoes().await[..2]).await;
     let cluster = &many.clusters[0];
     let ill = |instance| EndpointView { health: Health::Unhealthy, ..cluster.endpoint(instance) };
@@ -222,7 +221,7 @@ async fn when_all_endpoints_are_unhealthy_they_are_tried_and_only_the_first_conn
         assert!(whose(many.listen).await.is_some());
     }
     assert!(began.elapsed() < Duration::from_secs(10), "each waited: {:?}", began.elapsed());
-    // a healthy one gets all
+    // A healthy endpoint gets all traffic.
     many.client.learns(vec![Offer {
         endpoints: vec![ill(10), cluster.endpoint(11)],
         healthy: 1,
@@ -256,8 +255,8 @@ async fn an_unreachable_cluster_fails_over_without_ejections() {
             "it said nothing, so another cluster was tried: {began:?} {ended:?}"
         );
         let took = ended - began;
-        // of the first the other side may have heard before the cut: then it is asked for an
-        // attempt's time, and so is its neighbour
+        // The first connection may have reached the server before the cut. It then waits for one
+        // attempt timeout there and one at the cluster's other endpoint.
         let most = if began < Duration::from_millis(20) { 2500 } else { 1500 };
         assert!(took < Duration::from_millis(most), "{began:?} took {took:?}");
         assert!(
@@ -286,7 +285,7 @@ async fn a_long_transfer_is_classified_as_bulk_while_open() {
     for _ in 0..32 {
         write.write_all(&vec![7; 1 << 20]).await.unwrap();
     }
-    // none of these has ended either
+    // These connections stay open too.
     let mut open = Vec::new();
     let split = async {
         while !many.client.pool.is_split(target) {
@@ -321,7 +320,7 @@ async fn bulk_traffic_gets_an_additional_connection() {
         (2, 2)
     );
     assert!(small.is_usable(), "the other is no duplicate of it");
-    // what is small again has the connection for that
+    // Once transfers are small again, they use the original connection.
     for _ in 0..40 {
         assert_eq!(ask(many.listen, b"small").await.unwrap(), b"small");
     }

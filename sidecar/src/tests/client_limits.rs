@@ -8,7 +8,8 @@ use serde_json::json;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-/// A further caller with the identity of `account`, and where it listens for the test's service.
+/// Starts another client with the identity `account`. Returns it and its listen address for the
+/// test service.
 async fn caller(pair: &Pair, instance: u64, account: &str) -> (Node, SocketAddr) {
     let node = Setup {
         forwarder: &pair.forwarder,
@@ -33,7 +34,7 @@ async fn replicas_of_a_client_share_one_rate_limit() {
     let pair = http_pair(web("a").await.0).await;
     let (_replica, replica) = caller(&pair, 4, "web").await;
     let (_other, other) = caller(&pair, 5, "cart").await;
-    // only the called side has the route: nothing depends on what the caller's does
+    // Only the server's sidecar has the route, so the limit does not depend on the client's.
     let few = json!({ "requestsPerSecond": 1, "burst": 4, "per": "client" });
     learns_rules(
         &pair.server,
@@ -57,7 +58,7 @@ async fn replicas_of_a_client_share_one_rate_limit() {
         assert_eq!(outcome(&mut third, get("/few")).await.0, 200, "another client");
         assert_eq!(outcome(&mut first, get("/")).await.0, 200, "another path");
     }
-    // `/few` by other names
+    // This path normalizes to `/few`.
     let refusal = async {
         loop {
             let response = ask(&mut first, get("/x/..//f%65w")).await;
@@ -72,7 +73,7 @@ async fn replicas_of_a_client_share_one_rate_limit() {
         .map(|name| field(&response, name).to_owned());
     assert_eq!(said, ["rate-limited", "server-sidecar", "1"]);
     all(response).await;
-    // applications read this one in different ways, so that it is for the rules that take all paths
+    // Applications interpret this path in different ways, so only rules without a path match apply.
     assert_eq!(outcome(&mut first, get("/few%2f")).await, (200, String::new()));
     let refusal = async {
         loop {
@@ -101,7 +102,7 @@ async fn the_client_sidecar_does_not_apply_per_client_limits() {
 #[tokio::test]
 async fn a_rate_limited_request_is_not_retried_elsewhere() {
     let pair = http_pair(web("a").await.0).await;
-    // it has room for everybody
+    // This endpoint has no limit.
     let _other = another(&pair, web("b").await.0).await;
     let plenty = json!({ "percent": 100, "minPerSecond": 1000 });
     let retry = json!({

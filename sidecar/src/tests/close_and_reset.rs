@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-/// A connection through the mesh, from both applications' sides.
+/// Opens a connection through the mesh and returns its client and server ends.
 async fn connected(listener: &TcpListener, listen: std::net::SocketAddr) -> (TcpStream, TcpStream) {
     let mut client = TcpStream::connect(listen).await.unwrap();
     client.write_all(b"first").await.unwrap();
@@ -75,7 +75,7 @@ async fn a_reset_crosses_the_mesh_both_ways() {
     drop(server);
     is_reset(&mut client).await;
 
-    // also when this side has finished, so that nobody reads it any more
+    // The reset also propagates after a half-close, when the relay no longer reads that socket.
     let (mut client, mut server) = connected(&listener, pair.listen).await;
     client.shutdown().await.unwrap();
     let mut rest = Vec::new();
@@ -89,13 +89,13 @@ async fn a_reset_crosses_the_mesh_both_ways() {
     pair.server.ended(Inbound, "tcp-reset", 3).await;
 }
 
-/// Closes `tcp` while there is something to read, which is a reset.
+/// Closes `tcp` with unread data, which causes a reset.
 async fn close_unread(tcp: TcpStream) {
     timeout(SOON, tcp.peek(&mut [0])).await.unwrap().unwrap();
     drop(tcp);
 }
 
-/// What comes before a reset.
+/// Reads the data that arrives before a reset.
 async fn last_words(tcp: &mut TcpStream) -> Vec<u8> {
     let mut words = Vec::new();
     let error = timeout(SOON, tcp.read_to_end(&mut words)).await.unwrap().unwrap_err();
@@ -131,7 +131,7 @@ async fn data_sent_before_a_reset_waits_for_a_late_reader() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
-    // it says all that it has, and is reset by what it has not read
+    // The client sends all its data, then causes a reset by closing with unread data.
     server.write_all(b"unread").await.unwrap();
     let words = vec![7; 3 << 20];
     client.write_all(&words).await.unwrap();
@@ -170,7 +170,7 @@ async fn data_of_a_client_that_left_early_is_delivered() {
     }
 }
 
-/// Writes until nobody takes more.
+/// Writes until back-pressure blocks.
 async fn fill(tcp: &mut TcpStream) {
     let chunk = vec![7; 256 << 10];
     while timeout(Duration::from_millis(500), tcp.write(&chunk)).await.is_ok() {}
@@ -224,7 +224,7 @@ async fn fully_received_data_outlives_the_peer_connection() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    // what is left then is in the sockets on the way, and in the stream's window
+    // The remaining data is then in socket buffers and the stream's window.
     tokio::select! {
         () = pair.server.ended(Inbound, "done", 1) => {}
         () = slowly => {}
@@ -270,7 +270,7 @@ async fn a_drain_refuses_new_connections_and_lets_open_ones_finish() {
         (pair, outcome)
     });
     until("the drain", || drain.is_draining()).await;
-    // the only endpoint there is refuses
+    // The only endpoint refuses.
     let refused = ask(client.peer_addr().unwrap(), b"late").await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::ConnectionReset);
     server.write_all(b"still here").await.unwrap();
@@ -296,7 +296,7 @@ async fn clients_that_missed_the_drain_are_served_until_it_closes() {
     pair.client.ended(Outbound, "draining", 1).await;
 }
 
-/// A stream on which nothing was said, to the server of `pair`, which is connected.
+/// Opens an empty stream on the existing connection to the server of `pair`.
 async fn opened(pair: &Pair) -> (Arc<PeerConnection>, RelayStream) {
     let target = PeerTarget::Endpoint(pair.cluster.facts.id, WorkloadId(2));
     let peer = pair.client.pool.up(target).unwrap();
@@ -311,7 +311,7 @@ async fn a_delayed_acceptance_is_sent_with_the_first_data_or_soon_after() {
     let (_client, _server) = connected(&listener, pair.listen).await;
     let metrics = SidecarMetrics::new();
     let mut frames = Vec::new();
-    // a busy machine may let the moment pass now and then
+    // Repeat, because a busy machine may miss the delay window.
     for speaks in [true; 20].into_iter().chain([false]) {
         let (peer, mut stream) = opened(&pair).await;
         let tcp = TcpStream::connect(addr).await.unwrap();
@@ -320,7 +320,7 @@ async fn a_delayed_acceptance_is_sent_with_the_first_data_or_soon_after() {
             AccessLogEntry::for_connection(Outbound, &metrics, pair.client.drain().guard());
         let sent = || peer.connection.stats().frame_tx.stream;
         let before = sent();
-        // the peer takes it for the beginning of a header, and waits for more
+        // The peer treats this as the start of a header and waits for the rest.
         let begun = RelayPrelude {
             rest: vec![100u32.to_be_bytes().to_vec().into()],
             may_delay: true,
@@ -334,7 +334,7 @@ async fn a_delayed_acceptance_is_sent_with_the_first_data_or_soon_after() {
             SOON,
         );
         let word = async {
-            // the connection has its turn before
+            // Let the QUIC connection run first.
             tokio::task::yield_now().await;
             tokio::task::yield_now().await;
             if speaks {
@@ -363,7 +363,7 @@ async fn an_idle_connection_is_reset() {
     let metrics = SidecarMetrics::new();
     let access = AccessLogEntry::for_connection(Outbound, &metrics, pair.client.drain().guard());
     let busy = async {
-        // what is said in time puts it off
+        // Traffic resets the idle timer.
         for _ in 0..3 {
             tokio::time::sleep(LIMIT / 2).await;
             client.write_all(b"x").await.unwrap();

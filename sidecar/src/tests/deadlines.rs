@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
-/// The milliseconds that `fields` say.
+/// Parses the header `name` as milliseconds.
 fn millis(fields: &HeaderMap, name: &http::HeaderName) -> Option<u64> {
     fields.get(name).and_then(|value| value.to_str().ok()?.parse().ok())
 }
@@ -34,7 +34,7 @@ async fn the_application_receives_the_deadline() {
     .await;
     let pair = http_pair(addr).await;
     let mut sender = one(pair.listen).await;
-    // what the route says, what the caller says, and what counts
+    // Route timeout, client timeout, effective timeout.
     for (rule, caller, most) in [
         (None, None, None),
         (Some("5s"), None, Some(5_000)),
@@ -129,7 +129,7 @@ async fn the_server_enforces_the_deadline_without_a_cancellation() {
         let (mut tcp, _) = listener.accept().await.unwrap();
         assert!(tcp.read(&mut [0; 4096]).await.unwrap() > 0);
         *takes.lock().unwrap() = Some(Instant::now());
-        // never answers
+        // Never respond.
         while tcp.read(&mut [0; 4096]).await.is_ok_and(|count| count > 0) {}
         *ends.lock().unwrap() = Some(Instant::now());
     });
@@ -148,8 +148,8 @@ async fn the_server_enforces_the_deadline_without_a_cancellation() {
     until("it is counted", || pair.server.text().contains(counted)).await;
 }
 
-/// An application that needs `WORK` for `/first`, then asks for `/second` at `next` with the fields
-/// that it got, and for that never answers.
+/// An application that spends `WORK` on `/first`, then requests `/second` from `next` with the
+/// deadline headers it received. It never responds to `/second`.
 async fn chain(
     next: Arc<Mutex<Option<SocketAddr>>>,
     seen: Arc<Mutex<Vec<HeaderMap>>>,
@@ -191,7 +191,7 @@ async fn the_next_hop_inherits_the_deadline() {
     let (next, seen) = (Arc::default(), Arc::default());
     let pair = http_pair(chain(Arc::clone(&next), Arc::clone(&seen)).await).await;
     *next.lock().unwrap() = Some(pair.listen);
-    // the second hop has no time of its own
+    // The second hop has no timeout of its own.
     let first =
         json!({ "matches": [{ "path": { "value": "/first" } }], "timeouts": { "request": "4s" } });
     rules(&pair, &json!([first, {}]));
@@ -202,6 +202,6 @@ async fn the_next_hop_inherits_the_deadline() {
     let seen = seen.lock().unwrap();
     let [first, second] = &seen[..] else { panic!("{seen:?}") };
     let left = [first, second].map(|fields| millis(fields, &TIMEOUT_HEADER).unwrap());
-    // however long the first request was on its way, the second had what it left
+    // The second request gets only the time left over from the first.
     assert!(left[0] <= 4_000 && left[1] <= left[0] - 500, "{left:?}");
 }

@@ -8,10 +8,11 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufR
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-/// What an application does with each connection: it reads until this has come, and writes that.
+/// The application's behavior per connection: read until the first string arrives, then write the
+/// second.
 type Script = Arc<Mutex<(String, String)>>;
 
-/// A pair whose application follows a script, and the requests that it read.
+/// A pair whose application follows a script. Also returns the script and the last request read.
 async fn scripted() -> (Pair, Script, Arc<Mutex<String>>) {
     let ((listener, addr), script, heard) =
         (application().await, Script::default(), Arc::default());
@@ -45,8 +46,8 @@ async fn messages_arrive_unchanged() {
     let ok = |fields: &str, body: &str| format!("HTTP/1.1 200 OK\r\n{fields}\r\n{body}");
     let chunked = "transfer-encoding: chunked\r\n";
     let rows = [
-        // what is said, what the application hears of it, what it answers, and what is heard of
-        // that
+        // Request sent, text the application must receive, response sent, text the client must
+        // receive.
         (get(""), "GET / HTTP/1.1\r\n", OK.to_owned(), "\r\n\r\nfine"),
         (
             "GET /q?a>0 HTTP/1.1\r\nhost: a\r\n\r\n".to_owned(),
@@ -117,7 +118,7 @@ async fn an_invalid_response_is_reported() {
     }
 }
 
-/// The lines until an empty one.
+/// Reads up to and including the first empty line.
 async fn head(tcp: &mut (impl AsyncBufRead + Unpin)) -> String {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n")
@@ -155,15 +156,14 @@ async fn a_connection_may_upgrade_after_a_body() {
     let changes =
         "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\nhello";
     *script.lock().unwrap() = ("ping".to_owned(), changes.to_owned());
-    // the application answers when it has the body and what follows it: it is asked for both at
-    // once
+    // The application responds only after it has read the body, so head and body are sent together.
     let said = "POST / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: echo\r\n\
         content-length: 4\r\n\r\nping";
     let got = String::from_utf8(ask(pair.listen, said.as_bytes()).await.unwrap()).unwrap();
     assert!(got.starts_with("HTTP/1.1 101") && got.ends_with("hello"), "{got}");
 }
 
-/// The application closes its connection, and a request meets that on the way.
+/// The application closes its connection while the next request is in flight.
 #[tokio::test]
 async fn a_request_on_a_closed_connection_is_resent() {
     let (listener, addr) = application().await;
@@ -179,7 +179,7 @@ async fn a_request_on_a_closed_connection_is_resent() {
             }
             bodies.push(tcp.read_u8().await.unwrap());
             tcp.write_all(OK.as_bytes()).await.unwrap();
-            // without a word that it will not take another one
+            // Close without sending `connection: close`.
         }
         bodies.len()
     });
@@ -193,8 +193,8 @@ async fn a_request_on_a_closed_connection_is_resent() {
     assert_eq!(timeout(SOON, served).await.unwrap().unwrap(), 200, "each is carried out once");
 }
 
-/// As servers do that refuse a body for its length. The system resets their connection, for most of
-/// the body is unread.
+/// Servers do this when a body is too large. The kernel resets the connection because most of the
+/// body is unread.
 #[tokio::test]
 async fn a_response_arrives_although_the_application_closes_early() {
     let (listener, addr) = application().await;
@@ -229,7 +229,7 @@ async fn a_response_arrives_although_the_application_closes_early() {
     }
 }
 
-/// Its system holds the body back until the head is acknowledged.
+/// Nagle's algorithm delays the application's body until the head is acknowledged.
 #[tokio::test]
 async fn head_and_body_may_be_written_separately() {
     let (listener, addr) = application().await;
@@ -257,11 +257,11 @@ async fn head_and_body_may_be_written_separately() {
         times.push(began.elapsed());
     }
     times.sort_unstable();
-    // systems acknowledge after 40 ms what they have nothing to answer to
+    // A delayed ACK takes 40 ms.
     assert!(times[25] < Duration::from_millis(20), "{times:?}");
 }
 
-/// As scripts do that feed a server and read nothing of what it says.
+/// Scripts do this when they send requests and never read the responses.
 #[tokio::test]
 async fn a_request_arrives_although_its_client_has_reset_the_connection() {
     let (listener, addr) = application().await;
@@ -277,14 +277,14 @@ async fn a_request_arrives_although_its_client_has_reset_the_connection() {
         server.write_all(OK.as_bytes()).await.unwrap();
         timeout(SOON, client.readable()).await.unwrap().unwrap();
         client.write_all(post("second").as_bytes()).await.unwrap();
-        // with something unread
+        // Closing with unread data causes a reset.
         drop(client);
         assert!(head(&mut server).await.starts_with("POST /second"));
         assert_eq!(timeout(SOON, server.read_u8()).await.unwrap().unwrap(), b'x');
     }
 }
 
-/// An application that speaks HTTP/1.1 alone, and answers with the head of the request.
+/// An application that supports only HTTP/1.1 and responds with the request head.
 pub(super) async fn one_version(tcp: TcpStream) {
     let mut tcp = BufReader::new(tcp);
     let asked = head(&mut tcp).await;

@@ -18,8 +18,8 @@ use tokio::time::timeout;
 
 type Asked = (Request<RecvStream>, SendResponse<Bytes>);
 
-/// An application that allows `streams` at once on a connection, and does with the requests of each
-/// what `answer` does. How many connections there were.
+/// An application that allows `streams` concurrent streams per connection and handles requests with
+/// `answer`. Returns its address and a connection counter.
 async fn serving<F: Future<Output = ()> + Send + 'static>(
     streams: u32,
     answer: impl Fn(usize, Asked) -> F + Clone + Send + 'static,
@@ -66,7 +66,7 @@ async fn text(mut response: Response<RecvStream>) -> Result<String, h2::Error> {
     Ok(String::from_utf8(text).unwrap())
 }
 
-/// Answers with `body`; the stream stays open unless it `ends`.
+/// Responds with `body`, and closes the stream if `ends` is set.
 fn answer(asked: &mut SendResponse<Bytes>, body: &str, ends: bool) -> h2::SendStream<Bytes> {
     let mut stream = asked.send_response(Response::new(()), false).unwrap();
     stream.send_data(body.to_owned().into(), ends).unwrap();
@@ -152,7 +152,7 @@ async fn a_reset_keeps_its_code() {
 #[tokio::test]
 async fn a_refused_stream_is_resent() {
     let (addr, connections) = serving(100, |connection, (mut request, mut asked)| async move {
-        // after some of the request was read
+        // Refuse after reading part of the request.
         let data = request.body_mut().data().await;
         if connection == 0 {
             return asked.send_reset(Reason::REFUSED_STREAM);
@@ -170,7 +170,7 @@ async fn a_refused_stream_is_resent() {
     assert_eq!(connections.load(Relaxed), 2);
 }
 
-/// The type and the stream of the next frame (RFC 9113 section 4.1).
+/// Reads a frame and returns its type and stream ID (RFC 9113 section 4.1).
 async fn frame(tcp: &mut TcpStream) -> (u8, u32) {
     let mut head = [0; 9];
     tcp.read_exact(&mut head).await.unwrap();
@@ -180,7 +180,7 @@ async fn frame(tcp: &mut TcpStream) -> (u8, u32) {
     (kind, u32::from_be_bytes(stream))
 }
 
-/// An application that closes its connection after two requests came, and answers only the first.
+/// An application that receives two requests, responds to the first and closes the connection.
 async fn answers_one_of_two(mut tcp: TcpStream) {
     const HEADERS: u8 = 1;
     const GOAWAY: u8 = 7;
@@ -200,11 +200,11 @@ async fn answers_one_of_two(mut tcp: TcpStream) {
     let no_error = [0; 4];
     let goaway = [&[0, 0, 8, GOAWAY, 0, 0, 0, 0, 0], first, &no_error].concat();
     tcp.write_all(&goaway).await.unwrap();
-    // `:status: 200`, which is the eighth of the static table of RFC 7541
+    // `:status: 200`, index 8 in the static table of RFC 7541.
     let answer = [&[0, 0, 1, HEADERS, END_STREAM_AND_HEADERS], first, &[0x88]].concat();
     tcp.write_all(&answer).await.unwrap();
     tcp.shutdown().await.unwrap();
-    // the system resets a connection that is closed with something unread
+    // Closing with unread data would cause a reset.
     let _ = tokio::io::copy(&mut tcp, &mut tokio::io::sink()).await;
 }
 
@@ -238,7 +238,7 @@ async fn requests_after_goaway_are_resent() {
     assert_eq!(answers, ["", "pay"], "one of each connection");
 }
 
-/// As servers of gRPC do that end a call while its client still talks.
+/// gRPC servers do this when they end a call while the client is still sending.
 #[tokio::test]
 async fn a_response_may_complete_before_its_request() {
     let (addr, _) = serving(100, |_, (request, mut asked)| async move {
@@ -253,7 +253,7 @@ async fn a_response_may_complete_before_its_request() {
                     .collect(),
             )
             .unwrap();
-        // which has the client told that nobody reads the rest
+        // This signals to the client that the rest will not be read.
         drop(request);
     })
     .await;

@@ -63,7 +63,7 @@ async fn an_authenticated_connection_is_not_pooled() {
     let (addr, connections) = web("a").await;
     let pair = http_pair(addr).await;
     let mut sender = one(pair.listen).await;
-    // the application says what it was told
+    // The application echoes request headers in its response.
     let fields = [("authorization", "NTLM TlRM"), ("www-authenticate", "Basic, Negotiate")];
     for (count, (name, value)) in fields.into_iter().cycle().take(6).enumerate() {
         let mut request = get("/");

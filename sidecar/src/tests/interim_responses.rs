@@ -18,7 +18,7 @@ async fn talk(addr: SocketAddr) -> StreamingCall {
     BufReader::new(TcpStream::connect(addr).await.unwrap())
 }
 
-/// The next head; empty at the end.
+/// Reads the next head. Empty at end of stream.
 async fn head(tcp: &mut StreamingCall) -> String {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n")
@@ -27,7 +27,7 @@ async fn head(tcp: &mut StreamingCall) -> String {
     head
 }
 
-/// The body of an answer with `head`.
+/// Reads the body of the message with `head`.
 async fn body(tcp: &mut StreamingCall, head: &str) -> Vec<u8> {
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
@@ -35,8 +35,8 @@ async fn body(tcp: &mut StreamingCall, head: &str) -> Vec<u8> {
     body
 }
 
-/// An application that says `early` at once, and its answer of `length` bytes when `goes` has a
-/// permit for it.
+/// An application that sends `early` immediately, then a response of `length` bytes once it gets a
+/// permit from `goes`.
 async fn hinting(early: String, length: usize, goes: &Arc<Semaphore>) -> SocketAddr {
     let ((listener, addr), goes) = (application().await, Arc::clone(goes));
     tokio::spawn(async move {
@@ -69,7 +69,7 @@ fn permits(count: usize) -> Arc<Semaphore> {
 #[tokio::test]
 async fn early_hints_arrive_before_the_response() {
     let goes = permits(0);
-    // what only the mesh says is nobody else's here, either
+    // Mesh headers are stripped from interim responses too.
     let early = HINT.replace("\r\n\r\n", "\r\ncauseway-reason: denied\r\n\r\n");
     let pair = http_pair(hinting(early.repeat(2), 5, &goes).await).await;
     let mut tcp = talk(pair.listen).await;
@@ -88,7 +88,7 @@ async fn early_hints_arrive_before_the_response() {
 
 #[tokio::test]
 async fn early_hints_never_interrupt_another_response() {
-    // more than sockets take while nobody reads
+    // More than the socket buffers hold.
     let length = 8 << 20;
     let pair = http_pair(hinting(HINT.repeat(2), length, &permits(4)).await).await;
     let mut tcp = talk(pair.listen).await;

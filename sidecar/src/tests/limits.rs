@@ -18,7 +18,7 @@ async fn is_refused(listen: SocketAddr) {
 async fn a_stream_beyond_the_limit_is_refused_and_the_next_one_is_not() {
     let pair = pair(echo(b"").await).await;
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"one");
-    // until then it holds its place
+    // The stream holds its permit until it ends.
     pair.server.ended(Inbound, "done", 1).await;
     let full = pair.server.fill_streams();
     is_refused(pair.listen).await;
@@ -32,7 +32,7 @@ async fn a_stream_beyond_the_limit_is_refused_and_the_next_one_is_not() {
 async fn without_descriptors_connections_are_refused_with_that_reason() {
     let pair = pair(echo(b"").await).await;
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"one");
-    // until then it holds its descriptor at both ends
+    // The connection holds a descriptor at each end until it ends.
     pair.client.ended(Outbound, "done", 1).await;
     pair.server.ended(Inbound, "done", 1).await;
     let full = pair.client.fill_descriptors(true);
@@ -56,7 +56,7 @@ async fn a_connection_out_of_the_mesh_takes_a_descriptor_for_each_end() {
     drop(through);
     pair.client.ended(Outbound, "outside", 1).await;
     until("both descriptors are back", || pair.client.descriptors_left() == all).await;
-    // there is one, and it needs two
+    // One descriptor is free, but two are needed.
     let mut rest = pair.client.fill_descriptors(true);
     drop(rest.split(1).unwrap());
     let mut refused = pair.client.captured(echo(b"out").await).await;
@@ -81,7 +81,7 @@ async fn a_peer_without_a_hello_gets_one_stream_and_is_closed() {
     let pair = pair(echo(b"").await).await;
     let connect_without_hello = pair.client.connect_without_hello(&pair.cluster, 2).await;
     let (mut first, _answer) = connect_without_hello.open_bi().await.unwrap();
-    // the length of a message that does not follow
+    // A length prefix without its message.
     first.write_all(&[0, 0, 0, 64]).await.unwrap();
     let second = timeout(SOON, connect_without_hello.open_bi()).await.unwrap();
     assert!(second.is_err(), "a second stream before the hello");
@@ -99,15 +99,15 @@ async fn the_hello_reply_raises_the_stream_limit() {
     let (client, server) =
         tokio::join!(pair.client.connect_without_hello(&pair.cluster, 2), accepted);
     let (member, room) = (&inbound.membership, &inbound.transport);
-    // both are of one cluster, so that either's hello does for the other
+    // Both are in the same cluster, so they can use the same hello.
     let (said, heard) = tokio::join!(
         hello::initiate(&client, member.hello(member.cluster)),
         hello::respond(&server, &domain, member, room),
     );
     said.unwrap();
     heard.unwrap();
-    // it has no more to wait for; the place of the hello's own stream is free again by itself, so
-    // one more proves nothing
+    // Streams must open without waiting. Open several, because the hello's stream frees one slot
+    // anyway.
     let mut open = Vec::new();
     for count in 1..=4 {
         let opened = timeout(Duration::ZERO, client.open_bi()).await;

@@ -48,7 +48,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// What a test waits for at most.
+/// The timeout for any wait in a test.
 pub(super) const SOON: Duration = Duration::from_secs(30);
 const CID_SECRET: [u8; 16] = [7; 16];
 const PROBE_SECRET: [u8; 32] = [9; 32];
@@ -67,17 +67,17 @@ pub(super) fn service() -> ServiceName {
     "pay.shop".parse().unwrap()
 }
 
-/// What the test's service is offered on.
+/// The ports of the test service.
 fn ports() -> PortSet {
     PortSet::try_from(vec!["80".parse().unwrap(), "53/udp".parse().unwrap()]).unwrap()
 }
 
-/// What the clusters call an instance in ENDPOINT ids.
+/// The tag of an instance in ENDPOINT connection IDs.
 fn tag(instance: WorkloadId) -> u64 {
     CidKey::new(Epoch(1), CID_SECRET).endpoint_tag(instance)
 }
 
-/// Says which instances are gone.
+/// Reports which instances are gone.
 #[derive(Default)]
 pub(super) struct FakeDiscovery(Mutex<HashMap<(ClusterId, WorkloadId), CancellationToken>>);
 
@@ -90,7 +90,7 @@ impl FakeDiscovery {
         self.token(cluster.facts.id, WorkloadId(instance)).cancel();
     }
 
-    /// Of an instance that is there again.
+    /// Marks an instance as present again.
     pub(super) fn back(&self, cluster: &Cluster, instance: u64) {
         self.0.lock().unwrap().remove(&(cluster.facts.id, WorkloadId(instance)));
     }
@@ -106,10 +106,10 @@ impl InstanceDiscovery for FakeDiscovery {
     }
 }
 
-/// What is known of services that routes lead to.
+/// The views of the services that routes point to.
 type Others = Arc<Mutex<BTreeMap<VipName, watch::Sender<Option<Arc<ServiceView>>>>>>;
 
-/// A sidecar without a control plane: what that would tell is told by the test.
+/// A sidecar without a control plane. The test supplies its updates.
 pub(super) struct Node {
     pub(super) endpoint: OverlayEndpoint,
     pub(super) overlay: Overlay,
@@ -128,28 +128,28 @@ pub(super) struct Node {
     tasks: Tasks,
 }
 
-/// What a node is made of.
+/// The parameters of a node.
 pub(super) struct Setup<'a> {
     pub(super) forwarder: &'a Forwarder,
     pub(super) cluster: &'a Cluster,
     pub(super) instance: u64,
     pub(super) account: &'a str,
-    /// Whose certificates it believes.
+    /// The clusters whose certificates it trusts.
     pub(super) trusts: &'a [&'a Cluster],
     /// Where the application of the test's service listens.
     pub(super) upstream: Option<SocketAddr>,
-    /// Whether it tells where it can be reached directly.
+    /// Whether it advertises a direct address.
     pub(super) direct: bool,
-    /// How much of one stream its peers may have in flight, in bytes.
+    /// The stream receive window, in bytes.
     pub(super) window: u32,
 }
 
-/// The stream window that is usual.
+/// The default stream window.
 pub(super) const WINDOW: u32 = 2 << 20;
 
 impl Setup<'_> {
-    /// The application takes connections and datagrams on ports of the same number; `limits` are
-    /// lines of that table.
+    /// The application uses the same port number for TCP and UDP. `limits` is the content of the
+    /// `[limits]` table.
     fn config(&self, limits: &str) -> SidecarConfig {
         let serve = |addr| {
             format!(
@@ -184,7 +184,7 @@ impl Setup<'_> {
         self.start_with("").await
     }
 
-    /// A node with `limits`, as lines of that table.
+    /// Starts a node with `limits` as its `[limits]` table.
     pub(super) async fn start_with(self, limits: &str) -> Node {
         let (tasks, config, metrics) = (Tasks::new(), self.config(limits), SidecarMetrics::new());
         let text = Metrics::new();
@@ -314,30 +314,29 @@ impl Setup<'_> {
 }
 
 impl Node {
-    /// What gateways are to be told of dry runs, which they are not.
+    /// Takes the dry-run refusals that would be reported to a gateway.
     pub(super) fn dry_runs(&self) -> Vec<DryRunRefusal> {
         self.inbound.metrics.dry_runs.take().map_or_else(Vec::new, |report| report.refusals)
     }
 
-    /// As if it carried all the inbound streams that it may, while the permit lives.
+    /// Holds all inbound stream permits until the result is dropped.
     pub(super) fn fill_streams(&self) -> OwnedSemaphorePermit {
         fill(&self.inbound.streams)
     }
 
-    /// As if connections of a direction had taken all descriptors, while what is returned lives.
+    /// Holds all descriptors of one direction until the result is dropped.
     pub(super) fn fill_descriptors(&self, outbound: bool) -> OwnedSemaphorePermit {
         let of =
             if outbound { &self.outbound.admission.descriptors } else { &self.inbound.descriptors };
         of.take_all()
     }
 
-    /// How many descriptors are left for connections out of the workload.
+    /// The number of descriptors left for outbound connections.
     pub(super) fn descriptors_left(&self) -> usize {
         self.outbound.admission.descriptors.left()
     }
 
-    /// A connection of the application that was captured on its way to `original`, outside the
-    /// mesh.
+    /// Opens a captured connection whose original destination, `original`, is outside the mesh.
     pub(super) async fn captured(&self, original: SocketAddr) -> TcpStream {
         let (listener, addr) = application().await;
         let (client, accepted) = tokio::join!(TcpStream::connect(addr), listener.accept());
@@ -350,7 +349,7 @@ impl Node {
         client.unwrap()
     }
 
-    /// As if as many peers were connected to it as may be.
+    /// Holds all peer permits until the result is dropped.
     pub(super) fn fill_peers(&self) -> OwnedSemaphorePermit {
         fill(&self.inbound.peers)
     }
@@ -361,14 +360,14 @@ impl Node {
         until(&line, || self.text.encode().contains(&line)).await;
     }
 
-    /// What it is from now on without: whoever connects is the test's to accept.
+    /// Stops the accept loop, so the test can accept peer connections itself.
     pub(super) async fn stop_accepting(&mut self) -> &InboundProxy {
         self.accepting.abort();
         assert!((&mut self.accepting).await.is_err(), "it was accepting");
         &self.inbound
     }
 
-    /// A connection to `server` that says no hello.
+    /// Connects to `server` without sending a hello.
     pub(super) async fn connect_without_hello(&self, cluster: &Cluster, server: u64) -> Connection {
         let rule = ServerRule::OneOf([cluster.id("pay")].into());
         let bundles = &self.inbound.membership.bundles;
@@ -379,7 +378,7 @@ impl Node {
         tokio::time::timeout(SOON, connecting).await.unwrap().unwrap()
     }
 
-    /// A local address that leads to the test's service.
+    /// Opens a local listener for the test service and returns its address.
     pub(super) fn listen(&self) -> SocketAddr {
         let listener = bind_tcp("test", "--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = listener.local_addr().unwrap();
@@ -392,8 +391,8 @@ impl Node {
         addr
     }
 
-    /// Whether it is known at once what `tcp`, which leads to the test's service, speaks, or that
-    /// nobody waits to hear it.
+    /// Whether protocol detection on `tcp`, a connection to the test service, completes or is
+    /// skipped without waiting.
     pub(super) async fn classifies_at_once(&self, tcp: &TcpStream) -> bool {
         let mut route = OutboundRoute {
             service: service(),
@@ -407,7 +406,7 @@ impl Node {
         }
     }
 
-    /// A local address whose datagrams go to `port` of the test's service.
+    /// Opens a local UDP listener for `port` of the test service and returns its address.
     pub(super) fn listen_udp(&self, port: u16) -> SocketAddr {
         let socket = udp::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = socket.local_addr().unwrap();
@@ -425,7 +424,7 @@ impl Node {
         addr
     }
 
-    /// The metric whose name and labels begin with `line`, 0 if there is none.
+    /// The value of the first metric that matches `line`, or 0.
     pub(super) fn metric(&self, line: &str) -> u64 {
         let text = self.text.encode();
         let found = text
@@ -434,19 +433,19 @@ impl Node {
         found.unwrap_or(0)
     }
 
-    /// Tells this sidecar who offers the test's service.
+    /// Sets the offers of the test service.
     pub(super) fn learns(&self, offers: Vec<Offer>) {
         self.view.send_replace(Some(Arc::new(ServiceView { name: service(), offers })));
     }
 
-    /// Tells this sidecar who offers a service that routes lead to.
+    /// Sets the offers of a service that routes point to.
     pub(super) fn learns_of(&self, name: &str, offers: Vec<Offer>) {
         let name: VipName = name.parse().unwrap();
         let view = ServiceView { name: name.service.clone(), offers };
         self.others.lock().unwrap().entry(name).or_default().send_replace(Some(Arc::new(view)));
     }
 
-    /// Tells this sidecar to whom its cluster exports the test's service.
+    /// Sets the clusters that the test service is exported to.
     pub(super) fn exports_to(&self, clusters: &[&Cluster]) {
         let domains: BTreeSet<TrustDomain> =
             clusters.iter().map(|cluster| cluster.facts.trust_domain.clone()).collect();
@@ -482,24 +481,24 @@ impl Node {
         assert!(done.is_ok(), "no {line} in {outcomes:#?}");
     }
 
-    /// Waits until its metrics have `line`.
+    /// Waits until the metrics contain `line`.
     pub(super) async fn shows(&self, line: &str) {
         until(line, || self.text.encode().lines().any(|shown| shown == line)).await;
     }
 
-    /// What the metrics show.
+    /// The metrics as text.
     pub(super) fn text(&self) -> String {
         self.text.encode()
     }
 
-    /// The value of a metric, 0 if it is not shown.
+    /// The value of a metric, or 0 if it is absent.
     pub(super) fn value(&self, name: &str) -> u64 {
         let text = self.text();
         let shown = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         shown.map_or(0, |value| value.parse().unwrap())
     }
 
-    /// The bytes that the tasks of an outbound and of an inbound connection take.
+    /// The sizes of an outbound and an inbound connection task, in bytes.
     pub(super) async fn task_sizes(&self, target: PeerTarget) -> (usize, usize) {
         let (_listener, addr) = application().await;
         let tcp = TcpStream::connect(addr).await.unwrap();
@@ -516,17 +515,17 @@ impl Node {
         (size_of_val(&outbound), size_of_val(&inbound))
     }
 
-    /// Whether this sidecar still believes its peers.
+    /// The monitor that re-evaluates trust in peers.
     pub(super) fn trust(&self) -> &TrustMonitor {
         &self.inbound.membership.trust
     }
 
-    /// Whom this sidecar believes.
+    /// The trust bundles of this sidecar.
     pub(super) fn bundles(&self) -> &BundleStore {
         &self.inbound.membership.bundles
     }
 
-    /// Gives this sidecar another certificate.
+    /// Replaces this sidecar's certificate.
     pub(super) fn renew(&self, svid: Svid) {
         self.outbound.svid.replace(svid);
     }
@@ -535,7 +534,7 @@ impl Node {
         self.outbound.admission.drain.clone()
     }
 
-    /// As a crash: every connection ends at once.
+    /// Simulates a crash by closing all connections at once.
     pub(super) fn crash(&self) {
         self.endpoint.close(CloseCode::GoingAway, "the test is over");
     }
@@ -560,7 +559,7 @@ pub(super) async fn application() -> (TcpListener, SocketAddr) {
     (listener, addr)
 }
 
-/// An application that answers with what it is told, `tag` first.
+/// An application that sends `tag` and then echoes its input.
 pub(super) async fn echo(tag: &'static [u8]) -> SocketAddr {
     let (listener, addr) = application().await;
     tokio::spawn(async move {
@@ -577,7 +576,7 @@ pub(super) async fn echo(tag: &'static [u8]) -> SocketAddr {
     addr
 }
 
-/// Two sidecars of one cluster: the first calls, the second serves `upstream`.
+/// Two sidecars in one cluster: a client, and a server for `upstream`.
 pub(super) struct Pair {
     pub(super) cluster: Cluster,
     pub(super) client: Node,
@@ -598,7 +597,7 @@ pub(super) async fn pair_with(upstream: SocketAddr, direct: bool, window: u32) -
     pair_limited(upstream, direct, window, "").await
 }
 
-/// Both with `limits`, as lines of that table.
+/// A pair with `limits` as the `[limits]` table of both sidecars.
 pub(super) async fn pair_limited(
     upstream: SocketAddr,
     direct: bool,
@@ -627,7 +626,7 @@ pub(super) async fn pair_limited(
     Pair { client, server, listen, cluster, forwarder }
 }
 
-/// Says `text` and nothing more, and returns what comes back until the end.
+/// Sends `text`, half-closes, and returns the whole response.
 pub(super) async fn ask(addr: SocketAddr, text: &[u8]) -> std::io::Result<Vec<u8>> {
     let talk = async {
         let mut tcp = TcpStream::connect(addr).await?;

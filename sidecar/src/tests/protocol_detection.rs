@@ -26,7 +26,7 @@ fn ports(port: &str) -> PortSet {
     vec![port.parse().unwrap()].try_into().unwrap()
 }
 
-/// Has the service's port speak `port` for the caller, at these endpoints.
+/// Declares `port` and these endpoints in the client's view of the service.
 pub(super) fn declare(pair: &Pair, port: &str, endpoints: &[u64]) {
     let mut offer = pair.cluster.offer("pay");
     offer.ports = ports(port);
@@ -34,12 +34,12 @@ pub(super) fn declare(pair: &Pair, port: &str, endpoints: &[u64]) {
     pair.client.learns(vec![offer]);
 }
 
-/// Gives the service, which speaks `port`, a policy with these rules that believes `jwt`.
+/// Gives the service, declared with `port`, a policy that has these rules and trusts `jwt`.
 fn rule(pair: &Pair, port: &str, jwt: &Value, rules: &Value) {
     govern(pair, port, json!({ "service": "pay.shop", "jwt": jwt, "rules": rules }));
 }
 
-/// Gives the service, which speaks `port`, this policy.
+/// Gives the service, declared with `port`, this policy.
 fn govern(pair: &Pair, port: &str, policy: Value) {
     let service = super::mesh::service();
     let policy: Arc<AccessPolicy> = Arc::new(serde_json::from_value(policy).unwrap());
@@ -52,7 +52,7 @@ fn govern(pair: &Pair, port: &str, policy: Value) {
     pair.server.exports.send_replace(Arc::new(policy));
 }
 
-/// An application that says `hello` before it echoes.
+/// An application that sends `hello` and then echoes its input.
 async fn greeter() -> SocketAddr {
     echo(b"hello").await
 }
@@ -93,13 +93,13 @@ async fn other_protocols_arrive_unchanged() {
         b"SET a 1\r\n",
         b"GET",
         b"\r\nGET / HTTP/1.1\r\n\r\n",
-        // for a forward proxy
+        // A request for a forward proxy.
         b"GET http://example.com/x HTTP/1.1\r\nhost: example.com\r\n\r\n",
         b"",
     ] {
         assert_eq!(ask(pair.listen, said).await.unwrap(), said);
     }
-    // what may be half a request is waited for, but not for ever
+    // Detection waits for a possible partial request, but times out.
     let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
     tcp.write_all(b"HELLO").await.unwrap();
     hears(&mut tcp, b"HELLO").await;
@@ -142,12 +142,13 @@ async fn a_server_first_protocol_waits_for_detection_only_once() {
         let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
         hears(&mut tcp, b"hello").await;
         tcp.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-        // whoever was greeted goes on with the one who greeted
+        // After the server has sent data, the connection stays opaque and with that server.
         hears(&mut tcp, b"GET / HTTP/1.1\r\n\r\n").await;
     }
 }
 
-/// A client of HTTP that connects, and says nothing until the application has a connection for it.
+/// An HTTP client that connects and sends nothing until the application has accepted a connection
+/// for it.
 async fn ahead(pair: &Pair, connections: &AtomicUsize) -> http1::SendRequest<Body> {
     let before = connections.load(Relaxed);
     let tcp = TcpStream::connect(pair.listen).await.unwrap();
@@ -191,7 +192,7 @@ async fn a_first_request_may_come_at_any_moment() {
     let pair = pair(web("a").await.0).await;
     for step in 0..100 {
         let (tcp, began) = (TcpStream::connect(pair.listen).await.unwrap(), Instant::now());
-        // while it is waited for, while a stream is opened, or when that is open
+        // The request arrives during detection, while the stream opens, or after that.
         while began.elapsed() < Duration::from_micros(50 * step) {
             yield_now().await;
         }
@@ -243,7 +244,7 @@ async fn an_undetected_connection_ends_like_any_other() {
 }
 
 #[tokio::test]
-async fn rules_for_requests_hold_whatever_a_connection_looks_like() {
+async fn request_rules_cannot_be_bypassed_by_evading_detection() {
     let (addr, connections) = web("a").await;
     let pair = pair(addr).await;
     let allows = json!([{ "action": "allow", "to": [{ "paths": ["/public"] }] }]);
@@ -303,7 +304,7 @@ async fn an_http_only_port_waits_longer_for_the_first_request() {
 async fn requests_are_refused_on_an_opaque_port() {
     let (addr, connections) = web("a").await;
     let pair = pair(addr).await;
-    // the caller's sidecar takes it for a port with requests
+    // The client's sidecar treats the port as HTTP.
     declare(&pair, "80/http", &[2]);
     let policy = json!({
         "service": "pay.shop", "rules": [{ "action": "allow", "to": [{ "methods": ["POST"] }] }]

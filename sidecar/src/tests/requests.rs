@@ -27,8 +27,7 @@ pub(super) fn text(text: impl Into<Bytes>) -> Body {
     Full::new(text.into()).map_err(|never: Infallible| match never {}).boxed()
 }
 
-/// An application that echoes the body, its trailers included, and says in a field what it was
-/// asked.
+/// Echoes the body and trailers, and reports the request line in a header.
 async fn respond(tag: &str, request: Request<Incoming>) -> Response<Body> {
     let asked = format!("{tag} {:?} {} {}", request.version(), request.method(), request.uri());
     let mut fields = request.headers().clone();
@@ -63,7 +62,7 @@ async fn respond(tag: &str, request: Request<Incoming>) -> Response<Body> {
     response
 }
 
-/// Where it listens, and how many connections were made to it.
+/// Starts an HTTP application. Returns its address and a connection counter.
 pub(super) async fn web(tag: &'static str) -> (SocketAddr, Arc<AtomicUsize>) {
     let ((listener, addr), count) = (application().await, Arc::new(AtomicUsize::new(0)));
     let counted = Arc::clone(&count);
@@ -148,7 +147,7 @@ async fn requests_of_one_connection_are_answered_one_by_one() {
     let response = sender.send_request(get("/missing")).await.unwrap();
     assert_eq!(response.status(), StatusCode::NOT_FOUND);
     assert_eq!(all(response).await, "no such thing");
-    // a request may come before the connection of the last one is back
+    // A request may arrive before the previous connection is back in the pool.
     let connections = connections.load(Relaxed);
     assert!(connections <= 5, "the application's connection is kept: {connections}");
     for (node, direction) in [(&pair.client, "outbound"), (&pair.server, "inbound")] {
@@ -237,7 +236,7 @@ async fn mesh_and_identity_headers_cannot_be_forged() {
 }
 
 #[tokio::test]
-async fn the_answer_to_head_has_the_length_and_no_body() {
+async fn a_head_response_has_a_content_length_and_no_body() {
     let (listener, addr) = application().await;
     tokio::spawn(async move {
         let (mut tcp, _) = listener.accept().await.unwrap();
@@ -282,7 +281,7 @@ async fn local_responses_give_the_reason() {
     assert_eq!((response.status().as_u16(), field(&response, "grpc-status")), (200, "14"));
 }
 
-/// An application that hangs up after each answer, without having said so.
+/// An application that closes the connection after each response, without `connection: close`.
 async fn fickle() -> SocketAddr {
     let (listener, addr) = application().await;
     tokio::spawn(async move {
@@ -343,7 +342,7 @@ async fn requests_of_one_connection_are_spread_over_the_endpoints() {
     assert!(counts.iter().all(|count| *count > 100), "{counts:?}");
 }
 
-/// An application that hangs up on each request.
+/// An application that closes the connection on each request.
 pub(super) async fn crashing() -> (SocketAddr, Arc<AtomicUsize>) {
     let ((listener, addr), count) = (application().await, Arc::new(AtomicUsize::new(0)));
     let counted = Arc::clone(&count);
@@ -380,7 +379,8 @@ async fn a_request_without_a_host_is_refused() {
     );
 }
 
-/// An application that reads requests and never answers; how many it read.
+/// An application that reads requests and never responds. Returns its address and a request
+/// counter.
 async fn silent() -> (SocketAddr, Arc<AtomicUsize>) {
     let ((listener, addr), count) = (application().await, Arc::new(AtomicUsize::new(0)));
     let counted = Arc::clone(&count);
@@ -421,10 +421,10 @@ async fn an_idempotent_request_is_retried_when_its_endpoint_is_gone() {
     assert_eq!(said, (503, "going-away", "client-sidecar"));
 }
 
-/// The application takes a request on a connection that it keeps, and ends: nobody listens where
-/// the request is sent again.
+/// The application receives a request on a pooled connection and exits, so the resend finds the
+/// port closed.
 #[tokio::test]
-async fn a_request_goes_to_another_endpoint_when_the_application_of_the_first_ends() {
+async fn a_request_fails_over_when_its_application_exits() {
     let (listener, addr) = application().await;
     let pair = http_pair(addr).await;
     let (end, ended) = oneshot::channel::<()>();
@@ -463,7 +463,7 @@ async fn a_body_of_unknown_length_arrives_with_whatever_method() {
 
 #[tokio::test]
 async fn a_request_is_cancelled_when_its_client_leaves() {
-    // an application that takes everything and says nothing
+    // An application that reads everything and never responds.
     let (listener, addr) = application().await;
     let (left, mut gone) = mpsc::channel(8);
     tokio::spawn(async move {

@@ -25,12 +25,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// These are the rules of the test's service from now on, for its caller.
+/// Sets the route rules of the test service in the client's sidecar.
 pub(super) fn rules(pair: &Pair, rules: &Value) {
     learns_rules(&pair.client, rules);
 }
 
-/// The same for one of its sidecars, or another caller.
+/// Sets the route rules of the test service in `node`.
 pub(super) fn learns_rules(node: &Node, rules: &Value) {
     let spec = json!({ "parentRefs": [{ "name": "pay.shop" }], "rules": rules });
     let route = Arc::new(Route::from_json(&spec.to_string()).unwrap());
@@ -61,7 +61,7 @@ pub(super) async fn ask(
     timeout(SOON, sender.send_request(request)).await.unwrap().unwrap()
 }
 
-/// The status and the reason, if the mesh answered.
+/// Sends a request. Returns the status, and the reason if the mesh generated the response.
 pub(super) async fn outcome(
     sender: &mut SendRequest<Body>,
     request: Request<Body>,
@@ -168,7 +168,7 @@ async fn filters_modify_requests_and_responses() {
     all(response).await;
     assert_eq!(outcome(&mut sender, get("/else")).await, (404, "no-route".into()));
     assert_eq!(outcome(&mut sender, get("/a%2fb")).await, (400, "bad-path".into()));
-    // without a route everything passes as it is
+    // Without a route, requests pass unchanged.
     pair.client.routes.send_replace(Arc::default());
     let response = ask(&mut sender, get("/else//x")).await;
     assert_eq!(field(&response, "x-asked"), "a HTTP/1.1 GET /else//x");
@@ -178,15 +178,15 @@ async fn filters_modify_requests_and_responses() {
 async fn a_path_that_no_rule_matches_on_arrives_unchanged() {
     let pair = http_pair(web("a").await.0).await;
     rules(&pair, &json!([{}]));
-    // the second one has no normal form
+    // The second path cannot be normalized.
     for path in ["/a//%7eb/../c", "/a//%7eb/%2f/../c"] {
         let response = ask(&mut one(pair.listen).await, get(path)).await;
         assert_eq!(field(&response, "x-asked"), format!("a HTTP/1.1 GET {path}"));
     }
 }
 
-/// An application that answers what `answer` says to the n-th request, after that time. Counts
-/// them.
+/// An application that responds to the nth request with the delay and status from `answer`. Returns
+/// its address and a request counter.
 pub(super) async fn scripted(
     answer: impl Fn(usize, &Request<Incoming>) -> (Duration, u16) + Clone + Send + Sync + 'static,
 ) -> (SocketAddr, Arc<AtomicUsize>) {
@@ -221,7 +221,7 @@ pub(super) async fn scripted(
 
 #[tokio::test]
 async fn failures_are_retried_as_the_rule_allows() {
-    // every second one fails
+    // Every other request fails.
     let (addr, asked) =
         scripted(|count, _| (Duration::ZERO, if count % 2 == 0 { 503 } else { 200 })).await;
     let pair = http_pair(addr).await;
@@ -230,7 +230,7 @@ async fn failures_are_retried_as_the_rule_allows() {
     let mut sender = one(pair.listen).await;
     let mut tries = async |request| {
         let before = asked.load(Relaxed);
-        // begins with a failure
+        // Make the first attempt fail.
         asked.store(before + before % 2, Relaxed);
         let before = asked.load(Relaxed);
         let (status, reason) = outcome(&mut sender, request).await;
@@ -302,12 +302,12 @@ async fn a_stalled_response_body_ends_at_the_timeout() {
     let mut stays = begun(json!({ "backendRequest": "200ms" })).await;
     let mut ends = begun(json!({ "backendResponse": "200ms" })).await;
     assert!(timeout(SOON, ends.frame()).await.unwrap().unwrap().is_err());
-    // which began before the other one
+    // This response started earlier and is still open.
     assert!(stays.frame().now_or_never().is_none());
 }
 
 #[tokio::test]
-async fn the_deadline_of_a_call_goes_on_to_the_next_hop() {
+async fn a_grpc_deadline_is_propagated_to_the_next_hop() {
     let pair = http_pair(web("a").await.0).await;
     let mut sender = one(pair.listen).await;
     let call = |timeout| {
@@ -408,7 +408,7 @@ async fn concurrent_requests_are_limited() {
     assert_eq!(slow.await.unwrap().0, 200);
     assert_eq!(outcome(&mut second, get("/")).await.0, 200);
 
-    // one more may wait until the first is over
+    // One more request may queue until the first completes.
     rules(&pair, &json!([{ "circuitBreaker": { "maxRequests": 1, "maxPendingRequests": 1 } }]));
     asked.store(0, Relaxed);
     let (mut first, mut third) = (one(pair.listen).await, one(pair.listen).await);

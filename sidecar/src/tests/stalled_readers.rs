@@ -9,31 +9,30 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
-/// How much one stream may have unread, in bytes.
+/// The stream receive window, in bytes.
 const WINDOW: u32 = 64 << 10;
-/// A connection has room for 16 of them.
+/// The connection window holds 16 stream windows.
 const ROOM: &str =
     "[transport]\nstream-receive-window = 65536\nconnection-receive-window = 1048576";
 const STALLED: usize = 40;
-/// What is done on a new connection takes no longer beside them.
+/// The time limit for an exchange on a new connection while others are stalled.
 const QUICK: Duration = Duration::from_secs(2);
 
-/// A socket that takes few bytes which nobody reads.
+/// A socket with a small receive buffer.
 fn short() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
     socket
 }
 
-/// Writes for ever, and counts what was taken.
+/// Writes forever and counts the bytes written.
 async fn flood(mut to: impl AsyncWrite + Unpin, moved: Arc<AtomicU64>) {
     while let Ok(count) = to.write(&[7; 4096]).await {
         moved.fetch_add(count as u64, Relaxed);
     }
 }
 
-/// An application that does what the first byte says: it talks for ever, reads nothing, or says
-/// back what it is told.
+/// An application whose behavior depends on the first byte: send forever, read nothing, or echo.
 async fn application(moved: &Arc<AtomicU64>) -> SocketAddr {
     let socket = short();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -61,7 +60,7 @@ async fn application(moved: &Arc<AtomicU64>) -> SocketAddr {
     addr
 }
 
-/// Waits until nothing moves any more.
+/// Waits until no more data moves.
 async fn stalled(moved: &AtomicU64) {
     let wait = async {
         let mut before = 0;
@@ -92,7 +91,7 @@ async fn stalled_downloads_block_no_other_stream() {
     }
     stalled(&moved).await;
     goes_on(&pair).await;
-    // they go on where they were
+    // The stalled downloads resume.
     for tcp in &mut paused {
         timeout(SOON, tcp.read_exact(&mut vec![0; 512 << 10])).await.unwrap().unwrap();
     }
@@ -124,7 +123,8 @@ async fn a_stalled_reader_receives_everything_when_it_resumes() {
     let (mut server, _) = timeout(SOON, listener.accept()).await.unwrap().unwrap();
     let (mut said, mut heard, mut buffer) = (5, 0, vec![0; 1 << 20]);
     for _ in 0..5 {
-        // in small pieces, so that the relay has looked for more in vain when it finds no room
+        // Write small pieces, so the relay has drained the socket by the time flow control blocks
+        // it.
         while let Ok(written) = timeout(Duration::from_millis(200), client.write(&[7; 4096])).await
         {
             said += written.unwrap();

@@ -28,7 +28,7 @@ async fn a_connection_that_the_peer_forgot_is_replaced() {
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"=one");
     let first = up(&pair).unwrap();
     pair.forwarder.cut(true);
-    // its goodbye is lost, and with it all that it knows of the connection
+    // The server drops its connection state, and its close message is lost.
     pair.server.gone.report_gone(&pair.cluster, 1);
     until("the server's end of the connection", || pair.server.endpoint.open_connections() == 0)
         .await;
@@ -38,7 +38,7 @@ async fn a_connection_that_the_peer_forgot_is_replaced() {
     until("the doubt", || up(&pair).is_none()).await;
     assert!(first.connection.close_reason().is_none(), "QUIC knows nothing of it");
     pair.forwarder.cut(false);
-    // whoever said nothing moves over, and nobody comes to the old one any more
+    // A stream that sent no data moves to a new connection, and new streams avoid the old one.
     assert_eq!(read_one(&mut waits).await, b'=');
     assert!(began.elapsed() < Duration::from_secs(5), "within its deadline: {:?}", began.elapsed());
     assert_eq!(ask(pair.listen, b"two").await.unwrap(), b"=two");
@@ -66,7 +66,7 @@ async fn streams_of_a_suspect_connection_continue_when_it_recovers() {
     assert_eq!(read_one(&mut old).await, b'2');
     drop((old, waits));
     pair.client.ended(Outbound, "done", 2).await;
-    // at most one is left of the old and the new
+    // Only one of the old and new connections remains.
     until("the end of one", || pair.client.endpoint.open_connections() == 1).await;
     assert_eq!(ask(pair.listen, b"two").await.unwrap(), b"=two");
 }

@@ -81,7 +81,7 @@ async fn a_slow_reader_holds_up_the_writer() {
     let mut client = TcpStream::connect(pair.listen).await.unwrap();
     let chunk = pattern(64 << 10);
     let mut taken = 0;
-    // as long as something moves within a second there is still room somewhere
+    // A write that completes within a second means some buffer still has room.
     while let Ok(written) = timeout(Duration::from_secs(1), client.write(&chunk)).await {
         taken += written.unwrap();
         assert!(taken < 64 << 20, "the mesh holds {taken} bytes for a reader that reads nothing");
@@ -124,8 +124,7 @@ async fn a_thousand_streams_share_one_connection() {
         (pair.client.endpoint.open_connections(), pair.server.endpoint.open_connections()),
         (1, 1)
     );
-    // what waits is the relay, on both sides: a stream that is idle holds little more than its
-    // state
+    // An idle stream holds little more than the relay's state, on both sides.
     let sizes = pair.client.task_sizes(target).await;
     assert!(sizes.0 < 4096 && sizes.1 < 4096, "{sizes:?}");
     drop(open);
@@ -164,7 +163,7 @@ async fn connections_spread_over_endpoints_and_move_when_one_ends() {
     let mut offer = pair.cluster.offer("pay");
     offer.endpoints = vec![pair.cluster.endpoint(2), pair.cluster.endpoint(3)];
     pair.client.learns(vec![offer]);
-    // the second connection begins to warm up the other endpoint
+    // The second connection starts to warm up the other endpoint.
     until_spread(pair.listen).await;
     third.crash();
     drop(third);
@@ -184,7 +183,7 @@ async fn until_spread(listen: std::net::SocketAddr) {
     timeout(SOON, ask).await.unwrap();
 }
 
-/// As small as it may be: the header and what is sent before the answer are more.
+/// The minimum window. The header plus the data sent before the reply exceed it.
 const SMALL: u32 = 64 << 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

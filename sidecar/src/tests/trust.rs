@@ -71,7 +71,7 @@ async fn another_cluster_needs_an_export() {
     server.write_all(b"y").await.unwrap();
     timeout(SOON, client.read_exact(&mut [0])).await.unwrap().unwrap();
 
-    // what runs is cut when the export is withdrawn
+    // Withdrawing the export resets open connections.
     let withdrawn = Instant::now();
     two.server.exports_to(&[]);
     let error = timeout(SOON, client.read(&mut [0])).await.unwrap().unwrap_err();
@@ -83,7 +83,7 @@ async fn another_cluster_needs_an_export() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn first_contact_by_service_is_kept_for_the_endpoint_that_answered() {
+async fn a_connection_dialed_by_service_is_reused_for_its_endpoint() {
     let two = two(echo(b"").await).await;
     two.server.exports_to(&[&two.iad]);
     assert_eq!(ask(two.listen, b"one").await.unwrap(), b"one");
@@ -103,7 +103,7 @@ async fn a_server_that_may_not_serve_is_not_used() {
     is_refused(pair.listen).await;
     pair.client.ended(Outbound, "tls-failed", 1).await;
 
-    // a connection that stands is judged again for every stream
+    // An existing connection is re-authorized for every stream.
     offer.identities = vec![pair.cluster.id("pay")];
     pair.client.learns(vec![offer.clone()]);
     assert_eq!(ask(pair.listen, b"hello").await.unwrap(), b"hello");
@@ -126,13 +126,13 @@ async fn an_unreachable_service_causes_a_reset_with_a_reason() {
     is_refused(pair.listen).await;
     pair.client.ended(Outbound, "no-endpoint", 1).await;
 
-    // nobody is there
+    // This instance does not exist.
     offer.endpoints = vec![pair.cluster.endpoint(1234)];
     pair.client.learns(vec![offer]);
     let began = Instant::now();
     is_refused(pair.listen).await;
     assert!(began.elapsed() < Duration::from_secs(8));
-    // the time of the handshake is over at about the same moment as that of the whole
+    // The handshake timeout and the overall timeout expire at about the same time.
     let reasons = ["connect-timeout", "timed-out"];
     let one = reasons
         .map(|reason| format!("outcomes_total{{direction=\"outbound\",reason=\"{reason}\"}} 1\n"));
@@ -145,7 +145,7 @@ async fn a_refused_connection_is_retried_elsewhere_without_data_loss() {
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let pair = pair(closed).await;
     is_refused(pair.listen).await;
-    // it was asked more than once, for it might have started again
+    // The endpoint was tried more than once, in case the application was restarting.
     until("the server tells why", || {
         pair.server.text().contains("{direction=\"inbound\",reason=\"upstream-refused\"}")
     })
@@ -176,7 +176,7 @@ async fn a_refused_connection_is_retried_elsewhere_without_data_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_made_with_a_certificate_that_expired_is_not_used_again() {
     let pair = pair(echo(b"").await).await;
-    // over for longer than this side uses it, and still within what the other side accepts
+    // Expired too long ago for this side to reuse, but within the clock skew that the peer accepts.
     let ended = SystemTime::now() - MAX_CLOCK_SKEW * 3 / 4;
     pair.client.renew(pair.cluster.certificate("web", ended - Duration::from_secs(3600)));
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"one");

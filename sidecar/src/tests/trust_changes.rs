@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-/// A connection through the mesh, from both applications' sides.
+/// Opens a connection through the mesh and returns its client and server ends.
 async fn connected(listener: &TcpListener, listen: SocketAddr) -> (TcpStream, TcpStream) {
     let mut client = TcpStream::connect(listen).await.unwrap();
     client.write_all(b"x").await.unwrap();
@@ -44,7 +44,7 @@ async fn a_revoked_client_is_disconnected_at_once() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
-    // somebody else's revocation is nothing to it
+    // Revoking another identity has no effect.
     pair.server.bundles().set(pair.cluster.bundle(&[pair.cluster.id("other")])).unwrap();
     still_carries(&mut client, &mut server).await;
     let peer = pair.client.pool.up(target(&pair)).unwrap();
@@ -64,7 +64,7 @@ async fn a_revoked_client_is_disconnected_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_is_revoked_is_left_at_once_and_not_used_again() {
+async fn a_revoked_server_is_disconnected_at_once_and_not_reused() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
@@ -87,7 +87,7 @@ async fn a_revoked_sidecar_closes_its_own_connections() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
-    // its peer does not know yet, or nothing that it says arrives
+    // The peer has not received the revocation yet, or its packets are lost.
     pair.server.bundles().set(pair.cluster.bundle(&[pair.cluster.id("pay")])).unwrap();
     is_reset(&mut server).await;
     is_reset(&mut client).await;
@@ -110,7 +110,7 @@ async fn a_root_that_is_dropped_ends_no_connection() {
     assert!(pair.client.pool.up(target(&pair)).is_some());
 }
 
-/// A client of one cluster, and a server of another that exports to it.
+/// A client in one cluster, and a server in another cluster that exports to it.
 async fn linked(upstream: SocketAddr) -> (Cluster, Cluster, Node, Node, SocketAddr, Forwarder) {
     let (iad, phx) = (Cluster::new("iad", 1), Cluster::new("phx", 2));
     let forwarder = Forwarder::start(&[&iad, &phx]);

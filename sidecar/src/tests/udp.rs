@@ -12,10 +12,11 @@ use tokio::time::timeout;
 
 /// The port that the test's service offers for UDP.
 const PORT: u16 = 53;
-/// How often a question is repeated that may get lost, as applications do.
+/// The interval for resending a request that may be lost, as applications do.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// An application that answers what it is told, `tag` first, and where it was asked from.
+/// An application that echoes each datagram, prefixed with `tag`. Returns its address and the
+/// source addresses seen.
 async fn udp_echo(tag: &'static [u8]) -> (SocketAddr, Arc<Mutex<HashSet<SocketAddr>>>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let (addr, callers) = (socket.local_addr().unwrap(), Arc::new(Mutex::new(HashSet::new())));
@@ -30,13 +31,12 @@ async fn udp_echo(tag: &'static [u8]) -> (SocketAddr, Arc<Mutex<HashSet<SocketAd
     (addr, callers)
 }
 
-/// A port of this host where nobody listens.
+/// A closed port on this host.
 fn nobody() -> SocketAddr {
     std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
-/// A client's sidecar and those of servers, each with its application, and where the first takes
-/// datagrams.
+/// A client sidecar, server sidecars with their applications, and the client's UDP listen address.
 struct UdpMesh {
     client: Node,
     servers: Vec<Node>,
@@ -84,7 +84,7 @@ async fn answer(socket: &UdpSocket) -> Vec<u8> {
     buffer
 }
 
-/// What is answered to `question`, which is repeated until it is.
+/// Resends `question` until a reply arrives, and returns the reply.
 async fn insist(socket: &UdpSocket, question: &[u8]) -> Vec<u8> {
     let mut buffer = vec![0; 65_536];
     let talk = async {
@@ -118,7 +118,7 @@ async fn payloads_of_every_size_cross_both_ways() {
     for (node, direction) in [(&world.client, "outbound"), (&world.servers[0], "inbound")] {
         let metric = |name: &str| node.metric(&format!("udp_{name}{{direction=\"{direction}\"}}"));
         assert_eq!((metric("flows_total"), metric("flows_open")), (1, 1));
-        // what was delivered is counted a moment later
+        // Counters are updated shortly after delivery.
         let counted = || {
             (metric("to_mesh_datagrams_total"), metric("from_mesh_datagrams_total")) == (100, 100)
         };
@@ -133,7 +133,7 @@ async fn payloads_of_every_size_cross_both_ways() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_usual_payload_takes_no_stream() {
+async fn a_typical_payload_is_sent_as_a_datagram() {
     let (app, _) = udp_echo(b"").await;
     let world = world(&[Some(app)], "").await;
     let socket = caller(world.listen).await;
@@ -141,7 +141,7 @@ async fn the_usual_payload_takes_no_stream() {
         let client = world.client.metric("udp_streamed_datagrams_total{direction=\"outbound\"}");
         client + world.servers[0].metric("udp_streamed_datagrams_total{direction=\"inbound\"}")
     };
-    // until the flow is accepted, and both ends know how much the path carries
+    // Repeat until the flow is accepted and both ends have discovered the path MTU.
     let talk = async {
         let mut before = u64::MAX;
         while streamed() != before {
@@ -158,12 +158,12 @@ async fn a_burst_arrives_completely() {
     let (app, _) = udp_echo(b"").await;
     let world = world(&[Some(app)], "").await;
     let socket = caller(world.listen).await;
-    // nothing is connected yet: all of it waits for the handshake. More would not fit in the
-    // buffers of the applications
+    // No connection exists yet, so the whole burst waits for the handshake. A larger one would
+    // overflow the applications' buffers.
     for number in 0..50u8 {
         socket.send(&[&[number][..], &[7; 1399]].concat()).await.unwrap();
     }
-    // in any order: what went by the stream at first may be overtaken by datagrams
+    // The order may differ, because datagrams can overtake payloads sent on the stream.
     let mut answers = std::collections::BTreeSet::new();
     for _ in 0..50 {
         answers.insert(answer(&socket).await[0]);
@@ -221,7 +221,7 @@ async fn an_unserved_port_is_refused_once_for_many_payloads() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn datagrams_and_connections_do_not_reach_each_others_ports() {
     let world = world(&[Some(echo(b"").await)], "").await;
-    // the service's port for connections
+    // The service's TCP port.
     let socket = caller(world.client.listen_udp(80)).await;
     socket.send(b"datagram").await.unwrap();
     world.client.ended(Outbound, "port-unknown", 1).await;
@@ -294,20 +294,20 @@ async fn a_flood_of_flows_is_bounded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queued_payloads_are_bounded_and_keep_their_order() {
     let (app, _) = udp_echo(b"").await;
-    // nobody gives up while the machine is slow to fill the queue, and not after an attempt's
-    // second: there is one endpoint only
+    // A long timeout gives a slow machine time to fill the queue. The 1 s attempt timeout does not
+    // apply with a single endpoint.
     let world = world(&[Some(app)], "connect-timeout = \"20s\"").await;
     world.forwarder.cut(true);
     let (socket, began) = (caller(world.listen).await, tokio::time::Instant::now());
     let dropped = "udp_dropped_datagrams_total{direction=\"outbound\",reason=\"queue-full\"}";
-    // the runtime lets nothing be sent before it has heard that the socket takes it
+    // `try_send` fails until the runtime has seen the socket become writable.
     socket.writable().await.unwrap();
     let (mut numbers, mut sent) = (0u32.., 0);
     let taken = || {
         let kept = world.client.metric("udp_to_mesh_datagrams_total{direction=\"outbound\"}");
         (kept + world.client.metric(dropped), kept)
     };
-    // a few at a time: the socket to the sidecar is no queue of this test
+    // Send in small batches, so the sidecar's socket buffer does not overflow.
     until("what is beyond a thousand is dropped", || {
         if taken().0 == sent {
             for number in numbers.by_ref().take(25) {
@@ -321,7 +321,7 @@ async fn queued_payloads_are_bounded_and_keep_their_order() {
     tokio::time::sleep_until(began + Duration::from_millis(1500)).await;
     world.forwarder.cut(false);
     assert_eq!(taken().1, 1024);
-    // as many as the buffers of the applications hold
+    // Only as many as the applications' buffers hold.
     for number in 0..100u32 {
         assert_eq!(answer(&socket).await, number.to_be_bytes());
     }

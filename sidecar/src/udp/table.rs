@@ -184,7 +184,7 @@ mod tests {
         let last = table.allocate(&sink).unwrap();
         let around = table.allocate(&sink).unwrap();
         assert_eq!((last.id, around.id), (FlowId(u16::MAX), FlowId(0)));
-        // one is still open
+        // ID 1 is still in use.
         assert_eq!(table.allocate(&sink).unwrap().id, FlowId(2));
         assert!(table.claim(FlowId(1), &sink).is_none());
         drop(second);

@@ -13,35 +13,35 @@ use ureq::http::Response;
 use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
 use ureq::{Agent, Body, Error, RequestBuilder, Timeout};
 
-/// How long a request may take: more than the 3 s in which a gateway answers every change.
+/// The request timeout. It exceeds the 3 s within which a gateway responds to every change.
 const OVERALL: Duration = Duration::from_secs(5);
-/// How long a watch may be silent: a gateway sends an empty line every 10 s.
+/// The read timeout of a watch. A gateway sends an empty line every 10 s.
 const SILENCE: Duration = Duration::from_secs(15);
-/// How long a connection may take, with TLS.
+/// The connect timeout, including TLS.
 const CONNECT: Duration = Duration::from_secs(1);
-/// The largest answer, in bytes.
+/// The maximum response size, in bytes.
 const MOST: u64 = 64 << 20;
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// Done, with this answer.
+    /// Succeeded, with this response.
     Done(Value),
     /// Refused: nothing was changed.
     Refused {
         /// The HTTP status.
         status: u16,
-        /// The stable word.
+        /// The machine-readable reason.
         reason: String,
-        /// What the operator is told.
+        /// The message for the operator.
         message: String,
     },
-    /// It may have been done, or may still be.
+    /// The request may have taken effect, or may do so later.
     Unknown(String),
 }
 
 impl Answer {
-    /// The answer of a request that must succeed.
+    /// The response to a request that must succeed.
     #[track_caller]
     pub fn done(self) -> Value {
         match self {
@@ -56,7 +56,7 @@ impl Answer {
     }
 }
 
-/// The fields of a context file that lead to an admin API.
+/// The fields of a context file needed to reach an admin API.
 #[derive(Deserialize)]
 struct Context {
     admin: String,
@@ -84,7 +84,7 @@ impl fmt::Debug for Admin {
 }
 
 impl Admin {
-    /// The API that the context file at `path` leads to.
+    /// Creates a client from the context file at `path`.
     pub fn of(name: &str, path: &Path) -> Self {
         let text = std::fs::read_to_string(path).expect("a context file can be read");
         let context: Context = toml::from_str(&text).expect("a context file is TOML");
@@ -114,7 +114,7 @@ impl Admin {
         }
     }
 
-    /// The same for a client that waits no longer than this for any answer.
+    /// Sets the request timeout.
     #[must_use]
     pub fn within(mut self, limit: Duration) -> Self {
         self.within = limit;
@@ -136,12 +136,12 @@ impl Admin {
         answer(self.prepared(self.agent.delete(self.at(path))).call())
     }
 
-    /// `PUT PATH` of JSON.
+    /// `PUT PATH` with a JSON body.
     pub fn put(&self, path: &str, body: &Value) -> Answer {
         answer(self.prepared(self.agent.put(self.at(path))).send(body.to_string()))
     }
 
-    /// `POST PATH` of JSON.
+    /// `POST PATH` with a JSON body.
     pub fn post(&self, path: &str, body: &Value) -> Answer {
         answer(self.prepared(self.agent.post(self.at(path))).send(body.to_string()))
     }
@@ -155,10 +155,10 @@ impl Admin {
         request.timeout_connect(Some(connect)).build()
     }
 
-    /// The lines of an endless answer, without the empty ones.
+    /// The non-empty lines of a streaming response.
     ///
     /// # Errors
-    /// It does not begin, in words.
+    /// A message if the stream does not start.
     pub fn lines(&self, path: &str) -> Result<impl Iterator<Item = String> + use<>, String> {
         let request = self.agent.get(self.at(path)).header("authorization", &self.bearer).config();
         let request = request.timeout_global(None).timeout_recv_response(Some(OVERALL));
@@ -182,7 +182,7 @@ impl Admin {
 fn answer(sent: Result<Response<Body>, Error>) -> Answer {
     match sent {
         Ok(response) => read(response),
-        // nobody listens, or who listens does not speak TLS in time: nothing was sent
+        // The port is closed or the TLS handshake timed out, so nothing was sent.
         Err(Error::Io(error)) if error.kind() == ErrorKind::ConnectionRefused => away(&error),
         Err(error @ Error::Timeout(Timeout::Connect)) => away(&error),
         Err(error) => Answer::Unknown(error.to_string()),
@@ -204,7 +204,7 @@ fn read(mut response: Response<Body>) -> Answer {
     }
     let text = |field: &str| body[field].as_str().unwrap_or_default().to_owned();
     let (reason, message) = (text("reason"), text("message"));
-    // the words by which a gateway says that it does not know the outcome
+    // These responses mean that the gateway cannot determine the outcome.
     if status == 504 || status == 500 || reason.is_empty() {
         return Answer::Unknown(format!("{reason}: {message}"));
     }

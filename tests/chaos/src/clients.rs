@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How many services are made for a run, each a key.
+/// The number of services created for a run. Each is one key.
 const KEYS: usize = 160;
 /// How many services one token declares at most.
 const DECLARED: usize = 32;
@@ -21,8 +21,8 @@ const DECLARED: usize = 32;
 const WINDOW: usize = 4;
 /// How many calls each key gets: the checker is fast on short histories, even with some open calls.
 const CALLS: usize = 40;
-/// How long a client waits for an answer: longer than an election takes, and less than a stopped
-/// gateway would keep it.
+/// The client timeout: longer than an election, but shorter than a paused gateway would block a
+/// client.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 /// The clusters that a key is exported to.
 const CLUSTERS: u32 = 5;
@@ -43,7 +43,7 @@ struct Shared {
 }
 
 impl Clients {
-    /// Starts `clients` clients, whose choices follow from `seed`.
+    /// Starts `clients` clients, with random choices seeded by `seed`.
     pub fn start(fleet: &mut Fleet, clients: u64, seed: u64) -> Self {
         let keys: Vec<String> = (0..KEYS).map(|number| format!("{}:80", key(number))).collect();
         for keys in keys.chunks(DECLARED) {
@@ -150,11 +150,11 @@ type Called = (crate::history::CallId, After);
 
 /// What is known after a call.
 enum After {
-    /// Its outcome.
+    /// The outcome is known.
     Known(Export),
-    /// That it changed and told nothing.
+    /// The call changed nothing and returned no data.
     Nothing,
-    /// Nothing.
+    /// The outcome is unknown.
     Open,
 }
 

@@ -13,8 +13,8 @@ const PAGE: usize = 4096;
 pub enum Damage {
     /// The end is missing.
     Truncated,
-    /// One bit of each page that holds something is another: whichever pages are in use are among
-    /// them. The first page stays, for without its magic number the file is no database at all.
+    /// One bit is flipped in each non-empty page, which covers all pages in use. The first page is
+    /// kept, because without its magic number the file is not recognized as a database.
     Flipped,
 }
 

@@ -12,10 +12,10 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts a disk of `bytes` bytes at `at`, which is made.
+    /// Creates `at` and mounts a disk of `bytes` bytes there.
     ///
     /// # Errors
-    /// The system does not let this process mount, or has no such file system.
+    /// This process may not mount, or tmpfs is unavailable.
     pub fn mount(at: &Path, bytes: u64) -> io::Result<Self> {
         fs::create_dir_all(at)?;
         let options = format!("size={bytes},mode=0700");
@@ -33,18 +33,18 @@ impl SmallDisk {
     pub fn refused() -> Option<String> {
         let at = std::env::temp_dir().join(format!("causeway-disk-{}", std::process::id()));
         let tried = Self::mount(&at, 1 << 20).map(drop);
-        // an empty folder, which may also not have been made
+        // The directory is empty, or was never created.
         let _ = fs::remove_dir(&at);
         tried.err().map(|error| error.to_string())
     }
 
-    /// Takes all the space that is left.
+    /// Uses up all remaining space.
     ///
     /// # Errors
-    /// What the disk says, other than that it is full.
+    /// Any I/O error other than a full disk.
     pub fn fill(&self) -> io::Result<()> {
         let mut file = File::create(self.filler())?;
-        // pages first, then what is smaller
+        // Large blocks first, then smaller ones.
         for size in [64 << 10, 4 << 10, 1] {
             let block = vec![0x5a; size];
             loop {
@@ -59,10 +59,10 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Gives the space back.
+    /// Frees the space again.
     ///
     /// # Errors
-    /// It was not taken.
+    /// The disk was not filled.
     pub fn free(&self) -> io::Result<()> {
         fs::remove_file(self.filler())
     }
@@ -74,7 +74,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // lazily: a process that ends may still have a file open
+        // Unmount lazily, because an exiting process may still have a file open.
         let done = Command::new("umount").arg("-l").arg(&self.at).status();
         if !done.is_ok_and(|status| status.success()) {
             eprintln!("{} stays mounted", self.at.display());

@@ -1,6 +1,6 @@
-//! What one service's export is, as an operator sees it: a set of clusters. The sequential
-//! specification of `PUT /v1/exports/SERVICE`, `DELETE /v1/exports/SERVICE[?from=CLUSTER]` and `GET
-//! /v1/exports`.
+//! The sequential specification of `PUT /v1/exports/SERVICE`, `DELETE
+//! /v1/exports/SERVICE[?from=CLUSTER]` and `GET /v1/exports`. It models a service's export as a set
+//! of clusters.
 
 use std::collections::BTreeSet;
 use todc_utils::specifications::Specification;
@@ -11,25 +11,24 @@ pub type To = BTreeSet<u32>;
 /// How a withdrawal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Withdrawn {
-    /// It was exported, and is no more.
+    /// The export existed and was removed.
     Done,
-    /// It was not exported to these.
+    /// There was no such export.
     NotExported,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Unknown,
 }
 
 /// An operation with its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Export {
-    /// Exports to one more cluster; without a condition, so that an unknown outcome needs no word
-    /// of its own.
+    /// Exports to one more cluster. This is unconditional, so it needs no outcome field.
     Add(u32),
     /// Withdraws the export to one cluster.
     Remove(u32, Withdrawn),
     /// Withdraws the export.
     Clear(Withdrawn),
-    /// Reads; nothing if no answer came.
+    /// Reads the export. `None` if there was no response.
     Read(Option<To>),
 }
 
@@ -65,7 +64,7 @@ impl Specification for ExportSpec {
 }
 
 impl Withdrawn {
-    /// Whether it may end like this where there was something to withdraw, or nothing.
+    /// Whether this outcome is possible, given whether the export existed.
     fn fits(self, was_there: bool) -> bool {
         match self {
             Self::Done => was_there,
@@ -80,7 +79,7 @@ mod tests {
     use super::*;
     use crate::history::Recorder;
 
-    /// One step of a history: a call begins or is answered.
+    /// One step of a history: a call starts or returns.
     enum Step {
         Begin(&'static str, Export),
         End(&'static str, Export),
@@ -109,7 +108,7 @@ mod tests {
         recorder.histories()["a.b"].is_linearizable::<ExportSpec>()
     }
 
-    /// Calls one after the other.
+    /// A history of sequential calls.
     fn sequence(operations: &[Export]) -> Vec<Step> {
         let each = operations.iter();
         each.flat_map(|operation| [Begin("a", operation.clone()), End("a", operation.clone())])
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_client_does_is_seen_by_it() {
+    fn a_client_reads_its_own_writes() {
         let all = [
             saw(&[]),
             Add(1),
@@ -158,7 +157,7 @@ mod tests {
         };
         assert!(reader_begins_after(false));
         assert!(!reader_begins_after(true));
-        // two readers see the write and then do not, while it goes on
+        // While the write is in progress, one reader sees it and a later one does not.
         assert!(!linearizable(vec![
             Begin("w", Add(1)),
             Begin("r", saw(&[1])),
@@ -197,7 +196,7 @@ mod tests {
                 .collect();
             for (client, id) in concurrent {
                 let cluster = round * 4 + client;
-                // one of each twenty is never answered, and never happens
+                // One call in twenty never returns and never takes effect.
                 if cluster % 20 != 7 {
                     recorder.complete("a.b", id, Add(cluster));
                     state.insert(cluster);
@@ -209,7 +208,7 @@ mod tests {
         let mut calls = recorder.histories().remove("a.b").unwrap();
         assert_eq!((calls.len(), calls.open()), (75, 3));
         assert!(calls.is_linearizable::<ExportSpec>());
-        // the last read forgets one
+        // Make the last read miss one value.
         if let Some(Read(Some(seen))) = calls.operations().next_back() {
             assert!(seen.pop_first().is_some());
         }

@@ -9,11 +9,11 @@ use std::time::Duration;
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// SIGKILL for the gateway that leads the registry, and a start a little later.
+    /// SIGKILL for the registry leader, then a restart.
     KillLeader,
     /// The same for another gateway.
     KillOther,
-    /// SIGSTOP for the gateway that leads, then SIGCONT.
+    /// SIGSTOP for the leader, then SIGCONT.
     StopLeader,
     /// The same for another gateway.
     StopOther,
@@ -23,22 +23,22 @@ pub enum Kind {
     CutLink,
     /// Packets of one cluster do not reach the other.
     OneWay,
-    /// Gateways of a cluster are cut off: nothing passes that is dialled to them.
+    /// Some gateways of a cluster are partitioned: connections dialed to them pass no packets.
     Part,
     /// The same in one direction only.
     PartOneWay,
     /// A gateway's disk is full.
     FullDisk,
-    /// The end of a stopped gateway's registry is gone.
+    /// A stopped gateway's registry file is truncated.
     Truncated,
-    /// Bits of a stopped gateway's registry are others.
+    /// Bits are flipped in a stopped gateway's registry file.
     Flipped,
-    /// SIGKILL for the sidecar of the service that is asked, and a start a little later.
+    /// SIGKILL for the server's sidecar, then a restart.
     KillSidecar,
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 13] = [
         Self::KillLeader,
         Self::KillOther,
@@ -55,7 +55,7 @@ impl Kind {
         Self::KillSidecar,
     ];
 
-    /// How long it lasts: from, and to, in milliseconds.
+    /// The minimum and maximum duration, in milliseconds.
     fn lasts(self) -> (u64, u64) {
         match self {
             Self::StopLeader | Self::StopOther => (500, 10_000),
@@ -90,18 +90,17 @@ impl fmt::Display for Kind {
 /// A fault that is to be injected.
 #[derive(Clone, Copy, Debug)]
 pub struct Planned {
-    /// What.
+    /// The kind of fault.
     pub kind: Kind,
-    /// In which of the two clusters.
+    /// The index of the affected cluster.
     pub cluster: usize,
     /// How long it lasts.
     pub hold: Duration,
-    /// How long nothing happens after it.
+    /// The pause after it.
     pub pause: Duration,
 }
 
-/// An endless sequence of faults that follows from a seed: each kind once in random order, then
-/// again in another.
+/// An endless, seeded sequence of faults. Each round has every kind once, in random order.
 #[derive(Debug)]
 pub struct Plan {
     random: StdRng,
@@ -110,12 +109,12 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Of these kinds.
+    /// A plan with these kinds of faults.
     pub fn new(seed: u64, kinds: &[Kind]) -> Self {
         Self { random: StdRng::seed_from_u64(seed), kinds: kinds.to_vec(), round: Vec::new() }
     }
 
-    /// The randomness that the plan itself draws from.
+    /// The plan's random number generator.
     pub fn random(&mut self) -> &mut StdRng {
         &mut self.random
     }
@@ -145,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_one_sequence_in_which_every_kind_comes() {
+    fn a_plan_is_deterministic_and_covers_every_kind() {
         let kinds = |seed| {
             Plan::new(seed, &Kind::ALL)
                 .take(Kind::ALL.len() * 2)

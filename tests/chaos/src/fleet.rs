@@ -8,7 +8,7 @@ use causeway_test_mesh::{Mesh, SOON, loopback, wait_for, wait_until};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// How many gateways a cluster has unless told otherwise, and how many of more of them vote.
+/// The default number of gateways, and the number of voters in a cluster with at least that many.
 const VOTERS: usize = 3;
 
 /// A cluster to be started.
@@ -22,30 +22,30 @@ pub struct FleetBuilder {
 }
 
 impl FleetBuilder {
-    /// How many gateways it has; 3 unless given.
+    /// Sets the number of gateways. The default is 3.
     #[must_use]
     pub fn gateways(mut self, count: usize) -> Self {
         self.gateways = count;
         self
     }
 
-    /// Its gateways are reached through relays, which can be cut: one for linked clusters and one
-    /// for the cluster's own.
+    /// Puts each gateway behind two relays that can be cut: one for linked clusters and one for its
+    /// own cluster.
     #[must_use]
     pub fn relayed(mut self) -> Self {
         self.relayed = true;
         self
     }
 
-    /// The gateway of that index has a disk of its own with so many bytes.
+    /// Gives the gateway at `index` its own disk of `bytes` bytes.
     #[must_use]
     pub fn small_disk(mut self, index: usize, bytes: u64) -> Self {
         self.small_disk = Some((index, bytes));
         self
     }
 
-    /// Starts the gateways one after the other, waits until each is ready, and until as many vote
-    /// as there should be.
+    /// Starts the gateways in order, waits until each is ready, then waits for the expected number
+    /// of voters.
     #[track_caller]
     pub fn start(self) -> Fleet {
         let mut fleet = Fleet {
@@ -92,7 +92,7 @@ impl Fleet {
         &self.name
     }
 
-    /// The mesh's folder.
+    /// The mesh it belongs to.
     pub fn mesh(&self) -> &Mesh {
         &self.mesh
     }
@@ -148,7 +148,7 @@ impl Fleet {
         made["token"].as_str().expect("a token").to_owned()
     }
 
-    /// Asks each running gateway in turn until one does it.
+    /// Tries a request at each running gateway until it succeeds.
     #[track_caller]
     pub fn ask(&mut self, what: &str, request: impl Fn(&Admin) -> Answer) -> Value {
         let mut said = Answer::Unknown("no gateway runs".into());
@@ -167,10 +167,10 @@ impl Fleet {
         found.0
     }
 
-    /// Waits until every gateway sees three that vote.
+    /// Waits until every gateway reports the expected number of voters.
     #[track_caller]
     pub fn wait_voters(&mut self) {
-        // two could lose neither: one of two votes
+        // Two voters would tolerate no failure, so only one of two gateways votes.
         let goal = if self.members.len() < VOTERS { 1 } else { VOTERS };
         for member in &self.members {
             let (name, mut seen) = (member.name().to_owned(), Value::Null);
@@ -190,7 +190,7 @@ impl Fleet {
         }
     }
 
-    /// The index of the gateway that leads the registry, if a running one says so.
+    /// The index of the registry leader, if a running gateway reports that role.
     pub fn leader(&mut self) -> Option<usize> {
         let nodes: Vec<String> =
             self.members.iter().map(|member| member.node().to_owned()).collect();
@@ -202,7 +202,7 @@ impl Fleet {
             (registry["role"] == "leader")
                 .then(|| (registry["term"].as_u64(), registry["leader"].clone()))
         });
-        // one that was away may not know yet that it leads no more
+        // A deposed leader may still report itself as leader, so take the highest term.
         let (_, leader) = leaders.max_by_key(|(term, _)| *term)?;
         nodes.iter().position(|node| leader == *node.as_str())
     }
@@ -214,7 +214,7 @@ impl Fleet {
         wait_for(SOON, &what, || self.leader()).0
     }
 
-    /// The node ids of the gateways that its registry knows.
+    /// The node IDs of the gateways in its registry.
     #[track_caller]
     pub fn nodes(&mut self) -> BTreeSet<String> {
         let gateways = self.ask("the gateways", |admin| admin.get("/v1/gateways"));
@@ -226,8 +226,7 @@ impl Fleet {
         nodes.map(str::to_owned).collect()
     }
 
-    /// Has the cluster forget the gateway of that index, which has ended for good, and drops it
-    /// here.
+    /// Kills the gateway at `index` and removes it from the cluster and the fleet.
     #[track_caller]
     pub fn remove(&mut self, index: usize) {
         let mut gone = self.members.remove(index);
@@ -235,7 +234,7 @@ impl Fleet {
         let node = gone.node().to_owned();
         let path = format!("/v1/gateways/{node}");
         self.ask("a gateway is removed", |admin| match admin.delete(&path) {
-            // by an attempt whose outcome was unknown
+            // An earlier attempt with an unknown outcome already removed it.
             gone if gone.reason() == Some("gateway-unknown") => Answer::Done(Value::Null),
             other => other,
         });
@@ -243,7 +242,7 @@ impl Fleet {
         wait_until(SOON, &what, || !self.nodes().contains(&node));
     }
 
-    /// Loses packets between this cluster and those it is linked with.
+    /// Drops packets between this cluster and its linked clusters.
     pub fn lose(&self, lossy: Lossy) {
         for member in &self.members {
             member.lose_far(lossy);

@@ -3,16 +3,16 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// A time in which nothing succeeded.
+/// An interval without a success.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Gap {
-    /// How long.
+    /// Its duration.
     pub length: Duration,
-    /// When it began, since the start of the load.
+    /// Its start, relative to the start of the load.
     pub began: Duration,
 }
 
-/// The times between successes, from any thread.
+/// The intervals between successes, recorded from any thread.
 #[derive(Debug)]
 pub struct Gaps {
     start: Instant,
@@ -35,7 +35,7 @@ impl Default for Gaps {
 }
 
 impl Gaps {
-    /// Something succeeded now.
+    /// Records a success.
     pub fn success(&self) {
         let mut state = self.state.lock().unwrap();
         let now = Instant::now();
@@ -48,7 +48,7 @@ impl Gaps {
         state.last = now;
     }
 
-    /// The longest gap, the one that lasts now included.
+    /// The longest gap, including the current one.
     pub fn longest(&self) -> Gap {
         let state = self.state.lock().unwrap();
         state.longest.max(self.open(&state))
@@ -59,14 +59,14 @@ impl Gaps {
         self.state.lock().unwrap().longest
     }
 
-    /// The longest gap since this was asked last.
+    /// The longest gap since the last call to this method.
     pub fn take_recent(&self) -> Gap {
         let mut state = self.state.lock().unwrap();
         let open = self.open(&state);
         std::mem::take(&mut state.recent).max(open)
     }
 
-    /// When something succeeded last.
+    /// The time of the last success.
     pub fn last(&self) -> Instant {
         self.state.lock().unwrap().last
     }

@@ -1,10 +1,9 @@
-//! Recorded histories of concurrent clients, and whether they are linearizable.
+//! Records the histories of concurrent clients and checks them for linearizability.
 //!
-//! A call is recorded before it is made and its outcome after it is known, in one order for all
-//! clients: that is the order in time that a linearization must respect. A call without a known
-//! outcome stays open to the end of the history: it may have taken effect at any time after its
-//! invocation, or never. Histories are kept for each key, since a history is linearizable when that
-//! of each key is.
+//! Each invocation is recorded before the call and each outcome after it, in one order across all
+//! clients. A linearization must respect this order. A call with an unknown outcome stays open to
+//! the end of the history: it may take effect at any time after its invocation, or never. Histories
+//! are kept per key, because a history is linearizable if each key's history is.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -17,20 +16,19 @@ use todc_utils::specifications::Specification;
 /// One call.
 #[derive(Clone, Debug)]
 pub struct Call<O> {
-    /// Who made it, for whoever reads the history.
+    /// The client that made it, for diagnostics.
     pub client: String,
-    /// What was asked and answered: the operation with its outcome once it is known.
+    /// The operation, including its outcome once known.
     pub operation: O,
     /// When it was invoked, since the recording began.
     pub invoked: Duration,
-    /// Its place in the order of all events.
+    /// The position of the invocation in the global event order.
     start: usize,
-    /// When it was answered, and that event's place. Nothing while, or since, the outcome is
-    /// unknown.
+    /// The time and position of the response. `None` if the outcome is unknown.
     returned: Option<(Duration, usize)>,
 }
 
-/// Which call is to be answered.
+/// Identifies a recorded call.
 #[derive(Clone, Copy, Debug)]
 pub struct CallId(usize);
 
@@ -48,7 +46,7 @@ pub struct Recorder<O> {
 #[derive(Debug)]
 struct State<O> {
     events: usize,
-    /// Nothing stands where a call told nothing.
+    /// `None` marks a discarded call.
     calls: BTreeMap<String, Vec<Option<Call<O>>>>,
 }
 
@@ -60,7 +58,7 @@ impl<O> Default for Recorder<O> {
 }
 
 impl<O: Clone> Recorder<O> {
-    /// A call is about to be made. `operation` stands for it as long as its outcome is unknown.
+    /// Records an invocation. `operation` represents the call while its outcome is unknown.
     pub fn invoke(&self, key: &str, client: &str, operation: O) -> CallId {
         let mut state = self.locked();
         let start = state.next();
@@ -70,7 +68,7 @@ impl<O: Clone> Recorder<O> {
         CallId(calls.len() - 1)
     }
 
-    /// It was answered; `operation` is what is known now.
+    /// Records a response. `operation` includes the outcome.
     pub fn complete(&self, key: &str, id: CallId, operation: O) {
         let mut state = self.locked();
         let at = state.next();
@@ -83,8 +81,8 @@ impl<O: Clone> Recorder<O> {
         call.returned = Some((self.began.elapsed(), at));
     }
 
-    /// It is known to have changed nothing, and told nothing: a change that was refused, a read
-    /// without an answer.
+    /// Discards a call that changed nothing and returned no data, such as a refused write or a
+    /// failed read.
     pub fn forget(&self, key: &str, id: CallId) {
         let mut state = self.locked();
         state.calls.get_mut(key).expect("a key that was invoked")[id.0] = None;
@@ -118,7 +116,7 @@ impl<O: Clone + Debug> Calls<O> {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no calls.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -128,19 +126,19 @@ impl<O: Clone + Debug> Calls<O> {
         self.0.iter().filter(|call| call.returned.is_none()).count()
     }
 
-    /// The operations, to be changed: a test of the checker makes a wrong history of a right one.
+    /// Mutable access to the operations, so a test of the checker can corrupt a valid history.
     pub fn operations(&mut self) -> impl DoubleEndedIterator<Item = &mut O> {
         self.0.iter_mut().map(|call| &mut call.operation)
     }
 
-    /// Whether there is an order of the calls, each between its invocation and its answer, in which
-    /// `S` gives these answers.
+    /// Whether the calls can be ordered, each between its invocation and its response, so that `S`
+    /// produces the same results.
     pub fn is_linearizable<S: Specification<Operation = O>>(&self) -> bool {
-        // the checker takes no empty history
+        // The checker rejects an empty history.
         self.is_empty() || WGLChecker::<S>::is_linearizable(History::from_actions(self.actions()))
     }
 
-    /// The history for whoever has to find out what went wrong.
+    /// The history as text, for debugging.
     pub fn text(&self) -> String {
         let ms = |time: Duration| format!("{:9.1}", time.as_secs_f64() * 1e3);
         let lines = self.0.iter().map(|call| {
@@ -150,8 +148,7 @@ impl<O: Clone + Debug> Calls<O> {
         lines.collect()
     }
 
-    /// The events in their order, each call a process of its own; open calls are answered at the
-    /// end.
+    /// The events in order, with one process per call. Open calls return at the end.
     fn actions(&self) -> Vec<(usize, Action<O>)> {
         let mut events = Vec::with_capacity(self.0.len() * 2);
         for (process, call) in self.0.iter().enumerate() {

@@ -22,7 +22,7 @@ use rand::rngs::StdRng;
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// The service that is asked from the other cluster.
+/// The service that the other cluster sends requests to.
 const ASKED: &str = "payments.shop";
 /// How many services of each cluster are exported to the other one and withdrawn again.
 const CHURNED: usize = 6;
@@ -39,7 +39,7 @@ pub struct Injector {
     writes: [Writes; 2],
     requests: Requests,
     watchers: [Vec<Watcher>; 2],
-    /// What `check` finds wrong before a fault.
+    /// The problems that `check` reported before the fault.
     usual: BTreeSet<String>,
     disk: bool,
     summary: Summary,
@@ -94,7 +94,7 @@ impl Injector {
         }
     }
 
-    /// The kinds of faults that can be injected here; and the one that cannot, with the reason.
+    /// The kinds of faults available on this machine, and any unavailable kind with the reason.
     pub fn kinds(&self) -> (Vec<Kind>, Option<(Kind, &'static str)>) {
         let left =
             (!self.disk).then_some((Kind::FullDisk, "this process may not mount a small disk"));
@@ -103,7 +103,7 @@ impl Injector {
         (kinds.collect(), left)
     }
 
-    /// Injects a fault, heals it, and waits until both clusters take changes again.
+    /// Injects a fault, heals it, and waits until both clusters accept changes again.
     #[track_caller]
     pub fn inject(&mut self, planned: &Planned, random: &mut StdRng) {
         let Planned { kind, cluster, pause, .. } = *planned;
@@ -134,7 +134,7 @@ impl Injector {
         std::thread::sleep(pause);
     }
 
-    /// Waits until both clusters acknowledge writes again, and requests are answered.
+    /// Waits until both clusters acknowledge writes and requests succeed again.
     #[track_caller]
     fn wait_healed(&self, kind: Kind) {
         for (writes, fleet) in self.writes.iter().zip(&self.fleets) {
@@ -147,8 +147,7 @@ impl Injector {
         wait_until(SOON * 2, &what, || self.requests.done() > answered + 2);
     }
 
-    /// Exports a service to the other cluster, or withdraws it, through any gateway; whatever comes
-    /// of it.
+    /// Exports or withdraws a service through a random gateway, and ignores the outcome.
     fn toggle(&mut self, random: &mut StdRng) {
         let cluster = random.random_range(0..2);
         let fleet = &mut self.fleets[cluster];

@@ -15,13 +15,13 @@ pub struct Member {
     mesh: Mesh,
     /// The address of all of its ports.
     pub ip: Ipv4Addr,
-    /// The CLI context that leads to it.
+    /// Its CLI context.
     pub context: String,
     /// Its data directory.
     pub data_dir: PathBuf,
     /// Its disk, if it has one of its own.
     pub disk: Option<SmallDisk>,
-    /// The relays that packets to it pass, if there are any.
+    /// The relays in front of it, if any.
     relays: Option<Relays>,
     pub(crate) args: Vec<String>,
     /// The process.
@@ -85,25 +85,24 @@ impl Member {
         self.process.signal(Signal::CONT);
     }
 
-    /// Loses packets between it and gateways of linked clusters that dial it.
+    /// Drops packets on connections that gateways of linked clusters dial to it.
     pub(crate) fn lose_far(&self, lossy: Lossy) {
         self.relays.iter().for_each(|relays| lose(&relays.far, lossy));
     }
 
-    /// Loses packets between it and the gateways and sidecars of its own cluster that dial it.
+    /// Drops packets on connections that gateways and sidecars of its own cluster dial to it.
     pub(crate) fn lose_near(&self, lossy: Lossy) {
         self.relays.iter().for_each(|relays| lose(&relays.near, lossy));
     }
 
-    /// Starts it again with the same arguments, after it has ended or been killed; waits for
-    /// nothing.
+    /// Restarts it with the same arguments, without waiting for readiness.
     pub fn restart(&mut self) {
         let name = self.name().to_owned();
         self.process.kill();
         self.process = self.mesh.process(&name, &self.args);
     }
 
-    /// Waits until it says that it is ready and its admin API can be asked.
+    /// Waits until it reports ready and its admin API responds.
     #[track_caller]
     pub fn wait_ready(&mut self) {
         let (telemetry, name): (SocketAddr, _) = ((self.ip, 7445).into(), self.name().to_owned());
@@ -122,8 +121,7 @@ impl Member {
         self.admin = Some(admin);
     }
 
-    /// Waits until it ends by itself because something is wrong, and returns what it said since its
-    /// last start.
+    /// Waits until it exits with an error. Returns its log from the offset `said_before`.
     #[track_caller]
     pub fn wait_refusal(&mut self, within: Duration, said_before: usize) -> String {
         let exit = self.process.wait_exit(within);
@@ -133,13 +131,13 @@ impl Member {
         said
     }
 
-    /// How much it has said so far, in bytes.
+    /// The length of its log, in bytes.
     pub fn said(&self) -> usize {
         self.process.log().len()
     }
 }
 
-/// What a gateway is started with.
+/// The start parameters of a gateway.
 pub(crate) struct Start {
     pub(crate) name: String,
     pub(crate) ip: Ipv4Addr,

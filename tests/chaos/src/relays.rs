@@ -4,16 +4,16 @@ use causeway_test_mesh::loopback;
 use causeway_wan::{Direction, Impairment, Relay};
 use std::net::Ipv4Addr;
 
-/// Which packets between a gateway and those that dial it are lost.
+/// Which packets are dropped between a gateway and the peers that dial it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lossy {
-    /// None is.
+    /// No packets.
     No,
-    /// Those that it sends.
+    /// Packets from the gateway.
     Sent,
-    /// Those that it is sent.
+    /// Packets to the gateway.
     Received,
-    /// All.
+    /// All packets.
     Both,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct Relays {
 }
 
 impl Relays {
-    /// Starts those in front of the gateway at `ip`.
+    /// Starts the relays in front of the gateway at `ip`.
     #[track_caller]
     pub(crate) fn start(ip: Ipv4Addr, seed: u64) -> Self {
         let relay = || {
@@ -38,7 +38,7 @@ impl Relays {
         Self { far: relay(), near: relay() }
     }
 
-    /// The arguments with which a gateway tells others to come through them.
+    /// The flags that make a gateway advertise the relays' addresses.
     pub(crate) fn args(&self) -> impl Iterator<Item = String> {
         let addresses = [("link", &self.far), ("cluster", &self.near)];
         let args = addresses
@@ -47,10 +47,10 @@ impl Relays {
     }
 }
 
-/// Loses packets in a relay.
+/// Sets which packets a relay drops.
 pub(crate) fn lose(relay: &Relay, lossy: Lossy) {
     let cut = |lost: bool| if lost { Impairment::CUT } else { Impairment::CLEAR };
-    // others send to it, and get the answers back through it
+    // `Forward` is toward the gateway, and `Back` carries its replies.
     relay.set(Direction::Forward, cut(matches!(lossy, Lossy::Received | Lossy::Both)));
     relay.set(Direction::Back, cut(matches!(lossy, Lossy::Sent | Lossy::Both)));
 }

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Between two requests of one client.
+/// The pause between a client's requests.
 const PAUSE: Duration = Duration::from_millis(10);
-/// For so long after a path is back requests may still fail: links and connections come up again.
+/// How long requests may still fail after a path is restored, while links and connections recover.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Running clients.
@@ -32,22 +32,22 @@ struct Shared {
 struct State {
     excused: u64,
     failures: Vec<String>,
-    /// There is no path now.
+    /// Whether the path is currently cut.
     cut: bool,
-    /// When there was none last.
+    /// When the last cut ended.
     cut_until: Option<Instant>,
 }
 
-/// What became of the requests.
+/// The outcomes of the requests.
 #[derive(Clone, Debug)]
 pub struct RequestReport {
-    /// Those that were answered.
+    /// Successful requests.
     pub done: u64,
-    /// Those that failed while there was no path, or shortly after.
+    /// Requests that failed while the path was cut, or shortly after.
     pub excused: u64,
-    /// Those that failed although there was a path, with their times.
+    /// Requests that failed although a path existed, with their times.
     pub failures: Vec<String>,
-    /// The longest time without an answer.
+    /// The longest interval without a success.
     pub longest: Gap,
 }
 
@@ -62,7 +62,7 @@ impl Requests {
         Self { threads: threads.collect(), shared }
     }
 
-    /// From now on there is, or is not, a path to the service.
+    /// Records whether the path to the service is cut.
     pub fn cut(&self, cut: bool) {
         let mut state = self.shared.state.lock().unwrap();
         if state.cut {
@@ -71,12 +71,12 @@ impl Requests {
         state.cut = cut;
     }
 
-    /// How many were answered so far.
+    /// The number of successful requests so far.
     pub fn done(&self) -> u64 {
         self.shared.done.load(Ordering::Relaxed)
     }
 
-    /// The times between answers.
+    /// The intervals between successful requests.
     pub fn gaps(&self) -> &Gaps {
         &self.shared.gaps
     }
@@ -98,7 +98,7 @@ impl Requests {
 }
 
 impl Shared {
-    /// The time of day as logs have it, to find there what happened.
+    /// The time of day in log format, for matching failures to log lines.
     fn clock() -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let seconds = now.as_secs() % 86_400;

@@ -5,7 +5,7 @@ use causeway_test_mesh::{Mesh, Process, SOON, get, loopback, wait_until};
 use serde_json::json;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// Where the first `--listen` address is; the others follow.
+/// The port of the first `--listen` address. Further ones count up from it.
 const FIRST_LISTEN: u16 = 8080;
 
 /// A sidecar to be started.
@@ -25,7 +25,7 @@ impl RestartableSidecarBuilder<'_> {
         self
     }
 
-    /// Listens for the application's calls to a service port.
+    /// Listens for the application's connections to a service port.
     #[must_use]
     pub fn listen(mut self, service: &str) -> Self {
         self.listen.push(service.to_owned());
@@ -83,7 +83,7 @@ impl RestartableSidecar {
         }
     }
 
-    /// The address that leads to a service port.
+    /// The listen address for a service port.
     #[track_caller]
     pub fn addr(&self, service: &str) -> SocketAddr {
         let place = self
@@ -94,14 +94,14 @@ impl RestartableSidecar {
         (self.ip, FIRST_LISTEN + u16::try_from(place).expect("few listeners")).into()
     }
 
-    /// Starts it again with the same arguments; waits for nothing.
+    /// Restarts it with the same arguments, without waiting for readiness.
     pub fn restart(&mut self) {
         let name = self.process.name().to_owned();
         self.process.kill();
         self.process = self.mesh.process(&name, &self.args);
     }
 
-    /// Waits until it says that it is ready.
+    /// Waits until it reports ready.
     #[track_caller]
     pub fn wait_ready(&mut self) {
         let (telemetry, what): (SocketAddr, _) =

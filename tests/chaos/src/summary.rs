@@ -14,35 +14,35 @@ use std::time::Duration;
 pub struct OfKind {
     /// How often it was injected.
     pub count: u64,
-    /// The longest time without an acknowledged write in the cluster it was injected in, from it to
-    /// the next one.
+    /// The longest interval without an acknowledged write in the affected cluster, up to the next
+    /// fault.
     pub writes: Duration,
-    /// The longest time without an answered request.
+    /// The longest interval without a successful request.
     pub requests: Duration,
-    /// What `check` named, as `NAME (STATE)`.
+    /// The problems that `check` reported, as `NAME (STATE)`.
     pub named: BTreeSet<String>,
-    /// How often `check` was asked while it lasted, and named nothing.
+    /// How often `check` ran during the fault and reported nothing.
     pub silent: u64,
 }
 
 /// The summary of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// From which the faults followed.
+    /// The seed of the fault schedule.
     pub seed: u64,
-    /// How long they were injected.
+    /// How long faults were injected.
     pub took: Duration,
-    /// By kind.
+    /// Results by kind of fault.
     pub kinds: BTreeMap<Kind, OfKind>,
-    /// What became of requests.
+    /// The outcomes of requests.
     pub requests: Option<RequestReport>,
-    /// What became of writes.
+    /// The outcomes of writes.
     pub writes: Verdict,
     /// The longest time without an acknowledged write, by cluster.
     pub unavailable: BTreeMap<String, Gap>,
-    /// Services and workloads that are in an answer and not in the world, or the other way round.
+    /// Services and workloads that are reported but do not exist, or the reverse.
     pub ghosts: Vec<String>,
-    /// What the watchers were told.
+    /// The watchers' counters.
     pub watched: Watched,
 }
 

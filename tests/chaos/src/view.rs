@@ -5,15 +5,15 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The services of one page.
+/// Services per page.
 const PAGE: usize = 1000;
 
-/// What a gateway knows.
+/// The state that a gateway reports.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View {
     /// Services by name: who offers them, where, how many endpoints are healthy.
     pub services: BTreeMap<String, Value>,
-    /// Live workloads by id: identity, services, the gateways that vouch for them.
+    /// Live workloads by ID: identity, services, and the gateways that report them.
     pub workloads: BTreeMap<String, Value>,
     /// The clusters that each exported service is exported to.
     pub exports: BTreeMap<String, BTreeSet<String>>,
@@ -22,10 +22,10 @@ pub struct View {
 }
 
 impl View {
-    /// Asks a gateway.
+    /// Queries a gateway.
     ///
     /// # Errors
-    /// What it did not answer, in words.
+    /// A description of the request that failed.
     pub fn of(admin: &Admin) -> Result<Self, String> {
         Ok(Self {
             services: services(admin)?,
@@ -35,7 +35,7 @@ impl View {
         })
     }
 
-    /// The first difference to `other`, in words.
+    /// Describes the first difference from `other`.
     pub fn difference(&self, other: &Self) -> Option<String> {
         first("service", &self.services, &other.services)
             .or_else(|| first("workload", &self.workloads, &other.workloads))
@@ -46,7 +46,7 @@ impl View {
             })
     }
 
-    /// The identities of the live workloads, each as often as there are workloads of it.
+    /// The identities of the live workloads, one entry per workload.
     pub fn identities(&self) -> Vec<String> {
         let mut all: Vec<String> =
             self.workloads.values().map(|workload| text(&workload["identity"])).collect();
@@ -76,8 +76,8 @@ impl View {
     }
 }
 
-/// Waits until all gateways answer the same, and returns that; panics with the difference when they
-/// do not within `limit`.
+/// Waits until all gateways report the same view, and returns it. Panics with the difference after
+/// `limit`.
 #[track_caller]
 pub fn wait_equal(admins: &[Admin], limit: Duration) -> View {
     let mut apart = String::new();
@@ -135,8 +135,7 @@ fn services(admin: &Admin) -> Result<BTreeMap<String, Value>, String> {
     }
 }
 
-/// A service by name, without what a gateway knows of links it holds itself and of endpoints that
-/// only its sidecars use.
+/// A service's name and offers, without the gateway-specific link state and imported endpoints.
 pub(crate) fn service(service: &Value) -> (String, Value) {
     let mut offers: Vec<Value> =
         service["offers"].as_array().into_iter().flatten().map(offer).collect();
@@ -217,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn views_differ_by_what_is_known_and_not_by_how_long_a_link_is_silent() {
+    fn view_comparison_ignores_link_staleness() {
         assert_eq!(view(2, None).difference(&view(2, Some(4))), None);
         assert_eq!(
             (view(2, None).healthy("a.x", "iad"), view(2, None).healthy("a.x", "fra")),

@@ -1,6 +1,5 @@
-//! A watcher of a cluster's services, as `causeway services --watch` is one, which does not stay at
-//! one gateway: when its stream ends, and now and then of its own accord, it goes on at the next
-//! gateway from where it was.
+//! Watches a cluster's services, like `causeway services --watch`. When its stream ends, and also
+//! periodically, it reconnects with its cursor, rotating through the gateways.
 
 use crate::admin::Admin;
 use crate::fleet::Fleet;
@@ -11,28 +10,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// Between two attempts to begin.
+/// The pause between attempts to open a stream.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long it stays at one gateway.
+/// How long it follows one stream.
 const STAY: Duration = Duration::from_secs(7);
 
-/// A running watcher. It ends with its stream once this is dropped.
+/// A running watcher. Once dropped, it stops with its current stream.
 #[derive(Debug)]
 pub struct Watcher {
     name: String,
     shared: Arc<Shared>,
 }
 
-/// What a watcher was told, in numbers.
+/// A watcher's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watched {
-    /// Streams that began.
+    /// Streams opened.
     pub streams: u64,
-    /// Those of them that went on from where the last one ended.
+    /// Streams that resumed from a cursor.
     pub resumed: u64,
     /// Events.
     pub events: u64,
-    /// Events of a stream that had told everything, and which told what was known.
+    /// Events after the initial sync that changed nothing.
     pub repeats: u64,
 }
 
@@ -49,11 +48,11 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// As they were told.
+    /// The services as received.
     services: BTreeMap<String, Value>,
-    /// Whether the stream has told everything that there was.
+    /// Whether the stream has completed its initial sync.
     synced: bool,
-    /// From where the next stream can go on.
+    /// Where the next stream can resume.
     cursor: Option<String>,
 }
 
@@ -67,12 +66,12 @@ impl Watcher {
         watcher
     }
 
-    /// The gateways have changed.
+    /// Switches to the fleet's current gateways.
     pub fn use_gateways(&self, fleet: &Fleet) {
         *self.shared.admins.lock().unwrap() = fleet.admins();
     }
 
-    /// What it was told so far.
+    /// Its counters so far.
     pub fn watched(&self) -> Watched {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let shared = &self.shared;
@@ -84,7 +83,7 @@ impl Watcher {
         }
     }
 
-    /// How what it has seen differs from what a gateway answers; nothing if it does not.
+    /// How its state differs from a gateway's view, if at all.
     pub fn difference(&self, view: &View) -> Option<String> {
         let seen = self.shared.seen.lock().unwrap();
         if !seen.synced {
@@ -124,8 +123,8 @@ impl Shared {
             }
             let admin = {
                 let admins = self.admins.lock().unwrap();
-                // twice at each gateway: where it was it can resume, elsewhere nobody knows its
-                // cursor
+                // Use each gateway twice: the same gateway can resume from the cursor, but another
+                // one cannot.
                 admins[at / 2 % admins.len()].clone()
             };
             let cursor = self.seen.lock().unwrap().cursor.clone();
@@ -141,12 +140,12 @@ impl Shared {
     fn follow(&self, lines: impl Iterator<Item = String>) {
         self.streams.fetch_add(1, Ordering::Relaxed);
         let began = Instant::now();
-        // without a cursor a stream begins with everything, and need not say so
+        // Without a cursor, a stream starts with a snapshot and need not announce it.
         if self.seen.lock().unwrap().cursor.is_none() {
             self.begin();
         }
         for line in lines {
-            // a line that was cut off is the stream's end
+            // A truncated line ends the stream.
             let Ok(event) = serde_json::from_str::<Value>(&line) else { return };
             self.events.fetch_add(1, Ordering::Relaxed);
             self.take(&event);
@@ -200,7 +199,7 @@ mod tests {
         json!({"type": "set", "service": {"name": name, "offers": [offer]}})
     }
 
-    /// What a watcher has seen after these events, and how many of them were repeats.
+    /// A watcher's services after these streams, its number of repeats, and whether it is synced.
     fn after(streams: &[&[Value]]) -> (Vec<String>, u64, bool) {
         let shared = Shared::default();
         for stream in streams {
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_without_a_cursor_begins_with_everything_and_one_with_it_goes_on() {
+    fn a_stream_resumes_with_a_cursor_and_restarts_without_one() {
         let (synced, cursor) =
             (json!({"type": "synced"}), json!({"type": "cursor", "cursor": "1.2"}));
         let first = [set("a.x", 1), set("b.x", 1), synced.clone()];
@@ -231,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_twice_is_counted_once_everything_was_told() {
+    fn repeated_events_are_counted_only_after_the_initial_sync() {
         let synced = json!({"type": "synced"});
         let removed = json!({"type": "removed", "name": "b.x"});
         let events = [set("a.x", 1), set("a.x", 1), synced, set("a.x", 1), set("a.x", 2), removed];

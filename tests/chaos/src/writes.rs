@@ -14,47 +14,47 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How many exports a writer leaves standing.
+/// How many exports a writer keeps.
 const STANDING: u64 = 8;
-/// How long a writer that may go to another gateway waits for an answer.
+/// The request timeout of a writer that can switch gateways.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Between two writes of one writer.
+/// The pause between a writer's writes.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// What is known of a value that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WriteOutcome {
-    /// Writing it was acknowledged.
+    /// The write was acknowledged.
     There,
-    /// Withdrawing it was acknowledged.
+    /// The withdrawal was acknowledged, or the write was refused.
     Gone,
-    /// An outcome is unknown.
+    /// The outcome is unknown.
     Maybe,
 }
 
-/// What one writer was promised.
+/// One writer's record of outcomes.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     fates: BTreeMap<String, WriteOutcome>,
     acknowledged: u64,
     unknown: u64,
     refused: BTreeMap<String, u64>,
-    /// Values whose writing was acknowledged, and which were not there when they were withdrawn.
+    /// Acknowledged values that were missing when the writer withdrew them.
     lost: BTreeSet<String>,
 }
 
-/// What became of the promises.
+/// The result of comparing the recorded outcomes with the final state.
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
     /// Writes that were acknowledged.
     pub acknowledged: u64,
-    /// Writes whose outcome nobody knows.
+    /// Writes with an unknown outcome.
     pub unknown: u64,
     /// Writes that were refused, by reason.
     pub refused: BTreeMap<String, u64>,
-    /// Acknowledged values that are not there.
+    /// Acknowledged values that are missing.
     pub lost: Vec<String>,
-    /// Withdrawn values that are there.
+    /// Withdrawn values that are still present.
     pub ghosts: Vec<String>,
 }
 
@@ -94,7 +94,7 @@ impl Ledger {
         }
     }
 
-    /// Compares the promises with what is there.
+    /// Compares the recorded outcomes with the values present.
     pub fn judge(&self, there: &BTreeSet<String>) -> Verdict {
         let values = |fate: WriteOutcome, is_there: bool| {
             let fits = move |(value, of): &(&String, &WriteOutcome)| {
@@ -113,7 +113,7 @@ impl Ledger {
 }
 
 impl Verdict {
-    /// Both together.
+    /// Merges two results.
     pub fn and(mut self, other: Self) -> Self {
         self.acknowledged += other.acknowledged;
         self.unknown += other.unknown;
@@ -139,9 +139,9 @@ struct Shared {
     stop: AtomicBool,
     acknowledged: AtomicU64,
     gaps: Gaps,
-    /// Those of each writer.
+    /// The gaps of each writer.
     own: Vec<Gaps>,
-    /// The writers stay where they are.
+    /// Whether writers stay with their gateway after a failure.
     stay: bool,
     /// The gateways, which change as they are replaced.
     admins: Mutex<Vec<Admin>>,
@@ -149,14 +149,14 @@ struct Shared {
 }
 
 impl Writes {
-    /// Starts `writers` writers, each of which begins at another gateway and goes to the next when
-    /// one does not acknowledge.
+    /// Starts `writers` writers. Each starts at a different gateway and moves to the next when a
+    /// write is not acknowledged.
     pub fn start(fleet: &mut Fleet, writers: usize) -> Self {
         let admins = impatient(fleet);
         Self::begin(fleet, writers, admins, false)
     }
 
-    /// Starts a writer at each gateway that stays there, whatever it is answered.
+    /// Starts one writer per gateway, which stays with it regardless of failures.
     pub fn start_at_each(fleet: &mut Fleet) -> Self {
         let admins = fleet.admins();
         Self::begin(fleet, admins.len(), admins, true)
@@ -189,7 +189,7 @@ impl Writes {
         Self { cluster: fleet.name().to_owned(), shared, threads }
     }
 
-    /// The gateways have changed.
+    /// Switches to the fleet's current gateways.
     pub fn use_gateways(&self, fleet: &Fleet) {
         *self.shared.admins.lock().unwrap() = impatient(fleet);
     }
@@ -217,7 +217,7 @@ impl Writes {
         }
     }
 
-    /// Compares what was promised with the `exports` that a gateway shows.
+    /// Compares the recorded outcomes with the `exports` that a gateway reports.
     pub fn judge(&self, exports: &BTreeMap<String, BTreeSet<String>>) -> Verdict {
         let each = self.shared.ledgers.iter().enumerate().map(|(writer, ledger)| {
             let there = exports.get(&service(writer)).cloned().unwrap_or_default();
@@ -265,7 +265,7 @@ impl Shared {
         admins[at % admins.len()].clone()
     }
 
-    /// How far to go on to another gateway.
+    /// Records an outcome. Returns 1 to move to the next gateway, or 0 to stay.
     fn judge(&self, writer: usize, answer: &Answer) -> usize {
         match answer {
             Answer::Done(_) => {

@@ -5,8 +5,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 
-/// The parts of an input, each with its length (2 bytes, network byte order) before it. What is cut
-/// short ends it.
+/// Splits an input into parts, each with a 2-byte length prefix in network byte order. A truncated
+/// part ends the input.
 pub fn parts(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = input.split_first_chunk::<2>()?;
@@ -16,8 +16,8 @@ pub fn parts(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Checks that `value`, which was read, is written as something that reads as the same. It need not
-/// be written as it was read: there are several ways to write a number or an address.
+/// Checks that a decoded `value` encodes to bytes that decode to the same value. The bytes may
+/// differ from the input, because numbers and addresses have several encodings.
 pub fn assert_round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
     let written = codec::to_vec_unlimited(value).expect("what was read can be written");
     let read: T = codec::from_slice_unlimited(&written).expect("what was written can be read");

@@ -9,7 +9,7 @@ use data_encoding::HEXLOWER;
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;
 
-/// A cluster, so that few commands are refused for want of one.
+/// A catalog with an initialized cluster, because most commands need one.
 static INITIALISED: LazyLock<Catalog> = LazyLock::new(|| {
     let golden = include_str!("../../../registry/store/tests/golden/v1/command.init-cluster.hex");
     let bytes = HEXLOWER.decode(golden.replace('\n', "").as_bytes()).expect("a golden file");

@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|stream: &[u8]| {
     let whole = payloads(std::iter::once(stream));
-    // pieces of 1 to 32 bytes, cut where the input itself says
+    // Chunks of 1 to 32 bytes, with boundaries derived from the input.
     let pieces = stream.chunk_by(|before, _| before % 32 != 0).flat_map(|piece| piece.chunks(32));
     assert_eq!(payloads(pieces), whole);
     let mut written = BytesMut::new();

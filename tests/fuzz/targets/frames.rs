@@ -12,7 +12,7 @@ use std::fmt::Debug;
 
 fuzz_target!(|stream: &[u8]| {
     let whole = frames(std::iter::once(stream));
-    // pieces of 1 to 32 bytes, cut where the input itself says
+    // Chunks of 1 to 32 bytes, with boundaries derived from the input.
     let pieces = stream.chunk_by(|before, _| before % 32 != 0).flat_map(|piece| piece.chunks(32));
     assert_eq!(frames(pieces), whole);
     for frame in &whole.0 {
@@ -46,7 +46,7 @@ fn check<M: Message + PartialEq + Debug>(frame: &Frame) {
     assert_eq!((message.kind(), M::VERSION), (frame.kind, frame.version));
     let written = match message.to_frame() {
         Ok(written) => written,
-        // an address may be longer as we write it
+        // A re-encoded address may be longer.
         Err(CodecError::TooLarge { .. }) if frame.body.len() > MAX_FRAME / 8 => return,
         Err(error) => panic!("{message:?} cannot be written: {error}"),
     };

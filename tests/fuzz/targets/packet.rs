@@ -1,4 +1,4 @@
-//! The two readers of a packet's header agree, whatever the datagram.
+//! The two packet header parsers agree on every datagram.
 #![no_main]
 
 use causeway_wire::packet::{DatagramKind, PacketHeader, PacketType, dcid};

@@ -35,7 +35,7 @@ fuzz_target!(|input: &[u8]| {
     drain(&mut presence);
 });
 
-/// Some rows become this gateway's own, so that there is something to tell.
+/// Attaches some rows locally, so this gateway has something to send.
 fn adopt(presence: &mut PresenceTracker, now: Instant, message: &PresenceMessage) {
     let PresenceMessage::Snapshot { rows, part: 0, .. } = message else { return };
     for row in rows {

@@ -26,7 +26,7 @@ fuzz_target!(|input: &[u8]| {
     }
 });
 
-/// The tag holds, and not for anything else.
+/// The tag verifies, and fails after a bit flip.
 fn check_tag(mut bytes: [u8; PROBE_LEN]) {
     assert!(verify(&bytes, &KEY));
     let at = usize::from(bytes[23]) % PROBE_LEN;

@@ -1,4 +1,4 @@
-//! Tokens as text, and as content with a checksum that is right.
+//! Parses tokens from arbitrary text, and from arbitrary content with a valid checksum.
 #![no_main]
 
 use causeway_wire::join_token::{ClusterPin, JoinToken, LinkToken, TokenError};

@@ -1,5 +1,5 @@
-//! An address of 127.0.0.0/8 for each process, so that tests can run at the same time and all use
-//! the usual ports.
+//! Gives each process its own address in 127.0.0.0/8, so concurrent tests can all use the default
+//! ports.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -13,8 +13,8 @@ const MOST: u32 = 16 * 250;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// A loopback address on which nobody listens on the mesh's ports. It follows from the process id
-/// and a counter; one that is taken, as by another user's run, is passed over.
+/// A loopback address on which the mesh's ports are free, derived from the process ID and a
+/// counter. Addresses in use, for example by another user's run, are skipped.
 pub fn loopback() -> Ipv4Addr {
     loop {
         let count = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -26,8 +26,9 @@ pub fn loopback() -> Ipv4Addr {
     }
 }
 
-/// 127.32.0.1 to 127.223.255.250: below are the usual addresses of services, above is the overlay's
-/// virtual address. A process has a block of 250 addresses, and 15 more spread over the range.
+/// An address from 127.32.0.1 to 127.223.255.250. Services commonly use lower ones, and the
+/// overlay's virtual address is higher. Each process has 16 blocks of 250 addresses, spread over
+/// the range.
 fn candidate(pid: u32, count: u32) -> Ipv4Addr {
     const RANGE: u32 = 192 * 256;
     let block = (pid + count / 250 * (RANGE / 16)) % RANGE;
@@ -35,8 +36,7 @@ fn candidate(pid: u32, count: u32) -> Ipv4Addr {
     Ipv4Addr::new(127, octet(32 + block / 256), octet(block % 256), octet(1 + count % 250))
 }
 
-/// A port below those that the system gives out, on which nobody listens at 127.0.0.1; no two calls
-/// in a row give the same.
+/// A free port on 127.0.0.1, below the ephemeral range. Consecutive calls return different ports.
 pub(crate) fn free_port() -> u16 {
     const RANGE: u32 = 12_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -50,19 +50,18 @@ pub(crate) fn free_port() -> u16 {
     }
 }
 
-/// Whether no socket has one of the ports at the address. The system's tables say so: a socket
-/// bound to see whether it is possible would be kept for a moment by each process that another test
-/// starts meanwhile.
+/// Whether the ports are free at the address, according to the kernel's socket tables. A trial bind
+/// would not do: a process that another test forks could briefly inherit the socket.
 fn is_unused(address: Ipv4Addr, ports: &[u16]) -> bool {
     ["tcp", "tcp6", "udp", "udp6"].into_iter().all(|table| {
-        // a system without IPv6, or without such tables, has nothing to say
+        // A table may be missing, for example without IPv6.
         let table = std::fs::read_to_string(Path::new("/proc/thread-self/net").join(table))
             .unwrap_or_default();
         table.lines().skip(1).all(|line| !takes(line, address, ports))
     })
 }
 
-/// Whether a line of a table of sockets is about one of the ports, at the address or at all.
+/// Whether a line of a socket table uses one of the ports, on the address or the wildcard address.
 fn takes(line: &str, address: Ipv4Addr, ports: &[u16]) -> bool {
     let Some((ip, port)) = line.split_whitespace().nth(1).and_then(|local| local.split_once(':'))
     else {
@@ -93,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_that_others_have_are_seen() {
+    fn ports_in_use_are_detected() {
         let (one, other) = (loopback(), loopback());
         let tcp = TcpListener::bind((one, 7444)).unwrap();
         let udp = UdpSocket::bind((one, 7443)).unwrap();

@@ -29,7 +29,7 @@ pub fn binary() -> &'static Path {
     })
 }
 
-/// Tests type commands as the README has them, and find the binary by its name.
+/// Checks the file name, because tests run the README's commands, which find the binary by name.
 fn named(path: PathBuf) -> PathBuf {
     let name = format!("causeway{}", std::env::consts::EXE_SUFFIX);
     assert!(
@@ -46,7 +46,7 @@ fn built() -> PathBuf {
     let profile =
         own.parent().and_then(Path::parent).expect("a test executable lies in PROFILE/deps");
     let binary = profile.join(format!("causeway{}", std::env::consts::EXE_SUFFIX));
-    // several test executables may come here at once: one builds, the others find it built
+    // Several test executables may get here at once. The lock lets only one build.
     let lock = File::create(profile.join(".causeway-test-build"))
         .expect("the profile folder can be written");
     lock.lock().expect("a file lock");
@@ -93,7 +93,7 @@ fn is_fresh(binary: &Path) -> bool {
     SOURCES.iter().all(|source| newest(&workspace().join(source)) <= built)
 }
 
-/// When something below `path` was last changed; tests are no sources of the binary.
+/// The latest modification time of the sources under `path`, excluding tests.
 fn newest(path: &Path) -> SystemTime {
     let file = fs::symlink_metadata(path).expect("a source can be read");
     if !file.is_dir() {

@@ -8,8 +8,8 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// Has the kernel kill the child when the thread that spawns it ends, and gives it a process group
-/// of its own.
+/// Makes the kernel kill the child when the spawning thread exits, and puts the child in its own
+/// process group.
 pub(crate) fn kill_with_parent(command: &mut Command) {
     command.process_group(0);
     // SAFETY: the closure runs in the child between fork and exec, where only async-signal-safe

@@ -26,21 +26,21 @@ impl ClusterBuilder {
         }
     }
 
-    /// How many gateways it has; the first one votes.
+    /// Sets the number of gateways. The first one is a voter.
     #[must_use]
     pub fn gateways(mut self, count: usize) -> Self {
         self.gateways = count;
         self
     }
 
-    /// The addresses of its first gateways, where they must be known beforehand.
+    /// Sets the addresses of the first gateways, for tests that need them in advance.
     #[must_use]
     pub fn at(mut self, addresses: &[Ipv4Addr]) -> Self {
         self.at = addresses.to_vec();
         self
     }
 
-    /// A flag of every gateway.
+    /// Adds a flag to every gateway.
     #[must_use]
     pub fn flag(mut self, flag: &str, value: &str) -> Self {
         self.flags.extend([flag.to_owned(), value.to_owned()]);
@@ -66,7 +66,7 @@ pub struct Cluster {
     mesh: Mesh,
     name: String,
     flags: Vec<String>,
-    /// Its gateways; the first one made the cluster.
+    /// Its gateways. The first one created the cluster.
     pub gateways: Vec<Gateway>,
 }
 
@@ -113,8 +113,8 @@ impl Cluster {
         self.start(ip, &name, self.name.clone(), args)
     }
 
-    /// Restores the cluster from a backup at an address: its only gateway from now on is a new one.
-    /// Those before must be stopped.
+    /// Restores the cluster from a backup onto a single new gateway at `ip`. The previous gateways
+    /// must be stopped.
     #[track_caller]
     pub fn restore_at(&mut self, ip: Ipv4Addr, backup: &Path, seal_key: &Path) -> &mut Gateway {
         let name = format!("{}-restored", self.name);
@@ -126,8 +126,8 @@ impl Cluster {
         self.start(ip, &name, self.name.clone(), args)
     }
 
-    /// The place of its leader among [`gateways`](Self::gateways), as the gateway of `context` sees
-    /// it.
+    /// The index of the leader in [`gateways`](Self::gateways), as reported by the gateway of
+    /// `context`.
     #[track_caller]
     pub fn leader(&self, context: &str) -> usize {
         let what = format!("{} has a leader", self.name);
@@ -144,7 +144,7 @@ impl Cluster {
         format!("{}-{}", self.name, self.gateways.len() + 1)
     }
 
-    /// A token with which a gateway joins, and joins again if it has lost its data.
+    /// A join token with two uses, so a gateway can rejoin after losing its data.
     #[track_caller]
     fn join_token(&self, role: &str) -> String {
         self.mesh.ok(&["token", "create", "--role", role, "--uses", "2", "--context", &self.name])
@@ -159,7 +159,7 @@ impl Cluster {
         args.extend(self.flags.iter().cloned());
         let usual = args.len();
         for flag in flags.chunks(2) {
-            // one that each gateway has gets another value for this one
+            // Override the value of a flag that all gateways have.
             match args.iter().take(usual).position(|arg| arg == flag[0]) {
                 Some(place) if flag.len() == 2 => args[place + 1] = flag[1].to_owned(),
                 _ => args.extend(flag.iter().map(ToString::to_string)),
@@ -196,7 +196,7 @@ pub struct Gateway {
     mesh: Mesh,
     /// The address of all of its ports.
     pub ip: Ipv4Addr,
-    /// The CLI context that leads to it, or to its cluster if it is a forwarder.
+    /// Its CLI context, or its cluster's if it is a forwarder.
     pub context: String,
     /// Its data directory.
     pub data_dir: PathBuf,
@@ -228,7 +228,7 @@ impl Gateway {
         (self.ip, 7445).into()
     }
 
-    /// Its metrics now.
+    /// Scrapes its metrics.
     #[track_caller]
     pub fn scrape(&self) -> Scrape {
         Scrape::of(self.telemetry())
@@ -255,7 +255,7 @@ impl Gateway {
         self.restart();
     }
 
-    /// Waits until it says that it is ready, and the CLI finds its context.
+    /// Waits until it reports ready and its CLI context exists.
     #[track_caller]
     pub fn wait_ready(&mut self) {
         let (telemetry, context) =

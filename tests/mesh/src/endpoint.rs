@@ -8,34 +8,33 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Where an application listens: at an address of its own, so that nobody else takes the port while
-/// it does not.
+/// The port of every application. Each has its own address, so nothing else can take the port while
+/// it is closed.
 const PORT: u16 = 9000;
-/// The longest line of a request.
+/// The maximum length of a line in a request.
 const LINE: u64 = 8192;
 
 /// What an application does with connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behavior {
-    /// It answers an HTTP request with its name, after so long.
+    /// Responds to an HTTP request with its name, after this delay.
     Answers(Duration),
-    /// It answers an HTTP request with this status.
+    /// Responds to an HTTP request with this status.
     Status(u16),
-    /// It does not listen.
+    /// Does not listen.
     Refuses,
-    /// It accepts nobody, and the system's queue of those who wait for that is full. To be set
-    /// while nobody connects.
+    /// Never accepts, and its accept queue is full. Set this only while no client is connecting.
     Hangs,
-    /// It hears a request and resets the connection.
+    /// Reads a request and resets the connection.
     Resets,
-    /// It hears a request and closes the connection without an answer.
+    /// Reads a request and closes the connection without a response.
     HangsUp,
-    /// It closes connections at once.
+    /// Closes connections immediately.
     Closes,
 }
 
 impl Behavior {
-    /// It answers at once.
+    /// Responds immediately.
     pub const HEALTHY: Self = Self::Answers(Duration::ZERO);
 }
 
@@ -47,18 +46,18 @@ struct Shared {
     stop: AtomicBool,
 }
 
-/// An HTTP server of one request for each connection.
+/// An HTTP server that handles one request per connection.
 #[derive(Debug)]
 pub struct Application {
     addr: SocketAddr,
     shared: Arc<Shared>,
     listening: Option<(TcpListener, JoinHandle<()>)>,
-    /// A listener that accepts nobody, and the connection that fills its queue.
+    /// A listener that never accepts, and the connection that fills its queue.
     hung: Option<(TcpListener, TcpStream)>,
 }
 
 impl Application {
-    /// One that answers with `name`.
+    /// Starts an application that responds with `name`.
     pub fn new(name: &str) -> Self {
         let shared = Arc::new(Shared {
             name: name.to_owned(),
@@ -77,12 +76,12 @@ impl Application {
         self.addr
     }
 
-    /// How many connections it has taken, checks of its health included.
+    /// The number of connections accepted, including health checks.
     pub fn taken(&self) -> u64 {
         self.shared.taken.load(Ordering::Relaxed)
     }
 
-    /// What it does with connections from now on.
+    /// Sets its behavior.
     pub fn is(&mut self, behavior: Behavior) {
         *self.shared.behavior.lock().unwrap_or_else(PoisonError::into_inner) = behavior;
         if let Some((listener, _)) = self.hung.take() {
@@ -111,7 +110,7 @@ impl Application {
                 let Ok(stream) = stream else { continue };
                 shared.taken.fetch_add(1, Ordering::Relaxed);
                 let shared = Arc::clone(&shared);
-                // what a peer does to its connection is judged where it is seen: at the client
+                // Ignore connection errors. Tests check them at the client.
                 std::thread::spawn(move || drop(serve(stream, &shared)));
             }
         });
@@ -121,7 +120,7 @@ impl Application {
     fn close(&mut self) {
         let Some((listener, thread)) = self.listening.take() else { return };
         self.shared.stop.store(true, Ordering::Relaxed);
-        // the thread wakes and ends
+        // This wakes the thread, which then exits.
         stop(&listener);
         drop(listener);
         thread.join().expect("it cannot panic");
@@ -134,13 +133,13 @@ impl Drop for Application {
     }
 }
 
-/// Ends listening. A listener that is only dropped may be kept for a moment by a process that
-/// another test starts, and the address with it.
+/// Shuts a listener down. If it were only dropped, a process forked by another test could briefly
+/// keep it and its address.
 fn stop(listener: &TcpListener) {
     rustix::net::shutdown(listener, rustix::net::Shutdown::Both).expect("it listens");
 }
 
-/// A listener that accepts nobody, with the one connection that has room in its queue.
+/// A listener that never accepts, and the one connection that fills its queue.
 fn hang(addr: SocketAddr) -> (TcpListener, TcpStream) {
     let listener = TcpListener::bind(addr).expect("the address is this application's own");
     rustix::net::listen(&listener, 0).expect("the queue of a listener can be made shorter");
@@ -183,17 +182,16 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
 /// One endpoint of a service.
 #[derive(Debug)]
 pub struct Endpoint {
-    /// What answers.
+    /// The application.
     pub application: Application,
-    /// What stands before it.
+    /// The sidecar in front of it.
     pub sidecar: Sidecar,
 }
 
 impl Endpoint {
-    /// Starts `count` endpoints of a service port such as `pool.test:80` in `cluster`, which answer
-    /// with the cluster's name and a number from 0 on, and waits until all are ready. Connections
-    /// to them are carried as they are, whatever is said on them. `with` adds to the sidecars'
-    /// flags.
+    /// Starts `count` endpoints of a service port such as `pool.test:80` in `cluster`, and waits
+    /// until all are ready. Each responds with the cluster's name and its index. The port is
+    /// opaque. `with` adds sidecar flags.
     #[track_caller]
     pub fn start(
         mesh: &Mesh,

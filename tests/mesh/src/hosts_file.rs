@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-/// What the processes of a mesh are started by: the file is `$0`, and the command follows.
+/// The shell script that starts a process. `$0` is the hosts file, and the command follows.
 pub(crate) const ENTER: &str = "mount --bind \"$0\" /etc/hosts; exec \"$@\"";
 
 /// The names of one mesh.
@@ -17,10 +17,10 @@ pub(crate) struct HostsFile {
 }
 
 impl HostsFile {
-    /// No names, in `dir`; or why there can be none.
+    /// Creates a hosts file without names in `dir`.
     ///
     /// # Errors
-    /// What the machine lacks.
+    /// The machine cannot create a mount namespace.
     pub(crate) fn new(dir: &Path) -> Result<Self, String> {
         let names = Self { file: dir.join("hosts"), of: Mutex::default() };
         names.write(&BTreeMap::new());
@@ -40,14 +40,15 @@ impl HostsFile {
         &self.file
     }
 
-    /// From now on `name` is at `ip`.
+    /// Points `name` at `ip`.
     pub(crate) fn set(&self, name: &str, ip: Ipv4Addr) {
         let mut of = self.of.lock().unwrap_or_else(PoisonError::into_inner);
         of.insert(name.to_owned(), ip);
         self.write(&of);
     }
 
-    /// In place, for the file is mounted; as one write, for it is read meanwhile.
+    /// Rewrites the file in place because it is bind-mounted, and in one write because it has
+    /// concurrent readers.
     fn write(&self, of: &BTreeMap<String, Ipv4Addr>) {
         let lines = of.iter().map(|(name, ip)| format!("{ip} {name}\n"));
         let text: String =

@@ -1,10 +1,10 @@
-//! A small HTTP/1.1 client: one request a connection, as `curl` makes it.
+//! A minimal HTTP/1.1 client that sends one request per connection, like `curl`.
 
 use crate::SOON;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Response {
     /// The status.
@@ -23,7 +23,7 @@ impl Response {
 /// `GET PATH` at `addr`.
 ///
 /// # Errors
-/// What the connection says; a body that is cut short is one, too.
+/// A connection error or a truncated response.
 pub fn get(addr: SocketAddr, path: &str) -> io::Result<Response> {
     let mut stream = TcpStream::connect_timeout(&addr, SOON)?;
     stream.set_read_timeout(Some(SOON))?;
@@ -53,7 +53,7 @@ fn parse(answer: &[u8]) -> Option<Response> {
             .then(|| value.trim().parse::<usize>().ok())
             .flatten()
     });
-    // chunked bodies are none of ours: every server here says how long its answer is
+    // Chunked bodies are not supported. Every server here sends a Content-Length.
     (length? == body.len()).then(|| Response { status, body: body.to_vec() })
 }
 
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_whole_answer_is_one() {
+    fn an_incomplete_response_is_rejected() {
         let answer = parse(b"HTTP/1.1 503 Busy\r\ncontent-Length: 2\r\n\r\nno").unwrap();
         assert_eq!((answer.status, answer.text()), (503, "no".to_owned()));
         for cut in [

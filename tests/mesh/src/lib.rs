@@ -49,6 +49,6 @@ pub use wait::{wait_for, wait_until};
 
 use std::time::Duration;
 
-/// How long anything may take that should take far less: only a hang takes longer, even where other
-/// programs have the cores.
+/// The timeout for operations that should take far less. Only a hang exceeds it, even on a busy
+/// machine.
 pub const SOON: Duration = Duration::from_secs(20);

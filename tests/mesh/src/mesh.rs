@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// How long a command of the operator may take.
+/// The timeout for a CLI command.
 const COMMAND: Duration = Duration::from_secs(60);
 
-/// What a command said and how it ended.
+/// The output and exit code of a command.
 #[derive(Clone, Debug)]
 pub struct CommandOutput {
     /// The command line.
@@ -29,15 +29,15 @@ pub struct CommandOutput {
 }
 
 impl CommandOutput {
-    /// Its standard output without the last line end; panics if it failed.
+    /// Its standard output without the trailing newline. Panics if it failed.
     #[track_caller]
     pub fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "{} failed:\n{}{}", self.line, self.stdout, self.stderr);
         self.stdout.trim_end().to_owned()
     }
 
-    /// Its standard error; panics if it did not fail, panicked itself, or if the error does not
-    /// have each of `parts`.
+    /// Its standard error. Panics unless the command failed without a panic and the error contains
+    /// all `parts`.
     #[track_caller]
     pub fn refused(self, parts: &[&str]) -> String {
         assert!(
@@ -56,13 +56,14 @@ impl CommandOutput {
                 self.stderr
             );
         }
-        // `cargo test -- --show-output` shows what operators are told
+        // `cargo test -- --show-output` shows the messages that operators see.
         println!("$ {}\n{}", self.line, self.stderr);
         self.stderr
     }
 }
 
-/// The folder of one test, and what is run in it. Clones share it; the last one removes it.
+/// The directory of one test, in which its processes run. Clones share it, and the last one removes
+/// it.
 #[derive(Clone, Debug)]
 pub struct Mesh {
     dir: Arc<TempDir>,
@@ -82,10 +83,10 @@ impl Mesh {
         Self { dir: Arc::new(dir), commands: Arc::default(), names: None, binary: None }
     }
 
-    /// The same, whose gateways advertise names and no addresses; or why there can be none.
+    /// Like `new`, but gateways advertise host names instead of addresses.
     ///
     /// # Errors
-    /// What the machine lacks.
+    /// The machine cannot create a mount namespace.
     pub fn with_names(name: &str) -> Result<Self, String> {
         let mut mesh = Self::new(name);
         mesh.names = Some(Arc::new(HostsFile::new(mesh.dir())?));
@@ -103,7 +104,7 @@ impl Mesh {
         self.binary.as_deref().unwrap_or_else(|| binary())
     }
 
-    /// The flags by which the gateway `name` at `ip` advertises its name, if it has one.
+    /// The flags that make the gateway `name` at `ip` advertise its host name, if it has one.
     pub(crate) fn advertise(&self, name: &str, ip: Ipv4Addr) -> Vec<String> {
         let Some(names) = &self.names else { return Vec::new() };
         let host = format!("{name}.test");
@@ -112,17 +113,17 @@ impl Mesh {
         audiences.into_iter().flat_map(|address| ["--advertise".to_owned(), address]).collect()
     }
 
-    /// Its folder.
+    /// Its directory.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The path `name` in its folder.
+    /// The path `name` in its directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir().join(name)
     }
 
-    /// Runs `causeway ARGS` to its end; panics when that takes longer than a minute.
+    /// Runs `causeway ARGS` to completion. Panics after a minute.
     #[track_caller]
     pub fn run(&self, args: &[&str]) -> CommandOutput {
         let args: Vec<String> = args.iter().map(ToString::to_string).collect();
@@ -160,14 +161,14 @@ impl Mesh {
         self.run(args).ok()
     }
 
-    /// What `causeway ARGS -o json` says.
+    /// The output of `causeway ARGS -o json`.
     #[track_caller]
     pub fn json(&self, args: &[&str]) -> Value {
         let all: Vec<&str> = args.iter().copied().chain(["-o", "json"]).collect();
         serde_json::from_str(&self.ok(&all)).expect("the output is JSON")
     }
 
-    /// The gateways as the one of `context` lists them; nothing while none answers.
+    /// The gateways listed by the gateway of `context`. Empty if it does not respond.
     #[track_caller]
     pub fn gateways(&self, context: &str) -> Vec<Value> {
         let listed = self.run(&["gateways", "--context", context, "-o", "json"]);
@@ -178,8 +179,8 @@ impl Mesh {
         }
     }
 
-    /// Waits until one gateway leads and `voters - 1` more vote, as the gateway of `context` sees
-    /// it, and returns the list.
+    /// Waits until the gateway of `context` reports a leader and `voters - 1` other voters, and
+    /// returns the list.
     #[track_caller]
     pub fn wait_voters(&self, context: &str, voters: usize) -> Vec<Value> {
         let what = format!("{context} sees a leader and {} more voters", voters - 1);
@@ -206,8 +207,8 @@ impl Mesh {
         (iad, phx)
     }
 
-    /// Links two clusters by a token that `a` makes and `b` accepts, and waits until both say that
-    /// the link is up.
+    /// Links two clusters with a token that `a` creates and `b` accepts, and waits until both
+    /// report the link as up.
     #[track_caller]
     pub fn link(&self, a: &Cluster, b: &Cluster) {
         let token = self.ok(&["link", "invite", "--for", b.name(), "--context", a.name()]);
@@ -256,7 +257,7 @@ impl Mesh {
             .collect()
     }
 
-    /// Starts a process in this mesh's folder.
+    /// Starts a process in this mesh's directory.
     pub fn process(&self, name: &str, args: &[String]) -> Process {
         match &self.names {
             Some(names) => Process::start_with_names(self.dir(), name, names.file(), args),

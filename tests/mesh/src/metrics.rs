@@ -3,12 +3,12 @@
 use crate::get;
 use std::net::SocketAddr;
 
-/// What `/metrics` said.
+/// A response from `/metrics`.
 #[derive(Clone, Debug)]
 pub struct Scrape(String);
 
 impl Scrape {
-    /// Asks the telemetry server at `addr`.
+    /// Scrapes the telemetry server at `addr`.
     #[track_caller]
     pub fn of(addr: SocketAddr) -> Self {
         let answer =
@@ -18,7 +18,7 @@ impl Scrape {
     }
 
     /// The sum of the series called `name` whose labels contain `label`, such as
-    /// `reason="bad-probe"`; an empty one takes all.
+    /// `reason="bad-probe"`. An empty label matches all.
     pub fn sum(&self, name: &str, label: &str) -> f64 {
         let values = self.0.lines().filter_map(|line| {
             let rest = line.strip_prefix(name)?;
@@ -29,7 +29,7 @@ impl Scrape {
         values.sum()
     }
 
-    /// How many packets a gateway has dropped for `reason`; an empty one takes all.
+    /// How many packets a gateway has dropped for `reason`. An empty reason matches all.
     pub fn dropped(&self, reason: &str) -> f64 {
         let label = if reason.is_empty() { String::new() } else { format!("reason=\"{reason}\"") };
         self.sum("causeway_forwarder_packets_dropped_total", &label)

@@ -6,11 +6,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Tests of one process may run at the same time.
+/// Keeps names unique among concurrent tests in one process.
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// Namespaces of one test, removed when this is dropped. The thread that made it is in one of them
-/// at a time, and with it the processes that it starts and the sockets that it opens.
+/// The namespaces of one test, removed on drop. The creating thread is in one of them at a time,
+/// and its new processes and sockets belong to that one.
 #[derive(Debug)]
 pub struct Hosts {
     home: OwnedFd,
@@ -19,10 +19,10 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// A namespace for each of `names`, with loopback and nothing else; or why there can be none.
+    /// Creates a namespace with only loopback for each of `names`.
     ///
     /// # Errors
-    /// What the machine lacks: a right, or the `ip` command.
+    /// A missing privilege, or no `ip` command.
     pub fn new(names: &[&str]) -> Result<Self, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("network namespaces need root".to_owned());
@@ -43,15 +43,15 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// The name of namespace `host` as `ip netns` knows it.
+    /// The name of namespace `host` in `ip netns`.
     pub fn name(&self, host: &str) -> String {
         format!("{}{host}", self.prefix)
     }
 
-    /// Runs `ip` in namespace `host`; in the arguments, `@NAME` stands for the namespace `NAME`.
+    /// Runs `ip` in namespace `host`. In the arguments, `@NAME` expands to the namespace `NAME`.
     ///
     /// # Errors
-    /// What `ip` says.
+    /// The error output of `ip`.
     pub fn ip(&self, host: &str, args: &str) -> Result<(), String> {
         let words: Vec<String> = args
             .split_whitespace()
@@ -62,7 +62,7 @@ impl Hosts {
         ip(&format!("-n {} {}", self.name(host), words.join(" ")))
     }
 
-    /// From now on the calling thread is in namespace `host`.
+    /// Moves the calling thread into namespace `host`.
     #[track_caller]
     pub fn enter(&self, host: &str) {
         let full = self.name(host);
@@ -75,7 +75,7 @@ impl Drop for Hosts {
     fn drop(&mut self) {
         go(&self.home);
         for (name, _) in &self.hosts {
-            // what is left of it goes with the last process that is in it
+            // The kernel frees the namespace when its last process exits.
             let _ = ip(&format!("netns delete {name}"));
         }
     }

@@ -41,28 +41,27 @@ fn own_environment(mut command: Command, home: &Path, args: &[String]) -> Comman
 }
 
 impl Process {
-    /// Starts `causeway ARGS`; what it says is appended to `NAME.log` in `home`.
+    /// Starts `causeway ARGS` and appends its output to `NAME.log` in `home`.
     pub fn start(home: &Path, name: &str, args: &[String]) -> Self {
         Self::spawn(home, name, command(binary(), home, args))
     }
 
-    /// Starts `causeway ARGS` under a limit on descriptors, as the shell's `ulimit` takes it: `-Sn
-    /// 256`, for example.
+    /// Starts `causeway ARGS` with a descriptor limit in `ulimit` syntax, such as `-Sn 256`.
     pub fn start_limited(home: &Path, name: &str, limit: &str, args: &[String]) -> Self {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &format!("ulimit {limit}; exec \"$0\" \"$@\"")]).arg(binary());
         Self::spawn(home, name, own_environment(shell, home, args))
     }
 
-    /// Starts `causeway ARGS` with the file `hosts` in the place of `/etc/hosts`.
+    /// Starts `causeway ARGS` with the file `hosts` mounted over `/etc/hosts`.
     pub(crate) fn start_with_names(home: &Path, name: &str, hosts: &Path, args: &[String]) -> Self {
         let mut shell = Command::new("unshare");
         shell.args(["-m", "sh", "-ec", ENTER]).arg(hosts).arg(binary());
         Self::spawn(home, name, own_environment(shell, home, args))
     }
 
-    /// Starts the shell's command `line`, in which `causeway` is the binary under test; its output
-    /// goes where that of [`start`](Self::start) does.
+    /// Starts the shell command `line`, in which `causeway` is the binary under test. Output is
+    /// logged as for [`start`](Self::start).
     pub fn shell(home: &Path, name: &str, line: &str) -> Self {
         let folders =
             [binary().parent().expect("the binary lies in a folder").as_os_str().to_owned()];
@@ -108,7 +107,7 @@ impl Process {
         kill_process_group(pid, signal).expect("a child that was not waited for takes signals");
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits for it to exit.
     pub fn kill(&mut self) {
         if self.exit().is_none() {
             self.signal(Signal::KILL);
@@ -116,7 +115,7 @@ impl Process {
         }
     }
 
-    /// SIGTERM, and waits until it has ended; panics when it does not within `limit`.
+    /// Sends SIGTERM and waits for it to exit. Panics after `limit`.
     pub fn terminate(&mut self, limit: Duration) -> ExitStatus {
         if self.exit().is_none() {
             self.signal(Signal::TERM);
@@ -124,7 +123,7 @@ impl Process {
         self.wait_exit(limit)
     }
 
-    /// How it has ended, if it has.
+    /// Its exit status, if it has exited.
     pub fn exit(&mut self) -> Option<ExitStatus> {
         if self.exited.is_none() {
             self.exited = self.child.try_wait().expect("a child can be waited for");
@@ -132,7 +131,7 @@ impl Process {
         self.exited
     }
 
-    /// Waits until it ends by itself; panics when it does not within `limit`.
+    /// Waits for it to exit on its own. Panics after `limit`.
     pub fn wait_exit(&mut self, limit: Duration) -> ExitStatus {
         let what = format!("{} ends", self.name);
         wait_for(limit, &what, || self.exit()).0
@@ -145,12 +144,12 @@ impl Process {
         assert!(exit.is_none(), "{} has ended: {exit:?}\n{}", self.name, self.tail());
     }
 
-    /// What it has said so far, over all of its starts.
+    /// Its log so far, across restarts.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.log).expect("the log can be read")).into_owned()
     }
 
-    /// The records of a log in JSON; other lines are left out.
+    /// The JSON records in its log. Other lines are skipped.
     pub fn records(&self) -> Vec<Value> {
         self.log()
             .lines()
@@ -159,12 +158,12 @@ impl Process {
             .collect()
     }
 
-    /// The access log: a record for each connection that was carried or refused.
+    /// The access log, with one record per proxied or refused connection.
     pub fn access(&self) -> Vec<Value> {
         self.records().into_iter().filter(|record| record["target"] == "access").collect()
     }
 
-    /// Waits until an access record is as `wanted` says, and returns it.
+    /// Waits for an access record that satisfies `wanted`, and returns it.
     #[track_caller]
     pub fn wait_access(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let what = format!("{} logs {what}", self.name);
@@ -190,7 +189,7 @@ impl Process {
         kib << 10
     }
 
-    /// The last connections that did not end well, as it logged them.
+    /// The most recent access records of failed connections.
     fn failures(&self) -> String {
         let records: Vec<String> = self
             .access()
@@ -213,7 +212,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let exit = self.child.try_wait().ok().flatten();
-            // a log whose folder is gone already must not hide the failure
+            // A log that was already deleted must not hide the failure.
             let said = if self.log.exists() {
                 format!("{}\n{}", self.failures(), self.tail())
             } else {

@@ -12,10 +12,10 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a handshake, or a gateway's verdict, may take.
+/// The timeout for a handshake, or for a gateway to close the connection.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A cluster, its roots, and one of its identities, as they are in a process' directory.
+/// A cluster, its roots and one of its identities, as stored in a process's directory.
 #[derive(Clone, Debug)]
 pub struct StoredIdentity {
     /// The cluster.
@@ -27,7 +27,7 @@ pub struct StoredIdentity {
 }
 
 impl StoredIdentity {
-    /// What a gateway's data directory holds.
+    /// Reads a gateway's data directory.
     pub fn from_gateway(data_dir: &Path) -> Self {
         let node = read_json(&data_dir.join("node.json"));
         let cluster: ClusterFacts =
@@ -41,7 +41,7 @@ impl StoredIdentity {
         Self { cluster, bundle, svid: read_svid(data_dir) }
     }
 
-    /// What a sidecar's state directory holds.
+    /// Reads a sidecar's state directory.
     pub fn from_sidecar(state_dir: &Path) -> Self {
         let known = read_json(&state_dir.join("state.json"))["known"].take();
         let cluster: ClusterFacts =
@@ -82,11 +82,10 @@ impl ProtocolClient {
         Self { endpoint }
     }
 
-    /// A connection that speaks `alpn` to a gateway of `target` at `addr`, with `identity` or as
-    /// nobody.
+    /// Connects with `alpn` to a gateway of `target` at `addr`, with `identity` or anonymously.
     ///
     /// # Errors
-    /// How the connection ended, if there was none.
+    /// The handshake failed.
     pub async fn dial(
         &self,
         addr: SocketAddr,
@@ -105,7 +104,8 @@ impl ProtocolClient {
         timeout(TIMEOUT, connecting).await.expect("a handshake ends in time")
     }
 
-    /// How the gateway ends a connection that is refused whatever it says.
+    /// Connects without sending a message, and returns the error with which the gateway closes the
+    /// connection.
     pub async fn verdict(
         &self,
         addr: SocketAddr,

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A listening application, on 127.0.0.1 unless said otherwise. It takes no more connections once
-/// it is dropped.
+/// A listening application, on 127.0.0.1 by default. It stops accepting connections when dropped.
 #[derive(Debug)]
 pub struct Service {
     addr: SocketAddr,
@@ -17,13 +16,12 @@ pub struct Service {
 }
 
 impl Service {
-    /// An application that does `handle` with each connection; an error of it is the end of that
-    /// connection only.
+    /// An application that runs `handle` for each connection. An error ends only that connection.
     pub fn tcp(handle: impl Fn(TcpStream) -> io::Result<()> + Send + Sync + 'static) -> Self {
         Self::tcp_at((Ipv4Addr::LOCALHOST, 0).into(), handle)
     }
 
-    /// The same at an address.
+    /// Like `tcp`, at a given address.
     pub fn tcp_at(
         addr: SocketAddr,
         handle: impl Fn(TcpStream) -> io::Result<()> + Send + Sync + 'static,
@@ -41,26 +39,26 @@ impl Service {
                 let Ok(stream) = stream else { continue };
                 taken.fetch_add(1, Ordering::Relaxed);
                 let handle = Arc::clone(&handle);
-                // what a peer does to its connection is judged where it is seen: at the client
+                // Ignore connection errors. Tests check them at the client.
                 std::thread::spawn(move || drop(handle(stream)));
             }
         });
         service
     }
 
-    /// An HTTP server that answers `GET /` with `name`, `GET /bytes/N` with N bytes, and keeps
-    /// connections.
+    /// An HTTP server with keep-alive that responds to `GET /` with `name` and to `GET /bytes/N`
+    /// with N bytes.
     pub fn http(name: &str) -> Self {
         Self::http_at((Ipv4Addr::LOCALHOST, 0).into(), name)
     }
 
-    /// The same at an address.
+    /// Like `http`, at a given address.
     pub fn http_at(addr: SocketAddr, name: &str) -> Self {
         let name = name.to_owned();
         Self::tcp_at(addr, move |stream| serve_http(stream, &name))
     }
 
-    /// Says back what it is told.
+    /// An echo server.
     pub fn echo() -> Self {
         Self::tcp(|mut stream| io::copy(&mut stream.try_clone()?, &mut stream).map(drop))
     }
@@ -70,7 +68,7 @@ impl Service {
         self.addr
     }
 
-    /// How many connections it has taken.
+    /// The number of connections accepted.
     pub fn taken(&self) -> u64 {
         self.taken.load(Ordering::Relaxed)
     }
@@ -79,7 +77,7 @@ impl Service {
 impl Drop for Service {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        // wakes the listener, which then ends; if that fails it ends with the test
+        // Wake the listener thread so it exits. If this fails, it exits with the test.
         let _ = TcpStream::connect_timeout(&self.addr, Duration::from_secs(1));
     }
 }

@@ -6,7 +6,7 @@ use crate::{Process, SOON, Scrape, get, loopback, wait_until};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-/// Where the first `--listen` address of a sidecar is; the others follow.
+/// The port of a sidecar's first `--listen` address. Further ones count up from it.
 const FIRST_LISTEN: u16 = 8080;
 
 /// A sidecar to be started.
@@ -16,7 +16,7 @@ pub struct SidecarBuilder {
     cluster: String,
     name: String,
     token: Option<String>,
-    /// The platform by whose word it joins, with more flags for that.
+    /// The flags for joining by platform attestation.
     platform: Option<Vec<String>>,
     serve: Vec<(String, SocketAddr)>,
     listen: Vec<String>,
@@ -39,21 +39,22 @@ impl SidecarBuilder {
         }
     }
 
-    /// Joins with this token; one that fits is made unless there is one.
+    /// Joins with this token. By default, a suitable token is created.
     #[must_use]
     pub fn token(mut self, token: &str) -> Self {
         self.token = Some(token.to_owned());
         self
     }
 
-    /// Joins by the service-account token in this file, and has no token of the cluster.
+    /// Joins with the service account token in this file instead of a join token.
     #[must_use]
     pub fn service_account(mut self, token: &Path) -> Self {
         self.platform = Some(vec![format!("--join-with=kubernetes:{}", token.display())]);
         self
     }
 
-    /// Joins by the word of a cloud, such as `oci`, as the metadata service at `metadata` tells it.
+    /// Joins with an instance identity of a cloud, such as `oci`, from the metadata service at
+    /// `metadata`.
     #[must_use]
     pub fn instance(mut self, cloud: &str, metadata: SocketAddr) -> Self {
         self.platform =
@@ -68,22 +69,22 @@ impl SidecarBuilder {
         self
     }
 
-    /// Listens for the application's calls to a service port.
+    /// Listens for the application's connections to a service port.
     #[must_use]
     pub fn listen(mut self, service: &str) -> Self {
         self.listen.push(service.to_owned());
         self
     }
 
-    /// Another flag.
+    /// Adds a flag.
     #[must_use]
     pub fn flag(mut self, flag: &str, value: &str) -> Self {
         self.flags.extend([flag.to_owned(), value.to_owned()]);
         self
     }
 
-    /// Answers DNS at `at`, asks `upstream` for other names, and takes captured connections; no
-    /// rule or route leads any there.
+    /// Serves DNS at `at`, forwards other names to `upstream`, and accepts captured connections. No
+    /// capture rules or routes are installed.
     #[must_use]
     pub fn names(self, at: SocketAddr, upstream: SocketAddr) -> Self {
         let file = self.mesh.path(&format!("{}-{}-names.toml", self.cluster, self.name));
@@ -95,15 +96,15 @@ impl SidecarBuilder {
             .flag("--dns-upstream", &upstream.to_string())
     }
 
-    /// Its limit on descriptors, as the shell's `ulimit` takes it, such as `-Sn 256`; this start's
-    /// only.
+    /// Sets the descriptor limit in `ulimit` syntax, such as `-Sn 256`. It does not apply to
+    /// restarts.
     #[must_use]
     pub fn descriptors(mut self, limit: &str) -> Self {
         self.limit = Some(limit.to_owned());
         self
     }
 
-    /// A token for what it serves.
+    /// Creates a join token for its services.
     #[track_caller]
     fn make_token(&self) -> String {
         let mut args = vec!["token", "create", "--context", &self.cluster];
@@ -128,7 +129,7 @@ impl SidecarBuilder {
         flags
     }
 
-    /// Starts it, and does not wait for anything.
+    /// Starts it without waiting for readiness.
     #[track_caller]
     pub fn spawn(self) -> Sidecar {
         let credential = self.credential();
@@ -186,7 +187,7 @@ pub struct Sidecar {
 }
 
 impl Sidecar {
-    /// The address that leads to a service port, such as `orders.shop:80`.
+    /// The listen address for a service port, such as `orders.shop:80`.
     #[track_caller]
     pub fn addr(&self, service: &str) -> SocketAddr {
         let found = self.listen.iter().find(|(name, _)| name == service);
@@ -203,7 +204,7 @@ impl Sidecar {
         (self.ip, 7446).into()
     }
 
-    /// Its metrics now.
+    /// Scrapes its metrics.
     #[track_caller]
     pub fn scrape(&self) -> Scrape {
         Scrape::of(self.telemetry())
@@ -221,17 +222,17 @@ impl Sidecar {
         self.process = self.mesh.process(&name, &self.args);
     }
 
-    /// Starts another process with the same arguments beside this one, which does not end by that.
+    /// Starts a second process with the same arguments, without stopping this one.
     pub fn start_next(&self) -> Process {
         self.mesh.process(self.process.name(), &self.args)
     }
 
-    /// Replaces it by another process that takes its listeners over, waits until that has done so,
-    /// and returns the old one, which drains.
+    /// Starts a new process and waits until it has taken over the listeners. Returns the old
+    /// process, which is draining.
     #[track_caller]
     pub fn hot_restart(&mut self) -> Process {
         let said = "took over; the previous process drains";
-        // both say what they say in one log
+        // Both processes write to the same log.
         let before = self.process.log().matches(said).count();
         let next = self.start_next();
         let old = std::mem::replace(&mut self.process, next);
@@ -243,7 +244,7 @@ impl Sidecar {
         old
     }
 
-    /// Waits until it says that it is ready.
+    /// Waits until it reports ready.
     #[track_caller]
     pub fn wait_ready(&mut self) {
         let (telemetry, what) = (self.telemetry(), format!("{} is ready", self.process.name()));

@@ -3,9 +3,8 @@
 use std::fs::OpenOptions;
 use std::io::Write;
 
-/// Says that the part `name` of the tests was not run, and `why`: on standard error, past the
-/// capture of the test runner, and as a line of the file that `CAUSEWAY_SKIPPED` names, from which
-/// a summary can be printed.
+/// Reports that the test `name` was skipped, and `why`. The line goes to standard error, bypassing
+/// the test runner's capture, and to the file in `CAUSEWAY_SKIPPED` for a summary.
 pub fn skip(name: &str, why: &str) {
     let line = format!("SKIPPED {name}: {why}\n");
     std::io::stderr().lock().write_all(line.as_bytes()).expect("standard error takes a line");

@@ -3,20 +3,19 @@
 use crate::is_measured;
 use std::time::{Duration, Instant};
 
-/// How long a condition rests between two looks.
+/// The pause between polls.
 const PAUSE: Duration = Duration::from_millis(10);
-/// The longest pause after an expensive look.
+/// The longest pause after an expensive poll.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
-/// Waits until `holds`, and says how long it took; panics with `what` when it does not within
-/// `limit`.
+/// Waits until `holds` is true, and returns the elapsed time. Panics with `what` after `limit`.
 #[track_caller]
 pub fn wait_until(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) -> Duration {
     wait_for(limit, what, || holds().then_some(())).1
 }
 
-/// Waits until `look` finds something, and says how long it took; panics with `what` when it does
-/// not within `limit`.
+/// Waits until `look` returns a value, and returns it with the elapsed time. Panics with `what`
+/// after `limit`.
 #[track_caller]
 pub fn wait_for<T>(
     limit: Duration,
@@ -25,13 +24,13 @@ pub fn wait_for<T>(
 ) -> (T, Duration) {
     let began = Instant::now();
     loop {
-        // the clock is read first: a look that takes long gets one more chance
+        // Read the clock first, so a slow poll gets one more chance.
         let spent = began.elapsed();
         if let Some(found) = look() {
             return (found, began.elapsed());
         }
         assert!(spent < limit, "not within {limit:?}: {what}");
-        // Many looks start a process. Back to back, they would take a core from the other tests.
+        // Many polls start a process. Back to back, they would take a core from the other tests.
         let cost = began.elapsed() - spent;
         let interval = if is_measured() { PAUSE } else { (2 * cost).clamp(PAUSE, MAX_PAUSE) };
         std::thread::sleep(interval);

@@ -1,4 +1,4 @@
-//! A steady stream of datagrams, as of a camera or a call, and an echo.
+//! A constant-rate UDP sender, like a video or voice stream, and an echo server.
 
 use socket2::{Domain, Protocol, Socket, Type};
 use std::collections::BTreeSet;
@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long the last ones may be on their way.
+/// How long to wait for the last replies.
 const REST: Duration = Duration::from_secs(1);
-/// The socket's buffer, so that nothing is lost at the ends, whoever has the cores.
+/// Socket buffer size. Large enough that scheduling delays cause no loss at either end.
 const BUFFER: usize = 8 << 20;
 
-/// A socket with room.
+/// Binds a socket with large buffers.
 fn socket(addr: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
     socket.set_recv_buffer_size(BUFFER)?;
@@ -23,13 +23,13 @@ fn socket(addr: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// Sends everything back, for ever.
+/// Echoes datagrams forever.
 pub(crate) fn echo(addr: &str) -> io::Result<()> {
     let addr: SocketAddr = addr.parse().map_err(io::Error::other)?;
     let socket = socket(addr)?;
     let mut buffer = vec![0; 65_536];
     loop {
-        // what a closed port answers is an error of the next call
+        // An ICMP error from an earlier send is returned by the next call.
         let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
         if let Err(error) = socket.send_to(&buffer[..length], from) {
             eprintln!("datagrams: {from}: {error}");
@@ -75,8 +75,7 @@ pub(crate) fn send(to: SocketAddr, numbers: [&str; 3]) -> io::Result<()> {
     Ok(())
 }
 
-/// Which of `total` are not among `seen`: the first gaps, each with its first number and its
-/// length.
+/// The first gaps in `seen` below `total`, each as its first sequence number and its length.
 fn gaps(seen: &BTreeSet<u32>, total: u32) -> Vec<[u32; 2]> {
     let mut gaps = Vec::new();
     let mut next = 0;
@@ -89,7 +88,7 @@ fn gaps(seen: &BTreeSet<u32>, total: u32) -> Vec<[u32; 2]> {
     gaps
 }
 
-/// The numbers of the packets that come back, each as it was sent.
+/// Collects the sequence numbers of echoed packets. Fails if a packet has the wrong length.
 fn hear(socket: &UdpSocket, bytes: u32, over: &AtomicBool) -> io::Result<BTreeSet<u32>> {
     socket.set_read_timeout(Some(Duration::from_millis(100)))?;
     let (mut buffer, mut seen) = (vec![0; 65_536], BTreeSet::new());

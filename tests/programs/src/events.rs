@@ -4,14 +4,14 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-/// Between two events.
+/// Interval between events.
 const EVERY: Duration = Duration::from_millis(50);
 
-/// Serves every connection in a thread of its own, for ever.
+/// Serves forever, with one thread per connection.
 pub(crate) fn serve(addr: &str) -> io::Result<()> {
     for tcp in TcpListener::bind(addr)?.incoming() {
         let tcp = tcp?;
-        // that its listener leaves is the end of one stream
+        // An error means that the client disconnected, which ends only this stream.
         std::thread::spawn(move || drop(tell(tcp)));
     }
     Ok(())

@@ -18,10 +18,10 @@ mod words {
     include!(concat!(env!("OUT_DIR"), "/causeway.test.Words.rs"));
 }
 
-/// How many messages go to and fro on one stream.
+/// Round trips on the bidirectional stream.
 const ROUNDS: usize = 50;
 
-/// Text as it is.
+/// A codec for plain UTF-8 text.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Text;
 
@@ -97,13 +97,13 @@ impl Words for WordsService {
     }
 }
 
-/// Serves for ever.
+/// Serves forever.
 pub(crate) fn serve(addr: &str) -> io::Result<()> {
     let addr: SocketAddr = addr.parse().map_err(io::Error::other)?;
     run(async { Server::builder().serve(addr, WordsServer::new(WordsService)).await })
 }
 
-/// Calls every method at `addr`, and says how many messages went to and fro.
+/// Calls every method at `addr`, and prints the number of round trips.
 pub(crate) fn call(addr: &str) -> io::Result<()> {
     let endpoint = Endpoint::from_shared(format!("http://{addr}")).map_err(io::Error::other)?;
     run(async {
@@ -117,7 +117,7 @@ pub(crate) fn call(addr: &str) -> io::Result<()> {
 
 type Client = WordsClient<tonic::transport::Channel>;
 
-/// A call with an answer, and one with a status instead.
+/// Makes one unary call that succeeds and one that returns an error status.
 async fn one(words: &mut Client) -> Result<(), Status> {
     same(&*words.say("yes".to_owned()).await?.into_inner(), "said yes")?;
     match words.say(String::new()).await {
@@ -134,7 +134,7 @@ async fn streams(words: &mut Client) -> Result<(), Status> {
     same(&counted.len(), &1000)?;
     let parts = iter(["a", "b", "c"].map(str::to_owned));
     same(&*words.join(parts).await?.into_inner(), "a b c")?;
-    // each is answered before the next one is sent
+    // Wait for each reply before sending the next message.
     let (sender, receiver) = mpsc::channel(1);
     let mut answers = words.echo(ReceiverStream::new(receiver)).await?.into_inner();
     for number in 0..ROUNDS {
@@ -146,7 +146,7 @@ async fn streams(words: &mut Client) -> Result<(), Status> {
     same(&answers.message().await?, &None)
 }
 
-/// An error that shows both if they differ.
+/// Returns an error with both values if they differ.
 fn same<T: PartialEq + Debug + ?Sized>(is: &T, should: &T) -> Result<(), Status> {
     if is == should {
         Ok(())

@@ -1,9 +1,6 @@
-//! Applications that know nothing of a mesh: a WebSocket client and server, a gRPC client and
-//! server, a server of events, and a stream of datagrams with its echo. They find each other by the
-//! name that they are given, as the system resolves it.
-//!
-//! Exit code 0 says that everything came back; what was measured is one line of JSON on standard
-//! output.
+//! Test applications that are unaware of the mesh: WebSocket, gRPC and UDP clients and servers, and
+//! a server for server-sent events. Clients use the system resolver. Exit code 0 means success.
+//! Measurements are printed to standard output as one line of JSON.
 
 mod datagrams;
 mod events;
@@ -40,7 +37,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The first address of that family.
+/// The first address of `name` in `family`.
 fn find(name: &str, family: &str) -> io::Result<SocketAddr> {
     let mut all = name.to_socket_addrs()?;
     all.find(|addr| addr.is_ipv4() == (family == "4"))

@@ -5,15 +5,14 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 use tungstenite::{Message, accept, client};
 
-/// How long anything may take.
+/// Connect and read timeout.
 const LIMIT: Duration = Duration::from_secs(15);
-/// The sizes of what is said, in bytes: within a frame's short length, its middle one, and its long
-/// one.
+/// Message sizes in bytes, covering the 7-bit, 16-bit and 64-bit frame length encodings.
 const SIZES: [usize; 4] = [5, 1_000, 70_000, 400_000];
-/// How many small messages go to and fro one after the other.
+/// Sequential round trips with small messages.
 const ROUNDS: u32 = 100;
 
-/// Serves every connection in a thread of its own, for ever.
+/// Serves forever, with one thread per connection.
 pub(crate) fn serve(addr: &str) -> io::Result<()> {
     for tcp in TcpListener::bind(addr)?.incoming() {
         let tcp = tcp?;
@@ -40,7 +39,7 @@ fn say_again(tcp: TcpStream) -> io::Result<()> {
     }
 }
 
-/// Says things to `to`, which calls itself `name`, and hears them again.
+/// Connects to `to` with the host name `name`, sends messages and verifies the echoes.
 pub(crate) fn talk(to: SocketAddr, name: &str) -> io::Result<()> {
     let tcp = TcpStream::connect_timeout(&to, LIMIT)?;
     tcp.set_read_timeout(Some(LIMIT))?;

@@ -1,6 +1,5 @@
-//! Many datagrams a system call: receiving with `recvmmsg` and GRO, sending with GSO.
-//!
-//! The one module of this crate with `unsafe` in it.
+//! Batched UDP I/O: receives with `recvmmsg` and GRO, and sends with GSO. This is the crate's only
+//! module with `unsafe` code.
 #![allow(unsafe_code)]
 
 use socket2::{SockAddr, SockAddrStorage};
@@ -9,16 +8,16 @@ use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::{mem, ptr};
 
-/// Messages that one call receives at most.
+/// Maximum messages per receive call.
 const MESSAGES: usize = 16;
 const VECTOR_LENGTH: libc::c_uint = 16;
-/// The largest message, with GRO too.
+/// Maximum message size, including with GRO.
 const MESSAGE_SIZE: usize = 65_536;
-/// Room for one control message with an integer in it, aligned as `cmsghdr` is: 16 + 8 bytes.
+/// Space for one control message with an integer, aligned like `cmsghdr`: 16 + 8 bytes.
 type Control = [u64; 3];
 
-/// Asks the kernel to hand over runs of equal datagrams as one message. A kernel without it is
-/// slower, not wrong.
+/// Enables GRO, which coalesces datagrams of equal size. Without kernel support, the relay is only
+/// slower.
 pub(crate) fn enable_gro(socket: &UdpSocket) {
     let on: libc::c_int = 1;
     let size = socklen(mem::size_of_val(&on));
@@ -35,11 +34,10 @@ pub(crate) fn enable_gro(socket: &UdpSocket) {
     };
 }
 
-/// A received message: one datagram, or a run of them of `segment` bytes each, of which the last
-/// may be shorter.
+/// A received message: one datagram, or several of `segment` bytes each. The last may be shorter.
 #[derive(Debug)]
 pub(crate) struct Message<'a> {
-    /// Who sent it.
+    /// The sender's address.
     pub(crate) source: SocketAddr,
     /// The bytes of all its datagrams.
     pub(crate) data: &'a [u8],
@@ -48,19 +46,19 @@ pub(crate) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// The datagrams of the message; an empty one is a datagram too.
+    /// The datagrams of the message. An empty message is one empty datagram.
     pub(crate) fn datagrams(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let empty = self.data.is_empty().then_some(self.data);
         empty.into_iter().chain(self.data.chunks(self.segment.max(1)))
     }
 
-    /// How many `datagrams` gives.
+    /// The number of items that `datagrams` yields.
     pub(crate) fn count(&self) -> u64 {
         self.data.len().div_ceil(self.segment.max(1)).max(1) as u64
     }
 }
 
-/// What the kernel said of one message.
+/// The metadata of one received message.
 #[derive(Debug, Clone, Copy)]
 struct Received {
     source: Option<SocketAddr>,
@@ -68,7 +66,7 @@ struct Received {
     segment: usize,
 }
 
-/// The buffers of receiving.
+/// Receive buffers.
 pub(crate) struct Receiver {
     data: Box<[u8]>,
     names: Vec<SockAddrStorage>,
@@ -84,15 +82,14 @@ impl Receiver {
         }
     }
 
-    /// Receives what is there, without waiting, in place of what was received before; false if that
-    /// was nothing.
+    /// Receives a batch without blocking, replacing the previous one. Returns false if nothing was
+    /// received.
     ///
     /// # Errors
-    /// What the socket reports, which may be the answer to an earlier send. `WouldBlock` is not an
-    /// error here.
+    /// Any socket error except `WouldBlock`. It may result from an earlier send.
     pub(crate) fn receive(&mut self, socket: &UdpSocket) -> io::Result<bool> {
         self.received.clear();
-        // SAFETY: both are integers and pointers, for which all zeros is a value.
+        // SAFETY: both types contain only integers and pointers, for which all zeros is valid.
         let (mut headers, mut vectors): ([libc::mmsghdr; MESSAGES], [libc::iovec; MESSAGES]) =
             unsafe { (mem::zeroed(), mem::zeroed()) };
         let mut controls: [Control; MESSAGES] = [[0; 3]; MESSAGES];
@@ -109,9 +106,9 @@ impl Receiver {
             header.msg_hdr.msg_control = control.as_mut_ptr().cast();
             header.msg_hdr.msg_controllen = mem::size_of::<Control>();
         }
-        // SAFETY: every pointer set above is into `self`, `vectors` or `controls`, which outlive
-        // the call and are not touched during it, and comes with the length of what it points to;
-        // `headers` holds `MESSAGES` headers.
+        // SAFETY: every pointer set above points into `self`, `vectors` or `controls`, which
+        // outlive the call and are not accessed during it, and is paired with the length of its
+        // buffer. `headers` holds `MESSAGES` headers.
         let count = unsafe {
             libc::recvmmsg(
                 socket.as_raw_fd(),
@@ -135,7 +132,7 @@ impl Receiver {
         Ok(count > 0)
     }
 
-    /// What the last `receive` received. A message without an IP address as its source is left out.
+    /// The messages from the last `receive`, except those without an IP source address.
     pub(crate) fn messages(&self) -> impl Iterator<Item = Message<'_>> {
         self.received.iter().zip(self.data.chunks_exact(MESSAGE_SIZE)).filter_map(
             |(received, data)| {
@@ -151,13 +148,13 @@ impl Receiver {
 
 /// The address that the kernel wrote into `name`.
 fn source_of(name: &SockAddrStorage, length: libc::socklen_t) -> Option<SocketAddr> {
-    // SAFETY: plain bytes, of which any value may be copied; the kernel wrote family, content and
-    // length to match.
+    // SAFETY: the storage is plain bytes, so any value may be copied. The kernel wrote a matching
+    // family, content and length.
     let address = unsafe { SockAddr::new(ptr::read(name), length) };
     address.as_socket()
 }
 
-/// The size of the segments, from the control message `UDP_GRO` if it is there.
+/// The segment size from the `UDP_GRO` control message, if present.
 fn gro_segment(control: &Control, length: usize) -> Option<usize> {
     let mut bytes = [0u8; mem::size_of::<Control>()];
     for (chunk, word) in bytes.chunks_exact_mut(8).zip(control) {
@@ -165,17 +162,17 @@ fn gro_segment(control: &Control, length: usize) -> Option<usize> {
     }
     let bytes = bytes.get(..length)?;
     let field = |at: usize| Some(i32::from_ne_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
-    // the length of a `cmsghdr` takes 8 bytes, its level and type 4 each, and the value follows
+    // `cmsghdr` layout: length (8 bytes), level (4), type (4), then the value.
     (field(8)? == libc::SOL_UDP && field(12)? == libc::UDP_GRO).then_some(())?;
     usize::try_from(field(16)?).ok().filter(|segment| *segment > 0)
 }
 
-/// Sends `parts` as a datagram each, in one call: all of `segment` bytes, the last not longer. A
-/// connected socket takes no address. The caller keeps the whole at or under 64 parts and 65,000
-/// bytes, which is what GSO carries.
+/// Sends each of `parts` as a datagram, in one call. All must have `segment` bytes, except that the
+/// last may be shorter. `to` is `None` for a connected socket. The caller must stay within the GSO
+/// limits of 64 parts and 65,000 bytes.
 ///
 /// # Errors
-/// What the system says; then nothing was sent.
+/// The system's error. In that case nothing was sent.
 pub(crate) fn send(
     socket: &UdpSocket,
     to: Option<SocketAddr>,
@@ -183,14 +180,14 @@ pub(crate) fn send(
     segment: usize,
 ) -> io::Result<()> {
     let to = to.map(SockAddr::from);
-    // SAFETY: integers and pointers, for which all zeros is a value.
+    // SAFETY: `msghdr` contains only integers and pointers, for which all zeros is valid.
     let mut header: libc::msghdr = unsafe { mem::zeroed() };
     let mut control: Control = [0; 3];
     if let Some(to) = &to {
         header.msg_name = to.as_ptr().cast_mut().cast();
         header.msg_namelen = to.len();
     }
-    // `IoSlice` has the layout of `iovec` by its documentation
+    // `IoSlice` is documented to have the layout of `iovec`.
     header.msg_iov = parts.as_ptr().cast_mut().cast();
     header.msg_iovlen = parts.len();
     if parts.len() > 1 {
@@ -198,8 +195,8 @@ pub(crate) fn send(
         header.msg_control = control.as_mut_ptr().cast();
         header.msg_controllen = mem::size_of::<Control>();
     }
-    // SAFETY: `sendmsg` reads only, and what the header points to (`to`, `parts`, `control`)
-    // outlives the call with the lengths given.
+    // SAFETY: `sendmsg` only reads, and the buffers that the header points to (`to`, `parts`,
+    // `control`) have the given lengths and outlive the call.
     let sent = unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const header, libc::MSG_DONTWAIT) };
     if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
@@ -229,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_goes_out_in_one_call_and_arrives_as_its_datagrams() {
+    fn gso_batch_arrives_as_separate_datagrams() {
         for gro in [false, true] {
             let (a, b) =
                 (UdpSocket::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
@@ -240,7 +237,7 @@ mod tests {
             let parts = [IoSlice::new(&one), IoSlice::new(&two), IoSlice::new(&short)];
             send(&a, Some(b.local_addr().unwrap()), &parts, 1200).unwrap();
             let mut receiver = Receiver::new();
-            // over loopback a sent datagram is in the receiver's queue when the call returns
+            // On loopback, a datagram is in the receiver's queue when the send returns.
             assert!(receiver.receive(&b).unwrap());
             let got: Vec<&[u8]> = receiver.messages().flat_map(|m| m.datagrams()).collect();
             assert_eq!(got, [&one[..], &two[..], &short[..]], "gro {gro}");
@@ -251,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_datagram_is_one() {
+    fn empty_datagram_counts_as_a_datagram() {
         let (a, b) = (UdpSocket::bind("[::1]:0").unwrap(), UdpSocket::bind("[::1]:0").unwrap());
         a.connect(b.local_addr().unwrap()).unwrap();
         send(&a, None, &[IoSlice::new(&[])], 0).unwrap();

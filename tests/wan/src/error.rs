@@ -6,20 +6,20 @@ use std::net::SocketAddr;
 /// Why a relay did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum RelayError {
-    /// The listening socket could not be made or bound.
+    /// The listening socket could not be created or bound.
     #[error("cannot listen on {address}: {source}; choose a free local address, or port 0")]
     Bind {
-        /// The address as asked for.
+        /// The requested address.
         address: SocketAddr,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// A kernel facility that the relay waits with could not be had.
+    /// A kernel resource that the relay needs could not be created.
     #[error("cannot set up {what}: {source}; raise the limit of open files")]
     Setup {
-        /// The facility.
+        /// The name of the resource.
         what: &'static str,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
 }

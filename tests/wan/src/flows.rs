@@ -6,15 +6,15 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-/// Socket buffers: a burst of a whole congestion window fits in.
+/// Socket buffer size, large enough for a burst of a whole congestion window.
 const BUFFER: usize = 8 << 20;
-/// A flow that was silent for so long makes room for a new one.
+/// A flow that has been idle this long may be evicted for a new one.
 const IDLE: Duration = Duration::from_secs(30);
 
 /// A source address and its socket towards the target.
 #[derive(Debug)]
 pub(crate) struct Flow {
-    /// Who sends through the relay.
+    /// The client's address.
     pub(crate) source: SocketAddr,
     /// Connected to the target.
     pub(crate) socket: UdpSocket,
@@ -32,7 +32,7 @@ pub(crate) struct Flows {
 }
 
 impl Flows {
-    /// None yet. Numbers are never used twice, and begin with `first`.
+    /// Creates an empty table. Flow numbers start at `first` and are never reused.
     pub(crate) fn new(target: SocketAddr, limit: usize, first: u64) -> Self {
         Self { target, limit, next: first, numbers: HashMap::new(), flows: HashMap::new() }
     }
@@ -41,8 +41,8 @@ impl Flows {
         self.flows.get(&number)
     }
 
-    /// The flow of `source`, made and given to `register` if it is new; `None` if there is no room
-    /// or no socket for it.
+    /// The flow number of `source`. A new flow is passed to `register`. Returns `None` if the table
+    /// is full or the socket cannot be set up.
     pub(crate) fn of_source(
         &mut self,
         source: SocketAddr,
@@ -65,7 +65,7 @@ impl Flows {
         Some(number)
     }
 
-    /// Drops the flow that was silent longest, if it was for long enough.
+    /// Evicts the least recently active flow, if it has been idle for `IDLE`.
     fn evict(&mut self, now: Instant) -> Option<()> {
         let (&number, flow) = self.flows.iter().min_by_key(|(_, flow)| flow.heard)?;
         (now.duration_since(flow.heard) >= IDLE).then_some(())?;
@@ -88,11 +88,11 @@ fn connected(target: SocketAddr) -> io::Result<UdpSocket> {
 /// A socket bound to `address`, with large buffers and GRO.
 ///
 /// # Errors
-/// If it cannot be made or bound. Buffers smaller than wished for are no error.
+/// If it cannot be created or bound. Getting smaller buffers is not an error.
 pub(crate) fn prepared(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind(address)?;
-    // the forced variant exceeds net.core.rmem_max and needs CAP_NET_ADMIN; what either gives is
-    // good enough to run
+    // The forced variant can exceed net.core.rmem_max but needs CAP_NET_ADMIN. The relay works with
+    // either result.
     if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER).is_err() {
         let _smaller = socket2::SockRef::from(&socket).set_recv_buffer_size(BUFFER);
     }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flows_are_bounded_and_only_idle_ones_make_room() {
+    fn flows_are_bounded_and_only_idle_ones_are_evicted() {
         let target = "127.0.0.1:9".parse().unwrap();
         let mut flows = Flows::new(target, 2, 10);
         let source = |port| SocketAddr::from(([127, 0, 0, 1], port));
@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(flows.of_source(source(1), start + IDLE / 2, |_, _| Ok(())), Some(10));
         assert_eq!(flows.of_source(source(3), start + IDLE, |_, _| Ok(())), None);
         assert_eq!(flows.of_source(source(1), start + IDLE, |_, _| Ok(())), Some(10));
-        // the second was last heard at half the idle time, the first later
+        // The second flow was last active at `IDLE / 2`, the first one later.
         assert_eq!(flows.of_source(source(3), start + IDLE * 3 / 2, |_, _| Ok(())), Some(12));
         assert!(flows.get(11).is_none());
         assert_eq!(flows.get(12).map(|flow| flow.source), Some(source(3)));

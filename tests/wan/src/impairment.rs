@@ -6,29 +6,28 @@ use std::time::Duration;
 /// A direction of a relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Direction {
-    /// From those who send to the listening address, to the target.
+    /// From the clients to the target.
     Forward,
-    /// From the target back to them.
+    /// From the target to the clients.
     Back,
 }
 
-/// What one direction does to the datagrams that pass it, in this order: cut, random loss,
-/// bottleneck, delay.
+/// The impairments of one direction, applied in this order: cut, random loss, bottleneck, delay.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Impairment {
     /// One-way delay, added after the bottleneck.
     pub delay: Duration,
-    /// Up to this much more delay, evenly distributed; datagrams may overtake each other by it.
+    /// Maximum extra delay, uniformly distributed. It can reorder datagrams.
     pub jitter: Duration,
     /// The share of datagrams lost at random: 0 none, 1 all.
     pub loss: f64,
-    /// The rate of the bottleneck in bits per second, counting 28 bytes of headers a datagram;
-    /// `None` has no bottleneck.
+    /// The bottleneck rate in bits per second, including 28 header bytes per datagram. `None` means
+    /// unlimited.
     pub rate: Option<NonZeroU64>,
-    /// Bytes that wait before the bottleneck at most; what does not fit is dropped. Without a rate
-    /// it says nothing.
+    /// The size of the bottleneck's queue in bytes. Datagrams that do not fit are dropped. Ignored
+    /// without a rate.
     pub queue: u64,
-    /// Nothing gets through, and what is on its way is lost when it would arrive.
+    /// Drops everything, including datagrams in flight when they become due.
     pub cut: bool,
 }
 
@@ -46,28 +45,28 @@ impl Impairment {
     /// Nothing gets through.
     pub const CUT: Self = Self { cut: true, ..Self::CLEAR };
 
-    /// The same with this one-way delay.
+    /// Sets the one-way delay.
     #[must_use]
     pub const fn with_delay(mut self, delay: Duration) -> Self {
         self.delay = delay;
         self
     }
 
-    /// The same with up to this much more delay.
+    /// Sets the maximum extra delay.
     #[must_use]
     pub const fn with_jitter(mut self, jitter: Duration) -> Self {
         self.jitter = jitter;
         self
     }
 
-    /// The same with this random loss, a fraction of 1.
+    /// Sets the random loss, as a fraction from 0 to 1.
     #[must_use]
     pub const fn with_loss(mut self, loss: f64) -> Self {
         self.loss = loss;
         self
     }
 
-    /// The same with a bottleneck of `rate` bits per second and `queue` bytes before it.
+    /// Sets a bottleneck of `rate` bits per second with a queue of `queue` bytes.
     #[must_use]
     pub const fn with_rate(mut self, rate: NonZeroU64, queue: u64) -> Self {
         self.rate = Some(rate);

@@ -1,14 +1,13 @@
-//! A WAN in a process: a UDP relay that delays, loses, shapes and cuts what passes between two
-//! addresses.
+//! An in-process WAN emulator: a UDP relay that delays, drops, rate-limits and cuts traffic between
+//! two addresses.
 //!
-//! It stands in for netem where the kernel has none, and needs no privilege. A [`Relay`] listens on
-//! one address and forwards to one target; every source address that it hears gets an upstream
-//! socket of its own, as with NAT, so that answers find their way and a gateway's several source
-//! ports stay apart. Each direction has an [`Impairment`] of its own, which can be changed while
-//! traffic flows, and a seeded source of randomness: the fate of the n-th datagram of a direction
-//! depends on the seed and the settings alone.
+//! It replaces netem where the kernel lacks it, and needs no privileges. A [`Relay`] listens on one
+//! address and forwards to one target. As in a NAT, each source address gets its own upstream
+//! socket, so replies reach the right client and a gateway's source ports stay distinct. Each
+//! direction has its own [`Impairment`], which can be changed under traffic, and its own seeded
+//! random generator: what happens to the n-th datagram depends only on the seed and the settings.
 //!
-//! It owns no knowledge of QUIC or of the mesh, and does not carry ECN marks over.
+//! The relay is independent of QUIC and the mesh, and does not preserve ECN marks.
 
 mod batch;
 mod error;

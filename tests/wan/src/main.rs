@@ -9,8 +9,8 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Relays UDP between two addresses as a WAN would. Both directions are alike unless a --back
-/// option says otherwise.
+/// Relays UDP between two addresses as a WAN would. Both directions use the same settings unless a
+/// --back option overrides one.
 #[derive(Parser)]
 #[command(version)]
 struct Args {
@@ -23,25 +23,25 @@ struct Args {
     /// One-way delay
     #[arg(long, default_value = "0ms", value_parser = humantime::parse_duration)]
     delay: Duration,
-    /// Up to this much more delay, evenly distributed; datagrams may overtake each other by it
+    /// Maximum extra delay, uniformly distributed; can reorder datagrams
     #[arg(long, default_value = "0ms", value_parser = humantime::parse_duration)]
     jitter: Duration,
     /// Share of datagrams lost at random: 1% or 0.01
     #[arg(long, default_value = "0%", value_parser = parse_loss)]
     loss: f64,
-    /// Rate of the bottleneck: 1gbit, 250mbit; without it there is none
+    /// Rate of the bottleneck: 1gbit, 250mbit; unlimited by default
     #[arg(long, value_parser = parse_rate)]
     rate: Option<NonZeroU64>,
-    /// What waits before the bottleneck at most
+    /// Queue size of the bottleneck
     #[arg(long, default_value = "4MiB", value_parser = parse_bytes)]
     queue: u64,
-    /// One-way delay of the answers
+    /// One-way delay of the return direction
     #[arg(long, value_parser = humantime::parse_duration)]
     back_delay: Option<Duration>,
-    /// Loss of the answers
+    /// Loss of the return direction
     #[arg(long, value_parser = parse_loss)]
     back_loss: Option<f64>,
-    /// Rate of the answers
+    /// Rate of the return direction
     #[arg(long, value_parser = parse_rate)]
     back_rate: Option<NonZeroU64>,
     /// Seed of the random losses and the jitter

@@ -1,6 +1,5 @@
-//! One direction as a pure machine: datagrams and time go in, datagrams that are due come out.
-//!
-//! It knows no socket and reads no clock, so its behaviour is tested in virtual time.
+//! One direction as a pure state machine: it takes datagrams and the time, and returns the
+//! datagrams that are due. It uses no socket or clock, so it is tested in virtual time.
 
 use crate::Impairment;
 use rand::rngs::StdRng;
@@ -9,40 +8,39 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::time::{Duration, Instant};
 
-/// IPv4 and UDP headers, which a real bottleneck carries too.
+/// Bytes of IPv4 and UDP headers, which count against a real bottleneck too.
 const HEADERS: u64 = 28;
 
-/// Bytes on their way in one direction at most, whatever the settings: 2 s at 1 Gbit/s.
+/// Maximum bytes in flight per direction, regardless of the settings: 2 s at 1 Gbit/s.
 const MAX_IN_FLIGHT: u64 = 256 << 20;
 
-/// What one direction has done since the relay started, in datagrams.
+/// Datagram counts of one direction since the relay started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Received, whatever became of them.
+    /// Received, including those that were dropped later.
     pub received: u64,
-    /// Sent on.
+    /// Forwarded to the destination.
     pub forwarded: u64,
     /// Lost at random.
     pub lost: u64,
-    /// Dropped because the queue before the bottleneck was full, or 256 MiB were on their way.
+    /// Dropped because the bottleneck's queue was full, or 256 MiB were in flight.
     pub queue_dropped: u64,
     /// Dropped because the direction was cut.
     pub cut: u64,
-    /// Dropped because the system would not send them, or their sender's flow was gone or one too
-    /// many.
+    /// Dropped because the send failed, the flow was evicted, or the flow table was full.
     pub failed: u64,
 }
 
 /// A datagram and the flow that it belongs to.
 #[derive(Debug)]
 pub(crate) struct Packet {
-    /// The sender's flow, as `Flows` numbers them.
+    /// The sender's flow number in `Flows`.
     pub(crate) flow: u64,
     /// The payload.
     pub(crate) data: Box<[u8]>,
 }
 
-/// A packet on its way; the earliest is the greatest, as `BinaryHeap` wants it.
+/// A packet in flight. The order is reversed, so that `BinaryHeap` pops the earliest first.
 #[derive(Debug)]
 struct Due {
     at: Instant,
@@ -75,7 +73,7 @@ impl Eq for Due {}
 pub(crate) struct Pipe {
     impairment: Impairment,
     random: StdRng,
-    /// When the bottleneck has sent all that it accepted.
+    /// When the bottleneck finishes sending its queue.
     busy_until: Option<Instant>,
     heap: BinaryHeap<Due>,
     in_flight: u64,
@@ -100,8 +98,8 @@ impl Pipe {
         self.impairment
     }
 
-    /// Replaces the settings. What was accepted keeps the time at which it is due; only a cut
-    /// concerns it too.
+    /// Replaces the settings. Datagrams in flight keep their due times, and only a cut affects
+    /// them.
     pub(crate) fn set(&mut self, impairment: Impairment) {
         self.impairment = impairment;
     }
@@ -113,8 +111,8 @@ impl Pipe {
     /// Takes a datagram that arrived at `now`.
     pub(crate) fn offer(&mut self, now: Instant, packet: Packet) {
         self.counters.received += 1;
-        // drawn for every datagram, so that the fate of the n-th depends on n and not on what was
-        // set before it
+        // Draw for every datagram, so that the result for the n-th does not depend on earlier
+        // settings.
         let (loss, jitter) = (self.random.random::<f64>(), self.random.random::<f64>());
         let size = packet.data.len() as u64;
         if self.impairment.cut {
@@ -133,7 +131,8 @@ impl Pipe {
         }
     }
 
-    /// When the bottleneck has sent `size` more bytes, or `None` if they do not fit into its queue.
+    /// Queues `size` bytes at the bottleneck and returns their departure time, or `None` if they do
+    /// not fit.
     fn pass_bottleneck(&mut self, now: Instant, size: u64) -> Option<Instant> {
         let Some(rate) = self.impairment.rate else { return Some(now) };
         let start = self.busy_until.map_or(now, |busy| busy.max(now));
@@ -147,8 +146,8 @@ impl Pipe {
         Some(departure)
     }
 
-    /// The next datagram that is due at `now`. It counts as forwarded unless `send_failed` takes
-    /// that back.
+    /// The next datagram that is due at `now`. It counts as forwarded unless `send_failed` is
+    /// called for it.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<Packet> {
         while self.heap.peek().is_some_and(|due| due.at <= now) {
             let packet = self.heap.pop()?.packet;
@@ -163,18 +162,18 @@ impl Pipe {
         None
     }
 
-    /// When `poll` will have something, unless more is offered.
+    /// When the next datagram in flight is due.
     pub(crate) fn next_due(&self) -> Option<Instant> {
         self.heap.peek().map(|due| due.at)
     }
 
-    /// `count` datagrams that `poll` gave could not be sent.
+    /// Records that `count` datagrams from `poll` could not be sent.
     pub(crate) fn send_failed(&mut self, count: u64) {
         self.counters.forwarded -= count;
         self.counters.failed += count;
     }
 
-    /// `count` datagrams were received that belong to no flow.
+    /// Records `count` received datagrams for which no flow could be created.
     pub(crate) fn no_flow(&mut self, count: u64) {
         self.counters.received += count;
         self.counters.failed += count;

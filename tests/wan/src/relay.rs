@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
-/// Source addresses that a relay serves at the same time.
+/// Maximum number of concurrent source addresses.
 const MAX_FLOWS: usize = 1024;
 
-/// What the handle and the thread share.
+/// State shared by the handle and the thread.
 #[derive(Debug)]
 pub(crate) struct Shared {
     forward: Mutex<Pipe>,
@@ -25,8 +25,8 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The pipe of a direction, held. The thread holds it while it receives or sends a batch, so
-    /// what was sent to the relay after `Relay::set` returned meets the new settings.
+    /// Locks the pipe of a direction. The thread holds the lock while it receives or sends a batch,
+    /// so datagrams sent after `Relay::set` returns get the new settings.
     pub(crate) fn pipe(&self, direction: Direction) -> MutexGuard<'_, Pipe> {
         let pipe = match direction {
             Direction::Forward => &self.forward,
@@ -40,8 +40,8 @@ impl Shared {
     }
 }
 
-/// A running relay. Dropping it stops its thread, closes its sockets and forgets what is on its
-/// way.
+/// A running relay. Dropping it stops its thread, closes its sockets and discards datagrams in
+/// flight.
 #[derive(Debug)]
 pub struct Relay {
     address: SocketAddr,
@@ -50,9 +50,8 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Starts to relay what arrives at `listen` (port 0 chooses one) to `target`, and its answers
-    /// back, on a thread of its own. The two directions draw from `seed`, each a sequence of its
-    /// own.
+    /// Starts a thread that relays datagrams from `listen` (port 0 picks a free port) to `target`,
+    /// and replies back. Each direction derives its own random sequence from `seed`.
     ///
     /// # Errors
     /// If the address cannot be bound, or descriptors are exhausted.
@@ -90,19 +89,18 @@ impl Relay {
         self.address
     }
 
-    /// Changes what a direction does. What is sent to the relay after this returns meets the new
-    /// settings; what is on its way keeps the time at which it is due, and is lost if the new
-    /// setting is a cut.
+    /// Changes the impairment of a direction. It applies to datagrams sent after this returns.
+    /// Datagrams in flight keep their due times, but a cut drops them.
     pub fn set(&self, direction: Direction, impairment: Impairment) {
         self.shared.pipe(direction).set(impairment);
     }
 
-    /// What a direction does now.
+    /// The current impairment of a direction.
     pub fn impairment(&self, direction: Direction) -> Impairment {
         self.shared.pipe(direction).impairment()
     }
 
-    /// What a direction has done since the start.
+    /// The counters of a direction since the start.
     pub fn counters(&self, direction: Direction) -> Counters {
         self.shared.pipe(direction).counters()
     }
@@ -111,7 +109,7 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Release);
-        // an eventfd refuses a write only when it is signalled already
+        // A write to an eventfd only fails if it is already signaled.
         let _signalled = rustix::io::write(&self.shared.wake, &1u64.to_ne_bytes());
         if let Some(thread) = self.thread.take() {
             let _panic_was_printed = thread.join();

@@ -1,16 +1,16 @@
-//! The units of the command line: rates, losses and sizes as text.
+//! Parses the rates, losses and sizes of the command line.
 
 use std::num::NonZeroU64;
 
-/// A value that is not in its unit's notation.
+/// A value that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {what} {value:?}: {rule}")]
 pub struct UnitError {
-    /// What the value was to be.
+    /// The kind of value that was expected.
     pub what: &'static str,
     /// The value as given.
     pub value: String,
-    /// How to write it.
+    /// The expected format.
     pub rule: &'static str,
 }
 

@@ -1,4 +1,4 @@
-//! The thread of a relay: it waits for datagrams and for due times, and moves batches.
+//! The relay's thread, which waits for datagrams and due times and forwards in batches.
 
 use crate::Direction;
 use crate::batch::{self, Receiver};
@@ -13,23 +13,22 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// What epoll says of the eventfd that ends the thread.
+/// The epoll token of the eventfd that stops the thread.
 pub(crate) const WAKE: u64 = 0;
-/// What epoll says of the listening socket.
+/// The epoll token of the listening socket.
 pub(crate) const LISTEN: u64 = 1;
-/// The number of the first flow; epoll says the number of a flow of its socket.
+/// The number of the first flow. A flow's number is the epoll token of its socket.
 pub(crate) const FIRST_FLOW: u64 = 2;
 
-/// The shortest wait: datagrams due within it go out together, a fifth of the accuracy that is
-/// promised.
+/// The minimum wait, a fifth of the target accuracy. Datagrams due within it are sent together.
 const TICK: Duration = Duration::from_micros(200);
-/// Datagrams sent in one go at most, before receiving has its turn again.
+/// Maximum datagrams to send before receiving again.
 const BUDGET: usize = 2048;
-/// What one GSO call carries at most.
+/// The limits of one GSO call.
 const RUN_BYTES: usize = 65_000;
 const RUN_PACKETS: usize = 64;
 
-/// What the thread owns.
+/// The thread's state.
 pub(crate) struct Worker {
     listen: UdpSocket,
     epoll: OwnedFd,
@@ -48,7 +47,7 @@ impl Worker {
         Self { listen, epoll, flows, receiver: Receiver::new(), shared }
     }
 
-    /// Works until the handle is dropped.
+    /// Runs until the handle is dropped.
     pub(crate) fn run(mut self) {
         let mut events = [MaybeUninit::<epoll::Event>::uninit(); 64];
         while !self.shared.stopped() {
@@ -68,8 +67,8 @@ impl Worker {
         }
     }
 
-    /// Waits until something arrives or is due. `poll` on the epoll descriptor, because its
-    /// time-out is in nanoseconds.
+    /// Waits until a datagram arrives or is due. Uses `poll` on the epoll descriptor for its
+    /// nanosecond timeout.
     fn wait(&self) {
         let due = [Direction::Forward, Direction::Back]
             .into_iter()
@@ -80,14 +79,13 @@ impl Worker {
             if left.is_zero() { left } else { left.max(TICK) }
         });
         let timeout = timeout.and_then(|left| Timespec::try_from(left).ok());
-        // an interrupted wait is a short one
+        // An interrupted wait only returns early.
         let _ready = poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], timeout.as_ref());
     }
 
     fn receive_forward(&mut self) {
         let mut pipe = self.shared.pipe(Direction::Forward);
-        // an error here is news of an earlier answer that nobody took, and reading it has cleared
-        // it
+        // An error here comes from an earlier undeliverable reply, and reading it clears it.
         let Ok(true) = self.receiver.receive(&self.listen) else { return };
         let now = Instant::now();
         for message in self.receiver.messages() {
@@ -110,7 +108,7 @@ impl Worker {
 
     fn receive_back(&mut self, number: u64) {
         let mut pipe = self.shared.pipe(Direction::Back);
-        // the flow may have been evicted since epoll spoke of it
+        // The flow may have been evicted since epoll reported it.
         let Some(flow) = self.flows.get(number) else { return };
         let Ok(true) = self.receiver.receive(&flow.socket) else { return };
         let now = Instant::now();
@@ -121,7 +119,7 @@ impl Worker {
         }
     }
 
-    /// Sends what is due, in runs that one call can carry.
+    /// Sends the datagrams that are due, in GSO batches.
     fn deliver(&self, direction: Direction) {
         let mut pipe = self.shared.pipe(direction);
         let now = Instant::now();
@@ -153,7 +151,7 @@ impl Worker {
     }
 }
 
-/// Datagrams of one flow and one size, of which the last may be shorter.
+/// A GSO batch: datagrams of one flow and equal size. The last may be shorter.
 #[derive(Debug, Default)]
 struct Run {
     packets: Vec<Packet>,
@@ -161,7 +159,7 @@ struct Run {
 }
 
 impl Run {
-    /// Whether `packet` may follow.
+    /// Whether `packet` can be appended.
     fn takes(&self, packet: &Packet) -> bool {
         let (Some(first), Some(last)) = (self.packets.first(), self.packets.last()) else {
             return true;
@@ -179,7 +177,7 @@ impl Run {
         self.packets.push(packet);
     }
 
-    /// Sends the run, and says how many of its datagrams the system would not take.
+    /// Sends the batch and returns the number of datagrams that failed.
     fn send(&self, socket: &UdpSocket, to: Option<SocketAddr>) -> u64 {
         let parts: Vec<IoSlice<'_>> =
             self.packets.iter().map(|packet| IoSlice::new(&packet.data)).collect();
@@ -187,8 +185,8 @@ impl Run {
         if batch::send(socket, to, &parts, segment).is_ok() {
             return 0;
         }
-        // one by one: the error may have been news of an earlier datagram, or a device that does no
-        // GSO of this size
+        // Retry one by one. The error may belong to an earlier datagram, or the device may not
+        // support GSO at this size.
         parts.chunks(1).filter(|part| batch::send(socket, to, part, segment).is_err()).count()
             as u64
     }
@@ -203,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_of_one_flow_and_one_size_and_ends_with_a_shorter_one() {
+    fn batch_has_one_flow_and_size_and_ends_at_a_shorter_datagram() {
         let mut run = Run::default();
         assert!(run.takes(&packet(1, 1452)));
         run.push(packet(1, 1452));
@@ -217,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_keeps_within_what_gso_carries() {
+    fn batch_stays_within_gso_limits() {
         let mut run = Run::default();
         while run.takes(&packet(1, 1452)) {
             run.push(packet(1, 1452));

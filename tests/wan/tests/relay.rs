@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const DEADLINE: Duration = Duration::from_secs(20);
 const MS: Duration = Duration::from_millis(1);
 
-/// A client, a relay and what it forwards to.
+/// A client, a relay and its target.
 struct Path {
     client: UdpSocket,
     relay: Relay,
@@ -39,7 +39,7 @@ impl Path {
         Ok(Self { client, relay, server })
     }
 
-    /// Waits until the counters of a direction are as `wanted` says.
+    /// Waits until the counters of a direction satisfy `wanted`.
     fn until(&self, direction: Direction, wanted: impl Fn(Counters) -> bool) -> Counters {
         let end = Instant::now() + DEADLINE;
         loop {
@@ -61,7 +61,7 @@ fn take(socket: &UdpSocket) -> io::Result<(Vec<u8>, SocketAddr)> {
 }
 
 #[test]
-fn answers_find_each_of_several_sources() {
+fn replies_reach_the_right_source() {
     for any in ["127.0.0.1:0", "[::1]:0"] {
         let path = Path::on(any, Impairment::CLEAR, Impairment::CLEAR).unwrap();
         let clients: Vec<UdpSocket> = (0..5).map(|_| socket(any).unwrap()).collect();
@@ -102,7 +102,7 @@ fn each_direction_has_its_own_delay() {
         assert!(there >= delays.0 && back >= delays.1, "too early: {there:?} {back:?}");
         best = (best.0.min(there), best.1.min(back));
     }
-    // the best of ten, because a busy machine may hold up any one of them
+    // Use the best of ten, because a busy machine may delay any one of them.
     assert!(best.0 < delays.0 + 3 * MS && best.1 < delays.1 + 3 * MS, "too late: {best:?}");
 }
 
@@ -111,7 +111,7 @@ fn survivors(loss: f64) -> Result<Vec<Vec<u8>>, Box<dyn std::error::Error>> {
     let mut through = Vec::new();
     for n in 0..500u16 {
         path.client.send(&n.to_be_bytes())?;
-        // one at a time, so that no socket buffer adds losses of its own
+        // Send one at a time, so that socket buffers add no losses.
         let done = path.until(Direction::Forward, |c| c.forwarded + c.lost == u64::from(n) + 1);
         if done.forwarded > through.len() as u64 {
             through.push(take(&path.server)?.0);
@@ -128,7 +128,7 @@ fn the_same_seed_loses_the_same_datagrams() {
 }
 
 #[test]
-fn one_direction_is_cut_and_mended_while_the_other_works() {
+fn one_direction_is_cut_and_restored_while_the_other_works() {
     let path = Path::new(Impairment::CLEAR, Impairment::CLEAR).unwrap();
     path.client.send(b"before").unwrap();
     let (_, source) = take(&path.server).unwrap();
@@ -152,8 +152,8 @@ fn one_direction_is_cut_and_mended_while_the_other_works() {
 }
 
 #[test]
-fn a_bottleneck_sets_the_pace() {
-    // 972 + 28 bytes at 8 Mbit/s are a millisecond each
+fn bottleneck_limits_the_rate() {
+    // 972 + 28 bytes take 1 ms at 8 Mbit/s.
     let slow = Impairment::CLEAR.with_rate(NonZeroU64::new(8_000_000).unwrap(), 1 << 20);
     let path = Path::new(slow, Impairment::CLEAR).unwrap();
     let start = Instant::now();
@@ -180,7 +180,7 @@ fn a_full_queue_drops_and_the_counters_add_up() {
 }
 
 #[test]
-fn large_and_small_datagrams_keep_their_edges_and_order() {
+fn datagrams_keep_their_boundaries_and_order() {
     let path = Path::new(Impairment::CLEAR.with_delay(5 * MS), Impairment::CLEAR).unwrap();
     let sizes = [1452, 1452, 1452, 300, 1452, 8900, 8900, 1, 0, 65_000, 1452];
     for size in sizes {
@@ -191,7 +191,7 @@ fn large_and_small_datagrams_keep_their_edges_and_order() {
 }
 
 #[test]
-fn a_target_that_is_not_there_stops_nothing() {
+fn relay_survives_an_unreachable_target() {
     let path = Path::new(Impairment::CLEAR, Impairment::CLEAR).unwrap();
     let address = path.server.local_addr().unwrap();
     let Path { client, relay, server } = path;
@@ -209,7 +209,7 @@ fn a_target_that_is_not_there_stops_nothing() {
 }
 
 #[test]
-fn a_taken_address_is_refused_with_its_name() {
+fn bind_error_names_the_address() {
     let taken = socket("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let error =

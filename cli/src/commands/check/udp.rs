@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn results_are_evaluated() {
+    fn handshake_results_map_to_check_states() {
         let addr = "10.0.0.1:7443".parse().unwrap();
         let states = |probe| {
             evaluate(addr, probe).iter().map(|check| check.state.clone()).collect::<Vec<_>>()

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn documents_are_counted_as_they_are_read() {
+    fn the_document_count_matches_the_parser() {
         for text in [
             "",
             "# nothing\n",
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_are_refused_with_what_to_do() {
+    fn too_many_documents_are_refused_with_a_fix() {
         assert!(check(MAX_DOCUMENTS).is_ok());
         let failure = check(MAX_DOCUMENTS + 1).unwrap_err().downcast::<CliError>().unwrap();
         assert!(

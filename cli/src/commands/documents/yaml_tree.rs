@@ -238,7 +238,7 @@ spec:
     }
 
     #[test]
-    fn lists_json_and_empty_documents_are_taken() {
+    fn lists_json_and_empty_documents_are_accepted() {
         let values =
             |text: &str| read(text).unwrap().iter().map(YamlNode::value).collect::<Vec<_>>();
         assert_eq!(

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_arguments_of_the_controller_are_the_settings_of_sidecars() {
+    fn injection_settings_are_parsed_from_controller_arguments() {
         let arguments = [
             "--prefix=mesh-causeway",
             "--sidecar-image=registry.example/causeway:0.1.0",

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_is_an_offer() {
+    fn each_offer_gets_one_row() {
         let idle = ServiceInfo { name: "idle.shop".into(), offers: vec![] };
         let expected = "\
 SERVICE        CLUSTER  REGION    ZONES      PORTS    HEALTHY  ORIGIN    STALE
@@ -124,7 +124,7 @@ idle.shop      -        -         -          -        0/0      -         -";
     }
 
     #[test]
-    fn the_header_comes_once_and_portions_line_up() {
+    fn the_header_is_printed_once_and_batches_line_up() {
         let mut rows = ServiceRows::new(TableWidth::Plain);
         assert!(
             rows.render_batch("", &[service("payments.shop")])

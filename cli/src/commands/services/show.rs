@@ -135,7 +135,7 @@ mod tests {
     use causeway_api::{EndpointInfo, ExcludedOffer, PathGateway, ServiceLink, ServiceVip};
 
     #[test]
-    fn everything_is_shown_once() {
+    fn service_details_are_rendered() {
         let mut local = an_offer("iad", "local");
         local.exported_to = vec!["*".into()];
         local.endpoints = vec![EndpointInfo {

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flag_arrives() {
+    fn every_flag_sets_its_option() {
         let line = "--capture redirect --uid 1,2 --uid 3 --gid 4 --exclude-uid 5 --outbound-port 6 \
             --dns-port 7 --include-port 8-9 --exclude-port 10 --include-cidr 11.0.0.0/8,12.0.0.0/8 \
             --exclude-cidr 13.0.0.0/8 --inbound refuse --inbound-from gateway,15.0.0.1 \
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_is_a_line_of_one_usage_error() {
+    fn invalid_flags_are_listed_in_one_usage_error() {
         let errors = options("--capture redirect --uid 1 --outbound-port 0 --include-cidr nowhere")
             .build(CaptureMode::Redirect, &LocalHost)
             .unwrap_err();

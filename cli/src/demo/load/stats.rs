@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_counted_and_errors_kept_once() {
+    fn requests_are_counted_and_errors_deduplicated() {
         let stats = DemoRequestStats::default();
         stats.done(Duration::from_millis(7));
         stats.done(Duration::from_millis(3));

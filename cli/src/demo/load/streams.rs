@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_are_checked_however_they_are_cut() {
+    fn ticks_are_checked_across_chunk_boundaries() {
         let bytes: Vec<u8> = (0u64..20).flat_map(u64::to_be_bytes).collect();
         for cut in 1..30 {
             let mut ticks = TickChecker::default();

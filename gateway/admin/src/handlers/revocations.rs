@@ -145,8 +145,8 @@ mod tests {
             seq: 0,
             attached: true,
         };
-        // Its control connections are with other gateways, but its probes come here. Another one
-        // shares its oldest key.
+        // The workload's control connections go to other gateways, but it sends probes to this one.
+        // Another workload shares its oldest key.
         for row in [row(7, [2, 1]), row(8, [3, 1])] {
             let workload = row.workload;
             state.attach(row).unwrap();

@@ -84,7 +84,7 @@ mod tests {
     use crate::handlers::tests::follower;
 
     #[test]
-    fn a_registry_without_a_leader_takes_no_changes() {
+    fn a_registry_without_a_leader_is_not_writable() {
         assert!(registry(&follower()).writable);
         assert!(!registry(&RegistryStatus { leader: None, ..follower() }).writable);
         assert!(!registry(&RegistryStatus { failure: Some("disk".into()), ..follower() }).writable);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn drops_that_never_happened_are_left_out() {
+    fn zero_drop_counters_are_omitted() {
         let mut totals =
             ForwarderTotals { packets_in: 10, packets_out: 7, ..ForwarderTotals::default() };
         totals.drops[DropReason::NoPath as usize] = 3;

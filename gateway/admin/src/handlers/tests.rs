@@ -1,4 +1,4 @@
-//! Services, links and registry states for the tests of handlers.
+//! Services, links and registry states for the handler tests.
 
 use super::tokens;
 use crate::authorize::AdminPrincipal;
@@ -57,7 +57,7 @@ pub(crate) async fn link(fixture: &Fixture, cluster: &str) {
     fixture.state.registry.wait_applied(proposed.revision, crate::fixture::SOON).await.unwrap();
 }
 
-/// Node 1 follows node 2; node 3 votes, node 4 learns.
+/// The status of node 1, a follower. Node 2 is the leader, node 3 a voter and node 4 a learner.
 pub(crate) fn follower() -> RegistryStatus {
     RegistryStatus {
         node: NodeId(1),

@@ -36,7 +36,7 @@ mod tests {
     use causeway_presence::WorkloadService;
 
     #[test]
-    fn the_worst_health_counts() {
+    fn a_workload_reports_the_worst_health_of_its_services() {
         let service = |name: &str, health| WorkloadService {
             name: name.parse().unwrap(),
             ports: PortSet::default(),

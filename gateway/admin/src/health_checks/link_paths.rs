@@ -282,7 +282,7 @@ pub(super) mod tests {
         GatewayId { cluster: ClusterId::new(cluster).unwrap(), node: NodeId(node) }
     }
 
-    /// A link that works, changed by `change`.
+    /// Checks a healthy link after applying `change` to it.
     fn check_link(alive: [usize; 2], change: impl FnOnce(&mut LinkObservation<'_>)) -> CheckResult {
         check_with_pairs(alive, &[], change)
     }
@@ -378,7 +378,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_paused_link_says_who_paused_it() {
+    fn a_paused_link_reports_which_side_paused_it() {
         for (paused, cause, fix) in [
             ((true, false), "paused here", "run `causeway link resume phx`"),
             ((false, true), "paused by phx", "ask the operator of phx"),
@@ -394,7 +394,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_link_through_other_clusters_is_fine_while_it_works() {
+    fn a_transit_link_is_ok_while_it_is_up() {
         let via: &'static [String] = vec!["lhr".to_owned()].leak();
         let check = check_link([0, 0], |observed| observed.via = via);
         assert_eq!(check.state, "ok");

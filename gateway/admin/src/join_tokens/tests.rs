@@ -112,7 +112,7 @@ fn the_token_and_the_command_agree() {
 }
 
 #[test]
-fn own_addresses_come_first_and_forwarders_are_left_out() {
+fn local_addresses_come_first_and_forwarders_are_omitted() {
     use GatewayRole::{Forwarder, Gateway};
     let gateways = [
         gateway_facts(1, Gateway, &["a:1", "a:2"]),

@@ -102,7 +102,7 @@ async fn a_new_gateway_serves_status_and_lists() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_are_made_listed_and_revoked() {
+async fn tokens_are_created_listed_and_revoked() {
     let gateway = AdminFixture::start().await;
     let made = gateway.token(r#""payments.shop:80/http""#).await;
     let token: JoinToken = made.token.parse().unwrap();
@@ -286,7 +286,7 @@ async fn a_watch_sends_a_snapshot_then_changes_until_the_drain() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_required_role_depends_on_the_content_too() {
+async fn the_required_role_also_depends_on_the_request_content() {
     let gateway = AdminFixture::start().await;
     gateway.token(r#""orders.shop:80/http""#).await;
     let mut bearers = Vec::new();

@@ -1,8 +1,9 @@
-//! Assertions for the schema tests of the kinds.
+//! Assertions shared by the schema tests of all document kinds.
 
 use serde_json::Value;
 
-/// Asserts that `value` has exactly the fields of `schema`. The items of a list count together.
+/// Asserts that `value` has exactly the fields of `schema`. For a list, it compares the union of
+/// the items' fields.
 pub(crate) fn has_fields_of(schema: &Value, value: &Value, path: &str) {
     match value {
         Value::Object(fields) if schema.get("properties").is_some() => {

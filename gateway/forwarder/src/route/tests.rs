@@ -278,7 +278,7 @@ fn every_admission_rule() {
 }
 
 #[test]
-fn a_gateway_without_tables_takes_only_what_is_for_itself() {
+fn an_unready_gateway_accepts_only_packets_addressed_to_itself() {
     let tables = tables(false);
     let sidecar = Some(SourceClass::Workload(CLIENT));
     assert_eq!(outcome(&tables, sidecar, &short(workload(1, ATTACHED))), "not-ready");
@@ -297,7 +297,7 @@ fn target(node: u64) -> Arc<ForwardTarget> {
 }
 
 #[test]
-fn connections_spread_over_live_gateways_and_ports_and_only_those_of_a_dead_one_move() {
+fn connections_spread_evenly_and_move_only_off_a_dead_gateway() {
     let targets = [target(1), target(2), target(3)];
     assert!(select_path(&targets, 1, 2).is_none(), "nobody has answered yet");
     for path in targets.iter().flat_map(|t| &t.ports) {
@@ -324,7 +324,7 @@ fn connections_spread_over_live_gateways_and_ports_and_only_those_of_a_dead_one_
 }
 
 #[test]
-fn a_gateway_that_answers_on_one_port_only_is_used_from_there() {
+fn only_the_port_with_a_live_path_is_selected() {
     let targets = [target(1)];
     targets[0].ports[1].alive.store(true, Relaxed);
     for key in 0..64 {
@@ -332,7 +332,7 @@ fn a_gateway_that_answers_on_one_port_only_is_used_from_there() {
     }
 }
 #[test]
-fn of_a_gateway_the_first_address_that_answers_is_used() {
+fn the_first_responsive_address_of_each_gateway_is_used() {
     let at = |node: u64, last: u8| {
         let class = SourceClass::Link(ClusterId::new(1).unwrap(), NodeId(node));
         Arc::new(ForwardTarget::new(class, SocketAddr::from(([127, 0, 0, last], 1)), [0; 32], 0, 1))

@@ -28,7 +28,7 @@ const BEHIND: u32 = 3;
 const UNLINKED: u32 = 4;
 /// Linked, without transit.
 const PLAIN: u32 = 5;
-/// Linked, with transit; it is on the way to [`FAR`].
+/// Linked, with transit; the next hop toward [`FAR`].
 const OTHER: u32 = 6;
 const FAR: u32 = 7;
 
@@ -48,7 +48,7 @@ fn addr(last: u8) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, last], 7443))
 }
 
-/// A linked cluster with two gateways, 10 and 11 times its id.
+/// A linked cluster with two gateways, whose node ids are 10 and 11 times `id`.
 fn link(id: u32) -> (ClusterId, LinkRoute) {
     let gateway = |times: u8| {
         (NodeId(u64::from(id) * u64::from(times)), addr(times * u8::try_from(id).unwrap()))
@@ -58,8 +58,7 @@ fn link(id: u32) -> (ClusterId, LinkRoute) {
     (cluster(id), LinkRoute { key: [7; 32], gateways, nodes })
 }
 
-/// Routes by destination, next cluster and its gateways; origins by neighbor.
-/// Packets for cluster `to` go to the gateways `nodes` of cluster `via`.
+/// A transit route: packets for cluster `to` go to the gateways `nodes` of cluster `via`.
 struct Hop<'a> {
     to: u32,
     via: u32,
@@ -156,7 +155,7 @@ fn outcome(
 }
 
 #[test]
-fn every_admission_rule_of_envelopes() {
+fn every_admission_rule_for_envelopes() {
     let tables = tables();
     let from = |id: u32| Some(SourceClass::Link(cluster(id), NodeId(u64::from(id) * 10)));
     let (neighbor, sibling) = (from(NEIGHBOR), Some(SourceClass::Sibling(SIBLING)));
@@ -168,7 +167,7 @@ fn every_admission_rule_of_envelopes() {
     let (behind, strange) = (workload(BEHIND, WorkloadId(5)), gateway(UNLINKED, NodeId(5)));
     type Case = (&'static str, Option<SourceClass>, (u32, u8), PacketHeader, &'static str);
     let cases: Vec<Case> = vec![
-        // who may bring an envelope
+        // Which sources may send an envelope.
         ("a stranger", None, (BEHIND, 3), here, "unknown-source"),
         ("a sidecar", Some(SourceClass::Workload(ATTACHED)), (BEHIND, 3), far, "no-transit"),
         ("a control connection", Some(SourceClass::Control), (BEHIND, 3), here, "no-transit"),
@@ -180,7 +179,7 @@ fn every_admission_rule_of_envelopes() {
         ("a neighbor of another neighbor", neighbor, (OTHER, 3), here, "foreign-origin"),
         ("the same, onward", neighbor, (PLAIN, 3), far, "foreign-origin"),
         ("what comes back", neighbor, (OWN, 3), here, "loop"),
-        // what is in it, as if it had come directly
+        // The inner packet is routed as if it had arrived directly.
         (
             "a workload of a sibling",
             neighbor,
@@ -238,7 +237,7 @@ fn every_admission_rule_of_envelopes() {
             "unknown-service",
         ),
         ("a kind that is not known", neighbor, (BEHIND, 3), short(Cid([0xf0; 20])), "malformed"),
-        // control connections, and tokens of clusters that are not linked yet
+        // Control connections, including pairing with clusters that are not linked yet.
         ("this gateway", neighbor, (BEHIND, 3), short(gateway(OWN, HERE)), "own"),
         (
             "any gateway",
@@ -286,7 +285,7 @@ fn every_admission_rule_of_envelopes() {
         ),
         ("a sibling with a workload's", sibling, (BEHIND, 2), here, "no-transit"),
         ("a sibling, onward", sibling, (BEHIND, 2), far, "no-transit"),
-        // onward
+        // Relaying to other clusters.
         ("to a cluster behind another", neighbor, (BEHIND, 3), far, "relay 127.0.0.66:7443 2"),
         (
             "to a neighbor, whose gateway is named",
@@ -338,8 +337,8 @@ fn every_admission_rule_of_envelopes() {
     }
 }
 
-/// How many of 100 first flights pass that come from gateway 20 of the neighbor at once, if it may
-/// start 10 handshakes and unknown_sources 4.
+/// Counts how many of 100 simultaneous Initial packets from the neighbor's gateway 20 pass. The
+/// burst limit is 10 handshakes for that gateway and 4 for unknown sources.
 fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid) -> usize {
     let limits = SourceLimits {
         gateway_handshakes: 10 * 4,
@@ -362,7 +361,7 @@ fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid)
 }
 
 #[test]
-fn first_flights_count_against_the_neighbor() {
+fn initial_packets_count_against_the_neighbors_rate_limit() {
     let tables = tables();
     let gateway = |id, node| Cid::gateway(cluster(id), node, 3);
     for (what, dcid) in [
@@ -457,7 +456,7 @@ fn without_a_path_packets_go_to_one_sibling_that_has_one() {
 }
 
 #[test]
-fn without_transit_and_without_its_link_nothing_passes() {
+fn nothing_is_relayed_without_transit_a_link_or_readiness() {
     let neighbor = Some(SourceClass::Link(cluster(NEIGHBOR), NodeId(20)));
     let here = short(Cid::gateway(cluster(OWN), HERE, 3));
     let off = build(OWN, &[NEIGHBOR], TransitRoutes::default(), |_| {});
@@ -481,8 +480,8 @@ fn without_transit_and_without_its_link_nothing_passes() {
     assert_eq!(outcome(&unready, neighbor, (BEHIND, 3), &here), "own");
 }
 
-/// Clusters 1 to 5, all linked with each other, of which each sends what is for cluster 9 to
-/// another one, however wrong that is.
+/// Clusters 1 to 5 in a full mesh. Each routes packets for cluster 9 to its entry in `next`, even
+/// if that forms a loop.
 fn circle(next: &[u32]) -> Vec<ForwardingTables> {
     let all: Vec<u32> = (1..=5).chain([8]).collect();
     let at = |(own, &next): (u32, &u32)| {
@@ -494,7 +493,7 @@ fn circle(next: &[u32]) -> Vec<ForwardingTables> {
     (1..=5).zip(next).map(at).collect()
 }
 
-/// How many times a packet of cluster 8 is relayed that comes to cluster 1.
+/// Counts how often a packet from cluster 8 is relayed after it arrives at cluster 1.
 fn relayed(clusters: &[ForwardingTables]) -> usize {
     let (mut at, mut from, mut hops, mut count) = (1, cluster(8), MAX_HOPS, 0);
     loop {
@@ -517,14 +516,14 @@ fn relayed(clusters: &[ForwardingTables]) -> usize {
 }
 
 #[test]
-fn three_forwarders_with_stale_routes_cannot_send_a_packet_round() {
+fn stale_routes_cannot_loop_a_packet_forever() {
     assert_eq!(relayed(&circle(&[2, 3, 1, 1, 1])), usize::from(MAX_HOPS));
     assert_eq!(relayed(&circle(&[2, 1, 1, 1, 1])), 1, "nothing goes back to where it came from");
 }
 
 proptest! {
     #[test]
-    fn whatever_the_routes_a_packet_is_relayed_so_many_times_at_most(
+    fn a_packet_is_relayed_at_most_max_hops_times(
         next in prop::collection::vec(1u32..=5, 5)
     ) {
         let next: Vec<u32> = (1u32..).zip(next).map(

@@ -100,14 +100,14 @@ mod tests {
         assert!(select_gateways(NodeId(1), 2, 0, &[], now).is_empty());
     }
 
-    /// Whether two of `calls` have neither gateway in common.
+    /// Whether `calls` has two gateway pairs that share no gateway.
     fn independent(calls: &[(u64, u64)]) -> bool {
         calls.iter().any(|a| calls.iter().any(|b| a.0 != b.0 && a.1 != b.1))
     }
 
-    /// Each gateway of a side of `own` calls two of the other one, whoever they are: with three a
-    /// side two pairs that have no gateway in common stand, and again when one gateway of either
-    /// side is gone and the others have called anew.
+    /// Each local gateway dials two peer gateways. With three gateways per side and any node ids,
+    /// two disjoint pairs connect. That also holds after either side loses a gateway and the rest
+    /// redial.
     #[test]
     fn two_disjoint_pairs_connect_and_reconnect() {
         let now = Instant::now();

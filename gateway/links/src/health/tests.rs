@@ -25,7 +25,7 @@ fn lost(from: u64, to: u64) -> PairReports {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reports_are_accepted_only_from_gateways_that_hold_links() {
+async fn reports_from_forwarders_and_unknown_gateways_are_ignored() {
     let fixture = Fixture::start().await;
     let state = &fixture.state;
     let (iad, other) = (state.node.cluster().id, NodeId(9));

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_holds_a_heartbeat_and_nothing_else() {
+    fn a_datagram_must_contain_exactly_one_heartbeat() {
         let frame = LinkMessage::from(heartbeat(u64::MAX)).to_frame().unwrap();
         assert!(frame.len() <= MAX_HEARTBEAT_FRAME, "{}", frame.len());
         assert_eq!(decode(&frame), Some(heartbeat(u64::MAX)));

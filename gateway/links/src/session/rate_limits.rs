@@ -165,10 +165,10 @@ mod tests {
         Routes { transit: true, paths: vec![path; MAX_PATHS] }.into()
     }
 
-    /// A large cluster that sends a snapshot and then changes as fast as its gateways' throttles
-    /// allow, for a minute.
+    /// A large cluster sends a snapshot, then sends changes for a minute as fast as its gateways'
+    /// throttles allow.
     #[test]
-    fn a_busy_peer_never_waits() {
+    fn a_busy_peer_is_never_throttled() {
         let (start, mut limits) = (Instant::now(), LinkRateLimits::new());
         assert!(!(0..20).any(|_| limits.charge(start, &exports(512))));
         assert!(!(0..4096).any(|_| limits.charge(start, &endpoints())));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_taken_twice_a_second_however_few_they_are() {
+    fn even_empty_route_updates_are_limited_to_two_per_second() {
         let (start, mut limits) = (Instant::now(), LinkRateLimits::new());
         let few: LinkMessage = Routes { transit: true, paths: Vec::new() }.into();
         let mut taken = 0;

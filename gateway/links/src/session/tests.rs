@@ -30,7 +30,7 @@ fn the_expected_hello_passes_despite_clock_skew() {
 }
 
 #[test]
-fn a_hello_of_somebody_else_ends_the_connection() {
+fn a_hello_with_the_wrong_identity_closes_the_connection() {
     let mut cases = vec![hello(), hello(), hello(), hello()];
     cases[0].node = NodeId(8);
     cases[1].cluster.id = 3.try_into().unwrap();

@@ -84,7 +84,7 @@ async fn policy(fixture: &Fixture, transit: bool) {
     fixture.state.propose("test", command).await.unwrap();
 }
 
-/// Waits until the plan announces that to the neighbor.
+/// Waits until the plan starts or stops advertising routes to `phx`, according to `transit`.
 async fn told(fixture: &Fixture, phx: ClusterId, transit: bool) {
     let mut plan = fixture.state.transit.watch();
     let so = |plan: &Arc<TransitPlan>| plan.advertised.contains_key(&phx) == transit;
@@ -92,7 +92,7 @@ async fn told(fixture: &Fixture, phx: ClusterId, transit: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_links_with_transit_count_and_those_that_are_paused_do_too() {
+async fn the_plan_includes_only_transit_links_even_if_paused() {
     let fixture = Fixture::start().await;
     let state = &fixture.state;
     let peer = crate::fixture::cluster_facts("phx", 2);
@@ -122,7 +122,7 @@ async fn only_links_with_transit_count_and_those_that_are_paused_do_too() {
     told(&fixture, peer.id, true).await;
     let origins = state.transit.watch().borrow().origins.clone();
     assert_eq!(origins[&peer.id], BTreeSet::from([peer.id, cluster(9)]));
-    // its gateway does not respond to probes
+    // The peer's gateway does not respond to probes.
     assert!(state.transit.path_to(cluster(9)).is_none() && via(state, peer.id).is_empty());
     state.propose("test", PauseLink { cluster: peer.name.clone(), paused: true }).await.unwrap();
     drop(direct);

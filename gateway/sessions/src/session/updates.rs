@@ -312,7 +312,7 @@ mod tests {
             ["iad.mesh", "lhr.mesh"]
         );
         assert_eq!(due(7, &[("iad.mesh", 7), ("phx.mesh", 7)]), ["iad.mesh", "phx.mesh"]);
-        // it went and came back while this session was not looked after
+        // The domain was removed and added again between two updates of this session.
         assert_eq!(due(9, &[("iad.mesh", 9), ("phx.mesh", 9)]), ["iad.mesh", "phx.mesh"]);
         assert_eq!(due(10, &[("iad.mesh", 9)]), [""; 0]);
         assert_eq!(due(11, &[("iad.mesh", 11), ("phx.mesh", 9)]), ["iad.mesh", "phx.mesh"]);

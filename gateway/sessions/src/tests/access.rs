@@ -17,7 +17,7 @@ async fn propose(gateway: &Fixture, command: impl Into<causeway_catalog::Command
     gateway.state.registry.wait_applied(proposed.revision, SOON).await.unwrap();
 }
 
-/// Lets the test's identity serve the service.
+/// Allows the test identity to serve the service.
 pub(super) async fn grant(gateway: &Fixture) {
     let ports = vec!["80/tcp".parse().unwrap()].try_into().unwrap();
     let services = vec![ServiceDeclaration { name: SERVICE.parse().unwrap(), ports }];
@@ -36,7 +36,7 @@ pub(super) async fn grant(gateway: &Fixture) {
     .await;
 }
 
-/// Closes the service to everybody.
+/// Sets a policy that denies all access to the service.
 async fn close(gateway: &Fixture) {
     let policy = serde_json::from_str(r#"{ "service": "payments.shop" }"#).unwrap();
     propose(gateway, SetAccessPolicy { name: "closed.shop".parse().unwrap(), policy }).await;
@@ -65,8 +65,8 @@ pub(super) async fn of_release(
     sidecar
 }
 
-/// How many policies the next message on the service has, and of which revision it is; nothing if
-/// the registration is answered first.
+/// Returns the next `AccessKnown` message, or `None` if the registration reply arrives first. Sets
+/// `policies` to the number of policies in the last `ServiceAccess` message.
 async fn told(sidecar: &mut Sidecar, policies: &mut usize) -> Option<AccessKnown> {
     loop {
         let next = sidecar.receive(|message| {
@@ -129,7 +129,7 @@ async fn a_sidecar_without_policy_support_cannot_serve_a_protected_service() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sidecar_without_nested_claims_cannot_serve_where_they_deny() {
+async fn deny_rules_on_nested_claims_require_a_sidecar_that_supports_them() {
     let gateway = start_gateway().await;
     grant(&gateway).await;
     let (version, workload) =
@@ -143,7 +143,8 @@ async fn a_sidecar_without_nested_claims_cannot_serve_where_they_deny() {
         let policy = serde_json::from_value(policy).unwrap();
         SetAccessPolicy { name: "callers.shop".parse().unwrap(), policy }
     };
-    // it enforces the one, and by the other lets in too few at most
+    // The older sidecar enforces the first policy, and under the second it can only admit too few
+    // callers.
     for (request, policy) in
         [(2, policy("deny", "roles")), (3, policy("allow", "realm_access[roles]"))]
     {

@@ -8,7 +8,8 @@ use causeway_identity::{ClusterCa, certificate_pem};
 use causeway_wire::control::{Attest, Evidence};
 use serde_json::json;
 
-/// Who may join the gateway's cluster: `web` in `shop`, with every service there.
+/// Adds an attestor that admits the account `web` in namespace `shop` for any service in that
+/// namespace.
 async fn believe(gateway: &Fixture, kubernetes: &Kubernetes) {
     let spec = json!({
         "kubernetes": { "issuer": ISSUER, "jwks": kubernetes.jwks() },
@@ -50,7 +51,7 @@ async fn a_workload_joins_by_a_service_account_token_and_is_audited() {
     assert_eq!((last.command.as_str(), last.by.as_str()), ("admit-workload", identity.as_str()));
     assert!(last.subject.contains("by attestor oke"), "{}", last.subject);
 
-    // who comes again and again fills neither log nor audit
+    // Repeated joins add nothing to the Raft log or the audit log.
     let once = written(&gateway);
     for _ in 0..3 {
         assert_eq!(attest(&gateway, &token, &["web.shop"]).await, Ok(()));
@@ -63,7 +64,7 @@ async fn a_workload_joins_by_a_service_account_token_and_is_audited() {
     }
     assert_eq!(written(&gateway), once);
     assert_eq!(attest(&gateway, &token, &["api.shop"]).await, Ok(()), "it serves more now");
-    // each team may have an attestor of its own for the same issuer
+    // Each team may have its own attestor for the same issuer.
     let spec = json!({
         "kubernetes": { "issuer": ISSUER, "jwks": kubernetes.jwks() },
         "allow": [{ "namespace": "bank" }],
@@ -81,7 +82,7 @@ async fn a_workload_joins_by_a_service_account_token_and_is_audited() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_workload_waits_for_the_keys_that_a_platform_publishes() {
+async fn the_first_join_waits_for_the_jwks_fetch() {
     let gateway = start_gateway().await;
     let (login, kubernetes) = (Login::start(&[]).await, Kubernetes::new("one"));
     login.say("200 OK", &kubernetes.jwks().to_string());
@@ -112,7 +113,7 @@ async fn removed_attestors_and_tokens_from_before_a_revocation_admit_nobody() {
     let subjects = [RevokedSubject::Identity(identity.parse().unwrap())].into();
     change(&gateway, Revoke { subjects, ends_at: u64::MAX }).await;
     assert_eq!(attest(&gateway, &token, &[]).await, Err("evidence-revoked".to_owned()));
-    // its clock may be ahead by a minute
+    // The issuer's clock may be up to a minute ahead.
     let next = kubernetes.sign(&claims(
         "shop",
         "web",
@@ -166,8 +167,8 @@ async fn without_a_leader_a_workload_joins_from_the_local_replica() {
     gateway.state.registry.shutdown().await.unwrap();
     let next = kubernetes.sign(&claims("shop", "web", "causeway", now + 1));
     assert_eq!(attest(&gateway, &next, &["web.shop"]).await, Ok(()));
-    // what would have to be written down waits for a leader, and so does what the leader might know
-    // better
+    // A join needs a leader if it requires a write or if the replica, which may be stale, would
+    // refuse it.
     for (account, service) in [("web", "new.shop"), ("pay", "web.shop")] {
         let token = kubernetes.sign(&claims("shop", account, "causeway", now));
         let refused = attest(&gateway, &token, &[service]).await.unwrap_err();
@@ -180,7 +181,7 @@ async fn without_a_leader_a_workload_joins_from_the_local_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_attestor_whose_roots_have_expired_is_found() {
+async fn an_attestor_with_expired_roots_is_reported_as_failing() {
     let gateway = start_gateway().await;
     let long_ago = std::time::SystemTime::UNIX_EPOCH + Duration::from_secs(365 * 86_400);
     let ca = ClusterCa::create(&"old.mesh".parse().unwrap(), long_ago).unwrap();

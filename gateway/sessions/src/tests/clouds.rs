@@ -1,5 +1,5 @@
-//! What clouds sign about their instances, by CAs and keys of tests. Tests with real processes use
-//! it, too.
+//! Cloud instance identity evidence, signed with test CAs and keys. The tests with real processes
+//! also use it.
 
 use causeway_identity::certificate_pem;
 use rcgen::{
@@ -14,15 +14,14 @@ use time::macros::format_description;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const INTERMEDIATE: &str = "intermediate";
 
-/// The CA of the instances of a region of Oracle Cloud Infrastructure: a root, and an intermediate
-/// that signs.
+/// The instance CA of an Oracle Cloud Infrastructure region: a root and a signing intermediate.
 pub(crate) struct Oci {
     root: String,
     intermediate: String,
     key: KeyPair,
 }
 
-/// An instance with its certificate and key, as the metadata service has them.
+/// An instance's certificates and key, as the metadata service returns them.
 pub(crate) struct OciInstance {
     pub(crate) certificate: String,
     pub(crate) intermediate: String,
@@ -63,12 +62,13 @@ impl Oci {
         }
     }
 
-    /// The root as an operator writes it.
+    /// The root certificate in PEM format.
     pub(crate) fn root(&self) -> &str {
         &self.root
     }
 
-    /// An instance with these `units`, whose certificate is valid for a day from `from` on.
+    /// Creates an instance whose certificate has these `units` and is valid for a day starting at
+    /// `from`.
     pub(crate) fn instance(&self, units: &[String], from: SystemTime) -> OciInstance {
         let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048).unwrap();
         OciInstance {
@@ -78,7 +78,8 @@ impl Oci {
         }
     }
 
-    /// A certificate (RFC 5280, section 4.1). rcgen can write only one organizational unit.
+    /// Builds a certificate by hand (RFC 5280, section 4.1), because rcgen supports only one
+    /// organizational unit.
     fn certificate(&self, units: &[String], from: SystemTime, key: &KeyPair) -> Vec<u8> {
         let algorithm = der(0x30, &[&[0x06, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x04, 0x03, 0x02]]);
         let units: Vec<Vec<u8>> = units.iter().map(|unit| attribute(11, unit)).collect();
@@ -102,7 +103,7 @@ impl Oci {
     }
 }
 
-/// `parts` as the content of an element.
+/// Encodes a DER element with `parts` as its content.
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).unwrap().to_be_bytes();
@@ -114,7 +115,7 @@ fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     [head, content].concat()
 }
 
-/// An attribute of a name, of the type `2.5.4.kind`.
+/// Encodes a distinguished name attribute with the OID `2.5.4.kind`.
 fn attribute(kind: u8, text: &str) -> Vec<u8> {
     der(0x31, &[&der(0x30, &[&[0x06, 3, 0x55, 0x04, kind], &der(0x0c, &[text.as_bytes()])])])
 }
@@ -124,7 +125,7 @@ fn date(time: SystemTime) -> Vec<u8> {
     der(0x17, &[OffsetDateTime::from(time).format(format).unwrap().as_bytes()])
 }
 
-/// A region of Amazon Web Services, which signs the documents of its instances.
+/// An AWS region, which signs instance identity documents.
 pub(crate) struct Aws {
     key: KeyPair,
     certificate: String,
@@ -137,7 +138,7 @@ impl Aws {
         Self { key, certificate: certificate_pem(certificate.der()) }
     }
 
-    /// The certificate as an operator writes it.
+    /// The region's certificate in PEM format.
     pub(crate) fn certificate(&self) -> &str {
         &self.certificate
     }
@@ -147,7 +148,7 @@ impl Aws {
     }
 }
 
-/// The document of an instance that was started at `started`.
+/// The identity document of an instance launched at `started`.
 pub(crate) fn document(account: &str, region: &str, instance: &str, started: SystemTime) -> String {
     let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z");
     let started = OffsetDateTime::from(started).format(format).unwrap();
@@ -161,7 +162,7 @@ pub(crate) fn document(account: &str, region: &str, instance: &str, started: Sys
     serde_json::to_string_pretty(&document).unwrap()
 }
 
-/// The claims of the token of an instance of Google Cloud.
+/// The claims of a Google Cloud instance identity token.
 pub(crate) fn gcp(project: &str, zone: &str, instance: &str, now: u64) -> Value {
     json!({
         "aud": "causeway", "azp": "112179062720391305885",
@@ -176,10 +177,10 @@ pub(crate) fn gcp(project: &str, zone: &str, instance: &str, now: u64) -> Value 
     })
 }
 
-/// The issuer of the tokens of a tenant of Azure.
+/// The token issuer of an Azure tenant.
 pub(crate) const TENANT: &str = "https://sts.windows.net/72f988bf-0000-0000-0000-2d7cd011db47/";
 
-/// The claims of the token of a virtual machine of Azure, of its own managed identity.
+/// The token claims for an Azure VM's system-assigned managed identity.
 pub(crate) fn azure(subscription: &str, group: &str, machine: &str, now: u64) -> Value {
     let resource = format!(
         "/subscriptions/{subscription}/resourcegroups/{group}/providers/Microsoft.Compute/virtua\

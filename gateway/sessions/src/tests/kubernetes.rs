@@ -1,27 +1,27 @@
-//! A Kubernetes cluster, as far as its service-account tokens go: the keys that it publishes, and
-//! tokens as its kubelets mount them. Tests with real processes use it, too.
+//! A mock Kubernetes service account issuer: its published keys, and tokens like those the kubelet
+//! mounts. The tests with real processes also use it.
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 
-/// What it calls itself.
+/// The cluster's issuer URL.
 pub(crate) const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
-/// The cluster's signer.
+/// The cluster's token signer.
 pub(crate) struct Kubernetes {
     kid: &'static str,
     pair: EcdsaKeyPair,
 }
 
 impl Kubernetes {
-    /// With a new key of that name.
+    /// Creates a signer with a new key whose id is `kid`.
     pub(crate) fn new(kid: &'static str) -> Self {
         Self { kid, pair: EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap() }
     }
 
-    /// What it publishes.
+    /// The published JSON Web Key Set.
     pub(crate) fn jwks(&self) -> Value {
         let public = self.pair.public_key().as_ref();
         let (x, y) = public[1..].split_at(32);
@@ -31,7 +31,7 @@ impl Kubernetes {
         json!({ "keys": [key] })
     }
 
-    /// A token with `claims`.
+    /// Signs a token with `claims`.
     pub(crate) fn sign(&self, claims: &Value) -> String {
         let header = json!({ "alg": "ES256", "kid": self.kid });
         let signed = format!(
@@ -44,8 +44,8 @@ impl Kubernetes {
     }
 }
 
-/// The claims of a token for `audience` that a pod of `account` in `namespace` was given at `now`,
-/// in seconds since 1970.
+/// The claims of a token for `audience`, issued at `now` (Unix seconds) to a pod that runs as
+/// `account` in `namespace`.
 pub(crate) fn claims(namespace: &str, account: &str, audience: &str, now: u64) -> Value {
     json!({
         "aud": [audience],

@@ -15,12 +15,13 @@ fn place(zone: &str) -> Locality {
     Locality { region: "us-ashburn-1".into(), zone: zone.into() }
 }
 
-/// Where the endpoint `n` is.
+/// The IP address of endpoint `n`.
 fn ip(n: usize) -> IpAddr {
     [10, 1, 0, u8::try_from(n).unwrap()].into()
 }
 
-/// Endpoints of `web.shop`, half of them in each zone, that live until the gateway stops.
+/// Attaches endpoints of `web.shop`, half in each zone, and keeps them alive until the gateway
+/// stops.
 fn serve(gateway: &Fixture) {
     let served = WorkloadService {
         name: "web.shop".parse().unwrap(),
@@ -52,7 +53,7 @@ fn serve(gateway: &Fixture) {
 }
 
 impl Sidecar {
-    /// The endpoints that it receives next, once all are registered.
+    /// Returns the endpoints of the first update sent after all of them have registered.
     async fn endpoints(&mut self) -> Vec<EndpointView> {
         let told = |message| match message {
             ToSidecar::Service(view) => {

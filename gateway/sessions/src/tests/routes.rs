@@ -47,7 +47,7 @@ async fn routes_are_sent_before_their_service_and_when_they_change() {
         |message| if let ToSidecar::Service(view) = message { Some(view.name) } else { None };
     assert_eq!(sidecar.receive(view).await, service);
 
-    // one of another service is nothing to it
+    // A route for another service is not sent to this sidecar.
     propose(&gateway, route("other.shop", "orders.shop")).await;
     propose(&gateway, route("b.shop", SERVICE)).await;
     assert_eq!(told(&mut sidecar).await, ["a.shop", "b.shop"]);
@@ -97,7 +97,7 @@ async fn a_serving_sidecar_gets_its_routes_before_the_registration_reply() {
         _ => None,
     });
     assert_eq!(first.await, Some(1), "routes come first");
-    // it uses another service, and still receives the changes
+    // The sidecar is not subscribed to the service it serves, but still receives its route changes.
     sidecar.send(Subscribe { services: Vec::new() }).await;
     propose(&gateway, route("b.shop", SERVICE)).await;
     assert_eq!(told(&mut sidecar).await, ["a.shop", "b.shop"]);

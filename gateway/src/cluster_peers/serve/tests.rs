@@ -1,4 +1,4 @@
-//! What a caller of each role may do, depending on its certificate and the registry.
+//! What a client of each role may do, depending on its certificate and the registry.
 
 use super::*;
 use crate::fixture::{Client, Fixture, SOON};
@@ -92,14 +92,14 @@ fn facts(node: NodeId, role: GatewayRole) -> GatewayFacts {
     GatewayFacts { node, role, locality, cluster_addrs: addr.clone(), link_addrs: addr }
 }
 
-/// A sibling with a certificate of this role.
+/// Connects as a sibling with a certificate for `role`.
 async fn sibling(fixture: &Fixture, role: GatewayRole, node: NodeId) -> Client {
     let id = SpiffeId::node(&fixture.state.node.cluster().trust_domain, role, node);
     fixture.connect(alpn::RAFT, &fixture.state.ca().unwrap(), &id).await
 }
 
-/// Why a vote was refused; its argument is no vote, so that one that may be asked for is refused
-/// too.
+/// Requests a vote and returns the refusal reason. The body is malformed, so even an authorized
+/// request is refused.
 async fn vote(client: &Client) -> String {
     match exchange(
         &client.connection,
@@ -112,7 +112,7 @@ async fn vote(client: &Client) -> String {
     }
 }
 
-/// The path of the identity that a renewal gives, or why there is none.
+/// Requests a renewal and returns the path of the new identity, or the refusal reason.
 async fn renewed(client: &Client) -> String {
     let key = KeyPair::generate().unwrap();
     match exchange(&client.connection, RenewGateway { csr: key.csr().unwrap() }.into()).await {
@@ -137,7 +137,7 @@ async fn a_gateway_is_served_while_unknown_but_not_after_removal() {
     state.propose("test", RemoveGateway { node, revoked_until: u64::MAX }).await.unwrap();
     let closed = tokio::time::timeout(SOON, gateway.connection.closed()).await.unwrap();
     assert!(causeway_transport::is_revoked_close(&closed), "{closed}");
-    // that its certificates are good again does not make it a member
+    // Reinstating its certificates does not make it a member again.
     let id = SpiffeId::gateway(&state.node.cluster().trust_domain, node);
     state.propose("test", Reinstate { subject: RevokedSubject::Identity(id) }).await.unwrap();
     let (bundles, domain) = (state.node.bundles(), &state.node.cluster().trust_domain);
@@ -154,7 +154,7 @@ async fn a_gateway_is_served_while_unknown_but_not_after_removal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forwarder_is_renewed_as_a_forwarder_and_as_nothing_else() {
+async fn a_forwarder_can_only_renew_as_a_forwarder() {
     let fixture = start_gateway().await;
     let node = NodeId(8);
     let added = AddGateway { facts: facts(node, GatewayRole::Forwarder) };
@@ -165,7 +165,7 @@ async fn a_forwarder_is_renewed_as_a_forwarder_and_as_nothing_else() {
     let posing = sibling(&fixture, GatewayRole::Gateway, node).await;
     assert_eq!(renewed(&posing).await, "gateway-unknown");
     assert_eq!(vote(&posing).await, "wrong-role");
-    // its role stays what it joined as
+    // A node keeps the role it joined with.
     let raised = causeway_wire::peer::UpdateFacts { facts: facts(node, GatewayRole::Gateway) };
     for client in [&forwarder, &posing] {
         match exchange(&client.connection, raised.clone().into()).await {
@@ -176,8 +176,8 @@ async fn a_forwarder_is_renewed_as_a_forwarder_and_as_nothing_else() {
     fixture.stop().await;
 }
 
-/// Reports a live workload with that number. Returns after the gateway has read it, which
-/// `heard` frames of other kinds show.
+/// Reports `workload` as alive, followed by an unknown frame. Waits until the skipped frame counter
+/// reaches `heard`, which shows that the gateway has read the report.
 async fn tell_row(fixture: &Fixture, client: &Client, workload: u64, heard: u64) {
     let incarnation = Incarnation(1);
     let row = WorkloadRow {
@@ -229,8 +229,8 @@ async fn presence_rows_from_a_forwarder_are_ignored() {
     fixture.stop().await;
 }
 
-/// Joins with `key` and token 7. Returns the reason if it is refused. `proof` makes the
-/// proof of the secret.
+/// Joins with `csr` and token 7. Returns `joined` or the refusal reason. `proof` computes the proof
+/// of the token's secret.
 async fn join(
     fixture: &Fixture,
     csr: Vec<u8>,
@@ -256,7 +256,7 @@ async fn join(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_is_proven_before_anything_is_parsed_and_a_spent_one_writes_nothing() {
+async fn token_proof_precedes_parsing_and_a_spent_token_writes_nothing() {
     let fixture = start_gateway().await;
     let id = 7_u64.to_be_bytes();
     let verifier = TokenVerifier(fixture.state.node.mask_verifier(&id, [7; 32]).unwrap());

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_port_is_that_of_the_admin_api_unless_one_is_given() {
+    fn the_port_defaults_to_the_admin_api_port() {
         for (text, shown, addr) in [
             ("gw1.example.org", "gw1.example.org", "gw1.example.org:7444"),
             ("gw1.example.org:443", "gw1.example.org:443", "gw1.example.org:443"),

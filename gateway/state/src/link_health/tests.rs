@@ -14,7 +14,7 @@ fn end(cluster: u32, node: u64) -> PairEnd {
     PairEnd { cluster: ClusterId::new(cluster).unwrap(), node: NodeId(node) }
 }
 
-/// The health of the link between iad (1) and phx (2) at one of their gateways.
+/// The link monitor of gateway `own` for the link between iad (1) and phx (2).
 fn health(own: GatewayId) -> LinkMonitor {
     let [iad, phx] = [cluster("iad", 1), cluster("phx", 2)];
     let (own_facts, peer) = if own.cluster == iad.id { (iad, phx) } else { (phx, iad) };
@@ -26,8 +26,8 @@ enum SentMessage {
     Reports(PairReports),
 }
 
-/// Gateways 1 and 2 of iad and of phx, with a connection between each two of different clusters,
-/// and directions that lose everything.
+/// Simulates gateways 1 and 2 of iad and phx, with a connection for every cross-cluster pair. The
+/// directions in `cut` drop all messages.
 struct World {
     start: Instant,
     now: Instant,
@@ -123,7 +123,7 @@ impl World {
 }
 
 #[test]
-fn both_ends_measure_a_pair_and_name_the_direction_that_is_lost() {
+fn both_ends_measure_a_pair_and_report_the_failed_direction() {
     let mut world = World::new();
     world.run(Duration::from_secs(5));
     let (a, b) = (id(1, 1), id(2, 2));
@@ -155,8 +155,8 @@ fn both_ends_measure_a_pair_and_name_the_direction_that_is_lost() {
 fn a_link_is_one_way_when_no_pair_works_in_both_directions() {
     let mut world = World::new();
     world.run(Duration::from_secs(5));
-    // each way is open between one pair only, so that all is known everywhere by way of the
-    // siblings
+    // Each direction works for only some pairs, so gateways learn the full state through their
+    // siblings.
     let (a, b) = ([id(1, 1), id(1, 2)], [id(2, 1), id(2, 2)]);
     world.cut.extend([(a[0], b[0]), (b[1], a[1]), (a[0], b[1]), (b[0], a[1])]);
     world.run(Duration::from_secs(4));

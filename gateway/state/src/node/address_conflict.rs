@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_is_known_by_its_trust_domain() {
+    fn a_cluster_is_identified_by_its_trust_domain() {
         let at = |domain: &str| AddressOccupant {
             addr: "gw.example.org:7443".parse().unwrap(),
             id: SpiffeId::gateway(&domain.parse().unwrap(), NodeId(7)),

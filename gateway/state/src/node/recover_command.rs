@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_works_as_it_is_printed() {
+    fn the_command_has_absolute_shell_quoted_paths() {
         let command =
             |dir: &str, seal: Option<&str>| recover_command(Path::new(dir), seal.map(Path::new));
         assert_eq!(

@@ -162,7 +162,7 @@ mod tests {
         let mut latest = LatestAddrs::default();
         assert!(latest.set(first, addr(1)) && latest.set(second, addr(2)));
         assert!(!latest.set(first, addr(1)));
-        // the first one moved, and the second one got its address
+        // The first gateway moves, and the second takes over its old address.
         assert!(latest.set(first, addr(3)) && latest.set(second, addr(1)));
         assert_eq!(latest.0, [(first, addr(3)), (second, addr(1))].into());
         assert!(latest.set(third, addr(3)));

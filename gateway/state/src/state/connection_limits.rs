@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_among_many_has_its_share() {
+    fn the_per_identity_limit_applies_on_a_busy_gateway() {
         let mut sessions = ConnectionCounts::default();
         for account in 2..12 {
             (0..5_000).for_each(|_| sessions.open(&id(account)).unwrap());

@@ -127,7 +127,7 @@ mod tests {
             |_| true,
         );
         assert_eq!(texts(&known), "web.shop=2 ");
-        // a platform that was restored from a backup counts from less
+        // A platform restored from a backup restarts at a lower revision.
         known.handle_update(phx, a, update(1, true, &[("web.shop", "3")]), |_| false);
         assert_eq!(texts(&known), "web.shop=3 ");
         known.retain(|_| false);

@@ -82,7 +82,8 @@ mod tests {
 
     const MOST: usize = 16;
 
-    /// So many endpoints of a distance and health; their instances count on from `first`.
+    /// Returns `count` endpoints with the given distance and health, with instance ids starting at
+    /// `first`.
     fn some(
         first: u64,
         count: u64,
@@ -94,7 +95,7 @@ mod tests {
         (first..first + count).map(|instance| (traits(instance), instance)).collect()
     }
 
-    /// How many are selected of those below 100, of the next hundred, and so on.
+    /// Counts the selected instances in each range of 100 ids.
     fn hundreds(told: &[u64]) -> Vec<usize> {
         let mut counts = BTreeMap::from([(0, 0), (1, 0), (2, 0)]);
         told.iter().for_each(|instance| *counts.entry(instance / 100).or_default() += 1);
@@ -110,7 +111,7 @@ mod tests {
             assert_eq!(one.iter().collect::<BTreeSet<_>>().len(), MOST);
             one.into_iter().for_each(|instance| *told.entry(instance).or_default() += 1);
         }
-        // 400 each, with a binomial deviation of 15
+        // Each is expected 400 times, with a binomial standard deviation of 15.
         assert!(
             told.len() == 40 && told.values().all(|count| (310..=490).contains(count)),
             "{told:?}"

@@ -94,22 +94,22 @@ mod tests {
         let (mut lost, start) = (LostWorkloads::default(), Instant::now());
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         (1..=5).for_each(|workload| lost.open(WorkloadId(workload), &id()));
-        // killed: its probes end before its connection times out
+        // Killed: its probes stop before its connection times out.
         lost.handle_gone(at(2), WorkloadId(1));
         lost.close(at(4), WorkloadId(1));
-        // ended in an orderly way, as the last of its gateways hears it
+        // Graceful shutdown, as seen by the last of its gateways.
         lost.deregister(WorkloadId(2));
         lost.handle_gone(at(3), WorkloadId(2));
         lost.deregister(WorkloadId(3));
         lost.close(at(3), WorkloadId(3));
         lost.handle_gone(at(4), WorkloadId(3));
-        // its connection ends first
+        // Its connection closes first.
         lost.close(at(3), WorkloadId(4));
         lost.handle_gone(at(5), WorkloadId(4));
-        // it went over to another gateway, and ended there later
+        // It moved to another gateway and stopped there later.
         lost.close(at(3), WorkloadId(5));
         lost.handle_gone(at(60), WorkloadId(5));
-        // it was never attached here
+        // It was never attached to this gateway.
         lost.handle_gone(at(60), WorkloadId(9));
         assert_eq!(recent(&lost, at(60)), [1, 4]);
         assert_eq!(lost.recent(at(60)).next().unwrap().identity, id());

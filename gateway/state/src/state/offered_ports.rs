@@ -54,19 +54,20 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_offered_while_every_caller_finds_an_endpoint_that_has_it() {
+    fn a_port_is_offered_only_if_every_client_can_reach_it() {
         let (old, new) = ("80/http", "80/http 9090/grpc");
         for (declared, served, offered_ports) in [
             (new, vec![], new),
             (new, vec![new; 5], new),
-            // it is added: the first new endpoint, the last but two, the last old one
+            // A rollout adds a port: one new endpoint, two old ones left, one old one left.
             (new, vec![old, old, old, new], old),
             (new, vec![old, old, new, new, new], new),
             (new, vec![old, new], new),
             (new, vec![old, old], old),
-            // it is removed
+            // A rollout removes a port.
             (old, vec![new, new, old], old),
-            // what was declared first wins over what endpoints report, as long as they can take it
+            // The declared protocol overrides the reported ones, provided that the endpoints
+            // support it.
             ("80/http", vec!["80/tcp", "80/http"], "80/http"),
             ("80/http", vec!["80/opaque", "80/http"], "80/opaque"),
             ("80/opaque", vec!["80/tcp"], "80/opaque"),

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_that_follows_is_not_behind_however_fast_changes_come() {
+    fn a_replica_that_keeps_up_has_little_lag_under_constant_writes() {
         let (mut behind, start) = (LagTracker::default(), Instant::now());
         let mut longest = Duration::ZERO;
         for step in 0..1000u64 {

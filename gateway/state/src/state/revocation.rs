@@ -66,7 +66,7 @@ mod tests {
     use causeway_catalog::{Command, CommandBody, Revoke};
     use causeway_model::Revision;
 
-    /// The catalog after `body`, at the time `at`.
+    /// Returns the catalog after applying `body` at time `at`.
     fn after(catalog: &Catalog, at: u64, body: impl Into<CommandBody>) -> Catalog {
         let mut catalog = catalog.clone();
         let command = Command { at, by: "test".into(), body: body.into() };
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_workload_that_was_issued_a_certificate_after_its_identity_was_revoked_stays() {
+    async fn a_workload_certified_after_an_identity_revocation_is_not_evicted() {
         let fixture = Fixture::start().await;
         let state = &fixture.state;
         let identity: causeway_model::SpiffeId =
@@ -87,7 +87,8 @@ mod tests {
         };
         let (by_name, key) =
             (RevokedSubject::Identity(identity.clone()), |n| RevokedSubject::Key([n; 32]));
-        // its control connection is with another gateway, and its probes come here
+        // The workload's control connection goes to another gateway, but it sends probes to this
+        // one.
         let detached = |workload: u64, keys: [u8; 2]| {
             let workload = WorkloadId(workload);
             let row = WorkloadRow {

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_the_catalog_concerns_the_services_it_names() {
+    fn catalog_events_map_to_the_affected_services() {
         let quiet = [
             CatalogEvent::TokensChanged,
             CatalogEvent::KeysChanged,

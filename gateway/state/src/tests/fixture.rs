@@ -21,7 +21,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// How long a test waits for what must happen.
+/// The timeout for events that a test expects.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
 /// A running gateway.
@@ -34,7 +34,7 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    /// Starts it. It accepts no connections unless a server is started too.
+    /// Starts the gateway. It accepts no connections unless a server is also started.
     pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let options = GatewayOptions {
@@ -115,7 +115,7 @@ impl Fixture {
         self
     }
 
-    /// A connection that uses `protocol`, with an SVID of `id` that `ca` signed.
+    /// Connects using `protocol`, with an SVID for `id` signed by `ca`.
     pub(crate) async fn connect(&self, protocol: &[u8], ca: &ClusterCa, id: &SpiffeId) -> Client {
         let key = KeyPair::generate().unwrap();
         let csr = key.csr().unwrap();
@@ -125,7 +125,7 @@ impl Fixture {
         self.dial(protocol, Some(&svid)).await
     }
 
-    /// A connection that uses `protocol`, with `svid` or without a certificate.
+    /// Connects using `protocol`, with `svid` or without a certificate.
     pub(crate) async fn dial(&self, protocol: &[u8], svid: Option<&SvidSource>) -> Client {
         let node = &self.state.node;
         let bundles: &BundleStore = node.bundles();
@@ -146,7 +146,7 @@ impl Fixture {
         metrics.encode()
     }
 
-    /// Waits until the gateway's metrics have this line.
+    /// Waits until the gateway's metrics contain `line`.
     pub(crate) async fn shows(&self, line: &str) {
         let deadline = tokio::time::Instant::now() + SOON;
         while !self.metrics().lines().any(|found| found == line) {
@@ -162,7 +162,7 @@ impl Fixture {
     }
 }
 
-/// A connection to the gateway, and the endpoint that it lives on.
+/// A connection to the gateway and its QUIC endpoint.
 pub(crate) struct Client {
     pub(crate) connection: Connection,
     _endpoint: BootstrapEndpoint,
@@ -189,11 +189,11 @@ pub(crate) fn gateway_facts(node: u64) -> GatewayFacts {
     }
 }
 
-/// A file system of its own, for as long as it lives.
+/// A temporary tmpfs mount, unmounted on drop.
 pub(crate) struct Mounted(pub(crate) tempfile::TempDir);
 
 impl Mounted {
-    /// Only root may mount.
+    /// Mounts a tmpfs of `kib` KiB. Returns `None` if that fails, because mounting requires root.
     pub(crate) fn of(kib: usize) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let options = format!("size={kib}k");

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn services_and_pods_have_names() {
+    fn service_and_pod_names_resolve() {
         let found = |name: &str, wanted| ask(name, wanted).unwrap().join(" ");
         assert_eq!(found("Orders.shop.svc.clusterset.local.", RecordType::A), "10.96.0.1");
         assert_eq!(found("orders.shop.svc.clusterset.local.", RecordType::AAAA), "");

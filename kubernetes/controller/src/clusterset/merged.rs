@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_export_decides_and_ports_add_up() {
+    fn ports_are_merged_and_the_oldest_export_wins_conflicts() {
         assert_eq!(merge_by_export_age(BTreeMap::new()), None);
         let same = merged(service(2, &[("http", 80)]), service(1, &[("http", 80)]));
         assert!(same.conflicts.is_empty() && same.clusters.len() == 2);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_of_another_type_do_not_belong_to_it() {
+    fn an_export_with_a_conflicting_type_is_excluded() {
         let headless = ExportedService { headless: true, ..service(2, &[("http", 80)]) };
         let differ = merged(headless, service(1, &[("http", 80)]));
         assert_eq!((differ.service.headless, differ.conflicts), (false, vec!["TypeConflict"]));

@@ -125,7 +125,7 @@ mod tests {
     use serde_json::Value;
 
     #[test]
-    fn only_pods_that_come_back_are_replaced() {
+    fn only_pods_that_are_recreated_are_replaced() {
         let installed = Time("2026-01-01T00:00:00Z".parse().unwrap());
         let pod = |created: &str, owner: &str, more: &Value| -> Pod {
             let owner = json!({

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proxies_share_what_one_cannot_serve() {
+    fn services_are_sharded_when_they_exceed_one_proxy() {
         let services = |count: usize| -> Vec<ObjectKey> {
             (0..count)
                 .map(|n| ObjectKey { namespace: "shop".into(), name: format!("s{n}").into() })

@@ -9,7 +9,7 @@ fn service(name: &str, version: u32, ports: &Value) -> Service {
     serde_json::from_value(json!({ "metadata": metadata, "spec": spec })).unwrap()
 }
 
-/// An EndpointSlice of the Service `of` with pods, each with its conditions.
+/// An EndpointSlice of the Service `of` with the given pods and their conditions.
 fn slice(name: &str, of: &str, port: (&str, u16), pods: &[(&str, Value)]) -> EndpointSlice {
     let endpoint = |(uid, conditions): &(&str, Value)| {
         json!({
@@ -30,7 +30,7 @@ fn sidecar(pods: &mut PodServices, uid: &str) {
     pods.set_sidecar(&ObjectMeta { uid: Some(uid.to_owned()), ..ObjectMeta::default() });
 }
 
-/// `POD SERVICE PORT=TARGET HEALTH`, in order.
+/// Formats the assignments in order, as `POD SERVICE PORT=TARGET HEALTH`.
 fn lines(assignments: Option<AssignmentsRequest>) -> Vec<String> {
     let line = |(pod, services): (String, Vec<ServiceAssignment>)| {
         let service = |service: &ServiceAssignment| {
@@ -71,7 +71,7 @@ fn pods_serve_the_services_that_select_them() {
     let (a, b) = ("a web.shop 80/http=8080 healthy", "b web.shop 80/http=8080 unhealthy");
     assert_eq!(lines(pods.take_changes()), [a, b]);
     assert_eq!((pods.revision(), pods.take_changes()), (7, None));
-    // the same in IPv6
+    // A second slice lists the same pod, as in a dual-stack Service.
     pods.set_slice(&slice("web-2", "web", WEB, &[("a", ready(true))]));
     assert_eq!(pods.take_changes(), None);
     pods.set_slice(&slice(
@@ -88,7 +88,7 @@ fn pods_serve_the_services_that_select_them() {
 }
 
 #[test]
-fn a_service_comes_into_the_mesh_when_all_ready_pods_have_sidecars() {
+fn a_service_joins_the_mesh_when_all_ready_pods_have_sidecars() {
     let mut pods = PodServices::default();
     pods.set_service(&service("web", 1, &json!([{ "name": "http", "port": 80 }])));
     let of = |pods: &[&str]| {
@@ -112,7 +112,7 @@ fn a_service_comes_into_the_mesh_when_all_ready_pods_have_sidecars() {
     pods.set_slice(&of(&["plain", "new-2"]));
     assert_eq!(lines(pods.take_changes()), ["new-1"], "it had left the mesh");
 
-    // another controller finds it as it is
+    // A new controller keeps an already meshed Service in the mesh.
     let mut other = PodServices::default();
     other.mark_meshed(["web.shop"].into_iter());
     other.set_service(&service("web", 1, &json!([{ "name": "http", "port": 80 }])));
@@ -150,7 +150,7 @@ fn a_headless_service_has_the_ports_of_its_pods() {
     let headless = service("web", 1, &json!([{ "name": "http", "port": 80, "targetPort": 8080 }]));
     pods.set_service(&changed(&headless, &json!({ "clusterIP": "None" })));
     assert_eq!(lines(pods.take_changes()), ["a web.shop 8080/http=8080 healthy"]);
-    // proxies have no address to send to
+    // A headless Service has no cluster IP for proxies to forward to.
     pods.set_exported(
         ObjectKey { namespace: "shop".into(), name: "web".into() },
         "Export",
@@ -163,7 +163,7 @@ fn a_headless_service_has_the_ports_of_its_pods() {
 }
 
 #[test]
-fn a_proxy_serves_what_is_exported_and_has_no_sidecars() {
+fn a_proxy_serves_exported_services_without_sidecars() {
     let mut pods = PodServices::default();
     let proxy = json!({ "uid": "proxy", "labels": { causeway_inject::SIDECAR: PROXY } });
     pods.set_sidecar(&serde_json::from_value(proxy).unwrap());
@@ -189,7 +189,7 @@ fn a_proxy_serves_what_is_exported_and_has_no_sidecars() {
 }
 
 #[test]
-fn the_registry_has_the_ports_of_services_that_can_be_called() {
+fn services_are_declared_with_their_ports_and_availability() {
     let mut pods = PodServices::default();
     let declared = |pods: &mut PodServices| -> Option<Vec<String>> {
         let line = |(key, service): (ObjectKey, declared::DeclaredService)| {
@@ -221,7 +221,7 @@ fn the_registry_has_the_ports_of_services_that_can_be_called() {
     pods.set_service(&service("web", 2, &more));
     assert_eq!(declared(&mut pods), Some(vec!["web 80/http,90/grpc callable".to_owned()]));
 
-    // clients call the ports of the pods
+    // Clients of a headless Service connect to the pod ports.
     let headless = service("db", 1, &json!([{ "name": "http", "port": 80, "targetPort": "web" }]));
     pods.set_service(&changed(&headless, &json!({ "clusterIP": "None" })));
     pods.set_slice(&slice("db-1", "db", WEB, &[("a", ready(true))]));

@@ -306,7 +306,7 @@ mod tests {
         };
         assert_eq!(reasons(0), ["Accepted", "BackendNotFound"]);
         assert_eq!(reasons(1), ["NoMatchingParent", "BackendNotFound"]);
-        // the same warnings, after the first of three parents was left out
+        // The same warnings, with the first of three parents omitted from the document.
         let mut outcome = outcome;
         outcome.unresolved.parents.insert(0, "no such port".to_owned());
         let three = json!({ "parentRefs": [service, service, missing] });

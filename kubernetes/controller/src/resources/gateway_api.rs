@@ -114,9 +114,9 @@ mod tests {
         document
     }
 
-    /// As the API server gives it back, with the defaults of the Gateway API.
+    /// The input has the Gateway API defaults that the API server fills in.
     #[test]
-    fn an_http_route_is_a_route() {
+    fn an_http_route_translates_to_a_route() {
         let service = |name: &str, weight: u32| {
             json!({
                 "group": "", "kind": "Service", "name": name, "port": 80, "weight": weight
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grpc_route_is_a_route() {
+    fn a_grpc_route_translates_to_a_route() {
         let matched =
             json!({ "method": { "type": "Exact", "service": "shop.Orders", "method": "Create" } });
         let backend =
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_for_a_service_elsewhere_is_for_the_callers_of_its_namespace() {
+    fn a_cross_namespace_route_applies_only_to_its_own_clients() {
         let parent = |namespace: &str| {
             json!({
                 "group": "", "kind": "Service", "name": "orders", "namespace": namespace

@@ -273,7 +273,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_name_of_a_route_is_a_label() {
+    fn route_names_are_converted_to_dns_labels() {
         assert_eq!(label("orders"), "orders");
         let (dotted, long) = (label("a.b"), "a.".repeat(100));
         assert!(dotted.starts_with("a-b-") && dotted != label("a-b"), "{dotted}");
@@ -292,7 +292,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn objects_of_the_cluster_keep_their_names() {
+    fn cluster_scoped_objects_keep_their_names() {
         let link = translated(
             "Link",
             None,

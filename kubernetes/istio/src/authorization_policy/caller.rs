@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn principals_are_namespaces_and_accounts() {
+    fn principals_map_to_namespaces_and_service_accounts() {
         let rows = [
             ("cluster.local/ns/shop/sa/web", "namespace=shop serviceAccount=web"),
             ("cluster.local/ns/shop/sa/*", "namespace=shop"),

@@ -1,4 +1,4 @@
-//! AuthorizationPolicies and the access policies that they become.
+//! Conversion of AuthorizationPolicies to access policies.
 
 use crate::finding::FindingEffect;
 use crate::{Conversion, IstioSettings, convert};
@@ -29,7 +29,7 @@ fn converted(manifests: &[Value]) -> Conversion {
     convert(&[manifests, &services].concat(), &IstioSettings::default())
 }
 
-/// Each document as its name, its service and its rules.
+/// Summarizes each document as its name, service and rules.
 fn shown(conversion: &Conversion) -> Vec<Value> {
     let show = |document: &crate::ConvertedDocument| {
         json!([document.name, document.spec["service"], document.spec["rules"]])
@@ -37,7 +37,7 @@ fn shown(conversion: &Conversion) -> Vec<Value> {
     conversion.documents.iter().map(show).collect()
 }
 
-/// The rules of a policy for `orders` with these.
+/// Converts a policy for `orders` with these rules and returns the resulting rules.
 fn rules(rules: &Value) -> Value {
     let conversion = converted(&[policy("a", &of("orders", json!({ "rules": rules })))]);
     let [document] = &conversion.documents[..] else { panic!("{conversion:?}") };
@@ -72,7 +72,7 @@ fn from_to_and_when_are_converted() {
                 { "action": "allow", "from": [{ "namespace": "shop", "serviceAccount": "web" }] }
             ]),
         ),
-        // nobody is both
+        // No client matches both conditions.
         (
             source(
                 json!({ "principals": ["cluster.local/ns/shop/sa/web"], "namespaces": ["bank"] }),
@@ -90,13 +90,13 @@ fn from_to_and_when_are_converted() {
                 }
             ]),
         ),
-        // Istio names the port of the pod
+        // Istio uses the pod port, not the Service port.
         (
             operation(json!({ "ports": ["8080"] })),
             json!([{ "action": "allow", "to": [{ "ports": [80] }] }]),
         ),
         (operation(json!({ "ports": ["80"] })), json!([])),
-        // connections that bring no requests have no method
+        // Plain TCP connections have no method, so they must not match.
         (
             operation(json!({ "methods": ["*"] })),
             json!([{ "action": "allow", "to": [{ "paths": ["/*"] }] }]),
@@ -158,13 +158,13 @@ fn deny_policies_allow_others_unless_an_allow_policy_exists() {
         shown(&converted(&[policy("d", &of("pay", deny.clone()))])),
         [json!(["d", "pay.shop", open])]
     );
-    // for the same services
+    // The allow policy covers the same services.
     let both = [policy("a", &allow), policy("d", &deny)];
     assert_eq!(
         shown(&converted(&both)),
         [json!(["a", "*.shop", allowed]), json!(["d", "*.shop", [denied]])]
     );
-    // for some of them: the others stay open
+    // The allow policy covers only some of the services. The others stay open.
     let some = [policy("a", &of("pay", allow.clone())), policy("d", &deny)];
     let expected = [
         json!(["a", "pay.shop", allowed]),
@@ -172,7 +172,7 @@ fn deny_policies_allow_others_unless_an_allow_policy_exists() {
         json!(["d-orders", "orders.shop", [everybody]]),
     ];
     assert_eq!(shown(&converted(&some)), expected);
-    // for others
+    // The allow policy covers different services.
     let others = [policy("a", &of("pay", allow.clone())), policy("d", &of("orders", deny.clone()))];
     assert_eq!(shown(&converted(&others))[1], json!(["d", "orders.shop", open]));
     // The allow policy cannot be converted, so nothing is opened.
@@ -181,13 +181,13 @@ fn deny_policies_allow_others_unless_an_allow_policy_exists() {
 }
 
 #[test]
-fn denying_all_but_some_is_allowing_those() {
+fn a_negated_deny_rule_becomes_an_allow_rule() {
     let deny = json!({
         "action": "DENY", "rules": [{ "from": [{ "source": { "notNamespaces": ["web"] } }] }]
     });
     let allowed = json!(["d", "*.shop", [{ "action": "allow", "from": [{ "namespace": "web" }] }]]);
     assert_eq!(shown(&converted(&[policy("d", &deny)])), [allowed]);
-    // the two together would allow what is allowed by either
+    // Combined with an allow policy, the result would allow whatever either one allows.
     let both = converted(&[policy("d", &deny), policy("a", &json!({ "rules": [{}] }))]);
     assert_eq!(shown(&both), [json!(["a", "*.shop", [{ "action": "allow" }]])]);
     assert_eq!(both.findings[0].effect, FindingEffect::Refused);
@@ -277,12 +277,12 @@ fn an_unconvertible_policy_is_refused_as_a_whole() {
 }
 
 #[test]
-fn policies_of_the_root_namespace_are_for_all() {
+fn root_namespace_policies_apply_to_the_whole_mesh() {
     let mut all = policy("a", &json!({}));
     all["metadata"]["namespace"] = json!("istio-system");
     let deny = json!({ "action": "DENY", "rules": [{}] });
     let conversion = converted(&[all, policy("d", &deny)]);
-    // nobody is allowed, so that the other one allows nobody either
+    // The mesh-wide policy allows nothing, so the deny policy must not add an allow rule.
     assert_eq!(shown(&conversion), [json!(["d", "*.shop", [{ "action": "deny" }]])]);
     assert_eq!(conversion.findings[0].effect, FindingEffect::Refused);
 }
@@ -305,7 +305,7 @@ fn the_cluster_setting_restricts_only_allow_rules() {
 }
 
 #[test]
-fn a_policy_for_a_gateway_of_the_mesh_opens_nothing() {
+fn a_policy_for_a_waypoint_opens_nothing() {
     let target =
         json!({ "kind": "Gateway", "group": "gateway.networking.k8s.io", "name": "waypoint" });
     let allow = json!({

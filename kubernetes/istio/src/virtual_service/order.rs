@@ -202,7 +202,7 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::{Value, json};
 
-    /// What `arrange` makes of `conditions`, as a route. Each rule redirects to a host named
+    /// Compiles the output of `arrange` into a route table. Each rule redirects to a host named
     /// after its index.
     fn compiled(conditions: &[(usize, MatchCondition)]) -> Option<RouteTable> {
         let groups = arrange(conditions)?;
@@ -227,7 +227,7 @@ mod tests {
         location.strip_prefix("http://r")?.split('/').next()?.parse().ok()
     }
 
-    /// The same as Istio's documentation has it: the first that matches.
+    /// Reference implementation of Istio's documented behavior: the first matching rule wins.
     fn first(conditions: &[(usize, MatchCondition)], parts: &Parts) -> Option<usize> {
         let header = |test: &HeaderMatch| {
             let value = parts.headers.get(test.name.as_str()).map(|value| value.to_str().unwrap());
@@ -271,7 +271,7 @@ mod tests {
         ]
     }
 
-    /// Headers by name, as Istio has them.
+    /// Generates header matches with unique names, as in Istio.
     fn any_headers(most: usize) -> impl Strategy<Value = Vec<HeaderMatch>> {
         let test = prop_oneof![Just(ValueMatch::Present), "[12]".prop_map(ValueMatch::Exact)];
         let header =
@@ -326,7 +326,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(200))]
 
         #[test]
-        fn the_first_rule_that_matches_counts(
+        fn the_first_matching_rule_wins(
             rules in prop::collection::vec(prop::collection::vec(any_condition(), 1..3), 1..5),
             requests in prop::collection::vec(any_request(), 1..10),
         ) {
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_from_particular_to_general_stay_as_they_are() {
+    fn rules_ordered_from_specific_to_general_are_unchanged() {
         let path = |text: &str| Some(PathSet::Exact(text.parse().unwrap()));
         let particular = MatchCondition {
             test: ConvertedMatch { path: path("/a"), ..ConvertedMatch::default() },

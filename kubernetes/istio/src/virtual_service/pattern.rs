@@ -63,7 +63,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_beginning_of_a_pattern_is_known_where_it_is_plain() {
+    fn the_literal_prefix_of_a_pattern_is_extracted() {
         let rows = [
             ("/api.*", "/api"),
             (r"/v1\.2/[a-z]+", "/v1.2/"),

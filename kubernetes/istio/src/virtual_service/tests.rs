@@ -1,4 +1,4 @@
-//! Rules of VirtualServices and those of routes.
+//! Conversion of VirtualService rules to route rules.
 
 use crate::finding::FindingEffect;
 use crate::{Conversion, IstioSettings, convert};
@@ -31,7 +31,7 @@ fn rules(http: &Value) -> Vec<Value> {
     document.spec["rules"].as_array().unwrap().clone()
 }
 
-/// `rule`, which leads to `orders`.
+/// Adds `orders` as the destination of `rule`.
 fn led(mut rule: Value) -> Value {
     rule["route"] = json!([{ "destination": { "host": "orders" } }]);
     rule
@@ -85,7 +85,7 @@ fn conditions_keep_their_meaning() {
 }
 
 #[test]
-fn requests_without_a_header_are_those_that_no_earlier_rule_takes() {
+fn without_headers_is_converted_by_adding_an_earlier_rule() {
     let guarded = led(json!({ "name": "old", "match": [{ "withoutHeaders": { "x-new": {} } }] }));
     let named = |rules: Vec<Value>| -> Vec<Value> {
         rules.iter().map(|rule| json!([rule["name"], rule["matches"], rule["filters"]])).collect()
@@ -103,7 +103,7 @@ fn requests_without_a_header_are_those_that_no_earlier_rule_takes() {
 }
 
 #[test]
-fn actions_are_filters() {
+fn actions_are_converted_to_filters() {
     let replaced = |kind: &str, field: &str, path: &str| {
         json!({
             "urlRewrite": { "path": { "type": kind, field: path } }
@@ -207,7 +207,7 @@ fn timeouts_and_retries_are_converted() {
 }
 
 #[test]
-fn a_subset_is_a_service_with_its_labels() {
+fn a_subset_maps_to_the_service_with_its_labels() {
     let http = json!([{ "route": [
         { "destination": { "host": "orders", "subset": "v1" }, "weight": 90 },
         {
@@ -247,7 +247,7 @@ fn a_subset_is_a_service_with_its_labels() {
 }
 
 #[test]
-fn rules_for_one_port_are_a_route_for_it() {
+fn port_specific_rules_become_separate_routes() {
     let http = json!([
         led(json!({ "match": [{ "port": 81 }], "timeout": "1s" })),
         led(json!({ "timeout": "2s" }))
@@ -345,7 +345,7 @@ fn harmless_unsupported_fields_are_left_out() {
 }
 
 #[test]
-fn one_of_several_destinations_has_headers_of_its_own() {
+fn per_destination_headers_become_backend_filters() {
     let to = |host: &str, headers: Value| {
         json!({
             "destination": { "host": host }, "weight": 50, "headers": headers

@@ -22,13 +22,13 @@ fn fetcher(login: &Login) -> JwksFetcher {
     JwksFetcher::new(trusting(login))
 }
 
-/// The keys at `uri`.
+/// A key source for the key set at `uri`.
 fn at(uri: &str) -> KeySource {
     KeySource { location: KeyLocation::Keys(uri.parse().unwrap()), authority: None }
 }
 
 #[tokio::test]
-async fn keys_are_fetched_from_a_server_that_is_trusted() {
+async fn keys_are_fetched_only_from_a_trusted_server() {
     let login = Login::start(&[&Signer::new()]).await;
     let source = at(&login.uri());
     assert!(fetcher(&login).fetch(&source).await.is_ok());
@@ -47,7 +47,7 @@ async fn keys_are_fetched_from_a_server_that_is_trusted() {
 }
 
 #[tokio::test]
-async fn a_source_may_have_a_ca_of_its_own_which_alone_counts() {
+async fn the_ca_of_a_source_replaces_the_default_trust() {
     let (login, other) = (Login::start(&[&Signer::new()]).await, Login::start(&[]).await);
     let by = |login: &Login| {
         let pem: PemCertificates =
@@ -71,7 +71,7 @@ async fn an_issuer_specifies_where_its_keys_are() {
         },
         authority: None,
     };
-    // one document is both
+    // One document serves as both the discovery document and the key set.
     let both = |issuer: &str, place: &str| {
         let mut document = keys(&[&Signer::new()]);
         (document["issuer"], document["jwks_uri"]) = (json!(issuer), json!(place));
@@ -141,14 +141,14 @@ async fn a_slow_or_dead_server_blocks_no_caller() {
     assert!(!slow.is_finished(), "it was waited for");
     assert_eq!(slow.await.unwrap().unwrap_err().reason(), "timed-out");
 
-    // nobody else gets the port, and nobody listens there
+    // Bind without listening: the port stays reserved and connections are refused.
     let gone = TcpSocket::new_v4().unwrap();
     gone.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let source = at(&format!("https://{}/", gone.local_addr().unwrap()));
     assert_eq!(fetcher.fetch(&source).await.unwrap_err().reason(), "unreachable");
 }
 
-/// Follows `login`, whom nobody may ask more often than each `rest`.
+/// Subscribes to the keys of `login`, fetching at most once per `min_interval`.
 fn follow(
     login: &Login,
     min_interval: Duration,
@@ -175,7 +175,7 @@ fn follow_at(
     (publishers.subscribe(at(&login.uri()), &changes), metrics, tasks, changes)
 }
 
-/// Waits until `holds` of what is published.
+/// Waits until the subscription state satisfies `holds`.
 async fn comes(published: &JwksSubscription, holds: impl FnMut(&JwksState) -> bool) {
     let mut state = published.state.clone();
     timeout(SOON, state.wait_for(holds)).await.expect("it did not come").unwrap();
@@ -207,7 +207,7 @@ async fn the_last_keys_stay_while_the_issuer_fails() {
 }
 
 #[tokio::test]
-async fn the_last_keys_are_forgotten_when_the_issuer_fails_for_too_long() {
+async fn cached_keys_are_dropped_after_the_maximum_staleness() {
     let ann = Signer::new();
     let login = Login::start(&[&ann]).await;
     let short = Duration::from_millis(20);
@@ -224,7 +224,7 @@ async fn the_last_keys_are_forgotten_when_the_issuer_fails_for_too_long() {
     let forgotten = published.current();
     comes(&published, |state| state.fetch_count > forgotten.fetch_count + 2).await;
     assert_eq!(changes.get(), 2, "it is said once");
-    // they are the same, and news again
+    // The same keys count as a change again once they were dropped.
     login.publish(&[&ann]);
     comes(&published, |state| state.loaded && !state.keys.is_empty()).await;
     assert_eq!(changes.get(), 3);
@@ -251,7 +251,7 @@ async fn no_caller_waits_for_an_issuer_that_was_just_fetched() {
 }
 
 #[tokio::test]
-async fn an_issuer_is_left_alone_however_many_want_new_keys() {
+async fn refreshes_respect_the_minimum_interval() {
     let login = Login::start(&[&Signer::new()]).await;
     let rest = Duration::from_millis(100);
     let (published, _metrics, _tasks, _) = follow(&login, rest, SOON * 2);

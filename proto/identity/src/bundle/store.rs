@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn clones_are_one_set() {
+    fn clones_share_their_bundles() {
         let store = BundleStore::new();
         let other = store.clone();
         let (iad, phx) = (bundle("iad.mesh"), bundle("phx.mesh"));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_that_was_spoiled_changes_nothing() {
+    fn an_invalid_bundle_changes_nothing() {
         let store = BundleStore::new();
         let good = bundle("iad.mesh");
         store.set(good.clone()).unwrap();

@@ -197,7 +197,7 @@ mod tests {
         for (curve, _) in tls::CA_ECDSA {
             let key = EcdsaKeyPair::generate(curve).unwrap();
             let sec1: EcPrivateKeyRfc5915Der<'_> = key.private_key().as_der().unwrap();
-            // as `openssl ecparam -genkey` writes it
+            // The output format of `openssl ecparam -genkey`.
             let text = block("EC PARAMETERS", &[6, 0]) + &block("EC PRIVATE KEY", sec1.as_ref());
             let read = CaKey::from_pem(&text).unwrap();
             assert!(read.public_key().ends_with(key.public_key().as_ref()));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_sign_is_named() {
+    fn unusable_keys_are_refused_with_the_cause() {
         let cause = |text: &str| {
             let error = CaKey::from_pem(text).unwrap_err();
             assert_eq!(error.reason(), "bad-ca-key");

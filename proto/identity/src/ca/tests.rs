@@ -55,7 +55,7 @@ fn a_long_trust_domain_still_makes_a_root() {
 }
 
 #[test]
-fn an_svid_has_the_given_name_and_nothing_of_the_request() {
+fn an_svid_ignores_the_names_and_extensions_of_the_csr() {
     let ca = ca();
     let key = KeyPair::generate().unwrap();
     let mut asked = CertificateParams::new(vec!["admin.example".to_owned()]).unwrap();

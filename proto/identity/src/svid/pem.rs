@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn spoiled_files_are_refused() {
+    fn corrupt_files_are_refused() {
         let text = svid().to_pem();
         let (cert, key) = text.split_at(text.find("-----BEGIN PRIVATE").unwrap());
         assert_eq!(Svid::from_pem("").unwrap_err().reason(), "bad-stored-svid");

@@ -36,13 +36,13 @@ mod tests {
     use proptest::prelude::*;
     use std::time::Duration;
 
-    /// How long before the end of a life that long the renewal must be begun at the latest.
+    /// The minimum time between the start of renewal and expiry, for a given lifetime.
     fn margin(lifetime: Duration) -> Duration {
         (lifetime / 10).min(Duration::from_secs(3600))
     }
 
     #[test]
-    fn two_thirds_with_a_spread_by_key() {
+    fn renewal_is_due_at_two_thirds_with_jitter_by_key() {
         let issued = from_unix(1_800_000_000);
         let day = Duration::from_secs(24 * 3600);
         let at = |key: [u8; 32]| {
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_life_is_not_over_when_it_begins() {
+    fn a_short_lived_svid_is_not_due_immediately() {
         let issued = from_unix(1_800_000_000);
         let due = renewal_time(issued - MAX_CLOCK_SKEW, issued + Duration::from_secs(60), &[7; 32]);
         assert!(due > issued + Duration::from_secs(36) && due < issued + Duration::from_secs(44));
@@ -68,7 +68,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn there_is_always_time_left(lifetime in 1u64..400 * 86_400, key: [u8; 32]) {
+        fn renewal_always_leaves_a_margin_before_expiry(
+            lifetime in 1u64..400 * 86_400, key: [u8; 32]
+        ) {
             let (issued, lifetime) = (from_unix(1_800_000_000), Duration::from_secs(lifetime));
             let due = renewal_time(issued - MAX_CLOCK_SKEW, issued + lifetime, &key);
             prop_assert!(due > issued && due <= issued + lifetime - margin(lifetime));

@@ -77,12 +77,12 @@ fn invalid_svids_are_refused() {
     assert_eq!(check(&[CertificateDer::from(&b"junk"[..])]), "not-spiffe");
     let leaf = issue(&iad, "/ns/a/sa/b").remove(0);
     assert_eq!(check(&vec![leaf.clone(); MAX_CHAIN_LEN + 1]), "not-spiffe");
-    // an SVID cannot sign another: the second leaf is ignored, the first is still good
+    // An SVID cannot act as an issuer. The second leaf is ignored and the first stays valid.
     assert_eq!(check(&[leaf.clone(), leaf]), "ok");
 }
 
 #[test]
-fn rules_for_servers() {
+fn server_rules_check_identity_and_role() {
     let iad = ca("iad.mesh");
     let store = store(&[&iad]);
     let td = iad.trust_domain().clone();
@@ -99,7 +99,7 @@ fn rules_for_servers() {
     let other = ServerRule::GatewayOf("phx.mesh".parse::<TrustDomain>().unwrap());
     assert_eq!(check(&other, gateway.path()), "wrong-identity");
     assert_eq!(check(&ServerRule::GatewayNode(gateway.clone()), gateway.path()), "ok");
-    // the same node in another role is somebody else
+    // The same node in another role is a different identity.
     let this = ServerRule::GatewayNode(gateway.clone());
     for other in ["/causeway/gateway/0000000000000008", forwarder.path()] {
         assert_eq!(check(&this, other), "wrong-identity");
@@ -134,14 +134,15 @@ fn a_pinned_root_must_be_presented_and_have_signed() {
     for path in ["/ns/a/sa/b", "/causeway/forwarder/0000000000000007"] {
         assert_eq!(check(&[issue(&iad, path).remove(0), root(&iad)]), "wrong-role", "{path}");
     }
-    // the right root beside a leaf of another cluster, and of another CA for the same trust domain
+    // The pinned root with a leaf of another cluster, then with a leaf of another CA for the same
+    // trust domain.
     let path = "/causeway/gateway/0000000000000007";
     assert_eq!(check(&[issue(&phx, path).remove(0), root(&iad), root(&phx)]), "bad-chain");
     assert_eq!(check(&[issue(&ca("iad.mesh"), path).remove(0), root(&iad)]), "bad-signature");
 }
 
 #[test]
-fn a_pinned_leaf_is_no_root() {
+fn a_pinned_leaf_is_not_accepted_as_a_root() {
     let iad = ca("iad.mesh");
     let leaf = issue(&iad, "/causeway/gateway/0000000000000007").remove(0);
     let pin = fingerprint(&leaf);

@@ -17,7 +17,7 @@ fn uri(uri: &str) -> SanType {
     SanType::URI(uri.try_into().unwrap())
 }
 
-/// A certificate that `ca` signed though it should not have, and its key.
+/// Returns a certificate that `ca` signed without its usual checks, and its key.
 fn forge(
     ca: &ClusterCa,
     edit: impl FnOnce(&mut CertificateParams),
@@ -43,7 +43,7 @@ fn a_linked_cluster_cannot_impersonate_another() {
     let both = store(&[&iad, &phx]);
     let (cert, key) =
         forge(&phx, |params| params.subject_alt_names.push(uri("spiffe://iad.mesh/ns/a/sa/b")));
-    // presented with every root that might help
+    // Present it together with both roots.
     let roots = [iad.root_der(), phx.root_der()].map(|root| CertificateDer::from(root.to_vec()));
     let chain: Vec<_> = std::iter::once(cert).chain(roots).collect();
     assert_eq!(verify(&both, &chain), "bad-signature");
@@ -62,7 +62,7 @@ fn a_linked_cluster_cannot_impersonate_another() {
 }
 
 #[test]
-fn only_one_uri_name() {
+fn an_svid_needs_exactly_one_spiffe_uri() {
     let iad = ca("iad.mesh");
     let bundles = store(&[&iad]);
     let check = |uris: &[&str]| {
@@ -82,9 +82,9 @@ fn only_one_uri_name() {
 }
 
 #[test]
-fn a_malformed_name_is_not_passed_over() {
+fn a_malformed_name_is_not_ignored() {
     let iad = ca("iad.mesh");
-    // a second URI name (tag 6) that is not text, after a good one
+    // A valid URI name, followed by a second one (tag 6) that is not valid text.
     let good = b"spiffe://iad.mesh/ns/a/sa/b";
     let mut names = vec![0x86, u8::try_from(good.len()).unwrap()];
     names.extend_from_slice(good);
@@ -98,7 +98,7 @@ fn a_malformed_name_is_not_passed_over() {
 }
 
 #[test]
-fn leaves_must_be_leaves() {
+fn leaves_with_the_ca_flag_or_wrong_usages_are_refused() {
     let iad = ca("iad.mesh");
     let bundles = store(&[&iad]);
     let check = |edit: fn(&mut CertificateParams)| {

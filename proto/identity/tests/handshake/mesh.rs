@@ -97,7 +97,7 @@ fn with_client_of(offset_minutes: i64, ttl: Duration) -> Result<Pair, Failed> {
 }
 
 #[test]
-fn expired_certificates_have_five_minutes() {
+fn expired_certificates_get_five_minutes_of_tolerance() {
     with_client_of(-60, 57 * MINUTE).unwrap();
     let failed = with_client_of(-60, 50 * MINUTE).err().unwrap();
     let Failed::Server(Error::InvalidCertificate(error)) = &failed else { panic!("{failed:?}") };
@@ -107,8 +107,8 @@ fn expired_certificates_have_five_minutes() {
 }
 
 #[test]
-fn early_certificates_have_five_minutes() {
-    // each certificate begins five minutes before it is issued, and the slack adds five
+fn not_yet_valid_certificates_get_five_minutes_of_tolerance() {
+    // Certificates are backdated by five minutes, and the clock skew tolerance adds five more.
     with_client_of(9, HOUR).unwrap();
     let failed = with_client_of(11, HOUR).err().unwrap();
     let Failed::Server(Error::InvalidCertificate(error)) = &failed else { panic!("{failed:?}") };
@@ -163,7 +163,7 @@ fn a_token_holder_checks_the_fingerprint() {
         let failed = handshake(&join(pin), &serve(chain)).err().unwrap();
         assert!(failed.explain().contains("get a new token"), "{failed:?}");
     }
-    // members who know the bundle are not disturbed by the root in the chain
+    // The extra root in the chain does not affect members that have the bundle.
     let member = client(
         ServerRule::GatewayOf(iad.trust_domain().clone()),
         &bundles,
@@ -173,7 +173,7 @@ fn a_token_holder_checks_the_fingerprint() {
 }
 
 #[test]
-fn the_root_beside_an_svid_follows_a_rotation() {
+fn the_root_sent_with_an_svid_follows_a_rotation() {
     let (old, new) = (ca("iad.mesh"), ca("iad.mesh"));
     let roots = vec![old.root_der().to_vec(), new.root_der().to_vec()];
     let bundles = store(&[]);
@@ -187,7 +187,7 @@ fn the_root_beside_an_svid_follows_a_rotation() {
     };
     join(&old).unwrap();
     assert!(join(&new).is_err());
-    // before, during and after, members who know both see no difference
+    // Members that trust both roots can connect throughout the rotation.
     let member = client(
         ServerRule::GatewayOf(old.trust_domain().clone()),
         &bundles,
@@ -219,7 +219,7 @@ fn a_revoked_client_gets_a_hint() {
         shown.contains("revoked: ") && shown.contains("join again with a new token"),
         "{shown}"
     );
-    // a new token gives a new certificate
+    // Joining with a new token issues a new certificate.
     let after = SystemTime::now() + Duration::from_secs(1);
     caller.replace((*svid_at(&iad, "/ns/a/sa/a", after, HOUR).current()).clone());
     handshake(&client, &server).unwrap();
@@ -245,18 +245,18 @@ fn an_operators_root_is_pinned_with_its_trust_domain() {
         &iad.root_fingerprint(),
     );
     assert_eq!(learned.unwrap(), iad.bundle());
-    // during a rotation there are two
+    // Two roots are pinned during a rotation.
     let roots = vec![phx.root_fingerprint(), iad.root_fingerprint()];
     assert!(join(ServerRule::Pinned { roots, trust_domain: iad.trust_domain().clone() }).is_ok());
     assert!(
         join(ServerRule::Pinned { roots: vec![], trust_domain: iad.trust_domain().clone() })
             .is_err()
     );
-    // the root alone does not say for whom it speaks
+    // The root alone does not identify a trust domain.
     assert!(join(ServerRule::Fingerprint(iad.root_fingerprint())).is_err());
     assert!(join(pinned(&iad, phx.trust_domain().clone())).is_err());
     assert!(join(pinned(&phx, iad.trust_domain().clone())).is_err());
-    // with a bundle everything is as with a root of our own
+    // With a bundle, an operator's root works like a generated one.
     let member = client(
         ServerRule::GatewayOf(iad.trust_domain().clone()),
         &store(&[&iad]),
@@ -320,12 +320,12 @@ fn protocols_must_match() {
 }
 
 #[test]
-fn tls12_is_not_spoken() {
+fn tls12_is_refused() {
     let iad = ca("iad.mesh");
     let server = server(&svid(&iad, GATEWAY), &store(&[&iad]));
     let mut connection = rustls::ServerConnection::new(Arc::clone(&server)).unwrap();
-    // a ClientHello of TLS 1.2 (RFC 5246 section 7.4.1.2): ECDHE-ECDSA-AES128-GCM, with its curve
-    // and signature
+    // A TLS 1.2 ClientHello (RFC 5246 section 7.4.1.2) for ECDHE-ECDSA-AES128-GCM, with its curve
+    // and signature algorithm.
     let extensions =
         [&[0, 10, 0, 4, 0, 2, 0, 23][..], &[0, 13, 0, 4, 0, 2, 4, 3], &[0, 23, 0, 0]].concat();
     let extensions_length = u8::try_from(extensions.len()).unwrap();

@@ -16,11 +16,11 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 pub(crate) const GATEWAY: &str = "/causeway/gateway/0000000000000007";
 
 pub(crate) fn ca(trust_domain: &str) -> ClusterCa {
-    // older than any certificate of these tests
+    // Backdated so that it predates every certificate in these tests.
     ClusterCa::create(&trust_domain.parse().unwrap(), SystemTime::now() - 100 * HOUR).unwrap()
 }
 
-/// The CA of `trust_domain` with an intermediate on P-384 that a root without trust domain signed.
+/// A CA for `trust_domain` with a P-384 intermediate, signed by a root that names no trust domain.
 pub(crate) fn operators_ca(trust_domain: &str) -> ClusterCa {
     let make = |name: &str| {
         let mut params = CertificateParams::default();
@@ -63,7 +63,7 @@ pub(crate) fn one_of(id: SpiffeId) -> ServerRule {
     ServerRule::OneOf(vec![id].into())
 }
 
-/// A server that anybody whom `bundles` knows may call.
+/// A server that accepts any client trusted by `bundles`.
 pub(crate) fn server(svid: &SvidSource, bundles: &BundleStore) -> Arc<ServerConfig> {
     server_config(svid, bundles, &[ALPN], ClientAuth::Required, None).unwrap()
 }
@@ -76,7 +76,7 @@ pub(crate) fn client(
     client_config(rule, bundles, Some(svid), ALPN).unwrap()
 }
 
-/// What went wrong, and where.
+/// A handshake error and the side that raised it.
 #[derive(Debug)]
 pub(crate) enum Failed {
     Client(rustls::Error),
@@ -84,13 +84,13 @@ pub(crate) enum Failed {
 }
 
 impl Failed {
-    /// What the side that refused tells its operator.
+    /// The explanation that the refusing side shows its operator.
     pub(crate) fn explain(&self) -> String {
         let (Self::Client(error) | Self::Server(error)) = self;
         explain_handshake_error(error).unwrap_or_else(|| panic!("{self:?} has no explanation"))
     }
 
-    /// What rustls shows of it, which QUIC sends to the peer.
+    /// The rustls error text, which QUIC sends to the peer.
     pub(crate) fn shown(&self) -> String {
         let (Self::Client(error) | Self::Server(error)) = self;
         error.to_string()
@@ -119,7 +119,7 @@ impl Pair {
         }
     }
 
-    /// Carries bytes both ways until both sides are silent or one fails.
+    /// Relays bytes in both directions until neither side has more to send or one fails.
     pub(crate) fn run(mut self) -> Result<Self, Failed> {
         while self.client.wants_write() || self.server.wants_write() {
             let mut bytes = Vec::new();
@@ -137,7 +137,7 @@ impl Pair {
         Ok(self)
     }
 
-    /// Who the client and the server are to each other.
+    /// The authenticated identities of the client and the server.
     pub(crate) fn ids(&self) -> (Option<SpiffeId>, SpiffeId) {
         let client = self.server.peer_certificates().map(|chain| peer_id(chain).unwrap());
         (client, peer_id(self.client.peer_certificates().unwrap()).unwrap())
@@ -156,7 +156,7 @@ where
     Ok(())
 }
 
-/// The handshake of a client and a server, to its end.
+/// Runs a handshake to completion.
 pub(crate) fn handshake(
     client: &Arc<ClientConfig>,
     server: &Arc<ServerConfig>,

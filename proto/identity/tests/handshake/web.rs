@@ -1,4 +1,4 @@
-//! HTTPS of the admin API.
+//! HTTPS for the admin API.
 
 use crate::pair::*;
 use causeway_identity::{

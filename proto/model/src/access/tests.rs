@@ -7,7 +7,8 @@ fn shown<T: FromStr<Err = ParseError> + ToString>(text: &str) -> Result<String, 
     text.parse::<T>().map(|value| value.to_string()).map_err(|error| error.to_string())
 }
 
-/// Whether each of `good` reads as what stands beside it, and none of `bad` is read.
+/// Asserts that each input in `good` parses to its paired canonical form and that each one in `bad`
+/// is refused.
 fn reads<T: FromStr<Err = ParseError> + ToString>(good: &[(&str, &str)], bad: &[&str]) {
     for (text, expected) in good {
         assert_eq!(shown::<T>(text).as_deref(), Ok(*expected), "{text}");
@@ -20,7 +21,7 @@ fn reads<T: FromStr<Err = ParseError> + ToString>(good: &[(&str, &str)], bad: &[
 }
 
 #[test]
-fn names_and_patterns_have_one_form() {
+fn names_and_patterns_have_a_canonical_form() {
     let long = "a".repeat(2_000);
     reads::<PolicyName>(&[("callers.shop", "callers.shop")], &["callers", "*.shop", "a.b.c", ""]);
     reads::<AccessTarget>(
@@ -103,7 +104,7 @@ fn policy(value: Value) -> Result<AccessPolicy, String> {
 }
 
 #[test]
-fn a_document_reads_as_it_is_written() {
+fn a_document_round_trips() {
     let document = json!({
         "service": "pay.shop",
         "mode": "dry-run",
@@ -122,7 +123,7 @@ fn a_document_reads_as_it_is_written() {
     });
     let read = policy(document.clone()).unwrap();
     assert_eq!(serde_json::to_value(&read).unwrap(), document);
-    // nothing allowed is a policy, too
+    // A policy that allows nothing is valid.
     let closed = policy(json!({ "service": "*.shop" })).unwrap();
     assert_eq!((closed.mode(), closed.rules().len()), (AccessMode::Enforce, 0));
 }
@@ -169,7 +170,7 @@ fn a_policy_lists_its_trusted_issuers() {
     let read = believing(written.clone()).unwrap();
     assert_eq!(read.issuers()[0].issuer.as_str(), "https://a");
     assert_eq!(serde_json::to_value(&read).unwrap()["jwt"], written);
-    // a key set is JSON, and so may stand in a document as it is
+    // A key set is JSON, so a document may also embed it as an object.
     assert_eq!(believing(json!([issuer("https://a", json!({ "keys": [] }))])).unwrap(), read);
 
     let published =
@@ -201,7 +202,7 @@ fn a_policy_lists_its_trusted_issuers() {
 
 proptest! {
     #[test]
-    fn a_normal_path_stays_as_it_is(
+    fn path_normalization_is_idempotent(
         path in "/([a-cA-C.;%/=?\\\\é]|%2[eEfF5]|%4[1z]|%c[03]|%5c|%a9|\\.\\.){0,12}"
     ) {
         if let Ok(once) = RequestPath::parse(&path) {

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_written_or_published_at_a_place_or_found_by_the_issuer() {
+    fn keys_are_inline_at_a_uri_or_discovered() {
         for (fields, location) in [
             (
                 json!({ "issuer": "x", "jwksUri": "https://k8s.example/openid/v1/jwks" }),

@@ -12,7 +12,7 @@ fn attestor(allow: &Value) -> Attestor {
     serde_json::from_value(spec).unwrap()
 }
 
-/// What `shop/web` may do: join, serve `web.shop`, serve `pay.shop`, serve `web.bank`.
+/// Whether `shop/web` may join, serve `web.shop`, serve `pay.shop` and serve `web.bank`.
 fn web(attestor: &Attestor) -> [bool; 4] {
     let (shop, web) = ("shop".parse().unwrap(), "web".parse().unwrap());
     let serves = |service: &str| attestor.may_serve(&shop, &web, &service.parse().unwrap());
@@ -20,7 +20,7 @@ fn web(attestor: &Attestor) -> [bool; 4] {
 }
 
 #[test]
-fn a_workload_serves_its_namespace_or_what_is_named() {
+fn a_workload_may_serve_its_namespace_or_the_listed_services() {
     for (allow, expected) in [
         (json!(null), [true, true, true, false]),
         (json!([{ "namespace": "shop" }]), [true, true, true, false]),
@@ -107,7 +107,7 @@ fn instances_are_selected_by_their_cloud_attributes() {
     assert_eq!(named("t", "c", "i"), ["web", "pay"]);
     assert_eq!(named("t", "d", "i"), ["pay"]);
     assert!(named("t", "d", "j").is_empty() && named("u", "c", "i").is_empty());
-    // what the platform does not say is no match
+    // An attribute that the platform does not report never matches.
     assert_eq!(document.instance_admissions(&vec![("tenancy", "t".to_owned())]).count(), 0);
     assert_eq!(attestor(&Value::Null).instance_admissions(&Vec::new()).count(), 0);
     assert_eq!(
@@ -156,7 +156,7 @@ fn selectors_that_are_empty_or_admit_other_tenants_are_refused() {
     }
 }
 
-/// What releases that know written keys of Kubernetes only make of a stored attestor.
+/// Parses a stored attestor like older releases, which support only Kubernetes with inline keys.
 fn earlier(stored: &Value) -> Attestor {
     let names: Vec<&String> = stored["kubernetes"].as_object().unwrap().keys().collect();
     assert!(
@@ -168,7 +168,7 @@ fn earlier(stored: &Value) -> Attestor {
 }
 
 #[test]
-fn earlier_releases_find_a_cluster_without_keys_that_admits_the_same() {
+fn older_releases_read_a_keyless_attestor_with_the_same_rules() {
     let uri =
         json!({ "issuer": "https://a", "jwksUri": "https://a/keys", "certificateAuthority": PEM });
     let instances = |term: &str| {

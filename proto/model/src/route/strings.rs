@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_text_has_its_rule() {
+    fn each_string_type_is_validated() {
         let long = format!("/{}", "a".repeat(1024));
         check::<AbsolutePath>(
             &["/", "/a", "/a/", "/a/b.c", "/a%20b", "/%C3%A4", "/a..b", "/...", "/@x:y"],

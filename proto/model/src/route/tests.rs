@@ -11,7 +11,7 @@ fn with_rule(rule: &Value) -> Result<Route, String> {
     read(&json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": [rule] }))
 }
 
-/// A rule with everything, as it is shown.
+/// A rule that uses most features, in its serialized form.
 fn whole() -> Value {
     json!({
         "name": "v2",
@@ -86,7 +86,7 @@ fn whole() -> Value {
 }
 
 #[test]
-fn a_route_is_shown_as_it_was_written() {
+fn a_route_round_trips() {
     let spec = json!({
         "parentRefs": [{ "name": "orders.shop", "port": 80 }, { "name": "old-orders.shop" }],
         "hostnames": ["orders.example", "*.orders.example"],
@@ -133,7 +133,7 @@ fn omitted_fields_have_their_defaults() {
 }
 
 #[test]
-fn each_mistake_is_refused_with_its_cause() {
+fn invalid_rules_are_refused_with_the_cause() {
     let redirect = json!({ "requestRedirect": { "hostname": "a.b" } });
     let prefix = json!([{ "urlRewrite": { "path": { "replacePrefixMatch": "/" } } }]);
     let per_client = json!({ "requestsPerSecond": 1, "per": "client" });
@@ -291,7 +291,7 @@ fn a_route_is_bounded_as_a_whole() {
 }
 
 #[test]
-fn the_first_release_gets_what_it_can_read() {
+fn routes_are_downgraded_for_the_first_release() {
     let added = json!({ "requestHeaderModifier": { "add": [{ "name": "a", "value": "b" }] } });
     let later = json!({
         "parentRefs": [{ "name": "orders.shop", "from": [{ "namespace": "web" }] }],
@@ -318,7 +318,7 @@ fn the_first_release_gets_what_it_can_read() {
 }
 
 #[test]
-fn a_route_names_its_callers() {
+fn a_parent_with_from_applies_only_to_those_clients() {
     let parents = json!([
         {
             "name": "orders.shop",

@@ -183,7 +183,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_share_is_shown_as_it_was_written() {
+    fn a_percentage_round_trips() {
         for (text, millionths) in
             [("0", 0), ("20", 200_000), ("0.5", 5000), ("99.9999", 999_999), ("100", 1_000_000)]
         {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_has_units() {
+    fn a_duration_needs_units() {
         let rows = [
             ("10s", 10_000, "10s"),
             ("90s", 90_000, "1m30s"),
@@ -231,14 +231,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_time_prints_as_it_parses(ms in 1..=RouteDuration::MAX) {
+        fn a_duration_round_trips(ms in 1..=RouteDuration::MAX) {
             prop_assert_eq!(
                 RouteDuration(ms).to_string().parse::<RouteDuration>().unwrap(), RouteDuration(ms)
             );
         }
 
         #[test]
-        fn no_text_is_too_strange(text in "([0-9]{0,9}[hmsµ ]{0,2}){0,4}|\\PC{0,12}") {
+        fn arbitrary_text_does_not_panic(text in "([0-9]{0,9}[hmsµ ]{0,2}){0,4}|\\PC{0,12}") {
             let _ = text.parse::<RouteDuration>();
         }
     }

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_have_their_values_as_texts() {
+    fn claims_are_flattened_to_strings() {
         let token = json!({
             "sub": "ann",
             "groups": ["a", "b"],
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn no_claim_passes_for_another_or_makes_many_bytes_of_few() {
+    fn ambiguous_and_deeply_nested_claims_are_dropped() {
         let liar = json!({ "a[b]": "x", "a": { "b][c": "x", "[b]": "x" }, "a]": { "b": "x" } });
         assert_eq!(claims(&liar), Claims::new());
         let deep = (0..100).fold(json!({ "a": "x" }), |inner, _| json!({ "x".repeat(40): inner }));

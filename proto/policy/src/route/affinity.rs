@@ -136,7 +136,7 @@ mod tests {
                 before != after
             });
             let (moved, share) = (moved.count() as f64, 2000.0 / ids.len() as f64);
-            // six standard deviations
+            // Allow six standard deviations.
             prop_assert!(
                 (moved - share).abs() < 6.0 * share.sqrt(),
                 "{moved} moved, not about {share}"

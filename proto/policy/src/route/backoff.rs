@@ -18,7 +18,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn pauses_double_and_are_spread() {
+    fn delays_double_and_are_jittered() {
         let policy: RetryPolicy =
             serde_json::from_value(json!({ "backoff": "25ms", "maxBackoff": "150ms" })).unwrap();
         let longest: Vec<u128> = (0..40)

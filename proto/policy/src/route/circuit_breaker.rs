@@ -198,8 +198,8 @@ mod tests {
         Breaker::new(&serde_json::from_value(settings).unwrap(), now)
     }
 
-    /// Brings one that opens at the second error for 5 s, and closes after two probes, into a
-    /// state; with a pass of that state.
+    /// Returns a breaker in the named state, and a permit. The breaker opens for 5 s after two
+    /// errors and closes after two probes.
     fn in_state(name: &str, now: Instant) -> (Breaker, BreakerPermit) {
         let mut it = breaker(
             json!({ "consecutiveErrors": 2, "probes": 2, "openFor": "5s" }),
@@ -239,11 +239,12 @@ mod tests {
 
     #[test]
     fn every_event_in_every_state() {
-        // state, then what it is after a request asks, one succeeds, one fails, one is abandoned
+        // The initial state, then the state after an admission, a success, a failure and a
+        // cancellation.
         let rows = [
             ("closed", ["closed 0", "closed 0", "closed 1", "closed 0"]),
             ("failing", ["closed 1", "closed 0", "open 5", "closed 1"]),
-            // passes from before it opened count no more
+            // Permits issued before the breaker opened are ignored.
             ("open", ["open 1", "open 1", "open 1", "open 1"]),
             ("due", ["probing 0 1", "open 0", "open 0", "open 0"]),
             ("probing", ["probing 0 1", "probing 1 0", "open 10", "probing 0 0"]),
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_successes_open_it_once_there_are_enough_requests() {
+    fn a_low_success_rate_opens_it_after_enough_requests() {
         let start = Instant::now();
         let rate = json!({ "successRate": { "percent": 80, "window": "10s", "minRequests": 20 } });
         let opens_at = |share: u32, pause: Duration| {

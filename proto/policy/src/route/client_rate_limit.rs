@@ -111,7 +111,7 @@ mod tests {
         format!("spiffe://iad.mesh/ns/shop/sa/c{number}").parse().unwrap()
     }
 
-    /// How many are remembered.
+    /// The number of tracked clients.
     fn known(limiter: &ClientLimiter) -> usize {
         limiter.domains.values().map(|domain| domain.clients.len()).sum()
     }
@@ -129,10 +129,10 @@ mod tests {
     }
 
     #[test]
-    fn those_that_are_idle_are_forgotten_and_lose_nothing() {
+    fn idle_clients_are_evicted_without_affecting_limits() {
         let (start, mut limiter) = (Instant::now(), limiter(1, 1));
         for number in 0..100_000 {
-            // each is idle a second after its request
+            // Each client becomes idle one second after its request.
             let now = start + Duration::from_millis(20) * u32::try_from(number).unwrap();
             assert_eq!(limiter.try_acquire(&client(number), now), Ok(()));
             assert!(limiter.try_acquire(&client(number), now).is_err());
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_most_clients_all_others_of_a_domain_share_one_rate() {
+    fn clients_beyond_the_cap_share_one_limit_per_trust_domain() {
         let (start, mut limiter) = (Instant::now(), limiter(1, 2));
         let passed = (0..2 * ClientLimiter::MAX)
             .filter(|n| limiter.try_acquire(&client(*n), start).is_ok())

@@ -174,9 +174,10 @@ mod tests {
     }
 
     #[test]
-    fn the_shortest_time_counts() {
+    fn the_shortest_timeout_applies() {
         let now = Instant::now();
-        // request, each try, caller: the whole, a try at 0, one at 80 ms
+        // The request, per-attempt and client timeouts, then the expected time overall, for an
+        // attempt at 0 ms and for one at 80 ms.
         let rows = [
             (None, None, None, None, None, None),
             (Some(100), None, None, Some(100), Some(100), Some(20)),
@@ -218,9 +219,10 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_a_time_of_its_own() {
+    fn response_head_and_end_have_separate_timeouts() {
         let now = Instant::now();
-        // request, until the answer begins, until it is over: when each of these is
+        // The request, response head and response end timeouts, then the expected head and end
+        // deadlines.
         for (request, begins, ends, expected) in [
             (None, None, Some(50), (Some(50), Some(50))),
             (None, Some(20), Some(50), (Some(20), Some(50))),
@@ -246,8 +248,8 @@ mod tests {
     #[test]
     fn a_short_caller_deadline_is_not_a_backend_failure() {
         let now = Instant::now();
-        // request, each try, caller, and after how long a try is to blame that may take half a
-        // second
+        // The request, per-attempt and client timeouts, then the time after which a timeout counts
+        // against a backend that is allowed 500 ms.
         let rows = [
             (Some(100), None, None, 0),
             (Some(100), None, Some(100), 0),
@@ -309,12 +311,12 @@ mod tests {
             (&[(&TIMEOUT_HEADER, "250"), (&TIMEOUT_HEADER, "200")], Some(200)),
             (&[(&DEADLINE_HEADER, "1700000000400")], Some(400)),
             (&[(&TIMEOUT_HEADER, "250"), (&DEADLINE_HEADER, "1700000000100")], Some(100)),
-            // it is over
+            // The deadline has passed.
             (&[(&TIMEOUT_HEADER, "250"), (&DEADLINE_HEADER, "1699999999999")], Some(0)),
             (&[(&DEADLINE_HEADER, "5000")], Some(0)),
             (&[(grpc, "50m")], None),
             (&[(grpc, "50m"), (kind, "application/grpc"), (&TIMEOUT_HEADER, "80")], Some(50)),
-            // what says nothing
+            // Zero and invalid values are ignored.
             (&[(&TIMEOUT_HEADER, "0")], None),
             (&[(&TIMEOUT_HEADER, "")], None),
             (&[(&TIMEOUT_HEADER, "+5")], None),
@@ -338,7 +340,7 @@ mod tests {
         assert_eq!(time_left(&timeouts, now), Some(ms(1)));
         set_deadline(&mut timeouts, ms(500), now);
         assert_eq!(timeouts[DEADLINE_HEADER], "1700000000623");
-        // the application copies both, later
+        // The application later copies both headers to its own request.
         set_time_left(&mut timeouts, ms(500));
         assert_eq!(time_left(&timeouts, now + ms(300)), Some(ms(200)));
         let mut call = headers(&[(&http::header::CONTENT_TYPE, "application/grpc")]);
@@ -348,7 +350,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_header_is_too_strange(text in "[0-9]{0,24}|\\PC{0,12}", seconds in 0..u64::MAX) {
+        fn arbitrary_header_values_do_not_panic(
+            text in "[0-9]{0,24}|\\PC{0,12}", seconds in 0..u64::MAX
+        ) {
             let Ok(value) = HeaderValue::try_from(text) else { return Ok(()) };
             let headers = HeaderMap::from_iter([
                 (TIMEOUT_HEADER, value.clone()), (DEADLINE_HEADER, value)

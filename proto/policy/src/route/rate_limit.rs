@@ -97,7 +97,7 @@ mod tests {
         ) {
             let start = Instant::now();
             let mut limiter = limiter(per_second, burst);
-            // a token is a thousand, so that a millisecond brings whole ones
+            // Count in thousandths of a token, so that each millisecond adds a whole number.
             let (mut tokens, mut ms) = (u64::from(burst) * 1000, 0);
             for step in steps {
                 ms += step;

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn each_condition_has_what_it_is_for() {
+    fn each_retry_condition_matches_its_failures() {
         let status = |code| AttemptFailure::Status(StatusCode::from_u16(code).unwrap());
         let failures = [
             AttemptFailure::Connect,

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fifth_of_the_requests_and_no_more() {
+    fn retries_are_limited_to_a_share_of_the_requests() {
         let now = Instant::now();
         let mut budget = budget(20, 0, now);
         assert!(!budget.try_acquire(now));
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn with_few_requests_the_minimum_counts() {
+    fn the_minimum_applies_at_low_request_rates() {
         let now = Instant::now();
         let mut budget = budget(20, 2, now);
         budget.record_request(now);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the times are: all retries together never exceed the share of all requests.
+        /// Regardless of timing, total retries never exceed the configured share of total requests.
         #[test]
         fn it_never_exceeds_its_percentage(
             percent in 0..=100_u8,

@@ -59,7 +59,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_counts_as_a_list_of_events_does(
+        fn counts_match_a_naive_event_list(
             steps in prop::collection::vec((0..2500_u64, any::<bool>()), 1..200)
         ) {
             let start = Instant::now();
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn no_time_is_too_early_or_too_late() {
+    fn extreme_times_do_not_panic() {
         let start = Instant::now() + Duration::from_secs(100);
         let mut window = SlidingWindow::new(Duration::ZERO, start);
         window.at(start + Duration::from_secs(1 << 32)).total += 1;

@@ -1,4 +1,4 @@
-//! The requests of `requests.txt`.
+//! Checks the request corpus in `requests.txt`.
 
 use super::{Ask, one};
 use causeway_policy::{AccessRequest, Claims};
@@ -7,9 +7,9 @@ use serde_json::json;
 
 const CORPUS: &str = include_str!("requests.txt");
 
-/// What is forwarded of a request.
+/// Returns the path that is forwarded for a request, or the reason it is refused.
 fn forwarded(method: &str, target: &str) -> String {
-    // what the library does not take for a target never comes so far
+    // A target that the `http` crate rejects never reaches the policy.
     let Ok(uri) = target.parse::<Uri>() else { return "bad-path".to_owned() };
     let (method, headers, claims) =
         (method.parse::<Method>().unwrap(), HeaderMap::new(), Claims::new());
@@ -22,7 +22,7 @@ fn forwarded(method: &str, target: &str) -> String {
 }
 
 #[test]
-fn no_other_spelling_passes_a_rule() {
+fn alternative_path_spellings_do_not_bypass_rules() {
     let public = one(&json!([{ "action": "allow", "to": [{ "paths": ["/public/*"] }] }]));
     let admin = one(&json!([
         { "action": "allow" },
@@ -46,6 +46,6 @@ fn no_other_spelling_passes_a_rule() {
 }
 
 #[test]
-fn no_target_is_no_path() {
+fn an_empty_target_is_a_bad_path() {
     assert_eq!(forwarded("GET", ""), "bad-path");
 }

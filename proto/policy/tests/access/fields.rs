@@ -4,8 +4,8 @@ use super::{Ask, caller, one};
 use causeway_model::PortKey;
 use serde_json::{Value, json};
 
-/// Whether a rule with `part` is about `ask`: `sure` enough to allow it, and `suspected` enough to
-/// deny it.
+/// Returns whether a rule with `part` matches `ask` as an allow rule (definite match) and as a deny
+/// rule (possible match).
 fn about(part: &Value, ask: &Ask) -> (bool, bool) {
     let rule = |action: &str| {
         let mut rule = part.clone();
@@ -59,7 +59,7 @@ fn callers() {
             by("spiffe://iad.mesh/causeway/gateway/0000000000000001"),
         ),
         (from(json!({ "serviceAccount": "we*" })), ask(), by("spiffe://iad.mesh/ns/shop/sa/job")),
-        // all fields of an entry are needed, and one entry is enough
+        // All fields of an entry must match, and one matching entry is enough.
         (
             from(json!({ "namespace": "shop", "serviceAccount": "web" })),
             ask(),
@@ -157,7 +157,7 @@ fn ambiguous_requests_match_deny_rules_but_not_allow_rules() {
         (to(json!({ "paths": ["/a"] })), Ask::http("GET", "/a/")),
         (to(json!({ "paths": ["/a@b"] })), Ask::http("GET", "/a%40b")),
         (to(json!({ "grpc": ["shop.Pay/Charge"] })), Ask::http("GET", "/shop.Pay/Charge")),
-        // a request with two hosts, and one without
+        // A request with two hosts, and one with none.
         (hosts.clone(), Ask::new().with_header("host", "other.example.org")),
         (hosts.clone(), Ask::http("GET", "/")),
         (hosts, Ask::http("GET", "/").with_header("host", "x@pay.example.org")),

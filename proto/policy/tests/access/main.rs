@@ -18,7 +18,7 @@ use http::{HeaderMap, Method, Uri};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// A request and who sends it.
+/// A request and its client.
 #[derive(Clone, Debug)]
 struct Ask {
     caller: Caller,
@@ -42,12 +42,12 @@ impl Ask {
         }
     }
 
-    /// By the workload with this identity.
+    /// The default request, sent by the workload with this identity.
     fn by(id: &str) -> Self {
         Self { caller: caller(id), ..Self::new() }
     }
 
-    /// With this method and target.
+    /// The default request with this method and target.
     fn http(method: &str, uri: &str) -> Self {
         Self { method: method.parse().unwrap(), uri: uri.parse().unwrap(), ..Self::new() }
     }
@@ -72,12 +72,12 @@ fn caller(id: &str) -> Caller {
     Caller::new(id.parse::<SpiffeId>().unwrap())
 }
 
-/// What the policies `p0.shop`, `p1.shop` and so on say of `pay.shop`.
+/// Compiles the rules for `pay.shop` from policies named `p0.shop`, `p1.shop` and so on.
 fn rules(policies: &[Value]) -> AccessRules {
     rules_of("pay.shop", policies)
 }
 
-/// What the policies `p0.shop`, `p1.shop` and so on say of `service`.
+/// Compiles the rules for `service` from policies named `p0.shop`, `p1.shop` and so on.
 fn rules_of(service: &str, policies: &[Value]) -> AccessRules {
     let named: Vec<(PolicyName, Arc<AccessPolicy>)> = policies
         .iter()

@@ -1,7 +1,7 @@
-//! 200 generated sets of policies decide 100,000 random requests as a naive reference does, and
-//! name the same rule.
+//! Checks that 200 generated policy sets decide 100,000 random requests like a naive reference and
+//! report the same rule.
 //!
-//! The seed is random unless `ACCESS_SEED` gives it, and is printed.
+//! The seed is printed. It is random unless `ACCESS_SEED` is set.
 
 mod generate;
 mod naive;
@@ -16,7 +16,7 @@ use std::hash::{BuildHasher, RandomState};
 const SETS: usize = 200;
 const REQUESTS: usize = 100_000;
 
-/// The least share of the requests that each outcome has to have, in percent.
+/// The minimum share of requests for each outcome, in percent.
 const SHARES: [(&str, usize); 5] = [
     ("open", 10),
     ("allowed", 5),
@@ -25,7 +25,7 @@ const SHARES: [(&str, usize); 5] = [
     ("a dry run would refuse", 2),
 ];
 
-/// How often something occurred.
+/// Occurrence counts by name.
 type Counts = BTreeMap<String, usize>;
 
 fn name(ruling: &AccessOutcome) -> &'static str {
@@ -37,7 +37,7 @@ fn name(ruling: &AccessOutcome) -> &'static str {
     }
 }
 
-/// Counts the fields of the rule that decided.
+/// Counts the fields used by the deciding rule.
 fn count_fields(decided: &mut Counts, ruling: &AccessOutcome, policies: &[Value]) {
     let Some(at) = ruling.rule() else { return };
     let number =

@@ -15,7 +15,7 @@ fn said(policies: &[Value]) -> (String, Option<String>) {
 }
 
 #[test]
-fn the_verdict_names_the_rule_that_decided() {
+fn the_decision_names_the_deciding_rule() {
     let (allow, deny) = (json!([{ "action": "allow" }]), json!([{ "action": "deny" }]));
     let other =
         json!([{ "action": "deny", "from": [{ "cluster": "phx" }] }, { "action": "allow" }]);
@@ -74,7 +74,7 @@ fn a_dry_run_reports_only_refusals() {
 #[test]
 fn opaque_traffic_fails_closed() {
     let port = PortKey::tcp(80);
-    // rules, whether opaque bytes may pass, whether a stream for requests may open
+    // The rules, whether an opaque stream is allowed, and whether a stream for requests may open.
     let get = json!({ "methods": ["GET"] });
     let rows = [
         (json!([{ "action": "allow" }]), true, true),
@@ -127,7 +127,7 @@ fn opaque_traffic_fails_closed() {
 }
 
 #[test]
-fn paths_are_left_alone_until_an_enforced_rule_names_them() {
+fn paths_are_inspected_only_if_an_enforced_rule_uses_them() {
     let naming =
         |to: Value| json!([{ "action": "deny", "from": [{ "cluster": "phx" }], "to": [to] }]);
     let rows = [
@@ -140,7 +140,7 @@ fn paths_are_left_alone_until_an_enforced_rule_names_them() {
     for (policy, expected) in rows {
         assert_eq!(rules(std::slice::from_ref(&policy)).reads_paths(), expected, "{policy}");
     }
-    // nor does a path without a normal form matter to rules that name none
+    // A path that cannot be normalized does not affect rules without paths.
     let get = one(&json!([{ "action": "allow", "to": [{ "methods": ["GET"] }] }]));
     assert!(Ask::http("GET", "/queues/%2f").decide(&get).is_allowed());
 }

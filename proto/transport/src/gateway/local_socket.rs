@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_listener_of_either_family_both_are_answered_in_either_order() {
+    fn both_families_get_replies_regardless_of_listener_order() {
         let bind = |ip: &str| ForwardSocket::bind_any_port(ip.parse().unwrap());
         if bind("::1").is_err() {
             return;

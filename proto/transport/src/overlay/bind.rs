@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_unspecified_ipv6_address_takes_ipv4_as_well() {
+    fn the_unspecified_ipv6_address_is_dual_stack() {
         let (socket, buffers) = socket("[::]:0".parse().unwrap()).unwrap();
         assert!(buffers.receive > 0 && buffers.send > 0);
         let port = socket.local_addr().unwrap().port();

@@ -277,9 +277,10 @@ mod tests {
     }
 
     proptest! {
-        /// What GRO may join: datagrams of one length, and a last one that may be shorter.
+        /// Generates what GRO can coalesce: datagrams of equal length, and a last one that may be
+        /// shorter.
         #[test]
-        fn probes_come_out_and_packets_stay_whole(
+        fn probes_are_extracted_and_packets_stay_intact(
             stride in prop_oneof![Just(PROBE_LEN), 41usize..200],
             kinds in proptest::collection::vec(any::<bool>(), 0..12),
             tail in proptest::option::of((any::<bool>(), 0usize..200)),
@@ -303,7 +304,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_taken_without_panic(
+        fn arbitrary_bytes_do_not_panic(
             mut batch in proptest::collection::vec(any::<u8>(), 0..300), stride in 0usize..300
         ) {
             let left = take_probes(&mut batch, stride, |_| ());

@@ -179,8 +179,8 @@ mod tests {
         let echo = std::thread::spawn(move || {
             for _ in 0..20 {
                 let (_, from) = far.recv_from(&mut [0; 8]).unwrap();
-                // by then what was sent has left the buffer, and nobody sleeps who would have been
-                // woken by that
+                // Wait until the sent datagram has left the buffer, so that a wakeup for
+                // writability would be counted separately.
                 std::thread::sleep(Duration::from_millis(2));
                 far.send_to(b"x", from).unwrap();
             }
@@ -196,7 +196,7 @@ mod tests {
         }
         let parks = metrics.worker_park_count(0) - before;
         echo.join().unwrap();
-        // one for each that arrives, and one for the registration
+        // Expect one park per received datagram and one for the registration.
         assert!(parks < 30, "parked {parks} times for 20 datagrams");
     }
 
@@ -213,8 +213,8 @@ mod tests {
         let mut second = WritableWaiter::default();
         assert!(poll(&mut first).is_pending() && poll(&mut second).is_pending());
         timeout(Duration::from_secs(10), io.writable()).await.unwrap();
-        // whoever waited finds it too; one who finds it taken again waits again, however often that
-        // was
+        // Earlier waiters also see the socket as writable. A waiter that finds it blocked again
+        // waits again, however many sends blocked.
         assert!(poll(&mut first).is_ready() && first.0.is_none());
         blocked(&io);
         blocked(&io);

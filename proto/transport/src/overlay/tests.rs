@@ -1,4 +1,4 @@
-//! The socket as quinn uses it.
+//! Tests of the overlay socket through the interface that quinn uses.
 
 use super::*;
 use causeway_model::{Epoch, ServiceHandle};
@@ -56,7 +56,7 @@ async fn unroutable_packets_are_counted_without_an_error() {
         node: NodeId(1),
         addrs: vec!["127.0.0.1:9".parse().unwrap()],
     }]);
-    // a stateless reset has random bytes where the destination would be
+    // A stateless reset has random bytes in place of the destination connection ID.
     socket.try_send(&transmit(&[0x50; 43], None)).unwrap();
     socket.try_send(&transmit(&[], None)).unwrap();
     assert_eq!(overlay.metrics().unrouted.get(), 2);
@@ -122,7 +122,7 @@ async fn a_short_batch_ends_the_readiness_and_the_next_packet_wakes_again() {
 }
 
 #[tokio::test]
-async fn a_burst_after_a_quiet_time_arrives_whole() {
+async fn a_burst_after_an_idle_period_is_fully_received() {
     let overlay = overlay(1452);
     let socket = overlay.socket();
     let sender = UdpSocket::bind("127.0.0.1:0").unwrap();

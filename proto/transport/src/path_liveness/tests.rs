@@ -9,7 +9,7 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// A path, its responder, and what is in flight between them.
+/// A path, its responder, and the probes in flight between them.
 struct World {
     start: Instant,
     now: Instant,
@@ -79,7 +79,8 @@ fn a_path_is_dead_until_its_cookie_has_been_echoed() {
         assert!(!world.path.is_alive());
         assert_eq!((world.path.srtt(), world.path.cookie()), (None, [0; 16]));
         world.run(ms(5));
-        // it answers, and drops packets: no probe that has arrived carried the cookie
+        // The responder replies but still drops packets, because it has not received a probe with
+        // the cookie yet.
         assert!(!world.path.is_alive());
         assert_eq!((world.path.srtt(), world.path.cookie()), (Some(ms(30)), [1; 16]));
         let first = if in_use { 2 } else { 1 };
@@ -100,7 +101,7 @@ fn a_path_is_dead_until_its_cookie_has_been_echoed() {
 }
 
 #[test]
-fn a_responder_that_was_started_again_is_dead_until_it_admits_the_path() {
+fn a_restarted_responder_is_dead_until_it_admits_the_path() {
     let mut world = World::new(ms(1), true);
     world.run(ms(100));
     assert!(world.path.is_alive());
@@ -114,7 +115,7 @@ fn a_responder_that_was_started_again_is_dead_until_it_admits_the_path() {
 }
 
 #[test]
-fn an_admission_that_is_lost_is_tried_again_soon() {
+fn a_lost_admission_probe_is_retried_soon() {
     let mut world = World::new(ms(1), false);
     world.run(ms(1));
     world.answers = false;
@@ -126,7 +127,7 @@ fn an_admission_that_is_lost_is_tried_again_soon() {
 }
 
 #[test]
-fn a_responder_whose_cookies_always_differ_is_not_probed_without_a_pause() {
+fn constantly_changing_cookies_cause_no_probe_storm() {
     let mut world = World::new(ms(1), true);
     for at in 0..250u32 {
         world.cookie[..4].copy_from_slice(&at.to_be_bytes());
@@ -144,7 +145,7 @@ fn probes_go_out_fast_in_use_and_slowly_otherwise() {
     world.in_use = false;
     world.run(ms(1000));
     assert!((52..=54).contains(&world.sent.len()), "{}", world.sent.len());
-    // the moment it is used again the next probe is due
+    // The next probe is due as soon as the path is used again.
     world.in_use = true;
     let now = world.now;
     world.run(ms(1));
@@ -165,14 +166,14 @@ fn an_idle_path_that_misses_is_probed_fast_until_it_is_dead() {
 }
 
 #[test]
-fn the_responders_interval_is_kept_but_not_without_bound() {
+fn the_responders_interval_is_honored_up_to_a_limit() {
     for (asked, kept) in [(0, 20), (100, 100), (u32::MAX, 5000)] {
         let start = Instant::now();
         let mut path = PathState::new(ProbeTiming::default());
         let seq = path.poll_probe(start, true).unwrap();
         assert_eq!(path.on_answer(start, seq, READY, asked, [0; 16]), Some(PathTransition::Alive));
         assert_eq!(path.next_due(true), Some(start + ms(kept)), "{asked}");
-        // not even the start of use undercuts it
+        // The interval also applies when the path starts being used.
         assert_eq!(path.poll_probe(start + ms(5), false), None);
         let first_use = path.next_due(true);
         assert_eq!(first_use, Some(start + if asked == 0 { ms(0) } else { ms(kept) }));
@@ -200,7 +201,7 @@ fn a_responder_that_is_not_ready_is_dead_but_gives_its_cookie() {
 }
 
 #[test]
-fn answers_to_probes_never_sent_change_nothing() {
+fn unsolicited_expired_and_duplicate_replies_are_ignored() {
     let now = Instant::now();
     let mut path = PathState::new(ProbeTiming::default());
     let seq = path.poll_probe(now, true).unwrap();
@@ -214,7 +215,7 @@ fn answers_to_probes_never_sent_change_nothing() {
 }
 
 #[test]
-fn an_old_answer_does_not_hide_newer_misses() {
+fn an_old_reply_does_not_hide_newer_misses() {
     let start = Instant::now();
     let mut path = PathState::new(ProbeTiming::default());
     let first = path.poll_probe(start, true).unwrap();
@@ -226,7 +227,7 @@ fn an_old_answer_does_not_hide_newer_misses() {
     assert_eq!(path.on_timeout(start + ms(101)), Some(PathTransition::Dead));
     assert_eq!(path.on_answer(start + ms(102), late, READY, 0, [0; 16]), None);
     assert!(!path.is_alive());
-    // one to a newer probe does revive the path
+    // A reply to a newer probe does revive the path.
     assert_eq!(
         path.on_answer(start + ms(103), late + 2, READY, 0, [0; 16]),
         Some(PathTransition::Alive)
@@ -234,7 +235,7 @@ fn an_old_answer_does_not_hide_newer_misses() {
 }
 
 #[test]
-fn a_probe_that_was_not_sent_is_due_again_and_no_miss() {
+fn a_canceled_probe_is_due_again_and_not_counted_as_a_miss() {
     let now = Instant::now();
     let mut path = PathState::new(ProbeTiming::default());
     let seq = path.poll_probe(now, true).unwrap();
@@ -282,7 +283,7 @@ proptest! {
         let (at, change) = world.changes[1];
         prop_assert_eq!(change, PathTransition::Dead);
         prop_assert!(at - stopped <= ms(90), "{:?}", at - stopped);
-        // and it comes back with its first answer
+        // The path recovers with the first reply.
         world.answers = true;
         world.in_use = false;
         world.run(ms(520));
@@ -319,7 +320,7 @@ proptest! {
 }
 
 #[test]
-fn a_responder_that_takes_no_packets_is_draining_until_it_is_silent() {
+fn a_not_ready_responder_is_draining_until_unresponsive() {
     let (now, mut path) = (Instant::now(), PathState::new(ProbeTiming::default()));
     let answer = |path: &mut PathState, at: u64, state: ResponderState| {
         let seq = path.poll_probe(now + ms(at), true).unwrap();

@@ -1,5 +1,5 @@
-//! A cluster in one process: a certificate authority, gateways that only answer probes and forward,
-//! and sidecars.
+//! An in-process cluster: a certificate authority, sidecars, and fake gateways that only reply to
+//! probes and forward packets.
 
 #![allow(
     dead_code,
@@ -88,16 +88,16 @@ impl Identities {
     }
 }
 
-/// A gateway that answers the probes of sidecars and forwards between them.
+/// A gateway that replies to sidecar probes and forwards packets between sidecars.
 pub struct FakeGateway {
     pub addr: SocketAddr,
     pub node: NodeId,
-    /// Takes nothing and says nothing, like a process that was stopped.
+    /// Drops all packets, like a stopped process.
     pub stopped: AtomicBool,
-    /// Signs its answers with a wrong key.
+    /// Signs its replies with the wrong key.
     pub forges: AtomicBool,
     pub forwarded: AtomicU64,
-    /// Its cookies: another process has others.
+    /// The cookie byte, which changes on every restart.
     process: AtomicU8,
     workloads: Mutex<HashMap<WorkloadId, SocketAddr>>,
 }
@@ -118,7 +118,7 @@ impl FakeGateway {
         gateway
     }
 
-    /// Forgets whom it had admitted, like a process that was started again.
+    /// Simulates a restart: changes the cookie and clears the admitted workloads.
     pub fn restart(&self) {
         self.process.fetch_add(1, Ordering::Relaxed);
         self.workloads.lock().unwrap().clear();
@@ -168,7 +168,7 @@ impl FakeGateway {
         Some(answer.encode(&key))
     }
 
-    /// A SERVICE id stands for the workload with the number of its handle.
+    /// A SERVICE ID is routed to the workload whose ID equals the handle.
     fn next_hop(&self, packet: &[u8]) -> Option<SocketAddr> {
         let cid = Cid(*dcid(packet)?);
         let workload = match cid.kind()? {
@@ -238,7 +238,7 @@ impl Sidecar {
         self
     }
 
-    /// A data connection from here to `server`, which has let it in.
+    /// Opens a data connection to `server` and admits it there.
     pub async fn connect(
         &self,
         server: &Self,
@@ -249,7 +249,7 @@ impl Sidecar {
         (client, server)
     }
 
-    /// A data connection from here to `server`, right after the handshake.
+    /// Opens a data connection to `server` without admitting it.
     pub async fn handshake(
         &self,
         server: &Self,

@@ -51,7 +51,7 @@ fn vip() -> Vip {
     Vip::new(0x73_325f).unwrap()
 }
 
-/// A port whose bytes nobody reads, which came later than the others.
+/// Registers an opaque port. That protocol was added after the others, so it has its own sample.
 fn register_opaque() -> Register {
     let ports = vec![parsed("22/opaque")].try_into().unwrap();
     let services = vec![ServedService { name: parsed("a.b"), ports, health: Health::Healthy }];
@@ -141,7 +141,7 @@ fn routes() -> ServiceRoutes {
     }
 }
 
-/// As many routes as a service may have, each as long as it may be: they fit in a frame.
+/// The maximum number of routes per service, each of maximum size, must fit in one frame.
 #[test]
 fn the_longest_routes_fit_in_a_frame() {
     let name = format!("{0}.{0}", "n".repeat(63));
@@ -181,10 +181,10 @@ fn believing() -> ServiceAccess {
     }
 }
 
-/// As many policies as a service may have, each as long as it may be, and as many clusters: it fits
-/// in a frame.
+/// The maximum number of policies per service, each of maximum size, and the maximum number of
+/// clusters must fit in one frame.
 #[test]
-fn the_longest_access_fits_in_a_frame() {
+fn the_largest_service_access_message_fits_in_a_frame() {
     let values: Vec<String> = (0..60).map(|n| format!("{n:0>248}")).collect();
     let policy = serde_json::json!({ "service": "*.shop", "rules": [{
         "action": "allow", "from": [{ "cluster": "*" }], "when": { "claims": { "x": values } }

@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The subfolder of the present release. The next release that changes what is written gets one of
-/// its own, and this one stays.
+/// The subdirectory of the current release. A release that changes the format gets a new
+/// subdirectory, and this one is kept.
 const PRESENT: &str = "v1";
 
-/// What is compared with a file.
+/// The output that is compared with a golden file.
 pub(crate) enum Written {
-    /// Bytes, in hexadecimal digits in a file `.hex`.
+    /// Bytes, stored as hexadecimal in a `.hex` file.
     Bytes(Vec<u8>),
-    /// Text, as it is in a file `.txt`.
+    /// Text, stored verbatim in a `.txt` file.
     Text(String),
 }
 
-/// Says why what a file holds is not this sample.
+/// Checks that a file's content decodes to the sample, and returns the cause if it does not.
 type Reader = Box<dyn Fn(&[u8]) -> Result<(), String>>;
 
-/// An example of something that leaves the process.
+/// A sample of data that the process sends or stores.
 pub(crate) struct Sample {
     name: String,
     written: Written,
@@ -28,7 +28,8 @@ pub(crate) struct Sample {
 }
 
 impl Sample {
-    /// Bytes, and how to see that bytes of this or an earlier release mean the same.
+    /// A binary sample. `read` checks that bytes from this or an earlier release decode to the same
+    /// value.
     pub(crate) fn bytes(
         name: impl Into<String>,
         bytes: impl Into<Vec<u8>>,
@@ -37,7 +38,8 @@ impl Sample {
         Self { name: name.into(), written: Written::Bytes(bytes.into()), read: Box::new(read) }
     }
 
-    /// Text, and how to see that a text of this or an earlier release means the same.
+    /// A text sample. `read` checks that text from this or an earlier release decodes to the same
+    /// value.
     pub(crate) fn text(
         name: impl Into<String>,
         text: impl Into<String>,
@@ -47,7 +49,7 @@ impl Sample {
         Self { name: name.into(), written: Written::Text(text.into()), read: Box::new(read) }
     }
 
-    /// A list that only ever grows at its end, one item a line.
+    /// An append-only list with one item per line.
     pub(crate) fn list(name: impl Into<String>, lines: &[String]) -> Self {
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
         let whole = text.clone();
@@ -81,7 +83,7 @@ impl Sample {
     }
 }
 
-/// 32 bytes a line.
+/// Formats 32 bytes per line.
 fn hex(bytes: &[u8]) -> String {
     let line =
         |line: &[u8]| line.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
@@ -103,8 +105,8 @@ pub(crate) struct Golden {
 }
 
 impl Golden {
-    /// The files under `root`. With `UPDATE_GOLDEN` in the environment those of the present release
-    /// are rewritten.
+    /// Uses the files under `root`. If `UPDATE_GOLDEN` is set, rewrites the files of the current
+    /// release.
     pub(crate) fn new(root: impl Into<PathBuf>, samples: Vec<Sample>) -> Self {
         let count = samples.len();
         let samples: BTreeMap<String, Sample> =
@@ -128,7 +130,7 @@ impl Golden {
         }
     }
 
-    /// What this release writes is what its golden files hold, and there is one for each sample.
+    /// Checks that every sample has a golden file that matches the output of this release.
     pub(crate) fn check_written(&self) {
         let folder = self.root.join(PRESENT);
         let wrong = self.samples.iter().filter_map(|(file, sample)| {
@@ -151,8 +153,8 @@ impl Golden {
         );
     }
 
-    /// This release reads the golden files of every release as the samples they were made from. The
-    /// number of files.
+    /// Checks that the golden files of every release decode to their samples. Returns the number of
+    /// files.
     pub(crate) fn check_read(&self) -> usize {
         let mut read = 0;
         let mut wrong = Vec::new();

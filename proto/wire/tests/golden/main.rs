@@ -1,8 +1,8 @@
-//! Golden files: an example of everything that this crate writes, as each release wrote it.
+//! Golden files: a sample of everything that this crate encodes, as each release encoded it.
 //!
-//! `v1/` holds the examples of the releases that speak version 1. The samples they are compared
-//! with are built here: `UPDATE_GOLDEN=1 cargo test -p causeway-wire --test golden` rewrites the
-//! files of the present version.
+//! `v1/` holds the files of the releases that use protocol version 1. The samples that they are
+//! compared with are built here. `UPDATE_GOLDEN=1 cargo test -p causeway-wire --test golden`
+//! rewrites the files of the current version.
 
 #![allow(
     clippy::unwrap_used,
@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// The files, rewritten at most once however many tests look at them.
+/// Ensures that the files are rewritten at most once, however many tests use them.
 static UPDATED: LazyLock<()> = LazyLock::new(|| drop(golden()));
 
 fn golden() -> Golden {

@@ -1,4 +1,4 @@
-//! Examples of the messages of one protocol and direction, as frames.
+//! Example messages for one protocol and direction, encoded as frames.
 
 use crate::folder::Sample;
 use causeway_wire::{Frame, FrameDecoder, Message};
@@ -12,12 +12,12 @@ pub(crate) struct Examples<M> {
 }
 
 impl<M: Message> Examples<M> {
-    /// No examples of `protocol`.
+    /// Creates an empty set of examples for `protocol`.
     pub(crate) fn of(protocol: &'static str) -> Self {
         Self { protocol, all: Vec::new() }
     }
 
-    /// One more example.
+    /// Adds an example.
     pub(crate) fn with(mut self, name: &'static str, message: impl Into<M>) -> Self {
         self.all.push((name, message.into()));
         self
@@ -39,7 +39,7 @@ impl<M: Message + PartialEq + Debug + 'static> Examples<M> {
     }
 }
 
-/// Whether `bytes` are one frame with `message` in it.
+/// Checks that `bytes` is exactly one frame that contains `message`.
 fn same<M: Message + PartialEq + Debug>(bytes: &[u8], message: &M) -> Result<(), String> {
     let mut decoder = FrameDecoder::new();
     decoder.push(bytes);
@@ -54,7 +54,7 @@ fn same<M: Message + PartialEq + Debug>(bytes: &[u8], message: &M) -> Result<(),
     }
 }
 
-/// The kinds that `M` knows: every other one is skipped, whatever is in it.
+/// The message kinds that `M` decodes. Other kinds are skipped regardless of their content.
 pub(crate) fn known_kinds<M: Message>() -> BTreeSet<u16> {
     let known = |&kind: &u16| {
         let frame = Frame { kind, version: M::VERSION, body: bytes::Bytes::new() };

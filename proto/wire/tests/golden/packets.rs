@@ -130,7 +130,7 @@ fn payloads() -> Vec<Sample> {
         let read = FlowId::split(Bytes::copy_from_slice(bytes));
         same(&read, &Some((FlowId(0x1234), Bytes::from_static(b"payload"))))
     });
-    // lengths of one byte and of two
+    // These payloads need a one-byte and a two-byte length.
     let payloads = [vec![1; 3], vec![2; 64]];
     let mut capsules = BytesMut::new();
     for payload in &payloads {
@@ -169,7 +169,7 @@ fn tables() -> Vec<Sample> {
     vec![Sample::text("close-codes", lines, read_codes), Sample::list("alpn", &names)]
 }
 
-/// Every number still has its word.
+/// Checks that every close code still maps to the same reason.
 fn read_codes(table: &str) -> Result<(), String> {
     for line in table.lines() {
         let (number, word) = line.split_once(' ').ok_or("not a number and a word")?;

@@ -1,5 +1,5 @@
-//! `causeway-raft/1`. What calls and presence carry is the registry's, which has golden files of
-//! its own.
+//! `causeway-raft/1`. The bodies of calls and presence messages belong to the registry, which has
+//! its own golden files.
 
 use crate::messages::Examples;
 use crate::values::*;
@@ -40,9 +40,9 @@ pub(crate) fn messages() -> Examples<PeerMessage> {
         )
 }
 
-/// As many refusals as there may be, each as long as one of a workload may be: they fit in a frame.
+/// The maximum number of refusals, each of the maximum size for a workload, must fit in one frame.
 #[test]
-fn the_most_dry_run_refusals_fit_in_a_frame() {
+fn the_largest_dry_run_report_fits_in_a_frame() {
     let long = |n: usize| format!("{n:0>63}");
     let refusal = |n: usize| DryRunRefusal {
         service: parsed(&format!("{0}.{0}", long(n))),

@@ -28,7 +28,7 @@ pub(crate) fn samples() -> Vec<Sample> {
     all
 }
 
-/// What instances of clouds show.
+/// The evidence that cloud instances present.
 fn instances() -> [Sample; 2] {
     let signed = SignedEvidence { text: "{\"region\":\"a\"}".into(), signature: vec![0xff; 4] };
     let challenge = instance_challenge(&EXPORTER, b"csr");

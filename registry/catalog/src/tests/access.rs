@@ -36,7 +36,7 @@ fn a_policy_is_found_by_its_services_until_it_is_removed() {
 }
 
 #[test]
-fn a_service_has_no_more_policies_than_sidecars_take() {
+fn policies_per_service_are_limited() {
     let mut r = Replica::new();
     let most = AccessPolicy::MAX_PER_SERVICE;
     for n in 1..most {
@@ -53,13 +53,13 @@ fn a_service_has_no_more_policies_than_sidecars_take() {
     }
     r.ok(access("other.ops", "pay.shop", ENFORCE));
     assert_eq!(r.refuse(access("other.ops", "*.shop", ENFORCE)).reason(), "limit-reached");
-    // one that is there may change, also from one kind of target to the other
+    // An existing policy can still be changed, including between a service and a wildcard target.
     r.ok(access("last.ops", "*.shop", ENFORCE));
     r.ok(access("last.ops", "web.shop", AccessMode::DryRun));
 }
 
 #[test]
-fn a_change_holds_only_if_nobody_else_changed_the_policy() {
+fn a_conditional_change_fails_if_the_policy_changed() {
     let mut r = Replica::new();
     let name: PolicyName = parsed("a.ops");
     let change = |was, mode| ChangeIf { was, change: access("a.ops", "web.shop", mode).into() };
@@ -79,7 +79,7 @@ fn a_change_holds_only_if_nobody_else_changed_the_policy() {
 }
 
 #[test]
-fn nobody_is_denied_by_a_claim_in_another_until_every_member_sees_to_it() {
+fn denying_by_a_nested_claim_needs_support_from_all_members() {
     let set = |action: &str, claim: &str| {
         let rule = format!(
             r#"{{ "action": "{action}", "when": {{ "claims": {{ "{claim}": ["x"] }} }} }}"#

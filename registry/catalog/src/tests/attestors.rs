@@ -1,4 +1,4 @@
-//! Attestors, and the workloads that they vouch for.
+//! Attestors and the workloads that they admit.
 
 use super::fixture::*;
 use crate::*;
@@ -12,7 +12,7 @@ fn an_attested_workload_may_serve_only_its_declared_services() {
     assert_eq!(events, [CatalogEvent::ServiceChanged(parsed("web.shop"))]);
     assert!(r.catalog.may_serve(&identity("web"), &parsed("web.shop")).is_ok());
     assert!(r.catalog.may_serve(&identity("web"), &parsed("api.shop")).is_err());
-    // another instance of it changes nothing, and is in the audit
+    // A second instance changes nothing but is recorded in the audit log.
     assert_eq!(r.effect(admit("web", &["web.shop"])).1, []);
     let last = r.catalog.audit().last().unwrap();
     assert_eq!(
@@ -32,7 +32,7 @@ fn a_removed_attestor_admits_no_workload_and_evicts_none() {
 }
 
 #[test]
-fn evidence_from_before_a_revocation_does_not_count() {
+fn evidence_from_before_a_revocation_is_refused() {
     let mut r = Replica::new();
     r.ok(attestor("oke", "web", &["web.shop"]));
     r.ok(revoke("web"));

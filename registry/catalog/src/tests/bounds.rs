@@ -1,4 +1,4 @@
-//! Nothing grows without a limit.
+//! Size limits of the catalog.
 
 use super::fixture::*;
 use crate::*;
@@ -18,7 +18,7 @@ fn declares(n: u64, services: usize) -> CreateToken {
 }
 
 #[test]
-fn tokens_are_limited_and_dead_ones_make_room() {
+fn tokens_are_limited_and_revoked_ones_are_evicted() {
     let mut r = Replica::new();
     for n in 0..10_000 {
         r.ok(gateway_token(n));
@@ -70,7 +70,7 @@ fn gateways_are_limited() {
 }
 
 #[test]
-fn invites_are_limited_and_dead_ones_make_room() {
+fn invites_are_limited_and_used_ones_are_evicted() {
     let mut r = Replica::new();
     for n in 0..1_000 {
         r.ok(invite(n, None));
@@ -82,7 +82,7 @@ fn invites_are_limited_and_dead_ones_make_room() {
 }
 
 #[test]
-fn links_and_what_they_bring_are_limited() {
+fn links_and_their_namespaces_and_roots_are_limited() {
     let mut r = Replica::new();
     for n in 2..=1_001 {
         r.ok(link(None, facts(&format!("c{n}"), n)));
@@ -118,8 +118,8 @@ fn a_clusters_trust_bundle_is_limited_in_bytes() {
     let text = refused.to_string();
     assert!(text.contains("phx.mesh") && text.contains("the limit is 262144"), "{text}");
     r.ok(UpdateLinkPeer { revoked: revoked(most), ..update_peer("phx", 1) });
-    // with as many revocations as there may be, of names of a usual length, there is room for roots
-    // of a rotation
+    // The maximum number of revocations with typical names still leaves room for the roots of a
+    // rotation.
     let usual = (0..Revocation::MAX_PER_DOMAIN).map(|n| Revocation {
         subject: RevokedSubject::Identity(parsed(&format!(
             "spiffe://phx.mesh/ns/payments-production/sa/card-authorisation-{n:04}"
@@ -163,7 +163,7 @@ fn epochs_are_limited() {
 }
 
 #[test]
-fn the_oldest_uses_of_tokens_are_forgotten() {
+fn the_oldest_token_uses_are_evicted() {
     let mut r = Replica::new();
     r.ok(CreateToken { uses: u32::MAX, ..token(1, "web", "web.shop", "") });
     let left = |r: &Replica| u32::MAX - r.catalog.token(token_id(1)).unwrap().uses_left;
@@ -176,7 +176,7 @@ fn the_oldest_uses_of_tokens_are_forgotten() {
 }
 
 #[test]
-fn the_audit_forgets_the_oldest() {
+fn the_audit_log_drops_its_oldest_entries() {
     let mut r = Replica::new();
     for _ in 0..1_500 {
         r.refuse(use_token(1));

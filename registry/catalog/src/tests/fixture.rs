@@ -1,12 +1,12 @@
-//! A catalog with a cluster, and short ways to write commands.
+//! A test catalog and helpers for building commands.
 
 use crate::*;
 use causeway_model::*;
 
-/// When everything happens, unless a test moves the clock.
+/// The time of every command, unless a test moves the clock.
 pub(super) const NOW: u64 = 1_700_000_000;
 
-/// A catalog that is fed one command after the other.
+/// A catalog that applies commands at consecutive revisions.
 #[derive(Clone, Debug)]
 pub(super) struct Replica {
     pub(super) catalog: Catalog,
@@ -36,7 +36,7 @@ impl Replica {
         self.effect(body).0
     }
 
-    /// Applies a command that must succeed; its answer and events.
+    /// Applies a command that must succeed. Returns its outcome and events.
     pub(super) fn effect(
         &mut self,
         body: impl Into<CommandBody>,
@@ -49,7 +49,7 @@ impl Replica {
         (outcome, applied.events)
     }
 
-    /// Applies a command that must be refused, and checks that it changed nothing but the audit.
+    /// Applies a command that must be refused, and checks that only the audit log changed.
     pub(super) fn refuse(&mut self, body: impl Into<CommandBody>) -> CommandRefusal {
         let before = self.catalog.clone();
         let applied = self.apply(body);
@@ -61,8 +61,7 @@ impl Replica {
     }
 }
 
-/// True when two catalogs differ at most in their revision, their audit, and when they look for
-/// something to purge.
+/// Whether two catalogs are equal apart from their revision, audit log and next purge time.
 pub(super) fn same_but_audit(before: &Catalog, after: &Catalog) -> bool {
     let mut before = before.clone();
     before.revision = after.revision;
@@ -126,7 +125,7 @@ pub(super) fn identity(account: &str) -> SpiffeId {
     parsed(&format!("spiffe://iad.mesh/ns/shop/sa/{account}"))
 }
 
-/// A token of 2 uses that ends after a minute, for `account`, which declares one service.
+/// A token for `account` that declares one service, allows 2 uses and expires after a minute.
 pub(super) fn token(n: u64, account: &str, service: &str, declared: &str) -> CreateToken {
     let services = vec![ServiceDeclaration { name: parsed(service), ports: ports(declared) }];
     CreateToken {
@@ -149,7 +148,7 @@ pub(super) fn use_token(n: u64) -> UseToken {
     UseToken { id: token_id(n), user: TokenUser::Workload(WorkloadId(7)) }
 }
 
-/// As [`use_token`], by the workload with that id.
+/// Like [`use_token`], with the given workload ID.
 pub(super) fn use_token_by(n: u64, workload: u64) -> UseToken {
     UseToken { user: TokenUser::Workload(WorkloadId(workload)), ..use_token(n) }
 }
@@ -220,7 +219,7 @@ pub(super) fn drop_keys(cid: &[u64], probe: &[u64]) -> DropKeys {
     DropKeys { cid: epochs(cid), probe: epochs(probe) }
 }
 
-/// Announces the root `n`, with a signer below it.
+/// Stages root `n` with an intermediate signer.
 pub(super) fn stage(n: u8) -> StageRoot {
     StageRoot { root_der: vec![n], chain: vec![vec![n, 1]], sealed_key: vec![n, n], keep_secs: 60 }
 }
@@ -242,18 +241,18 @@ pub(super) fn remove_gateway(node: u64) -> RemoveGateway {
     RemoveGateway { node: NodeId(node), revoked_until: NOW + 100_000 }
 }
 
-/// Proposed by somebody to whom gateways 1 to 4 are ready.
+/// A drain command whose proposer sees gateways 1 to 4 as ready.
 pub(super) fn drain(node: u64, draining: bool) -> DrainGateway {
     DrainGateway { node: NodeId(node), draining, ready: (1..=4).map(NodeId).collect() }
 }
 
-/// An access policy that says `mode` for `target`, and lets nobody.
+/// An access policy for `target` in `mode` that allows nothing.
 pub(super) fn access(name: &str, target: &str, mode: AccessMode) -> SetAccessPolicy {
     let policy = AccessPolicy::new(parsed(target), mode, AccessList::default()).unwrap();
     SetAccessPolicy { name: parsed(name), policy: policy.into() }
 }
 
-/// An attestor that lets `account` of the namespace `shop` join, and serve `services`.
+/// An attestor that lets `account` in the namespace `shop` join and serve `services`.
 pub(super) fn attestor(name: &str, account: &str, services: &[&str]) -> SetAttestor {
     let allow = format!(
         r#"{{ "namespace": "shop", "serviceAccount": "{account}", "services": {services:?} }}"#
@@ -266,7 +265,7 @@ pub(super) fn attestor(name: &str, account: &str, services: &[&str]) -> SetAttes
     }
 }
 
-/// The attestor `oke` vouches for `account`, as it did a moment ago.
+/// Admits `account` through the attestor `oke`, with evidence issued at `NOW`.
 pub(super) fn admit(account: &str, services: &[&str]) -> AdmitWorkload {
     AdmitWorkload {
         attestor: parsed("oke"),

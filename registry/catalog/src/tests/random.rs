@@ -153,7 +153,7 @@ fn on_attestors() -> impl Strategy<Value = CommandBody> {
     ]
 }
 
-/// Commands with the time that passes before each.
+/// Generates commands, each with the delay before it.
 fn history() -> impl Strategy<Value = Vec<(u64, CommandBody)>> {
     let body = prop_oneof![
         3 => on_tokens(), 3 => on_services(), 3 => on_links(), 1 => on_cluster(), 1 => on_vips(),
@@ -163,7 +163,7 @@ fn history() -> impl Strategy<Value = Vec<(u64, CommandBody)>> {
     prop::collection::vec((0..400_u64, body), 0..120)
 }
 
-/// What the catalog holds in two places, or promises to hold at most once.
+/// Checks the catalog's indexes and uniqueness invariants.
 fn check_consistent(catalog: &Catalog) {
     for service in catalog.services() {
         for identity in &service.identities {
@@ -227,7 +227,7 @@ fn check_consistent(catalog: &Catalog) {
     assert!(catalog.invites().all(|invite| catalog.purge_at <= invite.expires_at + TOMBSTONE_SECS));
 }
 
-/// The state that events tell of, as a list per kind, to see that no change goes untold.
+/// Checks that the events match the state changes, so that no change goes unreported.
 fn told(before: &Catalog, after: &Catalog, events: &[CatalogEvent]) {
     let has = |event: CatalogEvent| events.contains(&event);
     let gateways = before.gateways != after.gateways || before.draining != after.draining;
@@ -283,15 +283,15 @@ fn told(before: &Catalog, after: &Catalog, events: &[CatalogEvent]) {
     }
 }
 
-/// A copy by way of serde. The store's golden files try the format that is stored, which does not
-/// describe itself.
+/// Copies a value through JSON. The store's golden files cover the storage format, which is not
+/// self-describing.
 fn copied<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
     serde_json::from_slice(&serde_json::to_vec(value).unwrap()).unwrap()
 }
 
 proptest! {
     #[test]
-    fn replicas_stay_equal_and_nothing_goes_untold(history in history()) {
+    fn replicas_stay_equal_and_every_change_has_an_event(history in history()) {
         let mut one = Replica::new();
         let mut two = one.clone();
         for (passed, body) in history {

@@ -5,7 +5,7 @@ use crate::*;
 use causeway_model::*;
 use std::collections::BTreeSet;
 
-/// A catalog with something of everything.
+/// A catalog populated with most kinds of record.
 fn furnished() -> Replica {
     let mut r = Replica::new();
     r.ok(AddGateway { facts: forwarder(2) });
@@ -192,7 +192,7 @@ fn unchanged(was: Precondition, change: impl Into<ResourceChange>) -> CommandBod
     ChangeIf { was, change: change.into() }.into()
 }
 
-/// Revocations of long names.
+/// Revocations with long identities.
 fn long(count: usize) -> Vec<Revocation> {
     let name = |n| {
         parsed(&format!("spiffe://iad.mesh/ns/shop/sa/{n}/{}", vec!["a".repeat(60); 5].join("/")))
@@ -205,7 +205,7 @@ fn crowded() -> GatewayFacts {
     GatewayFacts { cluster_addrs: vec![parsed("10.0.0.1:7443"); 17], ..gateway(3) }
 }
 
-/// Refusals that need a time, an order or a query of their own.
+/// Refusals that need a specific time, command order or query.
 fn special() -> Vec<CommandRefusal> {
     let mut r = furnished();
     let mut all = vec![Replica::empty().refuse(use_token(1))];
@@ -250,7 +250,7 @@ fn every_refusal_has_its_reason_and_changes_nothing() {
         seen.push(refusal);
     }
     seen.extend(special());
-    // that takes 1,000,000 names: the table of addresses is tested with fewer
+    // Triggering this takes 1,000,000 names. The VIP table tests cover it with a smaller space.
     seen.push(CommandRefusal::VipExhausted { name: parsed("web.shop") });
     let reasons: BTreeSet<&str> = seen.iter().map(CommandRefusal::reason).collect();
     assert_eq!(
@@ -277,7 +277,7 @@ fn no_command_but_the_first_works_without_a_cluster() {
 }
 
 #[test]
-fn a_cluster_starts_only_with_sound_values() {
+fn cluster_initialization_refuses_invalid_values() {
     let bad = [
         InitCluster { root_der: vec![], ..init() },
         InitCluster { sealed_ca: vec![], ..init() },
@@ -291,7 +291,7 @@ fn a_cluster_starts_only_with_sound_values() {
 }
 
 #[test]
-fn an_actor_that_is_too_long_is_refused_and_cut_in_the_audit() {
+fn an_overlong_actor_is_refused_and_truncated_in_the_audit_log() {
     let mut catalog = Catalog::new();
     for by in [String::new(), "ä".repeat(129)] {
         let revision = Revision(catalog.revision().0 + 1);
@@ -303,7 +303,7 @@ fn an_actor_that_is_too_long_is_refused_and_cut_in_the_audit() {
 }
 
 #[test]
-fn opaque_ports_are_declared_once_every_member_can_read_them() {
+fn opaque_ports_need_support_from_all_members() {
     let guarded = |was: &str, to| {
         let was = Precondition::Service(Some(ports(was)));
         CommandBody::from(ChangeIf { was, change: declare("web.shop", to).into() })

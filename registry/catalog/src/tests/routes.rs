@@ -46,7 +46,7 @@ fn a_route_is_found_by_its_services_until_it_is_removed() {
 }
 
 #[test]
-fn a_service_has_no_more_routes_than_sidecars_take() {
+fn routes_per_service_are_limited() {
     let mut r = Replica::new();
     for n in 0..Route::MAX_PER_SERVICE {
         r.ok(route(&format!("r{n}.ops"), &["web.shop"], "new.shop"));
@@ -55,9 +55,9 @@ fn a_service_has_no_more_routes_than_sidecars_take() {
         r.refuse(route("more.ops", &["pay.shop", "web.shop"], "new.shop")).reason(),
         "limit-reached"
     );
-    // one that is there may change
+    // An existing route can still be changed.
     r.ok(route("r0.ops", &["web.shop", "pay.shop"], "old.shop"));
-    // callers of other namespaces take no room away
+    // Routes for clients in other namespaces have a separate limit per namespace.
     let of = |name: &str, namespace: &str| {
         let parent = format!(r#"{{"name":"web.shop","from":[{{"namespace":"{namespace}"}}]}}"#);
         let route =
@@ -104,7 +104,7 @@ fn new_route_fields_require_support_by_every_member() {
 }
 
 #[test]
-fn a_change_holds_only_if_nobody_else_changed_the_route() {
+fn a_conditional_change_fails_if_the_route_changed() {
     let mut r = Replica::new();
     let name: RouteName = parsed("a.ops");
     let change = |was, to| ChangeIf { was, change: route("a.ops", &["web.shop"], to).into() };

@@ -1,4 +1,4 @@
-//! The rotation of roots, revocations, and gateways that are drained or removed.
+//! Root rotation, revocations, and draining and removing gateways.
 
 use super::fixture::*;
 use crate::*;
@@ -9,7 +9,7 @@ fn ca(r: &Replica) -> CaState {
 }
 
 #[test]
-fn a_rotation_announces_then_signs_then_drops() {
+fn a_rotation_stages_activates_and_drops_roots() {
     let mut r = Replica::new();
     let old = ca(&r);
     let start = r.catalog.trust_revision();
@@ -47,7 +47,7 @@ fn an_aborted_rotation_keeps_the_previous_root() {
     r.ok(DropRoot { root_der: vec![7] });
     let now = ca(&r);
     assert_eq!((now.roots, now.staged, now.active_root), (old.roots.clone(), None, 0));
-    // another signer below the root that signs already
+    // Stage a new signer under the active root.
     r.ok(StageRoot { root_der: old.roots[0].clone(), ..stage(8) });
     assert_eq!(ca(&r).roots, old.roots);
     r.ok(DropRoot { root_der: old.roots[0].clone() });
@@ -55,7 +55,7 @@ fn an_aborted_rotation_keeps_the_previous_root() {
 }
 
 #[test]
-fn a_linked_cluster_confirms_what_there_is() {
+fn the_confirmed_revision_of_a_link_only_advances() {
     let mut r = Replica::new();
     r.ok(link(None, facts("phx", 2)));
     let now = r.catalog.revision();
@@ -66,7 +66,7 @@ fn a_linked_cluster_confirms_what_there_is() {
 }
 
 #[test]
-fn a_revoked_identity_loses_its_tokens_and_is_forgotten_in_time() {
+fn a_revocation_invalidates_tokens_and_is_purged_on_expiry() {
     let mut r = Replica::new();
     r.ok(token(1, "web", "web.shop", "80"));
     r.ok(token(2, "pay", "pay.shop", "80"));
@@ -77,7 +77,7 @@ fn a_revoked_identity_loses_its_tokens_and_is_forgotten_in_time() {
     let revoked = r.catalog.revoked().next().unwrap();
     assert_eq!((revoked.revocation.issued_before, revoked.ends_at), (NOW, NOW + 100));
     assert_eq!(r.catalog.trust_revision(), Revision(r.catalog.revision().0 - 2));
-    // a new token gives it new certificates
+    // A new token lets the identity get new certificates.
     r.ok(token(3, "web", "web.shop", "80"));
     r.ok(use_token(3));
     r.at = NOW + 100;
@@ -178,7 +178,7 @@ fn a_gateway_that_cannot_be_revoked_is_not_removed_either() {
     r.ok(Revoke { subjects: (0..keys).map(key).collect(), ..revoke("web") });
     let full = CommandRefusal::LimitReached { bound: CatalogLimit::Revocations };
     assert_eq!(r.refuse(revoke("web")), full);
-    // as many gateways as places are kept for them
+    // Remove gateways until the slots reserved for their revocations are full.
     for node in 2.. {
         r.ok(AddGateway { facts: if node % 2 == 0 { gateway(node) } else { forwarder(node) } });
         if r.catalog.revoked().len() == Revocation::MAX_PER_DOMAIN {
@@ -195,7 +195,7 @@ fn a_gateway_that_cannot_be_revoked_is_not_removed_either() {
 }
 
 #[test]
-fn room_for_the_revocations_of_gateways_is_kept_in_bytes_too() {
+fn bundle_bytes_are_reserved_for_gateway_revocations() {
     let mut r = Replica::new();
     r.ok(AddGateway { facts: gateway(2) });
     let long = |n: usize| {
@@ -214,12 +214,12 @@ fn room_for_the_revocations_of_gateways_is_kept_in_bytes_too() {
 }
 
 #[test]
-fn of_two_gateways_one_that_is_in_use_stays() {
+fn the_last_gateway_in_use_cannot_be_drained_or_removed() {
     let mut r = Replica::new();
     [gateway(2), forwarder(3)].into_iter().for_each(|facts| drop(r.ok(AddGateway { facts })));
     r.ok(drain(1, true));
     assert_eq!(r.refuse(remove_gateway(2)), CommandRefusal::GatewayLastInUse { node: NodeId(2) });
-    // a forwarder takes no sidecars
+    // Sidecars cannot attach to a forwarder.
     assert_eq!(r.refuse(drain(2, true)), CommandRefusal::GatewayLastInUse { node: NodeId(2) });
     r.ok(drain(3, true));
     r.ok(remove_gateway(3));
@@ -228,10 +228,10 @@ fn of_two_gateways_one_that_is_in_use_stays() {
 }
 
 #[test]
-fn of_two_gateways_that_are_drained_at_once_one_stays() {
+fn concurrent_drains_leave_one_gateway_in_use() {
     let mut r = Replica::new();
     [2, 3].into_iter().for_each(|node| drop(r.ok(AddGateway { facts: gateway(node) })));
-    // gateway 3 is dead: whoever asked for each of these saw the other one ready, and nobody else
+    // Gateway 3 is down. The proposer of each drain saw only the other gateway as ready.
     let drain_from =
         |node, ready: u64| DrainGateway { ready: [NodeId(ready)].into(), ..drain(node, true) };
     r.ok(drain_from(1, 2));
@@ -244,14 +244,14 @@ fn of_two_gateways_that_are_drained_at_once_one_stays() {
 }
 
 #[test]
-fn of_two_changes_from_the_same_start_the_second_is_refused() {
+fn the_second_change_with_the_same_precondition_is_refused() {
     let mut r = Replica::new();
     r.ok(token(1, "web", "web.shop", ""));
     r.ok(link(None, facts("phx", 2)));
     let (service, cluster) = (parsed("web.shop"), parsed("phx"));
     let change = |was: &Precondition, change: ResourceChange| ChangeIf { was: was.clone(), change };
     let before = r.catalog.link_precondition(&cluster);
-    // what the peer says of itself is no change of what operators want
+    // An update from the peer does not change the desired state, so the precondition still holds.
     r.ok(update_peer("phx", 5));
     let pause = || PauseLink { cluster: parsed("phx"), paused: true }.into();
     r.ok(change(&before, policy("phx").into()));

@@ -1,4 +1,4 @@
-//! Virtual addresses of names.
+//! Allocation of VIPs for service names.
 
 use super::fixture::*;
 use crate::*;
@@ -38,7 +38,7 @@ fn a_name_has_one_address_and_keeps_it_when_its_service_is_gone() {
 }
 
 #[test]
-fn a_pinned_name_needs_a_cluster_that_is_linked_and_keeps_no_other_from_its_address() {
+fn a_pinned_name_needs_a_link_and_does_not_fail_the_batch() {
     let mut r = Replica::new();
     let unlinked = || Err(CommandRefusal::LinkUnknown { cluster: parsed("phx") });
     let answered = vips(r.ok(allocate(&["web.shop@phx", "web.shop"])));
@@ -54,7 +54,7 @@ fn a_pinned_name_needs_a_cluster_that_is_linked_and_keeps_no_other_from_its_addr
 }
 
 #[test]
-fn a_command_names_a_few_at_a_time() {
+fn the_batch_size_is_limited() {
     let mut r = Replica::new();
     assert_eq!(
         Replica::empty().apply(allocate(&["a.b"])).outcome,

@@ -1,4 +1,4 @@
-//! A watch has no gap and no repeat.
+//! Checks that a watch neither skips nor repeats events.
 
 use crate::*;
 use causeway_model::*;
@@ -54,8 +54,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..100)
 }
 
-/// A watcher: the revision that it has reached, and the events of the truth that it has been told
-/// or that its snapshots have covered.
+/// A watcher: the revision that it has reached, and how many events it has received through deltas
+/// or snapshots.
 #[derive(Clone, Debug, Default)]
 struct Watcher {
     reached: Revision,
@@ -92,7 +92,8 @@ proptest! {
                     truth.extend(new.into_iter().map(|event| (revision, event)));
                 }
                 Step::Reset { skip } => {
-                    // a snapshot replaced the catalog: what happened in between has no events here
+                    // A snapshot replaced the catalog, so the log has no events for the changes in
+                    // between.
                     let revision = Revision(log.latest().0 + skip);
                     truth.push((revision, CatalogEvent::ClusterChanged));
                     log.reset(revision);

@@ -71,7 +71,7 @@ fn a_position_outside_the_log_gets_a_snapshot_on_request() {
 }
 
 #[test]
-fn no_frame_is_too_long_and_deltas_lead_from_one_to_the_next() {
+fn frames_are_bounded_and_deltas_are_contiguous() {
     let mut exporter = Exporter::new(Epoch(1));
     let long = "a".repeat(1900);
     let large = |handle: u64| {
@@ -148,7 +148,7 @@ fn a_peer_that_confirms_a_digest_gets_only_later_changes() {
     assert_eq!((frames.len(), &frames[0].upserts[..]), (1, &[summary(3, 1)][..]));
     assert!(!cursor.handle_have((Epoch(9), Revision(9))), "what was never said leads nowhere");
     assert!(!cursor.handle_have((digest.epoch, digest.revision)), "it is late");
-    // so much changes at once that no delta leads on; the peer gets it from somebody else
+    // Too many changes for a delta. The peer gets the new state from another gateway.
     for healthy in 2..8 {
         exporter.set_exports(set(0..1000, healthy));
     }
@@ -158,15 +158,14 @@ fn a_peer_that_confirms_a_digest_gets_only_later_changes() {
     assert_eq!(exporter.poll(now, &mut cursor)[0].removed, [ServiceHandle(999)]);
 }
 
-/// An exporter that is told of some services at a time has what one has that is told of all of
-/// them.
+/// Incremental updates must produce the same state as setting all exports at once.
 #[test]
 fn incremental_updates_equal_a_full_replacement() {
     let mut exporter = Exporter::new(Epoch(1));
     let mut all = set(1..=8, 1);
     exporter.set_exports(all.clone());
-    // which service, the handle that it is exported under, how many of its endpoints are healthy;
-    // 11 of 10 cannot be
+    // Each entry is a service, its export handle and its healthy endpoint count. A count of 11 out
+    // of 10 is invalid.
     let steps: [&[(u64, Option<u64>, u32)]; 7] = [
         &[(1, Some(1), 2)],
         &[(2, None, 0), (3, Some(30), 1)],

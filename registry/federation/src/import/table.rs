@@ -267,7 +267,7 @@ fn stamp_change(new: &PackedOffer, old: Option<&Arc<PackedOffer>>, event: u64) -
 
 #[cfg(test)]
 impl ImportTable {
-    /// Whether what is derived from the entries agrees with them.
+    /// Whether the derived counters, digest and name index match the entries.
     pub(crate) fn is_consistent(&self) -> bool {
         let packed = || self.offers.iter();
         let terms = packed().map(|p| (*p.handle(), p.hash()));

@@ -54,13 +54,13 @@ fn started(
 }
 
 impl Importer {
-    /// Takes a frame of a peer with one gateway.
+    /// Handles a frame from a peer with one gateway.
     fn hear(&mut self, now: Instant, frame: Exports) -> Result<ImportTableChange, ImportError> {
         self.handle_exports(now, frame, &OfferSet::default(), 1)
     }
 }
 
-/// In order of their handles.
+/// The imported service names, ordered by handle.
 fn names(importer: &Importer) -> Vec<String> {
     importer.offers().iter().map(|offer| offer.service().to_owned()).collect()
 }
@@ -74,7 +74,7 @@ fn is_nothing(change: &ImportTableChange) -> bool {
 }
 
 #[test]
-fn offers_that_break_a_rule_are_refused_and_the_others_are_taken() {
+fn invalid_offers_are_refused_and_the_rest_accepted() {
     let locality = |len: usize| Locality { region: "r".repeat(len), zone: "z".into() };
     let identity = |id: &str| vec![id.parse().unwrap()];
     let foreign = identity("spiffe://iad.mesh/ns/shop/sa/web");
@@ -165,7 +165,7 @@ fn bytes_are_capped_too() {
 }
 
 #[test]
-fn a_snapshot_without_end_is_cut_off_and_holds_no_memory() {
+fn an_endless_snapshot_is_aborted_with_bounded_memory() {
     let (now, mut importer) = (Instant::now(), Importer::new(rules(10)));
     let mut handle = 0;
     for index in 0..4096 {
@@ -229,7 +229,7 @@ fn deltas_follow_each_other_and_a_gap_is_requested_once() {
 }
 
 #[test]
-fn a_snapshot_takes_effect_as_a_whole() {
+fn a_snapshot_is_applied_atomically() {
     let (mut importer, _, now) = started(rules(10), vec![offer(1, "a"), offer(2, "b")]);
     importer.hear(now, part(2, 5, 0, false, vec![offer(2, "b")])).unwrap();
     assert_eq!(names(&importer), ["a", "b"]);
@@ -265,7 +265,7 @@ fn an_older_epoch_is_accepted_only_after_an_idle_period() {
 }
 
 #[test]
-fn repairs_that_do_not_help_become_rare() {
+fn ineffective_repairs_back_off() {
     let (mut importer, _, start) = started(rules(10), vec![]);
     let wrong = ExportsDigest { epoch: Epoch(1), revision: Revision(10), count: 1, digest: 1 };
     let asked = (0..3600).filter(|second| {
@@ -320,7 +320,7 @@ fn any_frame() -> impl Strategy<Value = Exports> {
 
 proptest! {
     #[test]
-    fn whatever_comes_the_bounds_hold(
+    fn arbitrary_frames_keep_the_bounds_and_invariants(
         frames in prop::collection::vec((any_frame(), 0u64..4000), 0..60)
     ) {
         let mut now = Instant::now();

@@ -61,7 +61,7 @@ fn near_offers_come_first_and_stale_ones_last() {
 }
 
 #[test]
-fn the_local_definition_wins_and_needs_the_links_leave() {
+fn the_local_definition_wins_and_merging_needs_permission() {
     let mut foreign = peer(offer(2, "iad/a", &["80/http"]), 1);
     foreign.may_merge = false;
     let peers = vec![
@@ -94,7 +94,8 @@ fn a_local_definition_without_endpoints_shadows_no_import() {
     }
     let (.., merged) = merge(Some(empty(&["80/tcp"])), Vec::new());
     assert_eq!(merged.view.offers[0].ports, ports(&["80/tcp"]), "nobody else defines it");
-    // a link that may not merge the namespace does not take over a service whose endpoints are gone
+    // A link that may not merge the namespace cannot take over a service that has lost its
+    // endpoints.
     let foreign = PeerOffer { may_merge: false, ..import };
     assert_eq!(merge(Some(empty(&["80/http"])), vec![foreign.clone()]).1, [(2, "not-merged")]);
     assert_eq!(
@@ -105,7 +106,7 @@ fn a_local_definition_without_endpoints_shadows_no_import() {
 }
 
 #[test]
-fn among_peers_the_first_link_defines_whatever_the_majority_says() {
+fn among_peers_the_oldest_link_wins_over_the_majority() {
     let peers = vec![
         peer(offer(2, "phx/a", &["80/tcp"]), 30),
         peer(offer(3, "phx/a", &["80/tcp"]), 20),
@@ -158,7 +159,7 @@ fn any_peers() -> impl Strategy<Value = Vec<PeerOffer>> {
         ports
     });
     let zone = prop::sample::select(vec!["iad/a", "iad/b", "phx/a"]);
-    // a link is made at a revision of its own
+    // Each link is established at its own revision.
     let one = (ports, zone, any::<bool>(), prop::option::of(0u32..9), 0u32..9, 0u64..4);
     prop::collection::vec(one, 0..6).prop_map(|all| {
         let offers = all.into_iter().enumerate();
@@ -185,7 +186,8 @@ proptest! {
         );
         let merged = merge(local.clone(), peers.clone()).2;
         prop_assert_eq!(&merged, &merge(local.clone(), shuffled).2);
-        // nobody is lost without a word, and all that is left agrees
+        // Every offer is either merged or reported as a conflict, and the merged offers agree on
+        // protocols.
         prop_assert_eq!(
             merged.view.offers.len() + merged.conflicts.len(),
             peers.len() + usize::from(local.is_some())

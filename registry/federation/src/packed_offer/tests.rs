@@ -63,7 +63,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_are_in_the_order_of_names(a in any_offer(), b in any_offer()) {
+    fn packed_bytes_sort_by_name(a in any_offer(), b in any_offer()) {
         let (left, right) = (PackedOffer::new(&peer(), &a), PackedOffer::new(&peer(), &b));
         if a.name != b.name {
             prop_assert_eq!(left.bytes().cmp(right.bytes()), a.name.cmp(&b.name));

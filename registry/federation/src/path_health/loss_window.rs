@@ -48,12 +48,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loss_is_what_is_missing_of_the_last_twenty_seconds() {
+    fn loss_is_measured_over_the_last_twenty_seconds() {
         let start = Instant::now();
         let mut window = LossWindow::default();
         assert_eq!(window.loss(start, Duration::ZERO), None);
         for n in 0..100 {
-            // every second one is lost for the first half
+            // Every other heartbeat is lost during the first half.
             let arrived = if n < 50 { n / 2 } else { 25 + (n - 50) };
             window.push(start + HEARTBEAT_INTERVAL * u32::try_from(n).unwrap(), n, arrived);
         }

@@ -153,7 +153,8 @@ pub(super) fn millis(duration: Duration) -> u32 {
 mod tests {
     use super::*;
 
-    /// Two ends, 40 ms apart, where `passes` says which heartbeats arrive.
+    /// Simulates two ends with a one-way delay of 40 ms. `passes` selects the heartbeats that
+    /// arrive.
     fn run(seconds: u64, passes: impl Fn(bool, u64) -> bool) -> (PairHealth, PairHealth, Instant) {
         let start = Instant::now();
         let (mut a, mut b) = (PairHealth::new(start), PairHealth::new(start));
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_know_the_loss_of_both_directions() {
+    fn both_ends_measure_the_loss_of_both_directions() {
         let (a, b, now) = run(60, |to_b, seq| !to_b || seq % 4 != 0);
         assert!((20..=30).contains(&b.loss_in(now).unwrap()), "{:?}", b.loss_in(now));
         assert!((20..=30).contains(&a.loss_out(now).unwrap()), "{:?}", a.loss_out(now));
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_direction_that_dies_is_lost_in_the_eyes_of_both() {
+    fn a_dead_direction_shows_full_loss_at_both_ends() {
         let (a, b, now) = run(60, |to_b, seq| !to_b || seq < 40);
         assert_eq!((b.loss_in(now), a.loss_out(now)), (Some(100), Some(100)));
         assert!(
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_made_up_age_is_no_round_trip() {
+    fn an_impossible_reported_delay_gives_no_rtt_sample() {
         let start = Instant::now();
         let mut pair = PairHealth::new(start);
         let sent = pair.poll_heartbeat(start, 0, ReceiveStatus::Receiving).unwrap().seq;

@@ -32,7 +32,7 @@ fn offers(list: &[(u64, u32)]) -> BTreeMap<ServiceHandle, ExportSummary> {
         .collect()
 }
 
-/// Two gateways of the peer, and what we believe of it.
+/// Two gateways of the peer, and our imports from it.
 struct World {
     now: Instant,
     imports: PeerImports,
@@ -53,7 +53,7 @@ impl World {
         self.imports.handle_open(self.now, node).unwrap();
     }
 
-    /// `node` exports `list` and says so.
+    /// Sets the exports of `node` to `list` and delivers the resulting frames.
     fn tell(&mut self, node: NodeId, list: &[(u64, u32)]) -> ImportChange {
         self.now += Duration::from_millis(1);
         let exporter = self.exporters.get_mut(&node).unwrap();
@@ -79,7 +79,7 @@ impl World {
         )
     }
 
-    /// Lets time pass and runs every timer on the way.
+    /// Advances time and fires every timer that becomes due.
     fn pass(&mut self, seconds: u64) -> ImportChange {
         let end = self.now + Duration::from_secs(seconds);
         let mut all = ImportChange::default();
@@ -101,7 +101,7 @@ impl World {
 }
 
 #[test]
-fn a_service_is_imported_while_any_voice_offers_it() {
+fn a_service_is_imported_while_any_gateway_offers_it() {
     let mut world = World::new();
     world.open(A);
     world.open(B);
@@ -172,14 +172,14 @@ fn rows_of_a_gateway_that_died_earlier_do_not_return() {
 }
 
 #[test]
-fn a_peer_that_was_restored_from_a_backup_takes_its_exports_back() {
+fn a_peer_restored_from_a_backup_replaces_its_exports() {
     let (c, backup) = (NodeId(3), [(1, 1), (2, 2)]);
     let mut world = World::new();
     for node in [A, B] {
         world.open(node);
         world.tell(node, &backup);
-        // what happened after the backup: many revisions, another health, one export gone and one
-        // new
+        // Changes after the backup: many revisions, different health, one export removed and one
+        // added.
         for healthy in 3..10 {
             world.tell(node, &[(1, healthy), (9, healthy)]);
         }
@@ -189,7 +189,7 @@ fn a_peer_that_was_restored_from_a_backup_takes_its_exports_back() {
         world.imports.handle_closed(world.now, node);
     }
     world.pass(3);
-    // the restored gateway is another one, its clock was set back and its revisions begin anew
+    // The restored gateway has a new node ID, an earlier clock and revisions that restart.
     world.exporters.insert(c, Exporter::new(causeway_model::Epoch(0)));
     world.open(c);
     world.tell(c, &backup);
@@ -202,7 +202,7 @@ fn a_peer_that_was_restored_from_a_backup_takes_its_exports_back() {
 }
 
 #[test]
-fn two_connections_to_one_gateway_count_as_one_voice() {
+fn two_connections_to_one_gateway_count_as_one_source() {
     let mut world = World::new();
     world.open(A);
     world.tell(A, &[(1, 5)]);
@@ -229,7 +229,7 @@ fn the_gateways_of_a_peer_are_bounded() {
     assert_eq!(world.imports.nodes.len(), MAX_PEER_NODES - 1, "and is forgotten");
 }
 
-/// A peer with two services that falls silent, under `stale`.
+/// A peer with two services under the policy `stale`. It sends nothing after its exports.
 fn stale_world(stale: StalePolicy) -> World {
     let mut world = World::new();
     world.imports.set_rules(world.now, ImportRules { stale, ..rules() });
@@ -250,7 +250,7 @@ fn imports_of_an_unresponsive_peer_are_ejected_after_a_time_and_back_at_once() {
     assert!(world.imports.by_handle(ServiceHandle(1)).is_none());
     assert_eq!(world.imports.retained(None).count(), 2);
     assert_eq!(world.imports.stale_for(world.now), Some(Duration::from_secs(30)));
-    // any frame: no exports, no digest
+    // Any frame is enough, even without exports or a digest.
     let change = world.imports.handle_activity(world.now);
     assert_eq!((change.changed.len(), change.staleness, world.held().len()), (2, Some(false), 2));
     assert!(world.imports.handle_activity(world.now).is_empty());
@@ -289,7 +289,7 @@ fn changes_to_withheld_imports_are_reported_on_recovery() {
     world.imports.handle_activity(world.now);
     world.pass(3);
     assert!(world.imports.is_withheld());
-    // B is heard while the second silence is still damped
+    // B sends its exports while recovery from the second outage is still damped.
     let change = world.tell(B, &[(1, 9)]);
     assert!(change.changed.is_empty() && world.imports.is_withheld());
     let change = world.pass(1);
@@ -298,7 +298,7 @@ fn changes_to_withheld_imports_are_reported_on_recovery() {
 }
 
 #[test]
-fn the_policy_can_change_while_the_peer_is_silent() {
+fn the_policy_can_change_while_the_peer_is_unresponsive() {
     let mut world = stale_world(StalePolicy::ServeLast);
     world.pass(10);
     let mut set = |stale| {

@@ -21,7 +21,7 @@ fn routes(paths: &[&[u32]]) -> Routes {
 const B1: TransitSessionId = (NodeId(1), 1);
 const B2: TransitSessionId = (NodeId(2), 2);
 
-/// Cluster 1, connected with two gateways of cluster 2.
+/// Cluster 1, connected to two gateways of cluster 2.
 fn routing(said: [&Routes; 2]) -> TransitRib {
     let mut routing = TransitRib::new(cluster(1));
     for (speaker, said) in [B1, B2].into_iter().zip(said) {
@@ -39,7 +39,7 @@ fn nodes(plan: &TransitPlan, to: u32) -> Vec<u64> {
 }
 
 #[test]
-fn nonsense_is_refused_and_counted_and_a_way_back_is_left_out() {
+fn invalid_paths_are_refused_and_paths_through_us_ignored() {
     let said = routes(&[
         &[2, 3],
         &[2, 4, 3],
@@ -70,7 +70,7 @@ fn nonsense_is_refused_and_counted_and_a_way_back_is_left_out() {
 }
 
 #[test]
-fn both_ends_must_agree_and_the_way_must_be_open() {
+fn transit_needs_both_ends_enabled_and_the_link_up() {
     let said = routes(&[&[2, 3]]);
     let mut routing = routing([&said, &said]);
     let used = |routing: &TransitRib, on: &[u32], up: &[u32]| {
@@ -89,11 +89,11 @@ fn both_ends_must_agree_and_the_way_must_be_open() {
 }
 
 #[test]
-fn only_the_gateways_that_go_the_best_way_are_used() {
+fn only_gateways_with_the_best_path_are_used() {
     let mut routing = routing([&routes(&[&[2, 3]]), &routes(&[&[2, 4, 3]])]);
     let plan = |routing: &TransitRib| routing.plan(&set(&[2]), &set(&[2]));
     assert_eq!((nodes(&plan(&routing), 3), nodes(&plan(&routing), 2)), (vec![1], vec![1, 2]));
-    // two connections with one gateway: it counts until the last has ended
+    // A gateway with two connections is used until the last one closes.
     routing.open(cluster(2), (NodeId(1), 9));
     routing.handle_routes(cluster(2), (NodeId(1), 9), &routes(&[&[2, 3]]));
     routing.close(cluster(2), B1);
@@ -106,7 +106,7 @@ fn only_the_gateways_that_go_the_best_way_are_used() {
     );
     routing.close(cluster(2), B2);
     assert!(plan(&routing).routes.is_empty() && !routing.is_open(cluster(2), NodeId(1)));
-    // who is not connected is not heard
+    // Routes from a closed session are ignored.
     routing.handle_routes(cluster(2), B2, &routes(&[&[2, 3]]));
     assert!(plan(&routing).routes.is_empty());
 }
@@ -146,7 +146,7 @@ fn withdrawals_are_distinguished_from_additions() {
 }
 
 #[test]
-fn a_neighbour_reaches_so_many_clusters_at_most_over_however_many_connections() {
+fn paths_per_neighbor_are_limited_across_connections() {
     let mut routing = TransitRib::new(cluster(1));
     for session in 0..4u32 {
         let speaker = (NodeId(u64::from(session)), u64::from(session));
@@ -163,7 +163,7 @@ fn a_neighbour_reaches_so_many_clusters_at_most_over_however_many_connections() 
 }
 
 #[test]
-fn a_neighbour_that_reaches_everybody_does_not_crowd_out_the_others() {
+fn a_neighbor_with_many_paths_does_not_crowd_out_the_others() {
     let mut routing = TransitRib::new(cluster(1));
     let neighbours = [(2, 100..400), (3, 1000..1010), (4, 2000..2300)];
     for (id, reached) in neighbours.clone() {
@@ -181,7 +181,7 @@ fn a_neighbour_that_reaches_everybody_does_not_crowd_out_the_others() {
     assert!(told.is_sorted_by_key(|path| path.clusters.len()));
 }
 
-/// Clusters that tell each other of their paths over links that come and go.
+/// Simulates clusters that advertise paths to each other over links that fail and recover.
 struct World {
     clusters: Vec<TransitRib>,
     edges: BTreeMap<(usize, usize), Edge>,
@@ -192,7 +192,7 @@ struct World {
 struct Edge {
     up: bool,
     session: u64,
-    /// From the lower to the higher cluster, and back.
+    /// The queues from the lower to the higher cluster, and in the opposite direction.
     queues: [VecDeque<Routes>; 2],
     told: [Option<Routes>; 2],
 }
@@ -243,7 +243,7 @@ impl World {
         self.clusters[at].plan(&others, &others)
     }
 
-    /// Everybody says what it has not said yet.
+    /// Queues every advertisement that has changed since it was last sent.
     fn speak(&mut self) {
         let plans: Vec<TransitPlan> = (0..self.clusters.len()).map(|at| self.plan(at)).collect();
         for (&(a, b), edge) in self.edges.iter_mut().filter(|(_, edge)| edge.up) {
@@ -257,7 +257,7 @@ impl World {
         }
     }
 
-    /// One message arrives: which one, `pick` says. Returns whether there was any.
+    /// Delivers one queued message, selected by `pick`. Returns false if none is queued.
     fn deliver(&mut self, pick: usize) -> bool {
         let waiting: Vec<((usize, usize), usize)> = self
             .edges
@@ -290,7 +290,7 @@ impl World {
         }
     }
 
-    /// How far everybody is from `from`, over links that stand.
+    /// The hop count from `from` to each reachable cluster, over links that are up.
     fn distances(&self, from: usize) -> BTreeMap<usize, usize> {
         let mut known = BTreeMap::from([(from, 0)]);
         let mut queue = VecDeque::from([from]);
@@ -351,8 +351,8 @@ proptest! {
             for (&to, route) in &plans[from].routes {
                 let index = |id: ClusterId| usize::try_from(id.get()).unwrap() - 1;
                 prop_assert_eq!(route.path.len(), distances[&index(to)]);
-                // hop by hop, as packets go: each step is one of its own plan, and takes what comes
-                // from there
+                // Forward hop by hop, like a packet. Each cluster uses its own plan, and the next
+                // one must accept the origin.
                 let (mut at, mut steps) = (from, 0);
                 while World::id(at) != to {
                     let next = plans[at].routes[&to].next().unwrap();

@@ -37,7 +37,7 @@ impl Cluster {
         SvidSource::new(self.certificate(account, SystemTime::now()))
     }
 
-    /// A certificate of `account` that is good for an hour from `from` on.
+    /// A certificate for `account`, valid for one hour starting at `from`.
     pub(in crate::tests) fn certificate(&self, account: &str, from: SystemTime) -> Svid {
         let key = KeyPair::generate().unwrap();
         let hour = Duration::from_secs(3600);
@@ -45,7 +45,7 @@ impl Cluster {
         Svid::new(chain, key).unwrap()
     }
 
-    /// The cluster's bundle, which refuses every certificate of `revoked`.
+    /// The cluster's bundle, with all certificates of the `revoked` identities revoked.
     pub(in crate::tests) fn bundle(&self, revoked: &[SpiffeId]) -> TrustBundle {
         let revoke = |id: &SpiffeId| Revocation {
             subject: RevokedSubject::Identity(id.clone()),

@@ -17,13 +17,13 @@ struct Tables {
     addrs: HashMap<(ClusterId, WorkloadId), SocketAddr>,
     handles: HashMap<ServiceHandle, WorkloadId>,
     tags: HashMap<u64, WorkloadId>,
-    /// Nothing that QUIC says gets through.
+    /// Drop all QUIC packets.
     cut: bool,
-    /// Nothing that QUIC says gets into or out of this cluster.
+    /// Drop QUIC packets to and from this cluster.
     away: Option<ClusterId>,
 }
 
-/// Stands for every gateway of every cluster: answers probes and forwards by connection ID.
+/// Replaces the gateways of all clusters: replies to probes and forwards by connection ID.
 pub(in crate::tests) struct Forwarder {
     pub(super) addr: SocketAddr,
     tables: Arc<Mutex<Tables>>,
@@ -62,17 +62,17 @@ impl Forwarder {
         Self { addr, tables, stop }
     }
 
-    /// Drops what QUIC says, or no more; probes are answered all the time.
+    /// Starts or stops dropping QUIC packets. Probes always get replies.
     pub(in crate::tests) fn cut(&self, cut: bool) {
         self.tables.lock().unwrap().cut = cut;
     }
 
-    /// Drops what QUIC says to a cluster, and what it says to others.
+    /// Drops QUIC packets to and from a cluster.
     pub(in crate::tests) fn cut_off(&self, cluster: Option<&Cluster>) {
         self.tables.lock().unwrap().away = cluster.map(|cluster| cluster.facts.id);
     }
 
-    /// Lets first contact by `handle` reach `instance`.
+    /// Routes initial packets for `handle` to `instance`.
     pub(in crate::tests) fn export(&self, handle: ServiceHandle, instance: u64) {
         self.tables.lock().unwrap().handles.insert(handle, WorkloadId(instance));
     }

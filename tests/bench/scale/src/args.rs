@@ -3,22 +3,22 @@
 use clap::{Parser, ValueEnum};
 use std::path::{Path, PathBuf};
 
-/// What is measured.
+/// A benchmark scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
-    /// The core that believes linked clusters, with their frames
+    /// The federation importer, fed with frames from linked clusters
     Imports,
-    /// A real gateway with as many links, and a sidecar at it
+    /// A real gateway with the same links, and one sidecar
     Gateway,
-    /// The core that knows who is alive
+    /// The presence core
     Workloads,
     /// Control sessions with one gateway
     Subscribers,
-    /// From a change in one cluster to the sidecars of another
+    /// Propagation of a change in one cluster to the sidecars of another
     Visibility,
-    /// Changes of the registry
+    /// Registry writes
     Writes,
-    /// The leader is killed
+    /// Leader election after the leader is killed
     Election,
 }
 
@@ -49,13 +49,13 @@ pub(crate) struct Args {
         long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(10..=10_000)
     )]
     pub(crate) services: u64,
-    /// How many gateways of a linked cluster tell them, one run for each
+    /// Gateways per linked cluster that send its exports; one run per value
     #[arg(
         long, value_delimiter = ',', default_values_t = [1, 3],
         value_parser = clap::value_parser!(u64).range(1..=16)
     )]
     pub(crate) tellers: Vec<u64>,
-    /// The time within which the gateways of all linked clusters call, in seconds; 0: all at once
+    /// Seconds over which the gateways of linked clusters connect; 0 means all at once
     #[arg(long, default_value_t = 0)]
     pub(crate) spread: u64,
     /// Workloads of one cluster
@@ -69,25 +69,25 @@ pub(crate) struct Args {
         long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=15_000)
     )]
     pub(crate) sidecars: u32,
-    /// Changes of each kind whose way is timed
+    /// Changes of each kind to time
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(2..))]
     pub(crate) changes: u32,
-    /// How long each load of writes lasts, in seconds
+    /// Duration of each write load, in seconds
     #[arg(long, default_value_t = 10)]
     pub(crate) seconds: u64,
-    /// How often the leader is killed
+    /// Number of times to kill the leader
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) kills: u32,
-    /// Some scenarios only
+    /// Run only these scenarios
     #[arg(long, value_delimiter = ',')]
     only: Vec<Scenario>,
     /// Exit with 1 when a goal is missed
     #[arg(long)]
     pub(crate) check: bool,
-    /// Write the figures to a file, too
+    /// Also write the results to a file
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// The binary under test; the one beside this program unless given
+    /// The binary under test; defaults to the one next to this program
     #[arg(long, value_name = "FILE")]
     causeway: Option<PathBuf>,
     /// Run this scenario in this process
@@ -116,7 +116,7 @@ impl Args {
         path
     }
 
-    /// The arguments of the process that runs one scenario and writes what it found to `file`.
+    /// The arguments of a child process that runs one scenario and writes its results to `file`.
     pub(crate) fn again(&self, scenario: Scenario, file: &Path) -> Vec<String> {
         let tellers: Vec<String> = self.tellers.iter().map(ToString::to_string).collect();
         [

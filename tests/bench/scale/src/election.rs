@@ -6,7 +6,7 @@ use crate::results::Figures;
 use causeway_test_chaos::{Fleet, Writes, wait_equal};
 use causeway_test_mesh::{Mesh, SOON, wait_until};
 
-/// Writers; each asks another gateway when one does not answer within half a second.
+/// The number of writers. Each switches gateways after half a second without a response.
 const WRITERS: usize = 4;
 /// How long writes may be refused, in milliseconds.
 const GOAL: f64 = 1000.0;
@@ -40,7 +40,7 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     figures.hold("acknowledged writes lost", verdict.lost.len() as f64, "", 1.0);
 }
 
-/// Waits for so many more writes.
+/// Waits for `more` further writes to be acknowledged.
 fn acknowledged(writes: &Writes, more: u64) {
     let before = writes.acknowledged();
     wait_until(SOON, "writes are acknowledged", || writes.acknowledged() >= before + more);

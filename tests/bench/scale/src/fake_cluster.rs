@@ -23,52 +23,52 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The name that TLS is given; none is sent.
+/// The server name passed to TLS. It is not sent.
 pub(crate) const SERVER_NAME: &str = "gateway";
 
-/// When a lost connection is made again.
+/// The delay before reconnecting.
 const CALL_AGAIN: Duration = Duration::from_secs(1);
 
-/// A cluster whose link is made.
+/// A simulated cluster with an established link.
 pub(crate) struct Peer {
     cluster: ClusterFacts,
     ca: ClusterCa,
-    /// Whom it is linked with.
+    /// The cluster it is linked to.
     far: ClusterFacts,
     bundles: BundleStore,
     endpoint: BootstrapEndpoint,
     /// All exports, as frames.
     snapshot: Bytes,
-    /// What they add up to, as a frame.
+    /// The digest of the exports, as a frame.
     digest: Bytes,
-    /// Where they end.
+    /// Shared counters.
     counts: Arc<Counts>,
 }
 
-/// What the played clusters did.
+/// Counters for the simulated clusters.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
-    /// Services of which endpoints were told.
+    /// Services whose endpoints were sent.
     pub(crate) told: AtomicU64,
-    /// Connections over which everything was told, or that the other side had it.
+    /// Open connections that sent all exports, or whose peer already had them.
     pub(crate) standing: AtomicU64,
-    /// Snapshots that were asked for.
+    /// Snapshots requested.
     pub(crate) snapshots: AtomicU64,
-    /// Connections that were lost, and made again.
+    /// Connections lost and reestablished.
     pub(crate) lost: AtomicU64,
 }
 
-/// There is none: a connection ends only by being lost.
+/// Uninhabited, because a connection ends only when it is lost.
 enum Never {}
 
-/// The loopback address from which a played cluster calls.
+/// The loopback source address of a simulated cluster.
 fn address(cluster: u32) -> Ipv4Addr {
     let octet = |value: u32| u8::try_from(value).expect("less than 256");
     Ipv4Addr::new(127, 20, octet(cluster / 250), octet(1 + cluster % 250))
 }
 
 impl Peer {
-    /// Makes a link of cluster `number` with the gateway at `gateway`, by its token.
+    /// Links cluster `number` to the gateway at `gateway`, using its token.
     pub(crate) async fn link(
         number: u32,
         services: u64,
@@ -98,8 +98,8 @@ impl Peer {
         Self { cluster, ca, far: far.cluster, bundles, endpoint, snapshot, digest, counts }
     }
 
-    /// Gateway `node` connects, tells everything, and then answers. It calls again whenever the
-    /// connection is lost, as gateways do.
+    /// Runs gateway `node`: connects, sends its exports and replies to requests. Reconnects
+    /// whenever the connection is lost, as real gateways do.
     pub(crate) async fn speak(self: Arc<Self>, node: u64, gateway: SocketAddr) {
         while self.once(node, gateway).await.is_none() {
             self.counts.lost.fetch_add(1, Relaxed);
@@ -107,7 +107,7 @@ impl Peer {
         }
     }
 
-    /// One connection, until it is lost.
+    /// Runs one connection until it is lost.
     async fn once(&self, node: u64, gateway: SocketAddr) -> Option<Never> {
         let connection = self.connect(NodeId(node), gateway).await?;
         let (send, receive) = connection.open_bi().await.ok()?;
@@ -172,7 +172,7 @@ impl Peer {
         }
     }
 
-    /// As many endpoints of a service as are handed out at a time.
+    /// The maximum number of endpoints that one message lists for a service.
     fn endpoints(&self, handle: ServiceHandle) -> Endpoints {
         let endpoint = |number: u64| EndpointView {
             instance: WorkloadId(handle.0 ^ number),
@@ -185,7 +185,7 @@ impl Peer {
     }
 }
 
-/// Counts a connection.
+/// Counts a connection as open until dropped.
 struct LinkSession<'c>(&'c Counts);
 
 impl<'c> LinkSession<'c> {
@@ -205,7 +205,7 @@ fn told_by(exporter: &Exporter) -> (Bytes, Bytes) {
     (services::encoded(exporter.snapshot()), services::encoded([exporter.digest()]))
 }
 
-/// A gateway that calls and is not called.
+/// A gateway that only dials out.
 fn facts_of(cluster: &ClusterFacts, node: u64) -> GatewayFacts {
     GatewayFacts {
         node: NodeId(node),
@@ -216,7 +216,7 @@ fn facts_of(cluster: &ClusterFacts, node: u64) -> GatewayFacts {
     }
 }
 
-/// Proves the token's secret and swaps introductions.
+/// Proves possession of the token's secret and exchanges introductions.
 async fn pair(
     endpoint: &BootstrapEndpoint,
     gateway: SocketAddr,

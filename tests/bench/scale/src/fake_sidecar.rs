@@ -20,10 +20,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-/// When a lost connection is made again.
+/// The delay before reconnecting.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Who a played sidecar is, and where its gateway is. Many may be the same.
+/// The identity and gateway address of a simulated sidecar. Many sidecars may share one.
 #[derive(Clone)]
 pub(crate) struct Identity {
     svid: SvidSource,
@@ -35,7 +35,7 @@ pub(crate) struct Identity {
 
 /// A control session.
 pub(crate) struct Session {
-    /// Its connection, which ends when this is dropped.
+    /// Closed when the session is dropped.
     _connection: Connection,
     writer: FrameWriter,
     reader: FrameReader,
@@ -101,7 +101,7 @@ impl Identity {
         open(connecting.await.ok()?).await
     }
 
-    /// A new instance; nothing if the connection is lost, as all that follows.
+    /// Attaches a new instance. Like the methods below, returns `None` if the connection is lost.
     pub(crate) async fn attach(&self, endpoint: &BootstrapEndpoint) -> Option<Attached> {
         let mut session = self.connect(endpoint).await?;
         session.hello(None).await?;
@@ -115,7 +115,7 @@ impl Identity {
         }
     }
 
-    /// What an instance needs to be probed for.
+    /// The parameters for sending an instance's probes.
     pub(crate) fn probed(&self, attached: &Attached) -> Probed {
         Probed {
             gateway: self.gateway,
@@ -125,7 +125,7 @@ impl Identity {
         }
     }
 
-    /// A session of an instance that serves `services`, registered.
+    /// Opens a session and registers an instance that serves `services`.
     pub(crate) async fn session(
         &self,
         endpoint: &BootstrapEndpoint,
@@ -172,17 +172,17 @@ impl Session {
         self.reader.next().await.ok().flatten()
     }
 
-    /// Says which services it uses.
+    /// Subscribes to services.
     pub(crate) async fn subscribe(&mut self, services: Vec<ServiceName>) -> Option<()> {
         self.say(Subscribe { services }).await
     }
 
-    /// Says how a service is.
+    /// Reports the health of a service.
     pub(crate) async fn report(&mut self, service: ServiceName, health: Health) -> Option<()> {
         self.say(ReportHealth { service, health }).await
     }
 
-    /// The next service that it is told of.
+    /// Receives the next service update.
     pub(crate) async fn told(&mut self) -> Option<ServiceView> {
         loop {
             if let ToSidecar::Service(view) = self.hear().await? {
@@ -192,7 +192,7 @@ impl Session {
     }
 }
 
-/// A sidecar that uses services, and passes on what it is told of them: its number, when, and what.
+/// A sidecar that subscribes to services and forwards each update with its number and the time.
 pub(crate) struct User {
     pub(crate) number: u32,
     pub(crate) identity: Identity,
@@ -201,12 +201,12 @@ pub(crate) struct User {
     pub(crate) sender: Sender<Update>,
 }
 
-/// What a sidecar was told, and when.
+/// A sidecar's number, the time of receipt, and the update.
 pub(crate) type Update = (u32, Instant, ServiceView);
 
 impl User {
-    /// Attaches, however often it takes; then goes on in the background as long as somebody
-    /// listens. Connections that were lost are counted.
+    /// Retries until attached, then runs in the background until the receiver is dropped. Counts
+    /// lost connections.
     pub(crate) async fn start(self, probing: Sender<Probed>, lost: Arc<AtomicU64>) {
         let attached = loop {
             match self.identity.attach(&self.endpoint).await {

@@ -11,12 +11,12 @@ use causeway_wire::codec::{FrameDecoder, Message};
 use causeway_wire::link::LinkMessage;
 use std::time::{Duration, Instant};
 
-/// The most bytes that an imported service may take.
+/// The memory goal per imported service, in bytes.
 pub(crate) const SERVICE_BYTES: f64 = 400.0;
-/// How long a gateway may take to learn of all of them, in seconds.
+/// The goal for a cold sync of all services, in seconds.
 pub(crate) const COLD_SYNC_S: f64 = 30.0;
 
-/// Measures with each number of gateways that tell.
+/// Runs once for each number of sending gateways.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let of = format!("{} x {}", args.clusters, args.services);
     for &tellers in &args.tellers {
@@ -38,7 +38,7 @@ fn cold(args: &Args, tellers: u64, of: &str, figures: &mut Figures) {
         let (before, begun) = (memory::in_use(), process::thread_worked());
         let mut imports = PeerImports::new(ImportRules::new(facts(cluster)));
         let nodes: Vec<NodeId> = (1..=tellers).map(NodeId).collect();
-        // half of those that tell come at once, the rest later
+        // Half of the senders connect at once, the rest later.
         let (first, later) = nodes.split_at(nodes.len().div_ceil(2));
         let now = Instant::now();
         hear(&mut imports, now, first, &told);
@@ -57,7 +57,7 @@ fn cold(args: &Args, tellers: u64, of: &str, figures: &mut Figures) {
     );
     let resident = process::resident(std::process::id()) - resident;
     if tellers == args.tellers[0] {
-        // later ones find pages that the first one has left
+        // Later runs reuse the pages that the first one freed.
         figures.note(format!("{of}: resident for each service"), resident / count, "bytes");
     }
     figures.hold(format!("{of}: CPU time of a cold sync"), sync.as_secs_f64(), "s", COLD_SYNC_S);
@@ -65,7 +65,7 @@ fn cold(args: &Args, tellers: u64, of: &str, figures: &mut Figures) {
     drop(peers);
 }
 
-/// `bytes` arrive from each of `nodes` at the same time, in pieces, as streams deliver them.
+/// Delivers `bytes` from all `nodes` concurrently, in chunks, as streams do.
 fn hear(imports: &mut PeerImports, now: Instant, nodes: &[NodeId], bytes: &[u8]) {
     let mut decoders: Vec<_> = nodes.iter().map(|node| (*node, FrameDecoder::new())).collect();
     for node in nodes {
@@ -96,7 +96,7 @@ fn take(imports: &mut PeerImports, now: Instant, node: NodeId, message: LinkMess
     }
 }
 
-/// One service changes; and nothing does.
+/// Measures a change of one service, and the steady state.
 fn changes(args: &Args, figures: &mut Figures) {
     const ROUNDS: u32 = 100;
     let mut exporter = exporter(0, args.services);
@@ -113,7 +113,7 @@ fn changes(args: &Args, figures: &mut Figures) {
         let begun = process::thread_worked();
         let outcome = exporter.set_exports(desired);
         adding += process::thread_worked() - begun;
-        // the one of the round before is as it was again
+        // The service changed in the previous round also reverts.
         assert!((1..=2).contains(&outcome.changed), "{outcome:?}");
         let frames = exporter.resume((exporter.position().0, have)).unwrap();
         let delta = encoded(frames);

@@ -3,27 +3,27 @@
 use crate::results::Figures;
 use std::time::Duration;
 
-/// Durations that were measured.
+/// Latency samples.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Latencies(Vec<Duration>);
 
 impl Latencies {
-    /// One more.
+    /// Adds a sample.
     pub(crate) fn add(&mut self, time: Duration) {
         self.0.push(time);
     }
 
-    /// Those of another, too.
+    /// Adds the samples of `other`.
     pub(crate) fn extend(&mut self, other: Self) {
         self.0.extend(other.0);
     }
 
-    /// How many.
+    /// The number of samples.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// The least time that `share` of them do not exceed, in milliseconds.
+    /// The quantile `share` of the samples, in milliseconds.
     pub(crate) fn quantile(&self, share: f64) -> f64 {
         assert!(!self.0.is_empty(), "nothing was measured");
         let mut sorted = self.0.clone();
@@ -37,7 +37,7 @@ impl Latencies {
         millis(sorted[place.clamp(1, sorted.len()) - 1])
     }
 
-    /// Notes median, 99th percentile (with a goal, if there is one) and maximum.
+    /// Records the median, the 99th percentile (with an optional goal) and the maximum.
     pub(crate) fn note(&self, figures: &mut Figures, what: &str, goal: Option<f64>) {
         figures.note(format!("{what}, p50 of {}", self.len()), self.quantile(0.5), "ms");
         let what_p99 = format!("{what}, p99");
@@ -49,7 +49,7 @@ impl Latencies {
     }
 }
 
-/// In milliseconds.
+/// Converts to milliseconds.
 pub(crate) fn millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_of_what_was_measured() {
+    fn quantiles_are_actual_samples() {
         let mut times = Latencies::default();
         (1..=100).rev().for_each(|ms| times.add(Duration::from_millis(ms)));
         assert_eq!(

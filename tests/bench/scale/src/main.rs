@@ -59,8 +59,7 @@ fn inside(args: &Args, scenario: Scenario) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Runs the scenarios one after the other, each in a process of its own, and prints what they
-/// found.
+/// Runs each scenario in turn in its own process, and prints the results.
 fn outside(args: &Args) -> ExitCode {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (mut all, mut failed) = (Figures::default(), Vec::new());

@@ -12,8 +12,8 @@ static IN_USE: AtomicUsize = AtomicUsize::new(0);
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Bytes in use, as glibc's allocator hands them out: a header of 8 bytes, in steps of 16, 32 at
-/// least.
+/// Bytes in use, counted as glibc allocates them: an 8-byte header, rounded up to 16, with a
+/// minimum of 32.
 pub(crate) fn in_use() -> usize {
     IN_USE.load(Relaxed)
 }
@@ -22,19 +22,19 @@ fn cost(layout: Layout) -> usize {
     (layout.size() + 8).next_multiple_of(16).max(32)
 }
 
-// SAFETY: every call is handed to the system's allocator as it came; counting touches no memory of
-// the caller
+// SAFETY: every call is forwarded unchanged to the system allocator, and counting touches none of
+// the caller's memory.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         IN_USE.fetch_add(cost(layout), Relaxed);
-        // SAFETY: the caller keeps the contract of `alloc`, which is the same
+        // SAFETY: the caller upholds the contract of `alloc`, which is the same for `System`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         IN_USE.fetch_sub(cost(layout), Relaxed);
-        // SAFETY: `block` came from `alloc` above, thus from the system's allocator, with this
-        // layout
+        // SAFETY: `block` came from `alloc` above, and so from the system allocator, with this
+        // layout.
         unsafe { System.dealloc(block, layout) }
     }
 }

@@ -16,15 +16,15 @@ use tokio::runtime::Runtime;
 
 /// The services that the sidecar uses.
 const USED: u64 = 10;
-/// The most memory that it may take, in MB.
+/// The sidecar's memory goal, in MB.
 const SIDECAR_MB: f64 = 24.0;
-/// From how many imports on the resident memory of a gateway is about imports: below, it is about
-/// connections.
+/// The number of imports at which they dominate a gateway's resident memory. Below it, connections
+/// dominate.
 const MANY: f64 = 200_000.0;
-/// How long memory and CPU are left to settle, and are watched.
+/// How long to let memory and CPU usage settle, and how long to measure them.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// Measures with each number of gateways that tell.
+/// Runs once for each number of sending gateways.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
     for &tellers in &args.tellers {
         one(args, tellers, figures);
@@ -91,7 +91,7 @@ fn one(args: &Args, tellers: u64, figures: &mut Figures) {
     sidecar(args, &mesh, &cluster, &counts, &of, figures);
 }
 
-/// The played clusters, each with a link.
+/// Creates and links the simulated clusters.
 fn link(
     args: &Args,
     tellers: u64,
@@ -111,8 +111,8 @@ fn link(
     (0..args.clusters).map(one).collect()
 }
 
-/// Waits until all connections stand and none is lost for a while, and returns since when that is
-/// so.
+/// Waits until all connections have been up for a while without a loss. Returns when that period
+/// began.
 fn settle(counts: &Counts, connections: u64) -> Instant {
     let mut since = (Instant::now(), u64::MAX);
     wait_until(Duration::from_secs(300), "every connection stands", || {
@@ -132,12 +132,12 @@ fn queue_full(admin: &Admin) -> f64 {
 fn imports(admin: &Admin) -> u64 {
     match admin.get("/v1/status") {
         Answer::Done(status) => status["imports"].as_u64().unwrap_or(0),
-        // a gateway that is busy with imports may be slow to answer
+        // A gateway that is busy with imports may respond slowly.
         _ => 0,
     }
 }
 
-/// A sidecar with endpoints of every service that it uses.
+/// Measures a sidecar that has the endpoints of every service it uses.
 fn sidecar(
     args: &Args,
     mesh: &Mesh,

@@ -16,7 +16,7 @@ struct Context {
     ca: String,
 }
 
-/// The admin API of one gateway, over a connection of its own.
+/// A client for one gateway's admin API, with its own connection.
 pub(crate) struct Operator {
     url: String,
     bearer: String,
@@ -24,7 +24,7 @@ pub(crate) struct Operator {
 }
 
 impl Operator {
-    /// The API that the context file at `path` leads to.
+    /// Creates a client from the context file at `path`.
     pub(crate) fn of(path: &Path) -> Self {
         let text = std::fs::read_to_string(path).expect("a context file can be read");
         let context: Context = toml::from_str(&text).expect("a context file is TOML");
@@ -49,7 +49,7 @@ impl Operator {
         }
     }
 
-    /// `PUT PATH` of JSON, which must succeed.
+    /// `PUT PATH` with a JSON body, which must succeed.
     pub(crate) fn put(&self, path: &str, body: &Value) {
         let request =
             self.agent.put(format!("{}{path}", self.url)).header("authorization", &self.bearer);

@@ -7,12 +7,12 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::{Duration, Instant};
 
-/// How often a sidecar probes a gateway that it does not send to.
+/// The probe interval for a gateway that a sidecar sends no traffic through.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// How often it is looked who is due.
+/// How often to check for due probes.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Whom to probe for.
+/// The instance to send probes for.
 #[derive(Clone)]
 pub(crate) struct Probed {
     pub(crate) gateway: SocketAddr,
@@ -55,7 +55,7 @@ fn run(receiver: &Receiver<Probed>) {
 impl Prober {
     fn new(of: Probed, number: usize, now: Instant) -> Self {
         let octet = |value: usize| u8::try_from(value).expect("less than 256");
-        // addresses of their own: those that are not admitted share an allowance by address
+        // Each needs its own address, because unadmitted senders are rate limited per address.
         let ip = Ipv4Addr::new(127, 18, octet(number / 250), octet(1 + number % 250));
         let socket = UdpSocket::bind((ip, 0)).expect("a free port");
         socket.connect(of.gateway).expect("the gateway's address");
@@ -63,7 +63,7 @@ impl Prober {
         Self { socket, of, seq: 0, cookie: [0; 16], due: now }
     }
 
-    /// Takes the answer to the last probe, and sends the next one.
+    /// Reads the reply to the last probe and sends the next probe.
     fn turn(&mut self, now: Instant) {
         let mut interval = INTERVAL;
         let mut bytes = [0; PROBE_LEN];
@@ -74,7 +74,7 @@ impl Prober {
             }
         }
         self.seq += 1;
-        // the second one, with the cookie, follows at once
+        // The second probe, which carries the cookie, follows immediately.
         self.due = now + if self.seq == 1 { TICK } else { interval };
         let probe = Probe {
             scope: ProbeScope::Workload,
@@ -86,7 +86,7 @@ impl Prober {
             in_use: false,
             replies_lost: false,
         };
-        // a probe that is lost is followed by another one
+        // Ignore errors, because another probe follows.
         let _ = self.socket.send(&probe.encode(&self.of.secret.key));
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn worked(pid: u32) -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-/// The time that this thread has been on a processor: other programs share the machine.
+/// The CPU time of this thread. Wall time would include other programs on the machine.
 pub(crate) fn thread_worked() -> Duration {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").expect("schedstat");
     Duration::from_nanos(

@@ -4,14 +4,14 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
 
-/// One figure.
+/// One measurement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Figure {
     scenario: String,
     what: String,
     value: f64,
     unit: String,
-    /// The goal: it is to be less.
+    /// The goal, an exclusive upper limit.
     below: Option<f64>,
 }
 
@@ -20,7 +20,7 @@ impl Figure {
         self.below.is_some_and(|below| self.value >= below)
     }
 
-    /// With as many digits as say something.
+    /// Formats a value with about three significant digits.
     fn shown(value: f64) -> String {
         let digits = match value.abs() {
             0.0 => 0,
@@ -49,17 +49,17 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// None yet, of one scenario.
+    /// An empty set of results for a scenario.
     pub(crate) fn of(scenario: &str) -> Self {
         Self { scenario: scenario.to_owned(), all: Vec::new() }
     }
 
-    /// Notes a figure.
+    /// Records a result.
     pub(crate) fn note(&mut self, what: impl Into<String>, value: f64, unit: &str) {
         self.add(what.into(), value, unit, None);
     }
 
-    /// Notes a figure that is to be below `goal`.
+    /// Records a result that should be below `goal`.
     pub(crate) fn hold(&mut self, what: impl Into<String>, value: f64, unit: &str, goal: f64) {
         self.add(what.into(), value, unit, Some(goal));
     }
@@ -71,12 +71,12 @@ impl Figures {
         self.all.push(figure);
     }
 
-    /// Those of another scenario, too.
+    /// Adds the results of another scenario.
     pub(crate) fn extend(&mut self, other: Self) {
         self.all.extend(other.all);
     }
 
-    /// Those whose goal was missed.
+    /// The results that missed their goal.
     pub(crate) fn missed(&self) -> Vec<&Figure> {
         self.all.iter().filter(|figure| figure.is_missed()).collect()
     }
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_goal_is_met_below_it_only() {
+    fn a_goal_is_an_exclusive_upper_limit() {
         let mut figures = Figures::of("x");
         figures.hold("a", 399.4, "bytes", 400.0);
         figures.hold("b", 400.0, "bytes", 400.0);

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// How many clusters offer the same services.
 pub(crate) const SHARED: u32 = 3;
-/// The first id of a played cluster.
+/// The ID of the first simulated cluster.
 const FIRST: u32 = 0x10_0000;
 
 /// A linked cluster.
@@ -33,7 +33,7 @@ pub(crate) fn handle(number: u64) -> ServiceHandle {
     ServiceHandle((number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// A service as they are: two ports, two identities, one of its own, endpoints in three zones.
+/// A typical service: two ports, two identities (one unique to it), and endpoints in three zones.
 pub(crate) fn summary(cluster: u32, number: u64) -> ExportSummary {
     let account = format!("payments-{number:05}");
     let identity =
@@ -60,14 +60,14 @@ pub(crate) fn all(cluster: u32, services: u64) -> BTreeMap<ServiceHandle, Export
         .collect()
 }
 
-/// What a cluster's gateways tell.
+/// An exporter with all services of a cluster.
 pub(crate) fn exporter(cluster: u32, services: u64) -> Exporter {
     let mut exporter = Exporter::new(Epoch(1));
     assert!(exporter.set_exports(all(cluster, services)).skipped.is_empty());
     exporter
 }
 
-/// The bytes of messages.
+/// Encodes messages as frames.
 pub(crate) fn encoded<M: Into<LinkMessage>>(messages: impl IntoIterator<Item = M>) -> Bytes {
     let mut all = BytesMut::new();
     messages

@@ -23,19 +23,19 @@ use tokio::sync::Semaphore;
 
 /// The services that every sidecar uses.
 const USED: usize = 10;
-/// How many sidecars share a socket for their control connections, and so a gateway's allowance for
-/// handshakes.
+/// How many sidecars share a socket for control connections, and therefore a gateway's handshake
+/// rate limit.
 const SHARE: u32 = 100;
-/// Handshakes at a time.
+/// Concurrent handshakes.
 const AT_ONCE: usize = 64;
-/// How long all of them may take to attach.
+/// The timeout for all sidecars to attach.
 const ATTACHED: Duration = Duration::from_secs(600);
-/// How long a change may take to all of them.
+/// The timeout for a change to reach all sidecars.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How long the gateway is watched at rest.
+/// How long the idle gateway is measured.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// A token of a cluster for a workload that serves these services.
+/// Creates a join token for a workload that serves `services`.
 pub(crate) fn token(admin: &Admin, services: &[ServiceName], account: &str) -> JoinToken {
     let declared: Vec<String> = services.iter().map(|name| format!("{name}:80/http")).collect();
     let wanted = json!({
@@ -46,14 +46,14 @@ pub(crate) fn token(admin: &Admin, services: &[ServiceName], account: &str) -> J
     made["token"].as_str().expect("a token").parse().expect("a join token")
 }
 
-/// An endpoint for control connections at a loopback address of its own.
+/// An endpoint for control connections, with its own loopback address.
 pub(crate) fn endpoint(number: u32) -> BootstrapEndpoint {
     let octet = |value: u32| u8::try_from(value).expect("less than 256");
     let ip = Ipv4Addr::new(127, 19, octet(number / 250), octet(1 + number % 250));
     BootstrapEndpoint::bind(ip.into(), &TransportSettings::default()).expect("a free port")
 }
 
-/// Measures sessions at rest and changes.
+/// Measures idle sessions and the fan-out of changes.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let (mesh, runtime) = (Mesh::new("scale-subscribers"), Runtime::new().unwrap());
     let cluster = mesh.cluster("iad").flag("--log", "warn").start();
@@ -64,7 +64,7 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let probing = probes::start();
     let of = format!("{} sidecars", args.sidecars);
 
-    // two workloads serve them: one of them stays, so that nothing is ever without an endpoint
+    // Two workloads serve the services. One stays healthy, so there is always an endpoint.
     let serving = token(&admin, &services, "pay");
     let mut changing = runtime.block_on(async {
         let endpoint = endpoint(0);
@@ -224,7 +224,7 @@ fn fan_out(
             }
         }
         lasts.add(last - begun);
-        // what acknowledges it follows
+        // Wait for the acknowledgments.
         std::thread::sleep(Duration::from_millis(500));
         work +=
             (process::worked(pid) - worked).as_secs_f64() - rest * begun.elapsed().as_secs_f64();

@@ -21,15 +21,15 @@ use tokio::runtime::Runtime;
 
 /// Services whose endpoints change, in turn.
 const SERVICES: usize = 10;
-/// One way of the WAN: half of the round trip.
+/// The one-way WAN delay, half the round trip.
 const DELAY: Duration = Duration::from_millis(40);
-/// How long a change may take, in milliseconds.
+/// The propagation goal, in milliseconds.
 const GOAL: f64 = 1000.0;
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Between two changes, in milliseconds.
+/// The pause between changes, in milliseconds.
 const PAUSE: std::ops::Range<u64> = 50..200;
 
-/// Measures with the WAN and without.
+/// Measures with and without WAN delay.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
     one(args, DELAY, "80 ms RTT", figures);
     one(args, Duration::ZERO, "no delay", figures);
@@ -41,7 +41,7 @@ fn one(args: &Args, delay: Duration, of: &str, figures: &mut Figures) {
     let mut relays = Vec::new();
     let [iad, phx] = ["iad", "phx"].map(|name| {
         let ip = loopback();
-        // what others send to this cluster passes its relay
+        // Traffic from other clusters passes through this relay.
         let relay = Relay::start((loopback(), 7443).into(), (ip, 7443).into(), path, path, 1)
             .expect("a relay starts");
         let [far, near] = [format!("link={}", relay.local_addr()), format!("cluster={ip}:7443")];
@@ -110,8 +110,8 @@ impl World {
         world
     }
 
-    /// Waits until the sidecar is told what `wanted` says of a service, and returns how long after
-    /// `since` that was.
+    /// Waits until the sidecar's view of a service satisfies `wanted`. Returns the time from
+    /// `since` to that update.
     fn wait(
         &mut self,
         service: &ServiceName,
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// A workload's health changes: the offer and the endpoint that the sidecar has are to say so.
+    /// Times how long a health change takes to show in the sidecar's offer and endpoints.
     fn health(&mut self, args: &Args, runtime: &Runtime) -> Latencies {
         let mut times = Latencies::default();
         for round in 0..args.changes as usize {
@@ -151,7 +151,7 @@ impl World {
         times
     }
 
-    /// A service is exported, and withdrawn.
+    /// Times exporting and withdrawing a service.
     fn exports(&mut self, args: &Args, near: &Admin) -> (Latencies, Latencies) {
         let (mut exports, mut withdrawals) = (Latencies::default(), Latencies::default());
         let (service, path) = (self.coming.clone(), format!("/v1/exports/{}", self.coming));
@@ -175,7 +175,7 @@ fn pause() {
     std::thread::sleep(Duration::from_millis(rand::rng().random_range(PAUSE)));
 }
 
-/// How many endpoints the other cluster says are healthy, and how many healthy ones are known.
+/// The healthy count that the other cluster reports, and the number of healthy endpoints listed.
 fn offered(view: &ServiceView) -> Option<(u32, u32)> {
     let offer = view.offers.iter().find(|offer| offer.cluster.name.as_str() == "iad")?;
     let known =

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const OWNER: NodeId = NodeId(1);
 const OTHER: NodeId = NodeId(2);
 
-/// A row whose names are its own, as decoding makes it. Ids are random, so they come in no order.
+/// A row that owns its strings, like a decoded one. IDs are random, so rows arrive unordered.
 fn row(number: u64, weight: u16) -> WorkloadRow {
     let port = ServicePort { port: 80, protocol: Protocol::Http };
     let served = WorkloadService {
@@ -47,7 +47,7 @@ struct Pair {
     messages: u64,
 }
 
-/// Measures a cold sync and a repair of everything.
+/// Measures a cold sync and a full repair.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let now = Instant::now();
     // the sidecars of this test do not probe
@@ -95,7 +95,7 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     repair(&mut pair, args, figures);
 }
 
-/// The other gateway is told something wrong, and finds out by the next digest.
+/// Sends the other gateway a wrong delta, which it detects from the next digest.
 fn repair(pair: &mut Pair, args: &Args, figures: &mut Figures) {
     let of = args.workloads;
     pair.owner.handle_attach(pair.now, row(1, 7)).unwrap();
@@ -141,7 +141,7 @@ fn repair(pair: &mut Pair, args: &Args, figures: &mut Figures) {
 }
 
 impl Pair {
-    /// Carries what they say, as bytes, until both are silent.
+    /// Passes encoded messages between the two until neither has more to send.
     fn pump(&mut self) {
         loop {
             let (said, answered) =

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// How many clients write at the same time.
 const CLIENTS: [usize; 2] = [1, 16];
-/// How many exports a client leaves standing.
+/// How many exports a client keeps.
 const STANDING: u64 = 8;
 
 /// Measures writes through the leader and through a follower.
@@ -51,7 +51,8 @@ fn service(writer: usize) -> String {
     format!("w{writer}.writes")
 }
 
-/// Clients that each export a service to more and more clusters, and take the oldest back.
+/// Runs clients that each keep exporting a service to a new cluster and withdrawing the oldest
+/// export.
 fn load(context: &Path, clients: usize, lasts: Duration) -> (Latencies, Duration) {
     let begun = Instant::now();
     let write = |client: usize, path: PathBuf| {
@@ -61,7 +62,7 @@ fn load(context: &Path, clients: usize, lasts: Duration) -> (Latencies, Duration
                 format!("/v1/exports/{}", service(client)),
                 Latencies::default(),
             );
-            // names of its own in every load: an export that stands already would be no change
+            // Use unique names in each load, because repeating an existing export changes nothing.
             let value = |number: u64| format!("c{}-{number}", begun.elapsed().as_nanos());
             let mut standing = std::collections::VecDeque::new();
             for number in 0.. {
@@ -90,7 +91,7 @@ fn load(context: &Path, clients: usize, lasts: Duration) -> (Latencies, Duration
     (all, begun.elapsed())
 }
 
-/// What the disk takes to keep 4 KiB: no write can be faster.
+/// Measures syncing 4 KiB to disk, the lower bound for any write.
 fn disk(folder: &Path, figures: &mut Figures) {
     let file = File::create(folder.join("disk")).expect("a file");
     let mut times = Latencies::default();

@@ -6,18 +6,18 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a fault has to last until `check` can have noticed it: a gateway is dead after three
-/// missed probes, a link silent after some seconds.
+/// How long a fault must last for `check` to detect it. A gateway is dead after three missed
+/// probes, and a link is unresponsive after a few seconds.
 const NOTICED: Duration = Duration::from_millis(2_500);
 
 impl Injector {
-    /// Lets a fault last, and asks `check` at its end.
+    /// Waits for the duration of a fault, then runs `check`.
     pub(super) fn hold(&mut self, planned: &Planned) {
         std::thread::sleep(planned.hold);
         if planned.hold < NOTICED {
             return;
         }
-        // both sides of a link have something to say of it
+        // Both sides report a link fault.
         let both = matches!(planned.kind, Kind::CutLink | Kind::OneWay);
         let clusters = (0..2).filter(|cluster| both || *cluster == planned.cluster);
         let wrong: BTreeMap<String, String> =
@@ -32,7 +32,8 @@ impl Injector {
         of.named.extend(named);
     }
 
-    /// What `check` finds wrong at a running gateway: `CLUSTER: NAME (STATE)`, and the cause.
+    /// The problems that `check` reports at a running gateway, as `CLUSTER: NAME (STATE)` and the
+    /// cause.
     pub(super) fn check(&mut self, cluster: usize) -> BTreeMap<String, String> {
         let fleet = &mut self.fleets[cluster];
         let found = fleet.ask("check", |admin| admin.get("/v1/check"));
@@ -45,7 +46,7 @@ impl Injector {
     }
 }
 
-/// `gateway 0123456789abcdef (failed)` as `gateway NODE (failed)`.
+/// Turns `gateway 0123456789abcdef (failed)` into `gateway NODE (failed)`.
 fn without_node(name: &str) -> String {
     let is_node =
         |word: &str| word.len() == 16 && word.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -8,11 +8,11 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::{Duration, Instant};
 
-/// How long a disk stays full for a gateway that has room in its file yet.
+/// How long the disk stays full if the gateway still has free space in its file.
 const FILLED: Duration = Duration::from_secs(30);
 
 impl Injector {
-    /// Which gateway of `cluster` a fault of that kind is for.
+    /// Picks the gateway of `cluster` for a fault of this kind.
     #[track_caller]
     pub(super) fn target(&mut self, kind: Kind, cluster: usize, random: &mut StdRng) -> usize {
         let fleet = &mut self.fleets[cluster];
@@ -52,8 +52,8 @@ impl Injector {
         member.wait_ready();
     }
 
-    /// The disk of one gateway is full: it says so and ends, and comes back when there is room. It
-    /// may have room enough in its file for what comes meanwhile; then nothing happens.
+    /// Fills a gateway's disk. The gateway logs the error and exits, and is restarted once there is
+    /// space. If its file has enough free space for the writes, nothing happens.
     #[track_caller]
     pub(super) fn fill(&mut self, planned: &Planned) {
         let members = &mut self.fleets[planned.cluster].members;
@@ -87,8 +87,7 @@ impl Injector {
         member.wait_ready();
     }
 
-    /// A gateway's registry is damaged while it is away: it refuses to start, and another one takes
-    /// its place.
+    /// Corrupts a stopped gateway's registry. The gateway refuses to start and is replaced.
     #[track_caller]
     pub(super) fn damage(&mut self, planned: &Planned, damage: Damage, random: &mut StdRng) {
         let fleet = &mut self.fleets[planned.cluster];

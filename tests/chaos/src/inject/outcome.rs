@@ -11,11 +11,11 @@ use causeway_test_mesh::{wait_for, wait_until};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How long it may take after the last fault until everybody agrees.
+/// The timeout for convergence after the last fault.
 const HEALED: Duration = Duration::from_secs(60);
 
 impl Injector {
-    /// Ends the load, waits until everybody agrees, and says what it came to.
+    /// Stops the load, waits for convergence, and returns the summary.
     #[track_caller]
     pub fn end(&mut self, took: Duration) -> Summary {
         for writes in &mut self.writes {
@@ -44,8 +44,8 @@ impl Injector {
         self.summary.clone()
     }
 
-    /// Prints how the caller's sidecar ended connections other than well: the reasons of requests
-    /// that failed are there.
+    /// Prints the client sidecar's access log entries for failed connections, which give the
+    /// reasons for failed requests.
     fn print_endings(&self) {
         let log = self.client.process.log();
         let ended = log
@@ -54,8 +54,7 @@ impl Injector {
         ended.for_each(|line| println!("           {}: {line}", self.client.process.name()));
     }
 
-    /// Waits until all gateways of each cluster answer the same, and watchers saw it; returns that
-    /// for each cluster.
+    /// Waits until the gateways and watchers of each cluster agree. Returns each cluster's view.
     #[track_caller]
     fn agreed(&mut self) -> [View; 2] {
         let (exporter, importer) = (self.fleets[1].name().to_owned(), self.fleets[0].admins());
@@ -80,10 +79,10 @@ impl Injector {
         views
     }
 
-    /// What is in an answer and not in the world, or the other way round.
+    /// The differences between the reported and the actual workloads and services.
     fn ghosts(&self, views: &[View; 2]) -> Vec<String> {
         let mut ghosts = Vec::new();
-        // a caller's identity is its own; a server's that of its service
+        // A client has its own identity, and a server has that of its service.
         for (view, suffix) in views.iter().zip(["/ns/default/sa/web", "/ns/shop/sa/payments"]) {
             let identities = view.identities();
             if identities.len() != 1 || !identities[0].ends_with(suffix) {
@@ -101,7 +100,7 @@ impl Injector {
     }
 }
 
-/// Waits until a watcher has seen what the gateways of its cluster answer.
+/// Waits until a watcher's state matches the gateways of its cluster.
 #[track_caller]
 fn wait_agrees(watcher: &Watcher, admins: &[Admin]) {
     let began = Instant::now();
@@ -111,8 +110,8 @@ fn wait_agrees(watcher: &Watcher, admins: &[Admin]) {
     }
 }
 
-/// The services that one of two has and the other has not: what `importer` sees of cluster `name`,
-/// and what that one exports to every linked cluster.
+/// The differences between what `importer` imports from cluster `name` and what that cluster
+/// exports to all links.
 fn differing_imports(importer: &View, exporter: &View, name: &str) -> Vec<String> {
     let seen = importer.offered_by(name);
     let to_all = |to: &BTreeSet<String>| to.contains("*");

@@ -19,9 +19,9 @@ impl Injector {
         self.requests.cut(false);
     }
 
-    /// Cuts some of a cluster's gateways off from the others and from their sidecars: what is
-    /// dialled to them does not arrive, or its answers do not come back. What they dial themselves
-    /// passes, unless the other end is cut off, too.
+    /// Partitions some gateways of a cluster from the others and from their sidecars. Connections
+    /// dialed to them lose packets in one or both directions. Connections that they dial still
+    /// work, unless the other end is partitioned too.
     pub(super) fn part(&mut self, planned: &Planned, random: &mut StdRng) {
         let lossy = match planned.kind {
             Kind::PartOneWay if random.random_bool(0.5) => Lossy::Sent,
@@ -53,7 +53,7 @@ impl Injector {
     pub(super) fn kill_sidecar(&mut self, planned: &Planned) {
         self.requests.cut(true);
         self.server.process.kill();
-        // it is the second cluster's, whichever was drawn
+        // The server is always in the second cluster, whichever one the plan chose.
         self.hold(&Planned { cluster: 1, ..*planned });
         self.server.restart();
         self.server.wait_ready();

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 /// The size of the disk that is filled, in bytes.
 const DISK: u64 = 32 << 20;
 
-/// A gateway's registry is damaged while it is away.
+/// Corrupts the registry of a stopped gateway, then replaces the gateway.
 #[track_caller]
 fn damaged(name: &str, damage: Damage) {
     let mesh = Mesh::new(name);
@@ -25,7 +25,7 @@ fn damaged(name: &str, damage: Damage) {
     println!("{said}");
     assert!(said.contains(&path.display().to_string()), "{} is not named:\n{said}", path.display());
 
-    // it is removed, and a new one joins
+    // Remove the gateway and add a new one.
     fleet.remove(index);
     fleet.add(None);
     fleet.wait_voters();
@@ -48,7 +48,7 @@ fn a_registry_with_flipped_bits_is_refused_by_name_and_replaced() {
 }
 
 #[test]
-fn a_full_disk_ends_the_gateway_with_the_cause_and_loses_nothing() {
+fn a_full_disk_stops_the_gateway_with_an_error_and_loses_nothing() {
     if let Some(why) = SmallDisk::refused() {
         return skip("disks::a_full_disk", &format!("a small disk cannot be mounted: {why}"));
     }
@@ -64,10 +64,10 @@ fn a_full_disk_ends_the_gateway_with_the_cause_and_loses_nothing() {
     let data = member.data_dir.display().to_string();
     assert!(said.contains(&data) && said.to_lowercase().contains("space"), "{said}");
 
-    // the others go on
+    // The other gateways continue.
     let goal = writes.acknowledged() + 30;
     wait_until(SOON, "writes go on", || writes.acknowledged() > goal);
-    // while there is no room it cannot take part, and says so again
+    // While the disk is full, a restart fails and logs the cause again.
     let member = &mut fleet.members[2];
     let before = member.said();
     member.restart();

@@ -1,6 +1,6 @@
-//! Random faults under load. Slow: it runs when `CAUSEWAY_SLOW` is 1, for `CAUSEWAY_FAULT_SECONDS`
-//! (1800 unless given), with the faults that follow from `CAUSEWAY_FAULT_SEED` (random unless
-//! given, and printed), of all kinds or of those in `CAUSEWAY_FAULT_KINDS`, such as
+//! Random faults under load. The test is slow and runs only with `CAUSEWAY_SLOW=1`.
+//! `CAUSEWAY_FAULT_SECONDS` sets the duration (default 1800), and `CAUSEWAY_FAULT_SEED` the seed
+//! (default random, and printed). `CAUSEWAY_FAULT_KINDS` selects kinds of faults, such as
 //! `kill-leader,full-disk`.
 
 use causeway_test_chaos::{Injector, Kind, Plan};

@@ -4,13 +4,12 @@ use causeway_test_chaos::{Fleet, View, Writes, wait_equal};
 use causeway_test_mesh::{Mesh, SOON, wait_until, within};
 use std::time::{Duration, Instant};
 
-/// How long a gateway may take until it acknowledges writes again: three times the promise of 1 s,
-/// for the cores are shared with other tests.
+/// The limit for acknowledging writes again: three times the guaranteed 1 s, because other tests
+/// share the cores.
 const RESUMED: Duration = Duration::from_secs(3);
-/// After this time without an answer gateways close their connections with one that sleeps, and
-/// some more.
+/// The time after which gateways close their connections to a paused gateway, plus a margin.
 const GIVEN_UP: Duration = Duration::from_secs(6);
-/// How long one that wakes up may take to acknowledge writes: what it knew of the others is old.
+/// How long a resumed gateway may take to acknowledge writes. Its state of the others is stale.
 const AWAKE: Duration = Duration::from_secs(5);
 
 /// Starts three gateways with a writer at each, does `lose` to the leader, and returns the fleet
@@ -69,10 +68,11 @@ fn a_killed_leader_is_replaced_and_no_acknowledged_write_is_lost() {
 }
 
 #[test]
-fn a_stopped_leader_is_replaced_and_follows_when_it_wakes() {
+fn a_paused_leader_is_replaced_and_resumes_as_a_follower() {
     let (_mesh, mut fleet, writes) =
         lose_leader("leader-stop", |fleet, leader| fleet.members[leader].stop());
-    // until the others have given up the connections that the one that sleeps still believes in
+    // Wait until the others have closed the connections that the paused gateway still considers
+    // open.
     std::thread::sleep(GIVEN_UP.saturating_sub(RESUMED));
     for index in 0..fleet.members.len() {
         let member = &mut fleet.members[index];

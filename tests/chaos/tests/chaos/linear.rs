@@ -7,7 +7,7 @@ use causeway_test_mesh::{Mesh, SOON, wait_until};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How many clients call at the same time.
+/// The number of concurrent clients.
 const CLIENTS: u64 = 6;
 
 type Histories = BTreeMap<String, Calls<Export>>;
@@ -26,8 +26,8 @@ fn assert_linearizable(histories: &Histories) {
     println!("{calls} calls for {} keys, {open} without a known outcome", histories.len());
 }
 
-/// Changes one outcome in each history in a way that cannot have happened, and returns how many
-/// were changed and how many of those the checker takes nevertheless.
+/// Makes one outcome in each history impossible. Returns how many histories were changed, and how
+/// many of those the checker still accepts.
 fn forge(histories: &Histories, change: impl Fn(&mut Export) -> bool) -> (usize, usize) {
     let (mut changed, mut taken) = (0, 0);
     for calls in histories.values() {
@@ -56,7 +56,7 @@ fn reads_and_writes_through_any_gateway_are_linearizable() {
     fleet.members[leader].restart();
     fleet.members[leader].wait_ready();
     let leader = fleet.wait_leader();
-    // long enough for the others to elect one, so that it wakes up in the belief that it leads
+    // Pause long enough for the others to elect a leader, so it resumes as a stale leader.
     fleet.members[leader].stop();
     std::thread::sleep(Duration::from_millis(1_500));
     go_on(100);
@@ -67,7 +67,7 @@ fn reads_and_writes_through_any_gateway_are_linearizable() {
     let calls: usize = histories.values().map(Calls::len).sum();
     assert!(calls > 400, "only {calls} calls had an outcome or may have had an effect");
 
-    // the test of the test: the same histories with one answer that cannot be
+    // Test the checker with the same histories, each with one impossible result.
     let never = 99;
     let (changed, taken) = forge(&histories, |operation| match operation {
         Export::Read(Some(seen)) => seen.insert(never),

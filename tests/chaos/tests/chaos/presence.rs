@@ -5,14 +5,14 @@ use causeway_test_mesh::{Mesh, SOON, Service, wait_until, within};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How long a dead workload may be told of: the promise of 2 s, and one more for cores that are
-/// shared with other tests.
+/// How long a dead workload may still be listed: the guaranteed 2 s, plus 1 s because other tests
+/// share the cores.
 const GONE: Duration = Duration::from_secs(3);
-/// For how long a workload is watched after its gateway died: its rows stay 5 s without an owner.
+/// How long to observe a workload after its gateway died. Rows without an owner are kept for 5 s.
 const WATCHED: Duration = Duration::from_secs(9);
 const SERVICE: &str = "payments.shop";
 
-/// Three gateways and a workload that they all know.
+/// Starts three gateways and a workload, and waits until all gateways list it.
 fn setting(name: &str) -> (Mesh, Fleet, Service, RestartableSidecar) {
     let mesh = Mesh::new(name);
     let mut fleet = Fleet::builder(&mesh, "iad").start();
@@ -28,20 +28,20 @@ fn setting(name: &str) -> (Mesh, Fleet, Service, RestartableSidecar) {
     (mesh, fleet, service, side)
 }
 
-/// Whether a gateway answers with the workload, and with a healthy endpoint for it; nothing if it
-/// does not answer.
+/// Whether a gateway lists the workload and a healthy endpoint for it. `None` if it does not
+/// respond.
 fn is_found(admin: &Admin) -> Option<bool> {
     let view = View::of(admin).ok()?;
     Some(view.workloads.len() == 1 && view.healthy(SERVICE, "iad") == 1)
 }
 
-/// Whether a gateway still tells of the workload in any way.
+/// Whether a gateway still lists the workload or its endpoint.
 fn is_told_of(admin: &Admin) -> bool {
     View::of(admin).is_ok_and(|view| !view.workloads.is_empty() || view.healthy(SERVICE, "iad") > 0)
 }
 
 #[test]
-fn a_workload_that_dies_is_gone_from_every_gateways_answers() {
+fn a_dead_workload_disappears_from_every_gateway() {
     let (_mesh, fleet, _service, mut side) = setting("workload-death");
     let admins = fleet.admins();
     side.process.kill();
@@ -52,7 +52,7 @@ fn a_workload_that_dies_is_gone_from_every_gateways_answers() {
     let took = died.elapsed();
     println!("gone everywhere after {took:?}");
     assert!(took < within(GONE), "{took:?}");
-    // and comes back with what is on its disk
+    // It rejoins from its state directory.
     side.restart();
     side.wait_ready();
     for admin in &admins {
@@ -63,7 +63,7 @@ fn a_workload_that_dies_is_gone_from_every_gateways_answers() {
 }
 
 #[test]
-fn a_workload_whose_gateway_dies_is_never_gone() {
+fn a_workload_stays_listed_when_its_gateway_dies() {
     let (_mesh, mut fleet, _service, _side) = setting("gateway-of-workload");
     let Answer::Done(workloads) = fleet.members[0].admin().get("/v1/workloads") else {
         panic!("no answer")
@@ -103,7 +103,7 @@ fn a_workload_whose_gateway_dies_is_never_gone() {
         std::thread::sleep(Duration::from_millis(20));
     }
     println!("found each time of {looks}");
-    // the dead one vouches for nobody in the end
+    // Eventually no workload lists the dead gateway.
     let node = fleet.members[of].node();
     for admin in &others {
         wait_until(SOON, &format!("{} knows who vouches", admin.name()), || {

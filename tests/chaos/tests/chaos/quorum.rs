@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 /// How long a gateway may take to refuse a change.
 const REFUSED: Duration = Duration::from_secs(5);
-/// The word for it.
+/// The reason in the refusal.
 const REASON: &str = "no-quorum";
 
 fn finds(admin: &Admin, service: &str) -> bool {
     View::of(admin).is_ok_and(|view| view.healthy(service, "iad") == 1)
 }
 
-/// How many workloads are attached to the gateway `node`, as `admin` knows it.
+/// How many workloads `admin` reports as attached to the gateway `node`.
 fn attached(admin: &Admin, node: &str) -> usize {
     let Answer::Done(workloads) = admin.get("/v1/workloads") else { return 0 };
     let here = |workload: &&Value| {
@@ -44,7 +44,7 @@ fn loss_of_quorum_refuses_changes_and_forgets_nothing() {
     }
     let before = wait_equal(&fleet.admins(), SOON);
 
-    // the one that leads, and another
+    // Kill the leader and one other gateway.
     let leader = fleet.wait_leader();
     let lost = [leader, (leader + 1) % 3];
     for index in lost {
@@ -57,7 +57,7 @@ fn loss_of_quorum_refuses_changes_and_forgets_nothing() {
         let took = began.elapsed();
         println!("refused after {took:?}: {answer:?}");
         assert!(took < within(REFUSED), "{took:?}");
-        // the first may be on its way to the leader that has just died
+        // The first write may have been forwarded to the dead leader.
         match &answer {
             Answer::Refused { reason, message, .. } => {
                 assert_eq!(reason, REASON);
@@ -71,15 +71,15 @@ fn loss_of_quorum_refuses_changes_and_forgets_nothing() {
         }
     }
 
-    // what runs is found, what was known is known
+    // Discovery still works.
     wait_until(SOON, "running workloads are found", || {
         finds(&left, "payments.shop") && finds(&left, "orders.shop")
     });
-    // those that were attached to the lost ones come here, or their death would be for a silent
-    // gateway to tell
+    // Wait until both workloads attach here. Otherwise only a dead gateway could report their
+    // death.
     let node = fleet.members[(leader + 2) % 3].node().to_owned();
     wait_until(SOON, "both workloads are attached here", || attached(&left, &node) == 2);
-    // what dies is missed, and comes back with the SVID on its disk
+    // A dead workload is removed, and rejoins with its stored SVID.
     orders.process.kill();
     wait_until(SOON, "a dead workload is not found", || !finds(&left, "orders.shop"));
     orders.restart();

@@ -7,10 +7,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How long a change of policy may take to be in effect once the registry has it.
+/// How long a committed policy change may take to have effect.
 const WITHIN: Duration = Duration::from_secs(1);
 
-/// A policy for `payments.shop` that lets the workload `web` alone.
+/// Applies a policy for `payments.shop` that allows only the workload `web`.
 fn only_web(mesh: &Mesh, mode: &str) {
     let text = format!(
         "apiVersion: causeway/v1\nkind: AccessPolicy\nmetadata: {{ name: callers.shop }}\nspec:\n  \
@@ -22,14 +22,14 @@ fn only_web(mesh: &Mesh, mode: &str) {
     mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
 }
 
-/// Whether `record` is of an inbound connection of `account` whose `field` names the policy.
+/// Whether `record` is an inbound connection from `account` whose `field` names the policy.
 fn tells(record: &Value, account: &str, field: &str) -> bool {
     let has =
         |field: &str, part: &str| record[field].as_str().is_some_and(|text| text.contains(part));
     record["direction"] == "inbound" && has("src.identity", account) && has(field, "access polic")
 }
 
-/// Whom dry runs would have refused, as any gateway of the cluster says.
+/// The report of clients that dry runs would have refused.
 fn report(mesh: &Mesh) -> String {
     mesh.ok(&["authz", "report", "--context", "iad"])
 }
@@ -44,7 +44,7 @@ fn echo_service() -> Service {
 }
 
 #[test]
-fn a_policy_lets_some_and_cuts_off_others_at_once() {
+fn a_policy_allows_some_clients_and_disconnects_others_at_once() {
     let mesh = Mesh::new("access");
     let iad = mesh.cluster("iad").gateways(2).start();
     let service = echo_service();
@@ -66,11 +66,11 @@ fn a_policy_lets_some_and_cuts_off_others_at_once() {
         ])
     };
 
-    // without a policy everybody may
+    // Without a policy, all clients are allowed.
     wait_until(SOON, "both are served", || echoes(web) && echoes(job));
     assert!(asks("job").ok().contains("no access policy"));
 
-    // a dry run changes nothing, and says whom it would refuse
+    // A dry run refuses nothing, but reports the clients it would refuse.
     let (kept, cut) = (echoing(web), echoing(job));
     only_web(&mesh, "dry-run");
     let refused = || pay.scrape().sum("causeway_sidecar_dry_run_refusals_total", "");
@@ -87,7 +87,7 @@ fn a_policy_lets_some_and_cuts_off_others_at_once() {
     let found = report(&mesh);
     assert!(found.contains("callers.shop") && !found.contains("/sa/web"), "{found}");
 
-    // enforced, it ends what is open and refuses what comes
+    // Enforcement closes open connections and refuses new ones.
     only_web(&mesh, "enforce");
     let began = Instant::now();
     ended(&cut);
@@ -100,7 +100,7 @@ fn a_policy_lets_some_and_cuts_off_others_at_once() {
     assert!(asks("web").ok().contains("callers.shop rule 0 (allow)"));
     assert_eq!(asks("job").code, Some(1));
 
-    // taken back, it lets everybody again; who might all the time noticed nothing
+    // Deleting the policy allows everyone again. The allowed client was never interrupted.
     mesh.ok(&["delete", "accesspolicy", "callers.shop", "--context", "iad"]);
     wait_until(WITHIN, "everybody may again", || echoes(job));
     echo(&kept).unwrap();

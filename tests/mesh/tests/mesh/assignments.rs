@@ -6,7 +6,8 @@ use crate::kubernetes::{Kubernetes, claims};
 use causeway_test_mesh::{Cluster, Mesh, SOON, Service, get, skip, wait_until};
 use serde_json::{Value, json};
 
-/// Sends `assignments` to the gateway of `cluster` as a controller does; the status and the answer.
+/// Sends `assignments` to the gateway of `cluster`, as a controller does. Returns the status and
+/// the body.
 fn assign(mesh: &Mesh, cluster: &Cluster, method: &str, assignments: &Value) -> (String, String) {
     admin::admin_request(mesh, "iad", cluster, method, "/v1/assignments", assignments)
 }
@@ -55,14 +56,14 @@ fn a_workload_serves_what_a_controller_assigns_to_it() {
     send(&iad, "PATCH", &payments(4, new.addr().port(), "healthy"));
     wait_until(SOON, "it counts again", || !health().contains("unhealthy"));
 
-    // the attestor lets nobody serve what is of another namespace
+    // The attestor does not allow serving a service of another namespace.
     send(&iad, "PATCH", &serves(5, "vault.bank", old.addr().port(), "healthy"));
     pod.process
         .wait_log("vault.bank is assigned to this workload, but it is not allowed to serve it");
     send(&iad, "PATCH", &payments(6, new.addr().port(), "healthy"));
     wait_until(SOON, "the service answers again", || says("new"));
 
-    // as a proxy it takes connections for services of others
+    // As a proxy, it accepts connections for other workloads' services.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let listener = json!({ "listen": port, "service": "payments.shop", "port": 80 });
     let mut proxy = payments(7, new.addr().port(), "healthy");
@@ -74,7 +75,7 @@ fn a_workload_serves_what_a_controller_assigns_to_it() {
     send(&iad, "PATCH", &payments(8, new.addr().port(), "healthy"));
     wait_until(SOON, "the port is closed", || get(([127, 0, 0, 1], port).into(), "/").is_err());
 
-    // without a controller everything stays as it was last
+    // Without a controller, the last assignments stay in effect.
     iad.gateways[0].process.terminate(SOON);
     iad.gateways[0].restart();
     iad.gateways[0].wait_ready();

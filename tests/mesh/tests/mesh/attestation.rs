@@ -11,9 +11,9 @@ pub(crate) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// Believes what `kubernetes` says of the namespace `shop`.
+/// Applies an attestor that trusts tokens from `kubernetes` for the namespace `shop`.
 pub(crate) fn apply_attestor(mesh: &Mesh, kubernetes: &Kubernetes) {
-    // as an operator writes it, with what kubectl prints in its place
+    // Written as an operator would, with kubectl's output pasted in.
     let text = format!(
         "apiVersion: causeway/v1\nkind: Attestor\nmetadata: {{ name: oke }}\nspec:\n  \
          kubernetes:\n    issuer: {ISSUER}\n    audience: iad\n    jwks: {}\n  allow:\n    - \
@@ -25,7 +25,7 @@ pub(crate) fn apply_attestor(mesh: &Mesh, kubernetes: &Kubernetes) {
     mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
 }
 
-/// What a kubelet mounts into the sidecar's container.
+/// Writes a token file, like the one a kubelet mounts into the sidecar's container.
 pub(crate) fn mount(mesh: &Mesh, name: &str, token: &str) -> PathBuf {
     let path = mesh.path(name);
     std::fs::write(&path, token).unwrap();
@@ -33,7 +33,7 @@ pub(crate) fn mount(mesh: &Mesh, name: &str, token: &str) -> PathBuf {
 }
 
 #[test]
-fn a_workload_joins_by_its_service_account_and_nobody_else_does() {
+fn only_workloads_with_a_valid_service_account_token_join() {
     let mesh = Mesh::new("attestation");
     let iad = mesh.cluster("iad").start();
     let kubernetes = Kubernetes::new("one");
@@ -56,7 +56,7 @@ fn a_workload_joins_by_its_service_account_and_nobody_else_does() {
         "{workloads}"
     );
 
-    // a pod that is made anew has a new token and no state
+    // A recreated pod has a new token and no state.
     server.process.kill();
     std::fs::remove_dir_all(&server.state_dir).unwrap();
     mount(&mesh, "pay", &account("pay"));
@@ -71,7 +71,7 @@ fn a_workload_joins_by_its_service_account_and_nobody_else_does() {
     assert!(echoes(addr), "who had joined stays");
 }
 
-/// A sidecar that is to serve `service` ends, and says why.
+/// Asserts that a sidecar for `service` exits with an error that contains `parts`.
 #[track_caller]
 fn refused(mesh: &Mesh, token: &str, service: &str, parts: &[&str]) {
     let file = format!("kubernetes:{}", mount(mesh, "refused", token).display());

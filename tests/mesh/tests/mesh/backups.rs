@@ -4,12 +4,12 @@ use causeway_test_mesh::{Mesh, SOON, Service, get, wait_until};
 use std::fs;
 use std::time::Duration;
 
-/// How long a sidecar may take to find a gateway that is another one than those it knew: 6 s, and
-/// more on a machine that is busy.
+/// How long a sidecar may take to attach to a previously unknown gateway: 6 s, plus a margin for a
+/// busy machine.
 const REATTACH: Duration = Duration::from_secs(10);
 
 #[test]
-fn a_cluster_is_restored_from_its_backup_and_its_peers_go_on() {
+fn a_cluster_is_restored_from_a_backup_and_its_links_recover() {
     let mesh = Mesh::new("restore");
     let mut iad = mesh.cluster("iad").gateways(3).start();
     let phx = mesh.cluster("phx").start();
@@ -47,8 +47,8 @@ fn a_cluster_is_restored_from_its_backup_and_its_peers_go_on() {
     mesh.ok(&["backup", "-o", file.to_str().unwrap(), "--context", "iad"]);
     fs::copy(iad.gateways[1].data_dir.join("seal.key"), &seal).unwrap();
     let before = kept();
-    // what happens after the backup is lost, and phx sees it: newer revisions than the backup has
-    // of exports and of the cluster's facts
+    // Changes after the backup will be lost. By then phx has newer revisions of the exports and
+    // cluster facts than the backup.
     mesh.ok(&["unexport", "orders.shop", "--context", "iad"]);
     mesh.ok(&["export", "late.shop", "--context", "iad"]);
     mesh.ok(&["link", "pause", "phx", "--context", "iad"]);
@@ -97,7 +97,7 @@ fn a_cluster_is_restored_from_its_backup_and_its_peers_go_on() {
             get(addr, "/").is_ok_and(|answer| answer.text() == text)
         });
     }
-    // a token of before, and more gateways
+    // A token from before the backup still works, and so do new changes.
     mesh.sidecar(&iad, "later").token(&token).listen("payments.shop:80").start();
     mesh.ok(&["export", "orders.shop", "--to", "phx", "--context", "iad"]);
 }

@@ -3,11 +3,10 @@
 use crate::traffic::Traffic;
 use causeway_test_mesh::{Cluster, Mesh, SOON, Service, get, is_measured, wait_until};
 
-/// Requests in a second in each direction: what two cores do with binaries that are not optimised,
-/// and beside other tests.
+/// Requests per second in each direction. Two cores sustain this with debug builds while other
+/// tests run.
 const RATE: u32 = 50;
-/// The same with `CAUSEWAY_SLOW=1`, for optimised binaries on a machine that does nothing else:
-/// 2,000 in all.
+/// The rate with `CAUSEWAY_SLOW=1`, for optimized builds on an idle machine: 2,000 in total.
 const FULL_RATE: u32 = 1_000;
 
 fn roots(mesh: &Mesh, at: &str) -> Vec<String> {
@@ -21,7 +20,7 @@ fn roots(mesh: &Mesh, at: &str) -> Vec<String> {
 }
 
 #[test]
-fn roots_are_replaced_under_load_and_nobody_notices() {
+fn root_rotation_under_load_fails_no_request() {
     let slow = is_measured();
     let rate = if slow { FULL_RATE } else { RATE };
     let mesh = Mesh::new("ca-rotate");
@@ -44,7 +43,7 @@ fn roots_are_replaced_under_load_and_nobody_notices() {
     }
     let traffic = [web.addr("payments.shop:80"), pay.addr("orders.shop:80")]
         .map(|addr| Traffic::paced(addr, rate));
-    // while the link is made one cluster may call before the other one has it
+    // During link setup, one cluster may dial before the other has stored the link.
     let before = failed_handshakes(&iad, &phx);
     let began = std::time::Instant::now();
     for at in ["iad", "phx"] {
@@ -63,7 +62,7 @@ fn roots_are_replaced_under_load_and_nobody_notices() {
     );
     traffic.iter().for_each(|traffic| traffic.wait_progress(30));
 
-    // who joins now knows only the new roots
+    // A sidecar that joins after the rotation has only the new roots.
     let new = mesh.sidecar(&iad, "new").listen("payments.shop:80").start();
     wait_until(SOON, "a new sidecar calls", || {
         get(new.addr("payments.shop:80"), "/").is_ok_and(|answer| answer.text() == "payments")
@@ -89,7 +88,7 @@ fn failed_handshakes(iad: &Cluster, phx: &Cluster) -> Vec<String> {
     said.collect()
 }
 
-/// Gateways that start again come up with what they have on disk, and so does a whole cluster.
+/// Restarts every gateway and checks that the cluster recovers from its stored data.
 fn restarted(mesh: &Mesh, iad: &mut Cluster) {
     for gateway in &mut iad.gateways {
         gateway.restart();

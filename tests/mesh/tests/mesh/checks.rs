@@ -7,7 +7,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 
-/// What a check with these arguments finds, and whether it says that all is well.
+/// Runs `check` with these arguments. Returns the findings and whether it passed.
 fn check(mesh: &Mesh, args: &[&str]) -> (Vec<Value>, bool) {
     let ran = mesh.run(&[&["check", "-o", "json"], args].concat());
     let found: Vec<Value> = serde_json::from_str(&ran.stdout).unwrap_or_default();
@@ -16,8 +16,8 @@ fn check(mesh: &Mesh, args: &[&str]) -> (Vec<Value>, bool) {
     (found, !failed)
 }
 
-/// Waits until a check at one of `contexts` has a finding of this name and state whose words
-/// contain `words`.
+/// Waits until `check` at one of `contexts` reports a finding with this name and state whose text
+/// contains `words`.
 #[track_caller]
 fn wait_finding(mesh: &Mesh, contexts: &[&str], name: &str, state: &str, words: &str) -> Value {
     let what = format!("{name} is {state} with {words:?} at {contexts:?}");
@@ -34,7 +34,7 @@ fn wait_finding(mesh: &Mesh, contexts: &[&str], name: &str, state: &str, words: 
     .0
 }
 
-/// What is found in the registry's file of a data directory.
+/// The finding for the registry file in a data directory.
 fn registry_file(mesh: &Mesh, data_dir: &Path) -> Value {
     let (found, _) = check(mesh, &["--data-dir", data_dir.to_str().unwrap()]);
     found.into_iter().find(|check| check["name"] == "registry file").unwrap()
@@ -53,7 +53,7 @@ fn each_fault_is_named_by_check() {
     wait_finding(&mesh, &["iad"], "link phx", "ok", "up");
     wait_finding(&mesh, &["iad"], "clock", "ok", "of the clocks of 3 other gateways");
 
-    // definitions that contradict each other
+    // Conflicting service definitions.
     mesh.ok(&["link", "set", "phx", "--merge", "shop", "--context", "iad"]);
     mesh.ok(&["export", "orders.shop", "--context", "phx"]);
     let collision = wait_finding(
@@ -68,7 +68,7 @@ fn each_fault_is_named_by_check() {
         "{collision}"
     );
 
-    // a link that is paused, and one whose peer hangs
+    // A paused link, then a link whose peer hangs.
     mesh.ok(&["link", "pause", "phx", "--context", "iad"]);
     wait_finding(&mesh, &["iad"], "link phx", "warning", "paused here");
     wait_finding(&mesh, &["phx"], "link iad", "warning", "paused by iad");
@@ -79,7 +79,7 @@ fn each_fault_is_named_by_check() {
     phx.gateways[0].process.signal(Signal::CONT);
     wait_finding(&mesh, &["iad"], "link phx", "ok", "up");
 
-    // a sidecar that is lost: only the gateways that it was attached to know
+    // A lost sidecar. Only the gateways it was attached to report it.
     web.process.kill();
     let contexts: Vec<String> =
         iad.gateways.iter().map(|gateway| gateway.context.clone()).collect();
@@ -92,7 +92,7 @@ fn each_fault_is_named_by_check() {
         "orders.shop has no healthy endpoint left",
     );
 
-    // a gateway that hangs, and then is dead
+    // A gateway that hangs, then dies.
     let leader = iad.leader("iad");
     let (at, other, last) = (contexts[leader], (leader + 1) % 3, (leader + 2) % 3);
     let node = iad.gateways[other].node();
@@ -113,7 +113,7 @@ fn each_fault_is_named_by_check() {
     iad.gateways[other].process.kill();
     wait_finding(&mesh, &[at], &name, "failed", "it was killed");
 
-    // its registry is looked into, and then damaged
+    // Its registry file is inspected, then corrupted.
     let data_dir = &iad.gateways[other].data_dir;
     let sound = registry_file(&mesh, data_dir);
     assert!(
@@ -127,7 +127,7 @@ fn each_fault_is_named_by_check() {
     let damaged = registry_file(&mesh, data_dir);
     let cause = damaged["cause"].as_str().unwrap();
     assert!(damaged["state"] == "failed" && cause.contains(file.to_str().unwrap()), "{damaged}");
-    // the gateway refuses to start from it with the same words
+    // The gateway refuses to start, with the same message.
     let gateway = &mut iad.gateways[other];
     gateway.restart();
     assert!(!gateway.process.wait_exit(SOON).success());
@@ -170,7 +170,7 @@ fn an_application_that_is_gone_is_found_in_both_clusters() {
 }
 
 #[test]
-fn a_service_that_is_reached_around_its_policy_is_found() {
+fn a_service_whose_policy_can_be_bypassed_is_reported() {
     let mesh = Mesh::new("exposed");
     let iad = mesh.cluster("iad").start();
     let open = TcpListener::bind("0.0.0.0:0").unwrap();

@@ -11,8 +11,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::SystemTime;
 
-/// What a metadata service has: the request line up to the version, a header that it needs, and the
-/// answer.
+/// The routes of a metadata service: the request line without the version, a required header, and
+/// the response body.
 type Answers = Vec<(String, &'static str, String)>;
 
 /// A metadata service on loopback, for as long as the test runs.
@@ -21,7 +21,7 @@ fn metadata(answers: Answers) -> SocketAddr {
     let addr = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            // who goes away early misses its answer
+            // Ignore clients that disconnect early.
             let _ = stream.and_then(|stream| answer(stream, &answers));
         }
     });
@@ -42,8 +42,8 @@ fn answer(mut stream: TcpStream, answers: &Answers) -> std::io::Result<()> {
     write!(stream, "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
 }
 
-/// Two instances of `cloud` join, and one calls the other; a third one may not. `instance` has the
-/// metadata of an instance by its name, and `spec` lets `pay` and `web` join.
+/// Two instances of `cloud` join and one connects to the other. A third is refused. `instance`
+/// returns the metadata for an instance name, and `spec` allows `pay` and `web` to join.
 fn joins(cloud: &str, spec: &Value, instance: impl Fn(&str) -> Answers, refused: &[&str]) {
     let mesh = Mesh::new(&format!("instances-{cloud}"));
     let iad = mesh.cluster("iad").start();
@@ -128,7 +128,7 @@ fn instances_of_aws_join_by_their_documents() {
     });
     let instance = |name: &str| {
         let document = document("123456789012", "us-east-1", name, SystemTime::now());
-        // as the service has it, in lines
+        // The real service splits the signature into lines.
         let signature = BASE64.encode(&region.sign(&document));
         let (first, rest) = signature.split_at(64);
         let at = |file: &str, text: String| {

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// So many consecutive bytes of the marker are a finding.
+/// This many consecutive bytes of the marker count as a match.
 const PART: usize = 8;
 
 /// Looks for any part of a marker.
 #[derive(Clone)]
 struct Finder {
     parts: Vec<[u8; PART]>,
-    /// Whether any part begins with these two bytes: spares most comparisons.
+    /// Whether any part starts with these two bytes. This avoids most comparisons.
     begins: Arc<[bool]>,
 }
 
@@ -42,8 +42,8 @@ impl Finder {
     }
 }
 
-/// Whether a process' writable memory holds a part of the marker, and how many bytes were looked
-/// at.
+/// Whether a process's writable memory contains part of the marker, and how many bytes were
+/// searched.
 fn search_memory(pid: u32, finder: &Finder) -> io::Result<(bool, u64)> {
     let maps = std::fs::read_to_string(format!("/proc/{pid}/maps"))?;
     let memory = File::open(format!("/proc/{pid}/mem"))?;
@@ -59,11 +59,11 @@ fn search_memory(pid: u32, finder: &Finder) -> io::Result<(bool, u64)> {
         let [mut at, end] = [start, end].map(|text| u64::from_str_radix(text, 16).unwrap());
         while at < end {
             let want = usize::try_from((end - at).min(block.len() as u64)).unwrap();
-            // a page may be gone since, or be the kernel's own
+            // A page may have been unmapped, or may belong to the kernel.
             let Ok(read) = memory.read_at(&mut block[..want], at) else { break };
             found |= finder.is_in(&block[..read]);
             seen += read as u64;
-            // the last bytes are looked at again, so that no part is cut in two
+            // Overlap the reads, so no match is split between two.
             at += if read > PART && at + (read as u64) < end { read - PART } else { read.max(1) }
                 as u64;
         }
@@ -71,7 +71,7 @@ fn search_memory(pid: u32, finder: &Finder) -> io::Result<(bool, u64)> {
     Ok((found, seen))
 }
 
-/// What a capture on the loopback interface has seen.
+/// The counters of a packet capture on the loopback interface.
 #[derive(Default)]
 struct Capture {
     overlay: AtomicU64,
@@ -79,7 +79,7 @@ struct Capture {
     plain_found: AtomicU64,
 }
 
-/// Looks at every packet on the machine until it is told to stop: `ports` are the gateways'.
+/// Inspects every packet on the machine until `stop` is set. `ports` are the gateways' addresses.
 fn capture(
     finder: Finder,
     ports: Vec<SocketAddr>,
@@ -122,11 +122,11 @@ fn parse(packet: &[u8]) -> Option<(u8, [SocketAddr; 2], &[u8])> {
 }
 
 #[test]
-fn neither_the_wire_nor_a_gateways_memory_holds_what_is_carried() {
+fn gateway_packets_and_memory_contain_no_plaintext() {
     let mesh = Mesh::new("secrecy");
     let (iad, phx) = mesh.pair(1);
     let echo = Service::echo();
-    // takes no byte and keeps the connection, so that what is sent waits in the mesh
+    // Keeps the connection open without reading, so the data stays buffered in the mesh.
     let stalled = Service::tcp(|stream| {
         std::thread::sleep(Duration::from_secs(120));
         drop(stream);
@@ -165,7 +165,7 @@ fn neither_the_wire_nor_a_gateways_memory_holds_what_is_carried() {
 
     match capturing {
         Ok(thread) => {
-            // that the search works is shown by the application's own connections, which are plain
+            // Positive control: the application's own connections are plaintext.
             wait_until(SOON, "the capture sees both", || {
                 seen.plain_found.load(Ordering::Relaxed) > 0
                     && seen.overlay.load(Ordering::Relaxed) > 100
@@ -188,7 +188,7 @@ fn neither_the_wire_nor_a_gateways_memory_holds_what_is_carried() {
             assert!(!found, "the memory of {} holds the marker", iad.gateways[0].process.name());
             let (found, _) = search_memory(phx.gateways[0].process.pid(), &finder).unwrap();
             assert!(!found, "the memory of {} holds the marker", phx.gateways[0].process.name());
-            // that the search works is shown by a sidecar, which holds what nobody reads
+            // Positive control: the sidecar buffers the unread plaintext.
             let (found, looked) = search_memory(pay.process.pid(), &finder).unwrap();
             assert!(found, "a sidecar that holds the marker was not found out in {looked} bytes");
         }

@@ -8,9 +8,9 @@ use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// The reserve that no connection takes.
+/// Descriptors that connections cannot use.
 const RESERVED: usize = 128;
-/// All the descriptors of a sidecar.
+/// The sidecar's descriptor limit.
 const DESCRIPTORS: usize = RESERVED + 60;
 
 fn outcomes(sidecar: &Sidecar, direction: &str, reason: &str) -> f64 {
@@ -18,7 +18,7 @@ fn outcomes(sidecar: &Sidecar, direction: &str, reason: &str) -> f64 {
     sidecar.scrape().sum("causeway_sidecar_outcomes_total", &labels)
 }
 
-/// Connections until one is refused.
+/// Opens connections until one is refused.
 fn fill(addr: SocketAddr, most: usize) -> Vec<TcpStream> {
     let mut open = Vec::new();
     while let Ok(stream) = TcpStream::connect(addr) {
@@ -32,7 +32,7 @@ fn fill(addr: SocketAddr, most: usize) -> Vec<TcpStream> {
     panic!("a connection was refused before it was accepted");
 }
 
-/// A sidecar without descriptors is alive, and says what it lacks.
+/// Asserts that a sidecar at its descriptor limit stays ready and keeps its connections.
 fn goes_on(sidecar: &mut Sidecar, open: &[TcpStream]) {
     open.iter().for_each(|stream| echo(stream).unwrap());
     assert_eq!(get(sidecar.telemetry(), "/ready").unwrap().status, 200);
@@ -43,7 +43,7 @@ fn goes_on(sidecar: &mut Sidecar, open: &[TcpStream]) {
 }
 
 #[test]
-fn without_descriptors_connections_are_refused_at_either_side_and_the_rest_goes_on() {
+fn the_descriptor_limit_refuses_only_new_connections_on_either_side() {
     let limit = format!("-n {DESCRIPTORS}");
     let mesh = Mesh::new("bounds");
     let iad = mesh.cluster("iad").start();
@@ -51,7 +51,7 @@ fn without_descriptors_connections_are_refused_at_either_side_and_the_rest_goes_
     let serve = || mesh.sidecar(&iad, "pay").serve("payments.shop:80", service.addr());
     let call = || mesh.sidecar(&iad, "web").listen("payments.shop:80");
 
-    // the caller's
+    // The limit of the client's sidecar.
     let mut pay = serve().start();
     let mut web = call().descriptors(&limit).start();
     let addr = web.addr("payments.shop:80");
@@ -72,7 +72,7 @@ fn without_descriptors_connections_are_refused_at_either_side_and_the_rest_goes_
     drop(open);
     wait_until(SOON, "there is room again", || echoes(addr));
 
-    // the called one's: its callers are told that it has too much to do
+    // The limit of the server's sidecar, which clients see as `overloaded`.
     web.process.kill();
     pay.process.kill();
     let mut pay = serve().descriptors(&limit).start();
@@ -89,7 +89,7 @@ fn without_descriptors_connections_are_refused_at_either_side_and_the_rest_goes_
     drop(echoing(addr));
 }
 
-/// A sidecar that calls another, each with a table of limits of its own.
+/// Starts a client and a server sidecar, each with its own `[limits]` table.
 fn limited(
     mesh: &Mesh,
     iad: &Cluster,
@@ -108,7 +108,7 @@ fn limited(
 }
 
 #[test]
-fn connections_beyond_a_limit_are_refused_with_its_name_and_eject_nobody() {
+fn a_limit_refusal_names_the_limit_and_ejects_no_endpoint() {
     for (name, limits, key) in [
         ("bounds-caller", ["max-connections = 3", ""], "limits.max-connections"),
         (
@@ -140,7 +140,7 @@ fn connections_beyond_a_limit_are_refused_with_its_name_and_eject_nobody() {
 
 #[test]
 fn downloads_that_are_paused_leave_room_for_new_connections() {
-    /// More than a connection has room for: 16 of 2 MiB each.
+    /// More than the connection window holds, which is 16 streams of 2 MiB.
     const PAUSED: usize = 24;
     const QUICK: Duration = Duration::from_secs(2);
     let mesh = Mesh::new("bounds-paused");
@@ -151,7 +151,7 @@ fn downloads_that_are_paused_leave_room_for_new_connections() {
     wait_until(SOON, "the first answer", || get(addr, "/").is_ok());
     let paused: Vec<Socket> = std::iter::repeat_with(|| {
         let mut socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        // so that it is full soon
+        // A small buffer fills quickly.
         socket.set_recv_buffer_size(4096).unwrap();
         socket.connect(&addr.into()).unwrap();
         socket.write_all(b"GET /bytes/16000000 HTTP/1.1\r\n\r\n").unwrap();

@@ -3,7 +3,7 @@
 use causeway_test_mesh::{Mesh, SOON, wait_for, wait_until};
 
 #[test]
-fn a_credential_allows_what_its_role_says_until_it_is_revoked() {
+fn a_credential_grants_its_role_until_it_is_revoked() {
     let mesh = Mesh::new("operators");
     let iad = mesh.cluster("iad").start();
     let file = |name: &str| mesh.path(&format!("{name}.toml")).display().to_string();
@@ -53,7 +53,7 @@ fn a_credential_allows_what_its_role_says_until_it_is_revoked() {
         "{listed}"
     );
 
-    // a copy of the context that the gateway wrote
+    // A copy of the context that the gateway wrote.
     let (context, copy) = (mesh.path("contexts/iad.toml"), file("copy"));
     std::fs::copy(&context, &copy).unwrap();
     run(&["credential", "revoke", "gateways"], &copy).refused(&["credential-in-use"]);
@@ -65,7 +65,7 @@ fn a_credential_allows_what_its_role_says_until_it_is_revoked() {
 }
 
 #[test]
-fn a_credential_ends_with_its_time() {
+fn a_credential_expires_after_its_ttl() {
     let mesh = Mesh::new("credential-time");
     let _iad = mesh.cluster("iad").start();
     let file = mesh.path("tom.toml").display().to_string();

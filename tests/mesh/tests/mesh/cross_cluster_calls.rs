@@ -6,8 +6,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-/// How a connection to `addr` ends on which `hello` is said, and how long that took; nothing may be
-/// answered.
+/// Sends `hello` to `addr` and expects an error without any response. Returns the error kind and
+/// the elapsed time.
 fn refused(addr: SocketAddr) -> (ErrorKind, Duration) {
     let began = Instant::now();
     let mut stream = TcpStream::connect(addr).unwrap();
@@ -63,7 +63,7 @@ fn two_clusters_call_each_other_by_service() {
     assert_eq!(get(web.addr("payments.shop:80"), "/").unwrap().text(), "payments in phx");
     assert_eq!(get(pay.addr("orders.shop:80"), "/").unwrap().text(), "orders in iad");
 
-    // the receiver knows who calls
+    // The server's sidecar logs the client's identity.
     let domain =
         mesh.json(&["status", "--context", "iad"])["trust_domain"].as_str().unwrap().to_owned();
     let caller = format!("spiffe://{domain}/ns/shop/sa/orders");
@@ -78,11 +78,10 @@ fn two_clusters_call_each_other_by_service() {
 }
 
 #[test]
-fn what_cannot_be_called_is_reset_and_the_log_says_why() {
+fn failed_connections_are_reset_and_logged_with_a_reason() {
     let mesh = Mesh::new("refusals");
     let (iad, phx) = mesh.pair(1);
-    // a port that is free for as long as nobody binds it again: it was bound on an address of this
-    // test
+    // The port stays closed, because only this test uses the address.
     let closed =
         TcpListener::bind((causeway_test_mesh::loopback(), 0)).unwrap().local_addr().unwrap();
     let hangs_up = Service::tcp(|stream| {

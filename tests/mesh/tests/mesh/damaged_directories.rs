@@ -10,7 +10,7 @@ fn run(mesh: &Mesh, args: &[String]) -> CommandOutput {
 }
 
 #[test]
-fn a_gateway_refuses_a_data_directory_that_is_not_its_own_or_not_whole() {
+fn a_gateway_refuses_a_foreign_or_damaged_data_directory() {
     let mesh = Mesh::new("data-dir");
     let mut iad = mesh.cluster("iad").start();
     let gateway = &mut iad.gateways[0];
@@ -24,7 +24,7 @@ fn a_gateway_refuses_a_data_directory_that_is_not_its_own_or_not_whole() {
         args.iter().map(|arg| arg.replace(&gateway.ip.to_string(), &ip)).collect()
     };
 
-    // in use
+    // The directory is in use.
     run(&mesh, &other_ip(&args)).refused(&[
         &shown,
         &gateway.process.pid().to_string(),
@@ -33,7 +33,7 @@ fn a_gateway_refuses_a_data_directory_that_is_not_its_own_or_not_whole() {
     gateway.process.assert_running();
     gateway.process.kill();
 
-    // of another cluster
+    // The directory belongs to another cluster.
     let mut phx = args.clone();
     let place = phx.iter().position(|arg| arg == "--cluster").unwrap();
     phx[place + 1] = "phx".to_owned();
@@ -45,7 +45,7 @@ fn a_gateway_refuses_a_data_directory_that_is_not_its_own_or_not_whole() {
     role.extend(["--role".to_owned(), "forwarder".to_owned()]);
     run(&mesh, &role).refused(&["forwarder", "gateway"]);
 
-    // damaged: each file is broken in turn and put back
+    // Corrupt and restore each file in turn.
     for (name, content) in [
         ("node.json", None),
         ("node.json", Some("{\"cluster\":")),
@@ -64,12 +64,12 @@ fn a_gateway_refuses_a_data_directory_that_is_not_its_own_or_not_whole() {
         assert!(said.contains("restore") || name == "seal.key", "{name}:\n{said}");
         fs::write(&path, whole).unwrap();
     }
-    // a seal key of another cluster cannot open the certificate authority's key
+    // Another cluster's seal key cannot decrypt the CA key.
     let whole = fs::read(data.join("seal.key")).unwrap();
     fs::write(data.join("seal.key"), "ab".repeat(32)).unwrap();
     run(&mesh, &args).refused(&["seal"]);
     fs::write(data.join("seal.key"), whole).unwrap();
-    // and the directory still works
+    // The directory still works afterward.
     gateway.restart();
     gateway.wait_ready();
     mesh.ok(&["token", "create", "--service", "a.b:80", "--context", "iad"]);
@@ -107,7 +107,7 @@ fn a_damaged_registry_is_not_served() {
 #[test]
 fn a_directory_that_cannot_be_written_is_named() {
     let mesh = Mesh::new("unwritable");
-    // a file where the folder should be stops root, too
+    // A file in place of the directory causes an error even for root.
     let file = mesh.path("file");
     fs::write(&file, "").unwrap();
     let args = mesh.gateway_args("iad", causeway_test_mesh::loopback());

@@ -5,7 +5,7 @@ use causeway_test_mesh::{Mesh, SOON, Service, skip, wait_until};
 use serde_json::{Value, json};
 
 #[test]
-fn a_platform_describes_its_exports_to_the_clusters_that_they_are_for() {
+fn descriptions_reach_only_the_clusters_a_service_is_exported_to() {
     if !has_curl() {
         return skip("descriptions", "there is no curl");
     }

@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The port of DNS at the sidecar, at which no privilege is needed.
+/// The sidecar's DNS port, which is unprivileged.
 const PORT: u16 = 5300;
-/// How many ports a service has whose list is too long for a datagram.
+/// Enough service ports that the SRV answer exceeds one datagram.
 const MANY: u16 = 60;
 
 /// An answer, as `dig` prints it.
@@ -38,7 +38,7 @@ impl Answer {
         self.line(";; flags: ").split(';').next().unwrap_or_default()
     }
 
-    /// What EDNS says, such as `version: 0, flags:; udp: 1232`.
+    /// The EDNS line, such as `version: 0, flags:; udp: 1232`.
     fn edns(&self) -> &str {
         self.line("; EDNS: ")
     }
@@ -48,7 +48,7 @@ impl Answer {
         self.line(";; SERVER: ").ends_with("(TCP)")
     }
 
-    /// The records of a section, each as its words.
+    /// The records of a section, split into fields.
     fn section(&self, name: &str) -> Vec<Vec<&str>> {
         let head = format!(";; {name} SECTION:");
         let lines = self.text.lines().skip_while(|line| *line != head).skip(1);
@@ -58,13 +58,13 @@ impl Answer {
             .collect()
     }
 
-    /// The data of the answer's records, their times to live and classes left out.
+    /// The type and data of the answer records.
     fn data(&self) -> Vec<String> {
         let records = self.section("ANSWER");
         records.iter().map(|words| words[3..].join(" ")).collect()
     }
 
-    /// The least time to live of the answer.
+    /// The lowest TTL in the answer.
     fn ttl(&self) -> u32 {
         let records = self.section("ANSWER");
         records
@@ -74,14 +74,14 @@ impl Answer {
             .unwrap_or_else(|| panic!("{}", self.text))
     }
 
-    /// Panics unless it says that there is nothing, as `zone` and for a short time.
+    /// Asserts an authoritative negative answer from `zone` with a short TTL.
     #[track_caller]
     fn assert_negative(&self, status: &str, zone: &str) {
         assert_eq!(self.status(), status, "{}", self.text);
         assert!(self.flags().contains("aa") && self.section("ANSWER").is_empty(), "{}", self.text);
         let authority = self.section("AUTHORITY");
         assert_eq!(authority.len(), 1, "{}", self.text);
-        // the time to live and the last number are for how long it may be kept (RFC 2308)
+        // The TTL and the last SOA field set the negative caching time (RFC 2308).
         let soa = &authority[0];
         assert_eq!((soa[0], soa[1], soa[3], soa[10]), (zone, "1", "SOA", "1"), "{}", self.text);
     }
@@ -97,7 +97,7 @@ impl Answer {
     }
 }
 
-/// A sidecar whose DNS is asked, with what it needs.
+/// A sidecar that serves DNS, and its dependencies.
 struct World {
     server: SocketAddr,
     upstream: Upstream,
@@ -106,7 +106,7 @@ struct World {
 }
 
 impl World {
-    /// None, and the skip said, where there is no `dig`.
+    /// Reports a skip and returns `None` if `dig` is not installed.
     fn start(name: &str) -> Option<Self> {
         if Command::new("dig").arg("-v").output().is_err() {
             skip(name, "the program dig is missing (package bind9-dnsutils)");
@@ -132,7 +132,7 @@ impl World {
         Some(world)
     }
 
-    /// Runs `dig` with these words.
+    /// Runs `dig` with these arguments.
     #[track_caller]
     fn dig(&self, words: &str) -> Answer {
         let (ip, port) = (self.server.ip(), self.server.port());
@@ -142,8 +142,7 @@ impl World {
         Answer { text: String::from_utf8(output.stdout).unwrap() }
     }
 
-    /// Asks with a message of its own, which `dig` would not send, and returns the code of the
-    /// answer.
+    /// Sends a raw message that `dig` would not send, and returns the response code.
     #[track_caller]
     fn code_of(&self, packet: &[u8]) -> u8 {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -160,7 +159,7 @@ impl World {
     }
 }
 
-/// The first record's last word, an address.
+/// The address in the first answer record.
 #[track_caller]
 fn address(answer: &Answer) -> IpAddr {
     let data = answer.data();
@@ -192,20 +191,20 @@ fn dig_reads_the_names_of_services() {
     assert!(address(&pinned) != v4, "a pinned name has an address of its own\n{}", pinned.text);
     world.dig("pay.shop.at.phx.mesh").assert_negative("NXDOMAIN", "mesh.");
 
-    // the case of the question is the answer's (draft-vixie-dnsext-dns0x20)
+    // The answer preserves the case of the query (draft-vixie-dnsext-dns0x20).
     let mixed = world.dig("pAy.ShOp.MESH +qr");
     assert_eq!((mixed.section("ANSWER")[0][0], address(&mixed)), ("pAy.ShOp.MESH.", v4));
-    // ANY is answered by one set (RFC 8482), and a wildcard is a name like others
+    // ANY returns one RRset (RFC 8482), and a wildcard is an ordinary name.
     world.dig("pay.shop.mesh ANY +notcp").assert_data(&[&format!("A {v4}")]);
     world.dig("*.shop.mesh").assert_negative("NXDOMAIN", "mesh.");
 
-    // the search list of resolv.conf(5): `pay.shop` is asked for with each suffix
+    // The search list of resolv.conf(5): `pay.shop` is queried with each suffix.
     let searched = world.dig("+domain=mesh +ndots=5 pay.shop");
     assert_eq!((searched.section("ANSWER")[0][0], address(&searched)), ("pay.shop.mesh.", v4));
     let searched = world.dig("+domain=shop.mesh pay");
     assert_eq!((searched.section("ANSWER")[0][0], address(&searched)), ("pay.shop.mesh.", v4));
 
-    // reverse questions
+    // Reverse lookups.
     for (ip, zone) in [(v4, "240.in-addr.arpa."), (v6, "1.c.7.7.6.a.3.4.c.9.d.f.ip6.arpa.")] {
         world.dig(&format!("-x {ip}")).assert_data(&["PTR pay.shop.mesh."]);
         world.dig(&format!("{zone} PTR")).assert_negative("NOERROR", zone);
@@ -234,14 +233,14 @@ fn dig_reads_ports_and_negative_answers() {
     world.dig("_http._tcp.pay.shop.mesh SRV").assert_data(&["SRV 0 0 80 pay.shop.mesh."]);
     world.dig("_53._udp.pay.shop.mesh SRV").assert_data(&["SRV 0 0 53 pay.shop.mesh."]);
     world.dig("_http._udp.pay.shop.mesh SRV").assert_negative("NXDOMAIN", "mesh.");
-    // above names with records is a name without any (RFC 8020)
+    // The parent of a name with records is an empty non-terminal (RFC 8020).
     for name in ["_tcp.pay.shop.mesh SRV", "_tcp.pay.shop.mesh A", "_http._tcp.pay.shop.mesh A"] {
         world.dig(name).assert_negative("NOERROR", "mesh.");
     }
     for kind in ["MX", "TXT", "HTTPS", "DS", "TYPE65280", "NS", "SOA"] {
         world.dig(&format!("pay.shop.mesh {kind}")).assert_negative("NOERROR", "mesh.");
     }
-    // a namespace exists, or no service in it would (RFC 8020)
+    // A namespace must exist, because NXDOMAIN would deny all its services (RFC 8020).
     world.dig("shop.mesh").assert_negative("NOERROR", "mesh.");
     for name in ["nobody.shop.mesh", "a.b.c.mesh", "pay.shop.mesh.mesh", "a.pay.shop.mesh"] {
         world.dig(name).assert_negative("NXDOMAIN", "mesh.");
@@ -251,7 +250,7 @@ fn dig_reads_ports_and_negative_answers() {
     world.dig("mesh A").assert_negative("NOERROR", "mesh.");
     world.dig("dns-version.clusterset.local TXT").assert_data(&["TXT \"1.0.0\""]);
 
-    // what does not fit says so, and dig asks again over TCP
+    // An oversized answer is truncated, and dig retries over TCP.
     for (words, limit) in
         [("+noedns", 512), ("+bufsize=100", 512), ("+bufsize=900", 900), ("+bufsize=4096", 1232)]
     {
@@ -266,7 +265,7 @@ fn dig_reads_ports_and_negative_answers() {
 }
 
 #[test]
-fn dig_is_answered_as_the_rules_of_edns_and_of_messages_have_it() {
+fn edns_and_malformed_queries_get_standard_responses() {
     let Some(world) = World::start("EDNS and odd messages as dig has them") else { return };
     let plain = world.dig("pay.shop.mesh +noedns");
     assert_eq!((plain.status(), plain.edns()), ("NOERROR", ""), "{}", plain.text);
@@ -285,7 +284,7 @@ fn dig_is_answered_as_the_rules_of_edns_and_of_messages_have_it() {
             ("NOERROR", "version: 0, flags:; udp: 1232"),
             "{words}"
         );
-        // nothing of what is not understood comes back
+        // Unknown options are not echoed.
         assert!(
             !["OPT=65001", "CLIENT-SUBNET", "NSID"]
                 .iter()
@@ -304,7 +303,7 @@ fn dig_is_answered_as_the_rules_of_edns_and_of_messages_have_it() {
         "{}",
         newer.text
     );
-    // and dig, told so, asks with the version that there is
+    // After BADVERS, dig retries with the supported version.
     assert_eq!(world.dig("pay.shop.mesh +edns=1").status(), "NOERROR");
 
     for (words, status) in [
@@ -324,20 +323,20 @@ fn dig_is_answered_as_the_rules_of_edns_and_of_messages_have_it() {
     let question = b"\x03pay\x04shop\x04mesh\0\0\x01\0\x01";
     let two = [b"\x12\x34\x01\0\0\x02\0\0\0\0\0\0", &question[..], question].concat();
     assert_eq!(world.code_of(&two), 1, "two questions are FORMERR (RFC 9619)");
-    // dig takes no refusal over UDP for an answer to IXFR
+    // dig does not accept a UDP refusal as the answer to IXFR.
     let transfer = b"\x12\x34\x01\0\0\x01\0\0\0\0\0\0\x04mesh\0\0\xfb\0\x01";
     assert_eq!(world.code_of(transfer), 5);
     let cut = [b"\x12\x34\x01\0\0\x01\0\0\0\0\0\0", &question[..9]].concat();
     assert_eq!(world.code_of(&cut), 1);
-    // several questions over one connection are dig's as well
+    // Several queries on one TCP connection.
     let both = world.dig("+tcp +keepopen pay.shop.mesh A many.shop.mesh A");
     assert_eq!(both.text.matches("status: NOERROR").count(), 2, "{}", both.text);
 }
 
 #[test]
-fn dig_gets_other_names_from_the_upstream_and_from_memory() {
+fn other_names_are_forwarded_upstream_and_cached() {
     let Some(world) = World::start("forwarded names as dig reads them") else { return };
-    // takes as long as an application waits; the rest goes on meanwhile
+    // This query runs until the timeout, so the rest of the test runs meanwhile.
     std::thread::scope(|scope| {
         let silent = scope.spawn(|| {
             let began = Instant::now();
@@ -360,13 +359,14 @@ fn dig_gets_other_names_from_the_upstream_and_from_memory() {
         }
         assert_eq!(world.upstream.asked("none.example."), 1, "a negative answer is kept, too");
 
-        // too long for a datagram: fetched over TCP, cut for the asker, whole over TCP
+        // Too long for a datagram: fetched over TCP, then truncated for UDP clients and complete
+        // for TCP clients.
         let long = world.dig("long.example TXT");
         assert!(long.over_tcp(), "{}", long.text);
         assert_eq!(long.data().len(), upstream_resolver::LONG, "{}", long.text);
         let cut = world.dig("long.example TXT +ignore");
         assert!(cut.flags().contains("tc"), "{}", cut.text);
-        // a failure of the upstream is passed on, and not kept
+        // An upstream failure is forwarded but not cached.
         assert_eq!(world.dig("broken.example").status(), "SERVFAIL");
         let broken = world.upstream.asked("broken.example.");
         world.dig("broken.example");

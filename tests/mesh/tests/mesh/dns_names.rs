@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 /// How many services there are.
 const SERVICES: usize = 12;
-/// An answer for a known name takes less.
+/// The latency limit for a known name.
 const KNOWN: Duration = Duration::from_millis(1);
 
-/// A sidecar that is asked for names.
+/// A sidecar that serves DNS.
 pub(crate) struct DnsSidecar {
     pub(crate) sidecar: Sidecar,
     socket: UdpSocket,
@@ -36,14 +36,14 @@ impl DnsSidecar {
         Self { sidecar, socket, _upstream: upstream }
     }
 
-    /// Asks, as soon as it listens.
+    /// Sends a query as soon as the server listens.
     #[track_caller]
     fn ask(&self, name: &str, kind: RecordType) -> (ResponseCode, Vec<IpAddr>) {
-        // while nobody listens, an error says so
+        // The query fails while the port is closed.
         wait_for(SOON, "the server listens", || ask(&self.socket, name, kind).ok()).0
     }
 
-    /// Its addresses, which must come at the first question.
+    /// The addresses of `name`, which the first query must return.
     #[track_caller]
     pub(crate) fn vip(&self, name: &str) -> [IpAddr; 2] {
         [RecordType::A, RecordType::AAAA].map(|kind| {
@@ -53,7 +53,7 @@ impl DnsSidecar {
         })
     }
 
-    /// The addresses of all services, asked for in an order that begins at `first`.
+    /// The addresses of all services, queried in order starting at `first`.
     #[track_caller]
     fn vips(&self, first: usize) -> Vec<[IpAddr; 2]> {
         let mut vips: Vec<_> = (0..SERVICES)
@@ -64,13 +64,13 @@ impl DnsSidecar {
         vips.into_iter().map(|(_, vip)| vip).collect()
     }
 
-    /// The connections to peers that it has begun and that are open.
+    /// The number of open outbound peer connections.
     fn peers(&self) -> f64 {
         self.sidecar.scrape().sum("causeway_sidecar_peers_open", "direction=\"outbound\"")
     }
 }
 
-/// Asks once; the answer's code and addresses.
+/// Sends one query. Returns the response code and the addresses.
 fn ask(
     socket: &UdpSocket,
     name: &str,
@@ -92,7 +92,7 @@ fn ask(
 }
 
 #[test]
-fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restarts() {
+fn a_remote_service_has_the_same_vip_across_sidecars_and_restarts() {
     let mesh = Mesh::new("names");
     let mut iad = mesh.cluster("iad").gateways(2).start();
     let phx = mesh.cluster("phx").start();
@@ -109,7 +109,7 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
     }
     mesh.wait_offer("iad", &format!("s{}.shop", SERVICES - 1), "phx", 1);
 
-    // the first question begins the connection to the endpoint, before any application does
+    // The first query opens the peer connection, before any application connects.
     assert_eq!(one.peers(), 0.0);
     let (s0, _) = wait_for(SOON, "s0.shop has a name", || {
         one.ask("s0.shop.mesh.", RecordType::A).1.first().copied()
@@ -118,7 +118,7 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
     let connected = shop.scrape().sum("causeway_sidecar_peers_open", "direction=\"inbound\"");
     assert!(connected > 0.0 && shop.scrape().sum("causeway_sidecar_connections_total", "") == 0.0);
 
-    // both sidecars ask at the same time, in different orders
+    // Both sidecars query concurrently, in different orders.
     let (first, second) = std::thread::scope(|scope| {
         let other = scope.spawn(|| two.vips(SERVICES / 2));
         (one.vips(0), other.join().unwrap())
@@ -128,8 +128,7 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
         (first[0][0], first.iter().flatten().collect::<BTreeSet<_>>().len()),
         (s0, 2 * SERVICES)
     );
-    // a name that pins the cluster has an address of its own, and the own cluster does not have the
-    // service
+    // A name pinned to a cluster has its own address. The local cluster does not have the service.
     let pinned = two.vip("s0.shop.at.phx.mesh.");
     assert!(!first.contains(&pinned));
     for name in ["s0.shop.at.iad.mesh.", "s0.shop.at.fra.mesh.", "nobody.shop.mesh."] {
@@ -137,15 +136,15 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
     }
     assert_eq!(one.vip("s0.shop.at.phx.mesh."), pinned);
 
-    // a restart of the sidecar, and of all gateways
+    // Restart the sidecar, then all gateways.
     one.sidecar.restart();
     one.sidecar.wait_ready();
     assert_eq!(one.vips(3), first);
     iad.gateways.iter_mut().for_each(|gateway| gateway.process.kill());
     assert_eq!(two.vips(5), first, "what is in use is answered without gateways");
 
-    // without any gateway a sidecar cannot join: names outside the mesh are answered, and the
-    // mesh's are a failure and not absent
+    // Without a gateway the sidecar cannot join. Names outside the mesh resolve, and mesh names get
+    // SERVFAIL, not NXDOMAIN.
     one.sidecar.restart();
     assert_eq!(
         one.ask("a.example.", RecordType::A),
@@ -156,7 +155,7 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
     iad.gateways.iter_mut().for_each(|gateway| gateway.wait_ready());
     one.sidecar.wait_ready();
     let three = DnsSidecar::start(mesh.sidecar(&iad, "three"));
-    // the name of an address that others have asked for
+    // Reverse lookup of an address that only other sidecars have resolved.
     let [IpAddr::V4(known), _] = first[4] else { panic!("{:?}", first[4]) };
     let [a, b, c, d] = known.octets();
     for (name, code) in [(d, ResponseCode::NoError), (255, ResponseCode::NXDomain)]
@@ -191,7 +190,7 @@ fn a_known_name_is_answered_in_less_than_a_millisecond() {
         })
         .collect();
     times.sort();
-    // other tests have the cores for longer at times
+    // Other tests can occupy the cores for long periods.
     println!("p50 {:?}, p99 {:?}", times[500], times[990]);
     assert!(times[500] < if is_measured() { KNOWN } else { 10 * KNOWN }, "{:?}", times[500]);
     let seconds = web.sidecar.scrape();
@@ -208,7 +207,7 @@ fn a_known_name_is_answered_in_less_than_a_millisecond() {
 }
 
 #[test]
-fn a_sidecar_is_replaced_and_no_question_is_lost() {
+fn a_hot_restart_loses_no_dns_query() {
     let mesh = Mesh::new("names-succession");
     let iad = mesh.cluster("iad").start();
     let service = Service::echo();
@@ -238,7 +237,7 @@ fn a_sidecar_is_replaced_and_no_question_is_lost() {
             println!("{count} questions, the slowest took {slowest:?}");
         });
         let mut old = web.sidecar.hot_restart();
-        // a name that only the new process can have brought into use
+        // Only the new process can have resolved this name.
         web.vip("late.shop.mesh.");
         assert_eq!(old.wait_exit(SOON).code(), Some(0), "{}", old.tail());
         asking.store(false, Ordering::Relaxed);

@@ -3,11 +3,10 @@
 use causeway_test_mesh::{Mesh, SOON, is_measured, skip, wait_until, within};
 use std::time::{Duration, Instant};
 
-/// By how much a gateway may have grown after it looked at documents that changed nothing, in
-/// bytes.
+/// Maximum gateway memory growth after applying documents that change nothing, in bytes.
 const KEPT: u64 = 16 << 20;
 const SERVICES: usize = 3_000;
-/// How many services one token may name.
+/// Maximum number of services per token.
 const OF_A_TOKEN: usize = 32;
 
 /// A document for each service, as JSON.
@@ -19,7 +18,7 @@ fn documents(count: usize, kind: &str, spec: &str) -> String {
     format!("[{}]", (0..count).map(document).collect::<Vec<_>>().join(","))
 }
 
-/// Creates tokens for the services: one that no identity may serve is not exported.
+/// Creates tokens for the services. A service that no identity may serve is not exported.
 fn grant(mesh: &Mesh, context: &str, count: usize) {
     let services: Vec<String> = (0..count).map(|n| format!("s{n}.shop:80/http")).collect();
     for some in services.chunks(OF_A_TOKEN) {
@@ -30,7 +29,7 @@ fn grant(mesh: &Mesh, context: &str, count: usize) {
 }
 
 #[test]
-fn what_documents_needed_for_a_moment_is_given_back() {
+fn memory_used_to_apply_documents_is_released() {
     let mesh = Mesh::new("documents");
     let iad = mesh.cluster("iad").start();
     let path = |name: &str| mesh.path(name).display().to_string();
@@ -54,7 +53,7 @@ fn what_documents_needed_for_a_moment_is_given_back() {
     std::fs::write(&many, documents(SERVICES, "Service", r#"{"ports":["80/http"]}"#)).unwrap();
     apply(&many).ok();
     let before = resident();
-    // what is printed can be applied
+    // The output of `get` can be applied again.
     std::fs::write(&all, mesh.ok(&["get", "all", "-o", "yaml", "--context", iad.name()])).unwrap();
     let again = apply(&all).ok();
     assert_eq!(again.lines().filter(|line| line.ends_with("unchanged")).count(), SERVICES);

@@ -6,14 +6,14 @@ use rustix::process::Signal;
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-/// What `/ready` and `/live` answer; nothing if nobody does.
+/// The status codes of `/ready` and `/live`, or `None` if either request fails.
 fn health(sidecar: &Sidecar) -> Option<(u16, u16)> {
     let [ready, live] = ["/ready", "/live"].map(|path| get(sidecar.telemetry(), path));
     Some((ready.ok()?.status, live.ok()?.status))
 }
 
 #[test]
-fn a_caller_that_stops_takes_nothing_new_waits_for_what_is_open_and_cuts_the_rest() {
+fn draining_client_refuses_new_connections_and_aborts_after_grace() {
     const GRACE: Duration = Duration::from_secs(3);
     let mesh = Mesh::new("drain-caller");
     let iad = mesh.cluster("iad").start();
@@ -50,7 +50,7 @@ fn a_caller_that_stops_takes_nothing_new_waits_for_what_is_open_and_cuts_the_res
 }
 
 #[test]
-fn a_called_one_that_stops_says_so_to_gateways_and_callers_and_finishes_what_is_open() {
+fn draining_server_notifies_peers_and_finishes_open_connections() {
     let mesh = Mesh::new("drain-called");
     let iad = mesh.cluster("iad").start();
     let service = Service::echo();
@@ -67,7 +67,7 @@ fn a_called_one_that_stops_says_so_to_gateways_and_callers_and_finishes_what_is_
     let carried = |peer: &Sidecar| {
         peer.scrape().sum("causeway_sidecar_connections_open", "direction=\"inbound\"")
     };
-    // as many as it takes until both have one
+    // Open connections until both sidecars have one.
     let mut open = Vec::new();
     wait_until(SOON, "both are called", || {
         open.push(echoing(addr));
@@ -98,7 +98,7 @@ fn a_called_one_that_stops_says_so_to_gateways_and_callers_and_finishes_what_is_
 }
 
 #[test]
-fn an_application_may_call_others_until_its_callers_have_their_answers() {
+fn outbound_connections_work_while_inbound_connections_drain() {
     let mesh = Mesh::new("drain-calls");
     let iad = mesh.cluster("iad").start();
     let service = Service::echo();
@@ -120,7 +120,7 @@ fn an_application_may_call_others_until_its_callers_have_their_answers() {
 }
 
 #[test]
-fn a_called_one_that_stops_cuts_what_is_left_after_its_grace() {
+fn draining_server_aborts_connections_after_the_grace_period() {
     const GRACE: Duration = Duration::from_secs(2);
     let mesh = Mesh::new("drain-cut");
     let iad = mesh.cluster("iad").start();
@@ -138,7 +138,7 @@ fn a_called_one_that_stops_cuts_what_is_left_after_its_grace() {
     assert!(lasted >= GRACE && lasted < GRACE + Duration::from_secs(2), "{lasted:?}");
     assert_eq!(pay.process.wait_exit(SOON).code(), Some(0), "{}", pay.process.tail());
     assert!(!pay.process.log().contains("tasks are still running"), "{}", pay.process.tail());
-    // both ends say that it was cut
+    // Both ends log the aborted connection.
     let told = web.process.wait_access("the cut", |record| record["reason"] != "done");
     let cut = pay.process.wait_access("the cut", |record| record["reason"] != "done");
     println!("after {lasted:?}: {}, {}", told["reason"], cut["reason"]);
@@ -172,7 +172,7 @@ fn a_sidecar_may_start_before_its_gateways_and_its_application() {
         assert!(said.contains("attached to the cluster"), "{said}");
     }
     let addr = web.addr("payments.shop:80");
-    // the application of the caller is there already: what it says waits
+    // The client application is already running, so its connection has to wait.
     let early = TcpStream::connect(addr).unwrap();
     early.set_read_timeout(Some(SOON)).unwrap();
     iad.gateways[0].restart();

@@ -6,25 +6,22 @@ use causeway_test_mesh::{Behavior, SOON, is_measured, skip, wait_until};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// Time from one connection to the next.
+/// Interval between connections.
 const EVERY: Duration = Duration::from_millis(10);
 /// How long a failing endpoint may get connections.
 const OUT: Duration = Duration::from_secs(1);
-/// For how long it is watched then.
+/// How long the endpoint is observed after `OUT`.
 const WATCHED: Duration = Duration::from_millis(1500);
-/// How many connections show meanwhile that it is not well yet: it is left alone for half a second,
-/// then one, then two.
+/// Maximum trial connections during `WATCHED`. Ejections last 0.5 s, then 1 s, then 2 s.
 const TRIALS: u64 = 2;
-/// What a single connection may take, if its endpoint is not to blame: the promise is kept by other
-/// endpoints.
+/// Maximum duration of a connection. Healthy endpoints keep it within this limit.
 const QUICK: Duration = Duration::from_secs(1);
-/// How often an endpoint may break connections before it is left alone, and what may be on its way
-/// to it then.
+/// Connections that may fail before the endpoint is ejected, plus those in flight at that time.
 const BREAKS: usize = 3 + 4;
-/// With debugging of the choice, so that the log names who is ejected.
+/// Enables the balancer's debug log, which names ejected endpoints.
 const LOG: &str = "info,causeway_sidecar::balance=debug";
 
-/// Who is named as ejected in the last part of the client's log.
+/// The endpoints that `log` reports as ejected.
 fn ejected(log: &str) -> BTreeSet<String> {
     let lines = log.lines().filter(|line| line.contains("ejected an endpoint"));
     let target = |line: &str| {
@@ -34,7 +31,7 @@ fn ejected(log: &str) -> BTreeSet<String> {
     lines.map(target).collect()
 }
 
-/// Lets one of ten endpoints fail with `mood`, and returns the connections that failed.
+/// Makes one of ten endpoints fail with `mood`, and returns the failed connections.
 #[track_caller]
 fn fails(ten: &mut TenEndpoints, at: usize, mood: Behavior) -> Vec<String> {
     let name = format!("phx-{at}");
@@ -86,7 +83,7 @@ fn fails(ten: &mut TenEndpoints, at: usize, mood: Behavior) -> Vec<String> {
     assert!(ejections >= 1.0, "nobody was ejected");
     let late = between(&calls, failing + OUT, recovered);
     let mut others = counts(late.iter().copied());
-    // one that showed that it is well again may have begun before
+    // A successful trial connection may have started before the recovery.
     others.remove(&name);
     assert_eq!(others.len(), 9, "the nine others go on: {others:?}");
     let slow: Vec<_> = calls.iter().filter(|call| call.took > QUICK).collect();
@@ -101,10 +98,10 @@ fn a_failing_endpoint_is_out_within_a_second_and_back_when_it_is_well() {
         return skip(name, "it measures: set CAUSEWAY_SLOW=1");
     }
     let mut ten = TenEndpoints::start("ejections", LOG);
-    // where nobody listens, another endpoint gets the connection
+    // A refused connection is retried on another endpoint.
     let failed = fails(&mut ten, 1, Behavior::Refuses);
     assert_eq!(failed, Vec::<String>::new());
-    // what an application has heard is not said again to another one
+    // Data that reached an application is not replayed to another one.
     for (at, mood) in [(2, Behavior::Resets), (3, Behavior::HangsUp), (4, Behavior::Closes)] {
         let failed = fails(&mut ten, at, mood);
         assert!(failed.len() <= BREAKS + usize::try_from(TRIALS).unwrap(), "{mood:?}: {failed:?}");

@@ -10,8 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Publishes the keys of `signer` over HTTPS. The certificate of the server's CA is in the file
-/// that is returned.
+/// Serves the keys of `signer` over HTTPS. Returns the server and the path of its CA certificate.
 fn publish(mesh: &Mesh, signer: &Kubernetes) -> (Service, PathBuf) {
     let now = SystemTime::now();
     let ca = ClusterCa::create(&"login.example".parse().unwrap(), now).unwrap();
@@ -26,7 +25,7 @@ fn publish(mesh: &Mesh, signer: &Kubernetes) -> (Service, PathBuf) {
         if stream.read(&mut [0; 4096])? > 0 {
             stream.write_all(answer.as_bytes())?;
         }
-        // whoever has read it hangs up
+        // Wait for the client to close the connection.
         stream.read(&mut [0]).map(drop)
     });
     let file = mesh.path("login-ca.pem");
@@ -34,7 +33,8 @@ fn publish(mesh: &Mesh, signer: &Kubernetes) -> (Service, PathBuf) {
     (server, file)
 }
 
-/// Lets the end user `ann` call `orders.shop`, by the word of the issuer with keys at `port`.
+/// Allows the end user `ann` to call `orders.shop`, with a JWT of the issuer whose keys are at
+/// `port`.
 fn let_ann(mesh: &Mesh, port: u16) {
     let text = format!(
         "apiVersion: causeway/v1\n\
@@ -50,7 +50,7 @@ fn let_ann(mesh: &Mesh, port: u16) {
 }
 
 #[test]
-fn the_keys_of_end_users_come_from_their_issuer() {
+fn jwt_keys_are_fetched_from_the_issuer() {
     let mesh = Mesh::new("end-users");
     let iad = mesh.cluster("iad").start();
     let login = Kubernetes::new("one");

@@ -17,13 +17,13 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// In which time a dead sidecar's streams are reset, and nobody is led to it any more; counted with
+/// Time limit to reset a dead sidecar's streams and remove it from discovery. Strict with
 /// `CAUSEWAY_SLOW=1`.
 const GONE: Duration = Duration::from_secs(2);
-/// Longer than gateways take to find one that is away, shorter than a connection may be idle.
+/// Duration of the outage: longer than gateway failure detection, shorter than the idle timeout.
 const AWAY: Duration = Duration::from_secs(6);
 
-/// A connection that is answered what it says.
+/// A connection to an echo server.
 struct EchoStream(TcpStream);
 
 impl EchoStream {
@@ -51,7 +51,7 @@ impl EchoStream {
 }
 
 #[test]
-fn without_any_gateway_of_a_cluster_its_own_traffic_goes_on_and_the_rest_waits_for_them() {
+fn without_gateways_local_traffic_continues_and_remote_traffic_waits() {
     let mesh = Mesh::new("no-gateways");
     let (mut iad, phx) = mesh.pair(2);
     let (near, far) = (Service::echo(), Service::echo());
@@ -118,7 +118,7 @@ fn without_any_gateway_of_a_cluster_its_own_traffic_goes_on_and_the_rest_waits_f
 }
 
 #[test]
-fn the_streams_of_a_sidecar_that_is_killed_are_reset_and_every_gateway_forgets_it() {
+fn killed_sidecar_has_its_streams_reset_and_leaves_discovery() {
     let mesh = Mesh::new("sidecar-kill");
     let (iad, phx) = mesh.pair(2);
     let service = Service::echo();
@@ -129,12 +129,12 @@ fn the_streams_of_a_sidecar_that_is_killed_are_reset_and_every_gateway_forgets_i
     for context in contexts {
         mesh.wait_offer(context, "far.shop", "phx", 1);
     }
-    // over gateways, and straight
+    // One client goes through gateways, the other connects directly.
     let callers =
         [&iad, &phx].map(|cluster| mesh.sidecar(cluster, "caller").listen("far.shop:9").start());
     let mut talks = callers.each_ref().map(|caller| EchoStream::begin(caller.addr("far.shop:9")));
 
-    // beside other tests, and not optimised, the last look of the command line alone takes its time
+    // In a debug build on shared cores, the last CLI poll alone takes significant time.
     let limit = within(GONE);
     killed.process.kill();
     let began = Instant::now();

@@ -20,7 +20,7 @@ fn an_admin_api_on_every_address_is_reached_at_the_advertised_one() {
 }
 
 #[test]
-fn a_second_first_start_behind_the_address_of_a_cluster_is_refused() {
+fn bootstrap_at_the_address_of_an_existing_cluster_is_refused() {
     let mesh = Mesh::new("first-start-again");
     let iad = mesh.cluster("iad").start();
     let mut args = mesh.gateway_args("iad", loopback());
@@ -32,9 +32,9 @@ fn a_second_first_start_behind_the_address_of_a_cluster_is_refused() {
 }
 
 #[test]
-fn where_contexts_cannot_be_written_the_data_directory_has_one() {
+fn unwritable_context_directory_falls_back_to_the_data_directory() {
     let mesh = Mesh::new("read-only");
-    // in the place of the folder; not even root can write below a file
+    // Put a file where the directory belongs. Even root cannot write below a file.
     fs::write(mesh.path("contexts"), "").unwrap();
     let gateway = mesh.process("iad", &mesh.gateway_args("iad", loopback()));
     gateway.wait_log("the gateway is ready");

@@ -7,10 +7,9 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 const SERVICE: &str = "echo.test:80";
-/// For longer than this the cluster's other gateways would vouch for the sidecars of a gateway that
-/// died.
+/// Longer than the other gateways of a cluster keep the sidecars of a dead gateway.
 const ORPHANED: Duration = Duration::from_secs(7);
-/// What no gateway may have had to say of another one of its cluster, or of a linked one.
+/// Errors that must not appear in any gateway's log.
 const REFUSALS: [&str; 6] = [
     "wrong-role",
     "wrong-identity",
@@ -20,7 +19,7 @@ const REFUSALS: [&str; 6] = [
     "panicked",
 ];
 
-/// One connection through the mesh, to an application that says back what it is told.
+/// One connection through the mesh to an echo server.
 struct Echo {
     stream: TcpStream,
     said: u32,
@@ -34,7 +33,7 @@ impl Echo {
         Self { stream, said: 0 }
     }
 
-    /// Says something and hears it.
+    /// Sends a counter and verifies the echo.
     fn speak(&mut self) {
         self.said += 1;
         let mut heard = [0; 4];
@@ -51,7 +50,7 @@ impl Echo {
     }
 }
 
-/// What the cluster's first gateway says of its forwarder.
+/// The forwarder's row in the gateway list of the cluster's first gateway.
 fn forwarder_row(mesh: &Mesh, cluster: &Cluster) -> Value {
     let gateways = mesh.json(&["gateways", "--context", cluster.name()]);
     let mut rows = gateways.as_array().unwrap().iter().filter(|row| row["role"] == "forwarder");
@@ -63,7 +62,7 @@ fn forwarded(cluster: &Cluster, index: usize) -> f64 {
 }
 
 #[test]
-fn a_stream_outlives_the_gateway_that_signs_and_goes_on_over_the_forwarder() {
+fn stream_continues_over_the_forwarder_when_the_gateway_dies() {
     let mesh = Mesh::new("forwarder");
     let mut iad = mesh.cluster("iad").start();
     iad.add_forwarder();
@@ -87,14 +86,15 @@ fn a_stream_outlives_the_gateway_that_signs_and_goes_on_over_the_forwarder() {
     let mut echo = Echo::new(client.addr(SERVICE));
     echo.speak_for(Duration::from_millis(500));
 
-    // the only gateway that signs: what is left is the forwarder
+    // Kill the only signing gateway, which leaves only the forwarder.
     iad.gateways[0].process.kill();
     let before = forwarded(&iad, 1);
     echo.speak_for(ORPHANED);
     assert!(forwarded(&iad, 1) > before, "the forwarder carried nothing");
     Echo::new(client.addr(SERVICE)).speak();
 
-    // back, with the registry and its key; then the forwarder dies, and comes back with its SVID
+    // The gateway restarts with its registry and key. Then the forwarder is killed and restarts
+    // with its SVID.
     iad.gateways[0].restart();
     iad.gateways[0].wait_ready();
     wait_until(SOON, "the forwarder is seen again", || forwarder_row(&mesh, &iad)["alive"] == true);

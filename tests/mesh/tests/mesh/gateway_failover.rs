@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 #[test]
-fn a_killed_gateway_breaks_nothing_and_the_learner_goes_on_serving() {
+fn killed_gateway_fails_no_request_and_the_learner_keeps_serving() {
     let mesh = Mesh::new("gateway-kill");
     let (mut iad, mut phx) = mesh.pair(2);
     let service = Service::http("payments");
@@ -18,13 +18,13 @@ fn a_killed_gateway_breaks_nothing_and_the_learner_goes_on_serving() {
     let traffic = Traffic::start(web.addr("payments.shop:80"));
     traffic.wait_progress(50);
 
-    // the voters of both clusters
+    // Kill the voters of both clusters.
     phx.gateways[0].process.kill();
     traffic.wait_progress(200);
     iad.gateways[0].process.kill();
     traffic.wait_progress(200);
 
-    // discovery goes on at the learners, and says what dies and what comes
+    // The learners still serve discovery, and report endpoints that die or appear.
     mesh.wait_offer("iad-2", "payments.shop", "phx", 1);
     mesh.wait_offer("phx-2", "payments.shop", "phx", 1);
     for args in [
@@ -39,14 +39,14 @@ fn a_killed_gateway_breaks_nothing_and_the_learner_goes_on_serving() {
     pay.process.kill();
     mesh.wait_offer("phx-2", "payments.shop", "phx", 0);
     mesh.wait_offer("iad-2", "payments.shop", "phx", 0);
-    // an identity that is on disk needs no registry
+    // A sidecar with a stored identity starts without the registry.
     pay.restart();
     pay.wait_ready();
     mesh.wait_offer("iad-2", "payments.shop", "phx", 1);
     let traffic = Traffic::start(web.addr("payments.shop:80"));
     traffic.wait_progress(50);
 
-    // the voters come back with what they had, and changes are taken again
+    // The voters restart with their data, and writes succeed again.
     for cluster in [&mut phx, &mut iad] {
         cluster.gateways[0].restart();
         cluster.gateways[0].wait_ready();
@@ -55,13 +55,13 @@ fn a_killed_gateway_breaks_nothing_and_the_learner_goes_on_serving() {
         mesh.run(&["token", "create", "--service", "a.b:80", "--context", "phx-2"]).code == Some(0)
     });
     traffic.wait_progress(50);
-    // the learners
+    // Kill the learners.
     phx.gateways[1].process.kill();
     iad.gateways[1].process.kill();
     traffic.wait_progress(200);
     let failures = traffic.end();
     assert!(failures.is_empty(), "{} failures: {failures:?}", failures.len());
-    // that one is away is said once, not at each heartbeat
+    // A lost gateway is logged once, not at each heartbeat.
     let voter = &iad.gateways[0].process;
     wait_until(SOON, "the voter says that the learner is away", || {
         voter.log().contains("lost the connection to a gateway of this cluster")
@@ -70,7 +70,7 @@ fn a_killed_gateway_breaks_nothing_and_the_learner_goes_on_serving() {
 }
 
 #[test]
-fn a_gateway_that_hangs_is_passed_by() {
+fn hung_gateway_is_bypassed() {
     let mesh = Mesh::new("gateway-hang");
     let (iad, phx) = mesh.pair(2);
     let service = Service::http("payments");
@@ -91,7 +91,7 @@ fn a_gateway_that_hangs_is_passed_by() {
 }
 
 #[test]
-fn a_gateway_that_is_told_to_stop_drains_and_exits_0() {
+fn terminated_gateway_drains_and_exits_0() {
     let mesh = Mesh::new("gateway-drain");
     let (mut iad, phx) = mesh.pair(2);
     let service = Service::http("payments");
@@ -111,7 +111,7 @@ fn a_gateway_that_is_told_to_stop_drains_and_exits_0() {
     for process in [&pay.process, &iad.gateways[1].process] {
         assert!(!process.log().contains("tasks are still running"), "{}", process.tail());
     }
-    // a goodbye is believed at once
+    // Deregistration takes effect immediately.
     let began = Instant::now();
     mesh.wait_offer("iad", "payments.shop", "phx", 0);
     assert!(began.elapsed() < within(Duration::from_secs(5)), "{:?}", began.elapsed());

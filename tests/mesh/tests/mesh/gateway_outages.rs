@@ -15,25 +15,24 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// What a connection or a flow says at a time, in bytes.
+/// Size of each message, in bytes.
 const SIZE: usize = 600;
-/// How long it then says nothing.
+/// Pause between messages.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long a flow waits for an answer: what is lost stays lost.
+/// How long a flow waits for a reply. Lost datagrams are not resent.
 const ANSWER: Duration = Duration::from_millis(500);
 
-/// Connections, and flows: what two cores do with binaries that are not optimised, and beside other
-/// tests.
+/// Numbers of connections and flows that a debug build handles on two shared cores.
 const FEW: (usize, usize) = (100, 20);
 /// The same with `CAUSEWAY_SLOW=1`.
 const MANY: (usize, usize) = (1_000, 200);
 
-/// One connection or flow, as others see it.
+/// Progress of one connection or flow.
 #[derive(Default)]
 struct EchoStats {
-    /// How often it heard what it had said.
+    /// Number of echoes received.
     answers: AtomicU64,
-    /// The longest time until it did, in microseconds.
+    /// Longest round trip, in microseconds.
     slowest: AtomicU64,
 }
 
@@ -80,11 +79,11 @@ impl LongLivedLoad {
         Self { runtime, stop, seen, streams, flows }
     }
 
-    /// Waits until each of them has said something from now on, and heard it.
+    /// Waits until every connection and flow has completed a new round trip.
     #[track_caller]
     fn wait_progress(&self, what: &str) {
         let answers = || self.seen.iter().map(|seen| seen.answers.load(Ordering::Relaxed));
-        // the first answer may be to what was said before
+        // The first reply may belong to an earlier message.
         let goals: Vec<u64> = answers().map(|count| count + 2).collect();
         let behind = || answers().zip(&goals).filter(|(count, goal)| count < goal).count();
         let ended = || {
@@ -97,13 +96,14 @@ impl LongLivedLoad {
         });
     }
 
-    /// The longest that a connection or a flow waited for an answer since this was last asked.
+    /// The longest round trip since the last call.
     fn slowest(&self) -> Duration {
         let slowest = self.seen.iter().map(|seen| seen.slowest.swap(0, Ordering::Relaxed));
         Duration::from_micros(slowest.max().unwrap_or(0))
     }
 
-    /// Ends them, and says how many bytes the connections carried each way; panics if one broke.
+    /// Stops the load and returns the TCP bytes sent in each direction. Panics if a connection or
+    /// flow failed.
     #[track_caller]
     fn assert_no_failures(self) -> u64 {
         self.stop.send_replace(true);
@@ -125,7 +125,7 @@ impl LongLivedLoad {
     }
 }
 
-/// What number `id` says after `said` bytes.
+/// The payload that client `id` sends at byte offset `said`.
 fn words(id: u64, said: u64) -> Vec<u8> {
     let mut state = id.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ said;
     let mut next = || {
@@ -172,7 +172,7 @@ async fn flow(addr: SocketAddr, EchoClient { id, seen, stop }: EchoClient) -> io
         let answer = async {
             loop {
                 let length = socket.recv(&mut heard).await?;
-                // an earlier one may have come late
+                // Skip late replies to earlier datagrams.
                 if heard[..length] == words[..] {
                     return io::Result::Ok(());
                 }
@@ -196,7 +196,7 @@ pub(crate) fn echo_datagrams() -> SocketAddr {
         loop {
             match socket.recv_from(&mut buffer) {
                 Ok((length, from)) => drop(socket.send_to(&buffer[..length], from)),
-                // what was sent to a flow that has ended is refused
+                // A reply to a closed flow is refused.
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
                 Err(error) => panic!("an application cannot receive: {error}"),
             }
@@ -205,7 +205,7 @@ pub(crate) fn echo_datagrams() -> SocketAddr {
     addr
 }
 
-/// How many connections of `sidecar` ended otherwise than they should.
+/// How many connections of `sidecar` ended abnormally.
 fn broken(sidecar: &Sidecar) -> f64 {
     let scrape = sidecar.scrape();
     let outcomes = |reason| scrape.sum("causeway_sidecar_outcomes_total", reason);
@@ -213,7 +213,7 @@ fn broken(sidecar: &Sidecar) -> f64 {
 }
 
 #[test]
-fn gateways_that_are_killed_one_after_another_break_no_connection_and_no_flow() {
+fn killing_gateways_in_turn_breaks_no_connection_or_flow() {
     raise_nofile().unwrap();
     let slow = is_measured();
     let (streams, flows) = if slow { MANY } else { FEW };
@@ -241,7 +241,8 @@ fn gateways_that_are_killed_one_after_another_break_no_connection_and_no_flow() 
         "{streams} connections and {flows} flows, the slowest answer before: {:?}",
         talks.slowest()
     );
-    // an application that cannot accept so many at once was asked again
+    // Connections may have been retried at startup, if the application could not accept them all at
+    // once.
     let before = (broken(&web), broken(&pay));
 
     for cluster in [&mut iad, &mut phx] {
@@ -251,7 +252,7 @@ fn gateways_that_are_killed_one_after_another_break_no_connection_and_no_flow() 
             talks.wait_progress(&format!("{name} is killed"));
             let slowest = talks.slowest();
             println!("{name} killed: the slowest answer took {slowest:?}");
-            // beside other tests, and not optimised, the cores are away for a while
+            // A debug build on shared cores can stall for a while.
             let most = within(SLOWEST);
             assert!(slowest < most, "{name} killed: an answer took {slowest:?}");
             gateway.restart();

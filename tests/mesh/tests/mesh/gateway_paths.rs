@@ -8,14 +8,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long both sides may take to name the same verdict: 3 s, and a second for the commands that
-/// ask.
+/// Time limit for both sides to report the same status: 3 s, plus 1 s for the CLI queries.
 const NAMED: Duration = Duration::from_secs(4);
-/// The longest datagram.
+/// Maximum datagram size.
 const DATAGRAM: usize = 65_536;
 
-/// The address at which a gateway is reached by its peers: what comes from `through.0` goes to
-/// `through.1`, and everything else to `target`. Its threads last as long as the test's process.
+/// Starts a UDP proxy in front of a gateway and returns its address. Datagrams from `through.0` go
+/// to `through.1`, all others to `target`. Its threads run until the process exits.
 fn fork(target: SocketAddr, through: (Ipv4Addr, SocketAddr)) -> SocketAddr {
     let listen = Arc::new(UdpSocket::bind((loopback(), 7443)).unwrap());
     let addr = listen.local_addr().unwrap();
@@ -32,7 +31,7 @@ fn fork(target: SocketAddr, through: (Ipv4Addr, SocketAddr)) -> SocketAddr {
                 std::thread::spawn(move || {
                     let mut datagram = vec![0; DATAGRAM];
                     loop {
-                        // a refused port is no end
+                        // Ignore "connection refused" errors.
                         if let Ok(len) = back.recv(&mut datagram) {
                             let _ = listen.send_to(&datagram[..len], from);
                         }
@@ -46,20 +45,20 @@ fn fork(target: SocketAddr, through: (Ipv4Addr, SocketAddr)) -> SocketAddr {
     addr
 }
 
-/// What gateway `at` of a cluster says of the linked cluster's gateway `of`.
+/// What the gateway of `context` reports about gateway `of` in cluster `peer`.
 fn pair(mesh: &Mesh, context: &str, peer: &str, of: &str) -> Value {
     let link = mesh.json(&["link", "show", peer, "--context", context]);
     let gateways = link["gateways"].as_array().unwrap();
     gateways.iter().find(|gateway| gateway["node"] == *of).cloned().unwrap_or(Value::Null)
 }
 
-/// Two clusters of two gateways each. What the first gateways send each other passes relays, one
-/// for each address that is called.
+/// Two clusters of two gateways each. Traffic between the first gateways passes through relays, one
+/// per dialed address.
 struct SplitPaths {
     mesh: Mesh,
     iad: Cluster,
     phx: Cluster,
-    /// To phx's first gateway, and to iad's.
+    /// The relays to the first gateways of phx and iad.
     relays: [Relay; 2],
     nodes: [String; 2],
 }
@@ -103,7 +102,7 @@ impl SplitPaths {
         forked
     }
 
-    /// What the two first gateways say of each other.
+    /// The status that each of the two first gateways reports for the other.
     fn pairs(&self) -> [Value; 2] {
         [
             pair(&self.mesh, "iad", "phx", &self.nodes[1]),
@@ -111,7 +110,7 @@ impl SplitPaths {
         ]
     }
 
-    /// What iad's first gateway sends phx's is lost with `impairment`.
+    /// Impairs traffic from iad's first gateway to phx's.
     fn impair(&self, impairment: Impairment) {
         self.relays[0].set(Direction::Forward, impairment);
         self.relays[1].set(Direction::Back, impairment);
@@ -119,7 +118,7 @@ impl SplitPaths {
 }
 
 #[test]
-fn both_sides_name_the_direction_that_is_lost() {
+fn both_sides_report_the_failed_direction() {
     let forked = SplitPaths::start("one-way");
     let [here, there] = &forked.nodes;
     let lost = format!("one-way: iad/{here} -> phx/{there} is lost");
@@ -157,7 +156,7 @@ fn both_sides_name_the_direction_that_is_lost() {
     let scrape = forked.iad.gateways[0].scrape();
     assert!(scrape.text().lines().any(|line| line == up), "{}", scrape.text());
 
-    // its connections are given up, and the verdict stays
+    // The pair's connections time out, and its status stays the same.
     wait_until(SOON, "the control connection is given up", || {
         forked.pairs().iter().all(|pair| pair["control"] == false)
     });
@@ -178,7 +177,7 @@ fn both_sides_name_the_direction_that_is_lost() {
 }
 
 #[test]
-fn no_packet_takes_a_link_of_which_all_pairs_lose_one_direction() {
+fn link_goes_down_when_all_pairs_lose_one_direction() {
     let mesh = Mesh::new("one-way-all");
     let mut relays = Vec::new();
     let [iad, phx] = ["iad", "phx"].map(|name| {
@@ -201,7 +200,7 @@ fn no_packet_takes_a_link_of_which_all_pairs_lose_one_direction() {
     wait_until(SOON, "the pair is up at both ends", || {
         look().iter().all(|pair| pair["verdict"] == "up")
     });
-    // what iad sends is lost, whoever called
+    // Drop everything that iad sends, whichever side dialed.
     relays[1].set(Direction::Forward, Impairment::CUT);
     relays[0].set(Direction::Back, Impairment::CUT);
     let cut = Instant::now();
@@ -231,8 +230,8 @@ fn no_packet_takes_a_link_of_which_all_pairs_lose_one_direction() {
     });
 }
 
-/// The pairs of both clusters' gateways that have a control connection, by the contexts of those
-/// that are asked.
+/// The gateway pairs that are up with a control connection, as reported by the gateways at
+/// `places`.
 fn standing(
     mesh: &Mesh,
     cluster: &Cluster,
@@ -257,7 +256,7 @@ fn independent(pairs: &BTreeSet<(usize, String)>) -> bool {
 }
 
 #[test]
-fn independent_pairs_stand_and_are_restored() {
+fn independent_pairs_are_established_and_restored() {
     let mesh = Mesh::new("pairs");
     let (iad, mut phx) = mesh.pair(3);
     let all = [0, 1, 2];
@@ -266,7 +265,7 @@ fn independent_pairs_stand_and_are_restored() {
         independent(&pairs)
             && all.iter().all(|place| pairs.iter().filter(|pair| pair.0 == *place).count() >= 2)
     });
-    // one that is not needed for the registry of phx
+    // Kill a gateway that phx's registry does not need.
     let gone = phx.gateways[2].node();
     phx.gateways[2].process.kill();
     let (pairs, took) = wait_for(SOON, "the others took its place", || {

@@ -11,7 +11,7 @@ const CHECK: &str = "[[health]]\nservice = \"pool.test\"\nkind = \"http\"\npath 
     interval = \"100ms\"\nunhealthy-threshold = 3\nhealthy-threshold = 2\n";
 
 #[test]
-fn an_endpoint_whose_checks_fail_is_left_alone_while_there_is_another() {
+fn unhealthy_endpoint_is_avoided_while_a_healthy_one_exists() {
     let mesh = Mesh::new("health");
     let iad = mesh.cluster("iad").start();
     let config = mesh.path("health.toml");

@@ -17,7 +17,7 @@ fn a_sidecar_is_replaced_and_no_connection_is_refused() {
     let (first, connecting) = (echoing(addr), ConnectionLoad::start(addr, 4));
     connecting.wait_progress(100);
 
-    // the caller's sidecar: what is open goes on in the old process while the new one accepts
+    // Client sidecar: the old process keeps its open connections while the new one accepts.
     let mut old = web.hot_restart();
     connecting.wait_progress(100);
     echo(&first).unwrap();
@@ -26,7 +26,7 @@ fn a_sidecar_is_replaced_and_no_connection_is_refused() {
     assert_eq!(old.wait_exit(SOON).code(), Some(0), "{}", old.tail());
     assert!(!web.process.log().contains("could not hand over"), "{}", web.process.tail());
 
-    // and the called one's, twice, so that a successor hands over too
+    // Server sidecar: restart twice, so that a process that took over also hands over.
     for _ in 0..2 {
         let mut old = pay.hot_restart();
         connecting.wait_progress(200);
@@ -34,7 +34,7 @@ fn a_sidecar_is_replaced_and_no_connection_is_refused() {
     }
     connecting.wait_progress(100);
     connecting.assert_no_failures();
-    // the state directory is the new process' alone
+    // The new process holds the state directory exclusively.
     let error =
         mesh.run(&["sidecar", "--state-dir", pay.state_dir.to_str().unwrap(), "--no-handover"]);
     error.refused(&["is in use by process", &pay.process.pid().to_string()]);
@@ -43,7 +43,7 @@ fn a_sidecar_is_replaced_and_no_connection_is_refused() {
 }
 
 #[test]
-fn a_successor_that_dies_leaves_everything_as_it_was() {
+fn old_process_continues_if_the_new_one_dies() {
     let mesh = Mesh::new("no-succession");
     let mut iad = mesh.cluster("iad").start();
     let service = Service::echo();
@@ -51,7 +51,7 @@ fn a_successor_that_dies_leaves_everything_as_it_was() {
     let mut web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
     let addr = web.addr("payments.shop:80");
     wait_until(SOON, "the first connection", || echoes(addr));
-    // without a gateway no successor gets ready
+    // Without a gateway, the new process cannot become ready.
     iad.gateways[0].process.kill();
     let stream = echoing(addr);
     for attempt in 0..2 {
@@ -80,7 +80,7 @@ fn a_successor_that_dies_leaves_everything_as_it_was() {
 }
 
 #[test]
-fn a_drain_of_one_peer_after_the_other_fails_no_connection() {
+fn rolling_drain_of_endpoints_fails_no_connection() {
     let mesh = Mesh::new("rolling");
     let iad = mesh.cluster("iad").start();
     let service = Service::echo();
@@ -109,7 +109,7 @@ fn a_drain_of_one_peer_after_the_other_fails_no_connection() {
 }
 
 #[test]
-fn an_application_that_stops_listening_is_out_within_a_second_and_comes_back() {
+fn application_that_stops_listening_is_ejected_and_later_restored() {
     let mesh = Mesh::new("passive-health");
     let iad = mesh.cluster("iad").start();
     let good = Service::echo();
@@ -125,7 +125,7 @@ fn an_application_that_stops_listening_is_out_within_a_second_and_comes_back() {
         flaky.scrape().sum("causeway_sidecar_outcomes_total", labels)
     };
     drop(stops);
-    // refused ones are tried elsewhere, so none fails
+    // Refused connections are retried on another endpoint, so none fails.
     let connecting = ConnectionLoad::start(addr, 4);
     wait_until(SOON, "a connection is refused", || refused() > 0.0);
     let healthy = || {
@@ -138,7 +138,7 @@ fn an_application_that_stops_listening_is_out_within_a_second_and_comes_back() {
     let before = refused();
     connecting.wait_progress(200);
     assert_eq!(refused(), before, "callers are not sent there any more");
-    // it listens: a second service on the very port
+    // Listen on the same port again.
     let listener = TcpListener::bind(bad).unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {

@@ -12,9 +12,9 @@ pub(crate) const SLOW: Duration = Duration::from_secs(2);
 /// How long `/steady` takes.
 const STEADY: Duration = Duration::from_millis(5);
 
-/// An application. It answers with its tag, the request line and the fields; `/fail` fails always,
-/// `/flaky` every second time, `/slow` is slow, and `/lame` is so at `v1-a`. The one that is called
-/// `bad` fails every second time at `/half`, and takes ten times as long as others at `/late`.
+/// An HTTP server that responds with its tag, the request line and the headers. `/fail` always
+/// fails, `/flaky` fails every second request, `/slow` is slow, and `/lame` is slow on `v1-a`. The
+/// server tagged `bad` fails every second request to `/half` and is ten times slower at `/late`.
 pub(crate) struct Web {
     service: Service,
     asked: Arc<Mutex<BTreeMap<String, usize>>>,
@@ -56,7 +56,7 @@ impl Web {
                 };
                 let status = if fails { "503 Service Unavailable" } else { "200 OK" };
                 let body = format!("{tag}\n{line}\n{}", fields.join("\n"));
-                // in one piece, or the second one waits for the acknowledgement of the first
+                // Use one write. A second one would wait for the ACK of the first.
                 let head = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n", body.len());
                 writer.write_all((head + &body).as_bytes())?;
             }
@@ -69,18 +69,18 @@ impl Web {
         self.service.addr()
     }
 
-    /// How often it was asked for `path`.
+    /// The number of requests received for `path`.
     pub(crate) fn asked(&self, path: &str) -> usize {
         self.asked.lock().unwrap().get(path).copied().unwrap_or_default()
     }
 
-    /// Forgets what it was asked.
+    /// Resets the request counts.
     pub(crate) fn forget(&self) {
         self.asked.lock().unwrap().clear();
     }
 }
 
-/// The first line of a message and its fields; nothing at the end.
+/// Reads the start line and headers of a message. Returns `None` at EOF.
 fn head(reader: &mut impl BufRead) -> io::Result<Option<(String, Vec<String>)>> {
     let mut lines = Vec::new();
     loop {
@@ -112,7 +112,7 @@ fn skip_body(reader: &mut impl Read, fields: &[String]) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -121,17 +121,17 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// The value of a field, empty without one.
+    /// The value of a header, or an empty string if it is missing.
     pub(crate) fn field(&self, name: &str) -> &str {
         value(&self.fields, name)
     }
 
-    /// Why the mesh answered, if it did.
+    /// The reason, if the mesh generated the response.
     pub(crate) fn reason(&self) -> &str {
         self.field("causeway-reason")
     }
 
-    /// Who answered.
+    /// The tag of the server that responded.
     pub(crate) fn tag(&self) -> String {
         self.body.lines().next().unwrap_or_default().to_owned()
     }
@@ -150,7 +150,7 @@ impl Client {
         Self { reader: BufReader::new(stream) }
     }
 
-    /// The answer to `METHOD PATH` with `fields`.
+    /// Sends `METHOD PATH` with the headers `fields` and returns the response.
     pub(crate) fn ask(&mut self, line: &str, fields: &[(&str, &str)]) -> Answer {
         let fields: String =
             fields.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();

@@ -7,18 +7,16 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 const PORT: &str = "pool.test:80";
-/// Time from one connection to the next.
+/// Interval between connections.
 const EVERY: Duration = Duration::from_millis(20);
-/// How long an attempt takes while there are others to try, and what is added to that where others
-/// use the cores.
+/// The attempt timeout while other endpoints remain, and the slack allowed on shared cores.
 const ATTEMPT: Duration = Duration::from_secs(1);
 const SLACK: Duration = Duration::from_millis(800);
-/// How many connections show then that it is not well yet: after half a second, one more, and two
-/// more.
+/// Trial connections to the ejected endpoint: after 0.5 s, another 1 s, and another 2 s.
 const TRIALS: usize = 3;
 
 #[test]
-fn an_application_that_hangs_fails_nobody_and_is_out_after_one_attempt() {
+fn hung_application_is_ejected_after_one_attempt_without_failures() {
     let mesh = Mesh::new("hangs");
     let iad = mesh.cluster("iad").start();
     let mut endpoints = Endpoint::start(&mesh, &iad, PORT, 3, |builder| builder);
@@ -52,7 +50,7 @@ fn an_application_that_hangs_fails_nobody_and_is_out_after_one_attempt() {
 }
 
 #[test]
-fn the_only_application_gets_all_the_time_there_is_and_then_its_callers_are_told() {
+fn only_endpoint_gets_the_full_connect_timeout() {
     const LIMIT: Duration = Duration::from_millis(1500);
     let mesh = Mesh::new("hangs-alone");
     let iad = mesh.cluster("iad").start();
@@ -70,7 +68,7 @@ fn the_only_application_gets_all_the_time_there_is_and_then_its_callers_are_told
     let took = began.elapsed();
     assert!(took + EVERY >= LIMIT && took < within(LIMIT + SLACK), "{took:?}: {error}");
     let record = web.process.wait_access("the end", |record| record["reason"] != "done");
-    // the one who waits and the one who tries have the same deadline
+    // The client and server sidecars have the same deadline, so either may report it first.
     let reason = record["reason"].as_str().unwrap();
     assert!(["connect-timeout", "deadline-exceeded"].contains(&reason), "{record}");
     endpoints[0].application.is(Behavior::HEALTHY);

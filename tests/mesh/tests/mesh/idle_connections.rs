@@ -13,31 +13,30 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-/// The file in which the application of these tests says where it listens, by this variable.
+/// Environment variable that names the file to which the application writes its address.
 const APPLICATION: &str = "CAUSEWAY_TEST_APPLICATION";
-/// How many connections are made at once.
+/// Number of concurrent connection attempts.
 const AT_ONCE: usize = 32;
-/// How long all of them may take together.
+/// Timeout for opening all connections.
 const ALL: Duration = Duration::from_secs(300);
-/// What sidecars, the test and its application may have open besides connections.
+/// File descriptors that each process may need besides those for connections.
 const SPARE: u64 = 500;
 
-/// How many connections, and what they may cost.
+/// Connection counts and memory limits.
 struct Measure {
     idle: usize,
-    /// Bytes for each at each sidecar.
+    /// Bytes per idle connection in each sidecar.
     each: u64,
     warm_up: usize,
     sequential: usize,
-    /// What all that are over may cost a sidecar together, in bytes.
+    /// Total sidecar growth allowed after all connections have closed, in bytes.
     grown: u64,
 }
 
-/// With binaries that are not optimised, beside other tests; a few connections say little about
-/// one.
+/// For debug builds on shared cores. With few connections, the cost per connection is imprecise.
 const SMALL: Measure =
     Measure { idle: 400, each: 20 << 10, warm_up: 300, sequential: 600, grown: 3 << 20 };
-/// With `CAUSEWAY_SLOW=1`, for optimised binaries.
+/// With `CAUSEWAY_SLOW=1`, for optimized binaries.
 const LARGE: Measure =
     Measure { idle: 10_000, each: 8 << 10, warm_up: 5_000, sequential: 50_000, grown: 2 << 20 };
 
@@ -51,8 +50,8 @@ fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-/// Not a test: the application of the tests below, in a process of its own, because the descriptors
-/// of its connections are as many as those of the test.
+/// Not a test: the echo server for the tests below. It runs in its own process because it needs as
+/// many descriptors as the test.
 #[test]
 #[ignore = "the application of other tests"]
 fn application() {
@@ -78,7 +77,7 @@ fn application() {
     });
 }
 
-/// A caller and who it calls, which reach each other directly.
+/// A client sidecar and a server sidecar that connect directly.
 struct Pair {
     web: Sidecar,
     pay: Sidecar,
@@ -104,7 +103,7 @@ impl Pair {
         let iad = mesh.cluster("iad").start();
         let limits = limits.to_str().unwrap();
         let pay = mesh.sidecar(&iad, "pay").serve("payments.shop:80", at.parse().unwrap());
-        // which is less than they need: they raise it
+        // The soft limit is too low, so the sidecars must raise it.
         let pay = pay.flag("--config", limits).descriptors("-Sn 256").start();
         let web = mesh.sidecar(&iad, "web").listen("payments.shop:80");
         let web = web.flag("--config", limits).descriptors("-Sn 256").start();
@@ -119,7 +118,7 @@ impl Pair {
         [(&self.web, "outbound"), (&self.pay, "inbound")]
     }
 
-    /// Waits until both carry `count` connections.
+    /// Waits until both sidecars have `count` open connections.
     #[track_caller]
     fn wait_open(&self, count: usize) {
         for (sidecar, direction) in self.sidecars() {
@@ -143,7 +142,7 @@ impl Pair {
     }
 }
 
-/// Makes `count` connections and says something on each.
+/// Opens `count` connections and verifies an echo on each.
 async fn connect(addr: SocketAddr, count: usize) -> Vec<TcpStream> {
     let (mut open, mut made, mut making) = (Vec::with_capacity(count), 0, JoinSet::new());
     while open.len() < count {
@@ -169,7 +168,7 @@ async fn echo(tcp: &mut TcpStream) {
     assert_eq!(&heard, b"ping");
 }
 
-/// Makes `count` connections, one after the other.
+/// Opens and closes `count` connections sequentially.
 async fn one_after_another(addr: SocketAddr, count: usize) {
     for _ in 0..count {
         let mut tcp = echoing(addr).await;
@@ -178,7 +177,8 @@ async fn one_after_another(addr: SocketAddr, count: usize) {
     }
 }
 
-/// Whether so many connections can be made here, with what that would need otherwise.
+/// Whether the descriptor limit allows `idle` connections. If not, reports that the test is
+/// skipped.
 fn room_for(name: &str, idle: usize) -> bool {
     raise_nofile().unwrap();
     let (limit, wanted) =
@@ -226,7 +226,7 @@ fn an_idle_connection_costs_little_memory() {
             measure.idle
         );
     }
-    // they are alive, and none was lost
+    // All connections still work.
     runtime.block_on(async {
         for tcp in &mut open {
             echo(tcp).await;
@@ -237,7 +237,7 @@ fn an_idle_connection_costs_little_memory() {
 }
 
 #[test]
-fn connections_that_are_over_leave_nothing_behind() {
+fn closed_connections_leak_no_memory_or_descriptors() {
     let measure = Measure::usual();
     let (pair, runtime) = (Pair::start("over"), runtime());
     wait_until(SOON, "the first connection", || crate::traffic::echoes(pair.addr()));
@@ -248,7 +248,7 @@ fn connections_that_are_over_leave_nothing_behind() {
     runtime.block_on(one_after_another(pair.addr(), measure.sequential));
     println!("{} connections, one after the other, in {:?}", measure.sequential, began.elapsed());
     pair.wait_open(0);
-    // a scrape is a connection, too: of each sidecar at most one is still open
+    // A scrape is a connection too. At most one per sidecar is still open.
     let left =
         || pair.descriptors().into_iter().zip(descriptors).all(|(now, before)| now <= before + 1);
     wait_until(SOON, "all descriptors are closed", left);

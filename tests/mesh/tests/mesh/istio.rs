@@ -1,5 +1,5 @@
-//! Objects of Istio, converted and applied: requests get the responses that Istio's documentation
-//! describes.
+//! Converts and applies Istio objects, and checks that requests get the responses that Istio
+//! documents.
 
 use crate::http_fixtures::{Answer, Client, Web};
 use crate::kubernetes::{ISSUER, Kubernetes, claims};
@@ -7,9 +7,8 @@ use causeway_test_mesh::{Cluster, Mesh, SOON, Sidecar, wait_until};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Who sends a request, to which service, which one, with which headers, and the response: its
-/// status, and what is in its `location`, its headers or its body, which says which version got
-/// what.
+/// Caller, service, request line, headers, expected status, and text expected in the response's
+/// `location`, `x-rule` or body. The body shows which version received which request.
 type Row = (
     &'static str,
     &'static str,
@@ -22,7 +21,8 @@ type Row = (
 const V1: &str = "v1\n";
 const V2: &str = "v2\n";
 
-/// The requests for each example. Before it is applied the first of them gets another response.
+/// The requests for each example. The first one gets a different response until the example is
+/// applied.
 const EXAMPLES: &[(&str, &[Row])] = &[
     (
         "user",
@@ -36,18 +36,18 @@ const EXAMPLES: &[(&str, &[Row])] = &[
         "paths",
         &[
             ("web", "orders", "GET /old/catalog", &[], 301, "http://www.example.com/catalog"),
-            // the first rule is for testers, whatever the others say
+            // The first rule matches testers and takes precedence.
             ("web", "orders", "GET /old/catalog", &[("x-tester", "1")], 200, V2),
             ("web", "orders", "GET /v1/a", &[("x-tester", "1")], 200, "GET /v1/a"),
             ("web", "orders", "GET /v1/a?b=c", &[], 200, "v1\nGET /a?b=c "),
-            // the prefix ends with a slash
+            // The prefix ends with a slash.
             ("web", "orders", "GET /v1", &[], 200, "v1\nGET /v1 "),
             ("web", "orders", "GET /catalog/a", &[], 200, V2),
             ("web", "orders", "GET /CATALOGUE", &[], 200, V2),
             ("web", "orders", "GET /items/12", &[], 200, V2),
             ("web", "orders", "POST /items/12", &[], 200, V1),
             ("web", "orders", "GET /items/12/a", &[], 200, V1),
-            // a prefix is of letters, not of segments
+            // Prefixes match characters, not path segments.
             ("web", "orders", "GET /searches?beta=true", &[], 200, V2),
             ("web", "orders", "GET /search/a?beta=true", &[], 200, V2),
             ("web", "orders", "GET /search/a?beta=false", &[], 200, V1),
@@ -73,7 +73,7 @@ const EXAMPLES: &[(&str, &[Row])] = &[
         "limits",
         &[
             ("web", "orders", "GET /quick", &[], 504, ""),
-            // every second request to it fails, and is tried again
+            // Every second request fails and is retried.
             ("web", "orders", "GET /flaky", &[], 200, V1),
         ],
     ),
@@ -144,7 +144,7 @@ impl Shop {
         Client::new(sidecar.addr(&format!("{service}.shop:80"))).ask(line, fields)
     }
 
-    /// Whether a request gets the response that the row has.
+    /// Whether the row's request gets the expected response.
     fn holds(&self, (caller, service, line, fields, status, part): &Row) -> bool {
         let answer = self.ask(caller, service, line, fields);
         let rule = format!("x-rule: {}", answer.field("x-rule"));
@@ -154,7 +154,7 @@ impl Shop {
                 .any(|text| text.contains(part))
     }
 
-    /// Converts and applies what `text` has, and returns the file with the documents.
+    /// Converts and applies `text`, and returns the path of the converted documents.
     fn apply(&self, name: &str, text: &str) -> String {
         let [from, to] = ["istio", "causeway"]
             .map(|kind| self.mesh.path(&format!("{name}-{kind}.yaml")).display().to_string());
@@ -181,7 +181,7 @@ fn example(name: &str) -> String {
 }
 
 #[test]
-fn converted_objects_do_what_those_of_istio_do() {
+fn converted_objects_behave_as_in_istio() {
     let (shop, apps) = Shop::start();
     for service in SERVICES {
         wait_until(SOON, "the services answer", || {
@@ -196,7 +196,7 @@ fn converted_objects_do_what_those_of_istio_do() {
         }
         assert!(rows.iter().all(|row| shop.holds(row)), "{name}");
         if *name == "limits" {
-            // one is under way, one waits, and the others are refused
+            // One request is active, one is queued, and the others are refused.
             let statuses = std::thread::scope(|scope| {
                 let all = [(); 4]
                     .map(|()| scope.spawn(|| shop.ask("web", "orders", "GET /slow", &[]).status));
@@ -208,7 +208,7 @@ fn converted_objects_do_what_those_of_istio_do() {
         wait_until(SOON, &format!("{name} is gone"), || !shop.holds(&rows[0]));
     }
 
-    // a fifth goes to the new version
+    // A fifth of the requests go to the new version.
     apps.iter().for_each(Web::forget);
     let weights = shop.apply("weights", &example("weights"));
     wait_until(SOON, "the new version gets requests", || {
@@ -218,7 +218,7 @@ fn converted_objects_do_what_those_of_istio_do() {
     assert!((8..=12).contains(&new), "{new} of 50");
     shop.delete(&weights);
 
-    // end users, whose tokens another server signs
+    // End users with tokens from an external issuer.
     let login = Kubernetes::new("one");
     let keys = format!("jwks: '{}'", login.jwks());
     let users = example("users")

@@ -6,9 +6,9 @@ use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long connections may live over a link that is no more.
+/// How long connections may survive the removal of their link.
 const REVOKED: Duration = Duration::from_secs(5);
-/// How long what is paused may be used.
+/// Time limit for a pause to take effect.
 const AT_ONCE: Duration = Duration::from_secs(2);
 
 /// Two linked clusters whose sidecars call each other.
@@ -18,7 +18,7 @@ struct LinkedClusters {
     phx: Cluster,
     _iad: Cluster,
     _services: [Service; 2],
-    // the last: the logs are in its folder
+    // Dropped last, because its directory holds the logs.
     mesh: Mesh,
 }
 
@@ -66,11 +66,11 @@ impl LinkedClusters {
 }
 
 #[test]
-fn a_paused_link_shares_nothing_and_keeps_what_stands() {
+fn paused_link_withdraws_imports_and_keeps_open_connections() {
     let both = LinkedClusters::start("link-pause");
     let mesh = &both.mesh;
     let open = both.addrs().map(echoing);
-    // the one that pauses, and the one that is told
+    // Pause from each side in turn.
     for (at, to) in [("iad", "phx"), ("phx", "iad")] {
         let said = mesh.ok(&["link", "pause", to, "--context", at]);
         assert!(said.contains("paused"), "{said}");
@@ -107,7 +107,7 @@ fn a_paused_link_shares_nothing_and_keeps_what_stands() {
 }
 
 #[test]
-fn a_link_that_was_removed_while_the_other_side_was_away_is_of_no_use_to_it() {
+fn link_removed_while_the_peer_is_down_stays_unusable() {
     let mut both = LinkedClusters::start("link-remove-away");
     let [to_phx, _from_phx] = both.addrs().map(echoing);
     both.phx.gateways[0].process.kill();
@@ -121,7 +121,7 @@ fn a_link_that_was_removed_while_the_other_side_was_away_is_of_no_use_to_it() {
     for addr in both.addrs() {
         assert!(!echoes(addr), "a call over a removed link");
     }
-    // nobody tells it: it sees a link that does not work, and can remove it
+    // phx was not notified. It sees a link that is not up, and can remove it.
     let links = both.links("phx");
     assert!(links.iter().all(|link| link["state"] != "up"), "{links:?}");
     both.mesh.ok(&["link", "remove", "iad", "--context", "phx"]);

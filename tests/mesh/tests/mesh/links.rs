@@ -6,11 +6,11 @@ use causeway_wire::join_token::LinkToken;
 use std::io::Read;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// How long a removed link may still carry anything.
+/// How long a removed link may still forward traffic.
 const REMOVED: Duration = Duration::from_secs(5);
 
 #[test]
-fn a_link_token_that_does_not_fit_is_refused() {
+fn invalid_link_tokens_are_refused() {
     let mesh = Mesh::new("link-tokens");
     let clusters = ["iad", "phx", "fra"].map(|name| mesh.cluster(name).start());
     let invite = |flags: &[&str]| {
@@ -56,7 +56,7 @@ fn a_link_token_that_does_not_fit_is_refused() {
 }
 
 #[test]
-fn two_clusters_with_one_id_or_trust_domain_are_not_linked() {
+fn clusters_with_the_same_id_or_trust_domain_cannot_link() {
     let mesh = Mesh::new("link-clash");
     let _iad = mesh
         .cluster("iad")
@@ -167,7 +167,7 @@ fn a_removed_link_carries_nothing_in_either_direction() {
     }
     let services = mesh.json(&["services", "--context", "iad"]);
     assert!(!services.to_string().contains("payments.shop"), "{services}");
-    // the other side is told, and keeps nothing of it either
+    // The other side is notified and removes the link too.
     wait_until(SOON, "phx has no link", || {
         mesh.json(&["link", "list", "--context", "phx"]).as_array().unwrap().is_empty()
     });
@@ -176,14 +176,14 @@ fn a_removed_link_carries_nothing_in_either_direction() {
         mesh.run(&["link", "remove", to, "--context", at]).refused(&["link-unknown", to]);
     }
 
-    // both can begin anew
+    // The clusters can be linked again.
     mesh.link(&phx, &iad);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
     wait_until(SOON, "calls work over the new link", || echoes(addrs[0]));
 }
 
 #[test]
-fn an_export_that_is_taken_back_ends_its_streams() {
+fn unexport_closes_open_streams() {
     let mesh = Mesh::new("unexport");
     let (iad, phx) = mesh.pair(1);
     let payments = Service::echo();

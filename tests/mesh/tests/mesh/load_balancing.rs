@@ -47,7 +47,7 @@ fn load_is_spread_and_a_dead_endpoint_is_replaced() {
 
     servers[1].process.kill();
     let killed = Instant::now();
-    // for a moment requests may be lost with the endpoint, but none may hang
+    // Requests may fail briefly after the kill, but none may hang.
     while killed.elapsed() < GONE {
         let began = Instant::now();
         let answer = get(addr, "/").map(|answer| answer.text());
@@ -66,8 +66,7 @@ fn load_is_spread_and_a_dead_endpoint_is_replaced() {
     mesh.wait_offer("iad", "pool.test", "phx", ENDPOINTS as u64 - 1);
     mesh.wait_offer("phx", "pool.test", "phx", ENDPOINTS as u64 - 1);
 
-    // it comes back with the identity on its disk, though its token has no uses left, and gets its
-    // share again
+    // Its token is used up, but it restarts with its stored identity and receives requests again.
     servers[1].restart();
     servers[1].wait_ready();
     mesh.wait_offer("iad", "pool.test", "phx", ENDPOINTS as u64);

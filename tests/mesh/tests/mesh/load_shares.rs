@@ -14,16 +14,15 @@ use std::time::{Duration, Instant};
 pub(crate) const SERVICE: &str = "pool.test";
 pub(crate) const PORT: &str = "pool.test:80";
 const ENDPOINTS: usize = 10;
-/// How many connections the equal endpoints get, with binaries that are not optimised and beside
-/// other tests.
+/// Total connections to the equal endpoints, for debug builds on shared cores.
 const CONNECTIONS: usize = 1_500;
 /// The same with `CAUSEWAY_SLOW=1`.
 const ALL_CONNECTIONS: usize = 10_000;
-/// The busiest of equal endpoints gets so many times what the idlest gets at most.
+/// Maximum ratio of the busiest endpoint's connections to the least busy one's.
 const SPREAD: f64 = 1.2;
-/// In which time a slow endpoint is found.
+/// Time limit to detect a slow endpoint.
 const FOUND: Duration = Duration::from_secs(5);
-/// What it gets then at most.
+/// Maximum share of a slow endpoint after detection.
 const SLOW_SHARE: f64 = 0.05;
 
 /// One client and ten endpoints, in two clusters of two gateways each.
@@ -31,12 +30,13 @@ pub(crate) struct TenEndpoints {
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) client: Sidecar,
     _clusters: [Cluster; 2],
-    // the last: the logs are in its folder
+    // Dropped last, because its directory holds the logs.
     _mesh: Mesh,
 }
 
 impl TenEndpoints {
-    /// Starts them, and waits until each endpoint has answered. `log` is the client's log filter.
+    /// Starts everything and waits until each endpoint has responded. `log` is the client's log
+    /// filter.
     #[track_caller]
     pub(crate) fn start(name: &str, log: &str) -> Self {
         let mesh = Mesh::new(name);
@@ -60,7 +60,7 @@ impl TenEndpoints {
 }
 
 #[test]
-fn equal_endpoints_get_equally_many_connections() {
+fn equal_endpoints_get_equal_shares() {
     let connections = if is_measured() { ALL_CONNECTIONS } else { CONNECTIONS };
     let ten = TenEndpoints::start("shares", "info");
     let began = Instant::now();
@@ -109,12 +109,12 @@ fn an_endpoint_that_is_ten_times_slower_gets_little() {
         "the slow one got {before} in the first {FOUND:?}, then {share:.4} of all: {counts:?}"
     );
     assert!(share < SLOW_SHARE, "{share:.4} of {counts:?}");
-    // the nine others share the rest
+    // The other nine share the rest.
     let others = counts.iter().filter(|(name, _)| *name != "phx-3").map(|(_, count)| *count);
     let (most, least) = (others.clone().max().unwrap(), others.min().unwrap());
     assert!(most as f64 <= least as f64 * 2.0, "{counts:?}");
 
-    // well again, it gets its share back
+    // After recovery, the endpoint regains its share.
     ten.endpoints[3].application.is(Behavior::Answers(usual));
     let healed = Instant::now();
     wait_until(SOON, "the endpoint that is quick again gets its share", || {

@@ -12,26 +12,25 @@ use std::time::Instant;
 
 const SERVICE: &str = "pool.test";
 const PORT: &str = "pool.test:80";
-/// How many endpoints there are in each zone.
+/// Endpoints per zone.
 const IN_ZONE: usize = 2;
-/// How many endpoints there are where they are many: a sidecar is told of 16.
+/// More endpoints than the subset of 16 that a sidecar receives.
 const MANY: usize = 18;
-/// How often a client is started at most until all of them have answered it; each start gets
-/// others.
+/// Maximum client starts until every endpoint has responded. Each start gets a different subset.
 const STARTS: usize = 10;
 
-/// A client in another zone than the gateway; the first endpoints are in the client's zone, the
-/// others in the gateway's.
+/// A client outside the gateway's zone. The first endpoints are in the client's zone, the others in
+/// the gateway's.
 struct Zones {
     endpoints: Vec<Endpoint>,
     client: Sidecar,
     _cluster: Cluster,
-    // the last: the logs are in its folder
+    // Dropped last, because its directory holds the logs.
     mesh: Mesh,
 }
 
 impl Zones {
-    /// `balance` is the table of that name of the client's configuration.
+    /// `balance` is the content of the client's `[balance]` table.
     #[track_caller]
     fn start(name: &str, balance: &str) -> Self {
         let mesh = Mesh::new(name);
@@ -57,7 +56,8 @@ impl Zones {
         self.client.addr(PORT)
     }
 
-    /// What part of so many calls the client's own zone answers. None of them may fail.
+    /// Sends `calls` requests and returns the share served by the client's zone. Panics if one
+    /// fails.
     #[track_caller]
     fn near(&self, calls: usize) -> f64 {
         let began = Instant::now();
@@ -69,17 +69,17 @@ impl Zones {
         near as f64 / calls.len() as f64
     }
 
-    /// How many connections the gateway's zone has taken.
+    /// How many connections the endpoints in the gateway's zone have accepted.
     fn far(&self) -> u64 {
         self.endpoints[IN_ZONE..].iter().map(|endpoint| endpoint.application.taken()).sum()
     }
 }
 
 #[test]
-fn the_own_zone_goes_first_and_what_it_cannot_take_goes_to_the_next() {
+fn local_zone_is_preferred_and_spills_over_when_unhealthy() {
     let mut zones = Zones::start("zones", "return-time = \"1s\"");
     assert!(zones.near(100).eq(&1.0));
-    // half of it is less than the usual healthy-share of 70 %: 5/7 stay
+    // 50% healthy is below the default `healthy-share` of 70%, so 5/7 of the traffic stays local.
     zones.endpoints[0].application.is(Behavior::Refuses);
     assert!(zones.near(20) > 0.0);
     zones.mesh.wait_offer("iad", SERVICE, "iad", 2 * IN_ZONE as u64 - 1);
@@ -96,7 +96,7 @@ fn the_own_zone_goes_first_and_what_it_cannot_take_goes_to_the_next() {
 }
 
 #[test]
-fn a_zone_with_too_many_open_connections_shares_new_ones() {
+fn saturated_zone_spills_over_new_connections() {
     let zones = Zones::start("saturated", "spill-in-flight = 5\nreturn-time = \"1s\"");
     assert!(zones.near(20).eq(&1.0));
     let mut open = Vec::new();
@@ -108,7 +108,7 @@ fn a_zone_with_too_many_open_connections_shares_new_ones() {
         open.push(TcpStream::connect(zones.addr()).unwrap());
     }
     wait_until(SOON, "all of them are delivered", || taken(&zones) == before + open.len() as u64);
-    // one that is slow to answer may be given up for another
+    // A slow attempt may be abandoned for another endpoint.
     let most = if is_measured() { 0 } else { IN_ZONE as u64 };
     assert!(zones.far() <= most, "there was room: {}", zones.far());
     wait_until(SOON, "others are delivered in the next zone", || {
@@ -121,7 +121,7 @@ fn a_zone_with_too_many_open_connections_shares_new_ones() {
 }
 
 #[test]
-fn of_more_endpoints_than_a_sidecar_is_told_all_get_connections() {
+fn endpoint_subsets_cover_all_endpoints() {
     let mesh = Mesh::new("many");
     let (iad, phx) = mesh.pair(1);
     let _endpoints = Endpoint::start(&mesh, &phx, PORT, MANY, |builder| builder);

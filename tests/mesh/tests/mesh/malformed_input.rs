@@ -12,7 +12,7 @@ use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How much memory garbage may cost for good, in bytes.
+/// Maximum permanent memory growth, in bytes.
 const GROWTH: u64 = 6 << 20;
 const SEED: u64 = 20_261_123;
 
@@ -22,7 +22,7 @@ fn random(rng: &mut StdRng, len: usize) -> Vec<u8> {
     bytes
 }
 
-/// Datagrams that are almost something: random bytes with the first ones of a packet or a probe.
+/// A random datagram that may start like a QUIC packet or a probe.
 fn datagram(rng: &mut StdRng) -> Vec<u8> {
     let len = match rng.random_range(0..8) {
         0 => rng.random_range(0..8),
@@ -53,7 +53,7 @@ fn udp_round(rng: &mut StdRng, ports: &[SocketAddr]) {
     for &addr in ports {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         for _ in 0..500 {
-            // a full queue is the receiver's to bear
+            // Drops at a full queue are acceptable.
             let _ = socket.send_to(&datagram(rng), addr);
         }
     }
@@ -64,7 +64,7 @@ fn tcp_round(rng: &mut StdRng, ports: &[SocketAddr]) {
     long.resize(1 << 20, b'x');
     let mut many = b"GET / HTTP/1.1\r\n".to_vec();
     (0..5000).for_each(|n| many.extend_from_slice(format!("X-{n}: y\r\n").as_bytes()));
-    // a TLS record of a client hello that announces more than it has, and one of the largest length
+    // A truncated TLS ClientHello whose record and message both declare the maximum length.
     let mut hello = vec![0x16, 3, 1, 0xff, 0xff, 1, 0xff, 0xff, 0xff];
     hello.extend(random(rng, 300));
     let inputs = [
@@ -84,18 +84,18 @@ fn tcp_round(rng: &mut StdRng, ports: &[SocketAddr]) {
             let mut stream = TcpStream::connect(addr).unwrap();
             stream.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
             stream.set_write_timeout(Some(Duration::from_secs(2))).unwrap();
-            // whether it is heard out is up to the other side
+            // The server may close the connection before it has read everything.
             let _ = stream.write_all(input);
             let _ = stream.read(&mut [0; 4096]);
         }
-        // connections that say nothing and stay, more than the server keeps
+        // More idle connections than the server keeps.
         let idle: Vec<_> = (0..200).map(|_| TcpStream::connect(addr).unwrap()).collect();
         drop(idle);
     }
 }
 
-/// What is said on streams: frames that announce too much or too little, of every kind, cut, and
-/// plain noise.
+/// Stream payloads: frames with wrong lengths, frames of every kind with random bodies, truncated
+/// frames, and noise.
 fn messages(rng: &mut StdRng) -> Vec<Vec<u8>> {
     let mut all = vec![
         vec![0xff; 16],
@@ -133,7 +133,7 @@ async fn control_round(
                 send.finish().ok()?;
                 recv.read_to_end(1 << 20).await.ok()
             };
-            // it may answer, refuse or close; what it may not do is leave us hanging for ever
+            // The gateway may reply, refuse or close. The timeout keeps the test from hanging.
             let _ = timeout(Duration::from_millis(500), talk).await;
             if let Ok(mut noise) = connection.open_uni().await {
                 let _ = timeout(Duration::from_millis(100), noise.write_all(&message)).await;
@@ -178,8 +178,7 @@ fn garbage_at_every_port_changes_nothing() {
         tcp_round(rng, &tcp);
         runtime.block_on(control_round(rng, gateway, &target, &speakers));
     };
-    // the first rounds fill what is filled once: buffers, the allocator's arenas, tables of bounded
-    // size
+    // Warm up buffers, allocator arenas and bounded tables.
     let before = gateway.scrape();
     round(&mut rng);
     round(&mut rng);
@@ -195,7 +194,7 @@ fn garbage_at_every_port_changes_nothing() {
         let grown = gateway.scrape().dropped(reason) - before.dropped(reason);
         assert!(grown > 0.0, "no drop of {reason} was counted\n{}", gateway.scrape().text());
     }
-    // the connections that were left behind are given up, and then everybody is served as before
+    // Once the abandoned connections time out, everything works as before.
     wait_until(SOON, "telemetry answers", || {
         get(gateway.telemetry(), "/ready").is_ok_and(|answer| answer.status == 200)
     });

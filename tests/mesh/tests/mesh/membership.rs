@@ -9,7 +9,7 @@ fn row(all: &[Value], node: &str) -> Option<Value> {
     all.iter().find(|row| row["node"] == node).cloned()
 }
 
-/// How many sidecars are attached to each of the cluster's gateways, as the one of `context` knows.
+/// The number of sidecars attached to each gateway, as reported by the gateway of `context`.
 fn attached(mesh: &Mesh, cluster: &Cluster, context: &str) -> Vec<u64> {
     let all = mesh.gateways(context);
     let of =
@@ -18,7 +18,7 @@ fn attached(mesh: &Mesh, cluster: &Cluster, context: &str) -> Vec<u64> {
 }
 
 #[test]
-fn a_drained_gateway_is_missed_by_nobody() {
+fn draining_a_gateway_fails_no_request() {
     let mesh = Mesh::new("drain");
     let mut iad = mesh.cluster("iad").gateways(3).start();
     let phx = mesh.cluster("phx").start();
@@ -40,7 +40,7 @@ fn a_drained_gateway_is_missed_by_nobody() {
         mesh.ok(&["export", service, "--context", from]);
         mesh.wait_offer(at, service, from, 1);
     }
-    // the leader, with sidecars: they choose their gateways themselves
+    // Drain the leader. Sidecars choose their own gateways, so start more until one attaches to it.
     let leader = iad.leader("iad");
     wait_until(SOON, "a sidecar is attached to the leader", || {
         let has = attached(&mesh, &iad, "iad")[leader] > 0;
@@ -57,7 +57,7 @@ fn a_drained_gateway_is_missed_by_nobody() {
     let go_on = |count: u64| traffic.iter().for_each(|traffic| traffic.wait_progress(count));
     go_on(30);
 
-    // through itself, and by the beginning of its id
+    // Drain it through its own admin API, by a prefix of its ID.
     let own = iad.gateways[leader].context.clone();
     let said = mesh.ok(&["gateways", "drain", &node[..12], "--context", &own]);
     assert!(said.contains(&node) && said.contains("is drained"), "{said}");
@@ -82,7 +82,8 @@ fn a_drained_gateway_is_missed_by_nobody() {
         let row = table.lines().find(|line| line.starts_with(&node)).unwrap_or_default();
         [" drained ", " yes "].iter().all(|word| row.contains(word))
     });
-    // of three gateways all have to vote: it may be elected again, and hands the lead over again
+    // With three gateways all remain voters, so it may be re-elected. It then transfers leadership
+    // again.
     wait_until(SOON, "another gateway leads", || iad.leader(&context) != leader);
     let sidecars = 2 + more.len() as u64 - 1;
     wait_until(SOON, "its sidecars are attached elsewhere", || {
@@ -101,7 +102,7 @@ fn a_drained_gateway_is_missed_by_nobody() {
     go_on(50);
     traffic.into_iter().for_each(Traffic::assert_no_failures);
 
-    // it is drained still when it comes back, and the last one in use cannot be
+    // It is still drained after a restart. The last active gateway cannot be drained.
     iad.gateways[leader].restart();
     iad.gateways[leader].wait_ready();
     assert_eq!(row(&mesh.gateways(&context), &node).unwrap()["draining"], true);
@@ -113,7 +114,7 @@ fn a_drained_gateway_is_missed_by_nobody() {
 }
 
 #[test]
-fn a_live_a_hung_and_a_dead_gateway_are_removed_for_good() {
+fn live_hung_and_dead_gateways_are_removed_permanently() {
     let mesh = Mesh::new("remove");
     let mut iad = mesh.cluster("iad").gateways(5).start();
     mesh.wait_voters("iad", 5);
@@ -152,7 +153,7 @@ fn a_live_a_hung_and_a_dead_gateway_are_removed_for_good() {
     remove(&iad.gateways[dead].node());
     gone(dead, &iad, 2, 1);
 
-    // what is on their disks is of no use, whether or not they ever heard of it
+    // Their stored data is unusable, whether or not they were notified of the removal.
     for at in [live, hung, dead] {
         let before = iad.gateways[at].process.log().matches("was removed").count();
         iad.gateways[at].restart();
@@ -162,7 +163,8 @@ fn a_live_a_hung_and_a_dead_gateway_are_removed_for_good() {
     }
     assert_eq!(mesh.gateways(&context).len(), 2);
 
-    // the only voter takes the registry with it, unless another one votes first
+    // Removing the only voter would lose the registry, so another gateway must become a voter
+    // first.
     let (last, rest) = (iad.gateways[leader].node(), iad.gateways[others[3]].context.clone());
     mesh.run(&["gateways", "remove", &last, "--context", &rest]).refused(&[
         "gateway-last-voter",

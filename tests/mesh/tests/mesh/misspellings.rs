@@ -7,7 +7,7 @@ use arguments::{ARGUMENTS, Argument};
 use causeway_test_mesh::{Mesh, Service};
 
 #[test]
-fn who_revokes_a_misspelled_name_is_told_which_one_was_meant() {
+fn revoke_suggests_the_closest_name() {
     let mesh = Mesh::new("misspelled-revoke");
     let _iad = mesh.cluster("iad").start();
     mesh.ok(&["token", "create", "--service", "web.shop:80", "--context", "iad"]);
@@ -16,7 +16,7 @@ fn who_revokes_a_misspelled_name_is_told_which_one_was_meant() {
 }
 
 #[test]
-fn every_command_tells_which_name_was_meant() {
+fn every_command_suggests_the_closest_name() {
     let mesh = Mesh::new("misspelled");
     let (iad, phx) = mesh.pair(1);
     let service = Service::http("orders");
@@ -44,7 +44,7 @@ fn every_command_tells_which_name_was_meant() {
         );
     }
 
-    // what was accepted says so to programs, too
+    // A command that succeeds includes the warning in its JSON output.
     let revoked = mesh.json(&["revoke", "shop/wbe", "--context", iad.name()]);
     assert_eq!(revoked[0]["warnings"][0]["reason"], "name-unknown", "{revoked}");
     let token = ["token", "create", "--service", "orders.shop:80", "--context", phx.name()];
@@ -54,6 +54,6 @@ fn every_command_tells_which_name_was_meant() {
         "{told}"
     );
     let created = mesh.json(&token);
-    // the first one has made the service in phx
+    // The first token created the service in phx, so there is no warning.
     assert!(created["token"].is_string() && created.get("warnings").is_none(), "{created}");
 }

@@ -8,16 +8,16 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// One request over a connection of its own.
+/// One request on its own connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) began: Instant,
     pub(crate) took: Duration,
-    /// Who answered, or why nobody did.
+    /// The name of the endpoint that responded, or the error.
     pub(crate) answer: Result<String, String>,
 }
 
-/// Requests that go on until they are told to stop.
+/// Sends requests until it is stopped.
 pub(crate) struct OpenLoopLoad {
     stop: Arc<AtomicBool>,
     calls: Arc<Mutex<Vec<Call>>>,
@@ -25,18 +25,18 @@ pub(crate) struct OpenLoopLoad {
 }
 
 impl OpenLoopLoad {
-    /// At each of `addrs` one begins after each `every`.
+    /// Starts a request to each of `addrs` at the interval `every`.
     pub(crate) fn start(addrs: &[SocketAddr], every: Duration) -> Self {
         let (stop, calls) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
         let threads = addrs.iter().zip(1..).map(|(&addr, number)| {
             let (stop, calls) = (stop.clone(), calls.clone());
-            // they do not all begin at the same moment
+            // Stagger the start times.
             let mut next = Instant::now() + every * number / u32::try_from(addrs.len()).unwrap();
             std::thread::spawn(move || {
                 let mut open = Vec::new();
                 while !stop.load(Ordering::Relaxed) {
                     std::thread::sleep(next.saturating_duration_since(Instant::now()));
-                    // what could not begin in time is not made up for
+                    // Skip missed ticks.
                     next = (next + every).max(Instant::now());
                     let calls = calls.clone();
                     open.push(std::thread::spawn(move || {
@@ -52,12 +52,12 @@ impl OpenLoopLoad {
         Self { stop, calls, threads }
     }
 
-    /// Those that ended until now.
+    /// The calls completed so far.
     pub(crate) fn so_far(&self) -> Vec<Call> {
         self.calls.lock().unwrap().clone()
     }
 
-    /// Ends it, and waits for those that are open.
+    /// Stops the load, waits for open calls, and returns all calls by start time.
     pub(crate) fn end(self) -> Vec<Call> {
         self.stop.store(true, Ordering::Relaxed);
         self.threads.into_iter().for_each(|thread| thread.join().unwrap());
@@ -82,12 +82,12 @@ pub(crate) fn in_turn(addr: SocketAddr, count: usize) -> Vec<Call> {
     (0..count).map(|_| call(addr)).collect()
 }
 
-/// The calls that began from `from` on, and before `until`.
+/// The calls that started in `from..until`.
 pub(crate) fn between(calls: &[Call], from: Instant, until: Instant) -> Vec<&Call> {
     calls.iter().filter(|call| call.began >= from && call.began < until).collect()
 }
 
-/// How many calls each of those who answered got.
+/// The number of successful calls per endpoint.
 pub(crate) fn counts<'a>(calls: impl IntoIterator<Item = &'a Call>) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for call in calls {
@@ -98,7 +98,7 @@ pub(crate) fn counts<'a>(calls: impl IntoIterator<Item = &'a Call>) -> BTreeMap<
     counts
 }
 
-/// What failed, with its place in time after `from`.
+/// Describes each failed call, with its start time relative to `from`.
 pub(crate) fn failures<'a>(
     calls: impl IntoIterator<Item = &'a Call>,
     from: Instant,

@@ -98,7 +98,7 @@ impl Member {
     }
 }
 
-/// What the peer answers to a stream for `service`.
+/// Opens a stream to `service` and returns the peer's reply.
 async fn ask(connection: &Connection, service: &str, port: u16) -> StreamAnswer {
     let (send, recv) = connection.open_bi().await.unwrap();
     let service = service.parse().unwrap();
@@ -117,7 +117,7 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 #[test]
-fn a_stream_is_judged_by_its_own_service_not_by_its_connection() {
+fn streams_are_authorized_per_service_not_per_connection() {
     let mesh = Mesh::new("unexported");
     let (iad, phx) = mesh.pair(1);
     let (open, hidden) = (Service::echo(), Service::echo());
@@ -140,10 +140,10 @@ fn a_stream_is_judged_by_its_own_service_not_by_its_connection() {
         assert_eq!(ask(&connection, "open.shop", 80).await, StreamAnswer::Accepted);
         assert_eq!(ask(&connection, "open.shop", 81).await, refused(CloseCode::PortUnknown));
         assert_eq!(ask(&connection, "hidden.shop", 81).await, refused(CloseCode::NotExported));
-        // nor is a linked cluster told which services there are
+        // A linked cluster cannot discover which services exist.
         assert_eq!(ask(&connection, "nobody.shop", 80).await, refused(CloseCode::NotExported));
 
-        // garbage ends its stream, not the connection
+        // Garbage closes its stream, not the connection.
         for garbage in [&[0xff; 600][..], &[0, 0, 0, 4, 0, 1, 2, 3], &[0, 0, 0x20, 0, 0, 2, 0, 1]] {
             let (mut send, mut recv) = connection.open_bi().await.unwrap();
             send.write_all(garbage).await.unwrap();
@@ -153,12 +153,12 @@ fn a_stream_is_judged_by_its_own_service_not_by_its_connection() {
         }
         assert_eq!(ask(&connection, "open.shop", 80).await, StreamAnswer::Accepted);
 
-        // a connection on which nobody says hello
+        // A connection without a hello times out.
         let silent = member.connect(&offer, &member.control.svid()).await;
         let end = timeout(SOON, silent.closed()).await.expect("it is closed");
         assert_eq!(close_reason(&end), "hello-timeout", "{end:?}");
 
-        // a gateway's identity opens no streams
+        // A gateway identity cannot open streams.
         let posing = member.connect(&offer, &gateway.svid).await;
         let end = timeout(SOON, posing.closed()).await.expect("it is closed");
         assert!(
@@ -173,7 +173,7 @@ fn a_stream_is_judged_by_its_own_service_not_by_its_connection() {
     assert_eq!(record["dst.service"], "hidden.shop", "{record}");
 }
 
-/// A socket that a gateway has admitted as that of an instance, as after a stolen key.
+/// A socket that a gateway has admitted as a workload's, as if its key were stolen.
 struct MisbehavingMember {
     socket: UdpSocket,
     gateway: SocketAddr,
@@ -183,7 +183,7 @@ struct MisbehavingMember {
 }
 
 impl MisbehavingMember {
-    /// Probes until the gateway has seen its cookie come back.
+    /// Sends probes until the gateway has received its cookie back.
     fn admitted(joined: &JoinedSidecar, gateway: &Gateway) -> Self {
         let attached = joined.attached();
         let socket = UdpSocket::bind((loopback(), 0)).unwrap();
@@ -212,7 +212,7 @@ impl MisbehavingMember {
         Self { socket, gateway: gateway.overlay(), cluster, workload: attached.workload, key }
     }
 
-    /// Sends a first flight to `to` that says it is from `from`.
+    /// Sends an Initial packet to `to` with the source ID `from`.
     fn initial(&self, to: Cid, from: Cid) {
         let mut packet = vec![0xc3, 0, 0, 0, 1, 20];
         packet.extend_from_slice(&to.0);
@@ -227,7 +227,8 @@ impl MisbehavingMember {
     }
 }
 
-/// Sends until the counter of `reason` has grown: a rate limit or a queue may take some of it.
+/// Sends until the drop counter for `reason` increases. A rate limit or a queue may drop some
+/// packets first.
 fn counted(gateway: &Gateway, reason: &str, send: impl Fn()) {
     let before = gateway.scrape().dropped(reason);
     wait_until(SOON, &format!("drops of {reason} are counted"), || {
@@ -250,13 +251,13 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
     let (cluster, key) = (rogue.cluster, rogue.key.clone());
     let victims = |nonce| key.encode(cluster, WorkloadId(target), nonce);
 
-    // it speaks as somebody else
+    // Spoofed source IDs.
     counted(gateway, "foreign-source-id", || rogue.initial(victims(1), victims(2)));
     let elsewhere = ClusterId::new(0xabcdef).unwrap();
     counted(gateway, "foreign-source-id", || {
         rogue.initial(victims(1), Cid::gateway(elsewhere, NodeId(1), 2))
     });
-    // it speaks to nobody
+    // Unknown destinations.
     counted(gateway, "unknown-workload", || {
         rogue.initial(rogue.key.encode(cluster, WorkloadId(!target), 1), rogue.own(2))
     });
@@ -269,13 +270,13 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
     counted(gateway, "unknown-cluster", || {
         rogue.initial(Cid::service(elsewhere, ServiceHandle(1), 1), rogue.own(2))
     });
-    // a service that the linked cluster does not export: refused there
+    // The linked cluster drops packets for a service that it does not export.
     let phx_id = StoredIdentity::from_gateway(&phx.gateways[0].data_dir).cluster.id;
     counted(&phx.gateways[0], "unknown-service", || {
         rogue.initial(Cid::service(phx_id, ServiceHandle(7), 1), rogue.own(2))
     });
 
-    // nobody speaks
+    // An unknown sender.
     let stranger = MisbehavingMember { socket: UdpSocket::bind((loopback(), 0)).unwrap(), ..rogue };
     counted(gateway, "unknown-source", || stranger.initial(victims(1), stranger.own(2)));
     for scope in [ProbeScope::Workload, ProbeScope::Sibling, ProbeScope::Link, ProbeScope::Direct] {
@@ -296,11 +297,11 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
             });
         }
     }
-    // a forged probe has no answer
+    // A forged probe gets no reply.
     stranger.socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     assert!(stranger.socket.recv(&mut [0; 64]).is_err(), "a forged probe was answered");
 
-    // and the victim has noticed nothing
+    // The victim is unaffected.
     let row = &mesh.json(&["workloads", "--context", "iad"])[0];
     assert_eq!(
         (row["id"].as_str(), row["health"].as_str()),

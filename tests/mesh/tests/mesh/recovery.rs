@@ -5,12 +5,12 @@ use serde_json::Value;
 use std::fs;
 use std::time::Duration;
 
-/// How soon a gateway says that its registry is missing: it does not wait the 30 s that a registry
-/// may take to arrive.
+/// Time limit to report a missing registry. The gateway must not wait the 30 s allowed for a
+/// registry to arrive.
 const AT_ONCE: Duration = Duration::from_secs(15);
 
 #[test]
-fn a_cluster_is_recovered_from_one_data_directory_with_the_command_that_it_prints() {
+fn printed_command_recovers_a_cluster_from_one_data_directory() {
     let mesh = Mesh::new("recovery");
     let mut iad = mesh.cluster("iad").gateways(3).start();
     mesh.wait_voters("iad", 3);
@@ -33,7 +33,7 @@ fn a_cluster_is_recovered_from_one_data_directory_with_the_command_that_it_print
         found.iter().any(lost).then_some(found)
     });
     let fixes: Vec<&str> = checks.iter().filter_map(|check| check["fix"].as_str()).collect();
-    // of the registry, of its voters, and of each gateway that is gone
+    // One each for the registry, its voters, and the two lost gateways.
     assert_eq!(fixes.iter().filter(|fix| fix.contains(&command)).count(), 4, "{fixes:#?}");
     assert!(!fixes.iter().any(|fix| fix.contains("gateways remove")), "{fixes:#?}");
 
@@ -52,7 +52,7 @@ fn a_cluster_is_recovered_from_one_data_directory_with_the_command_that_it_print
 }
 
 #[test]
-fn gateways_that_come_back_without_their_data_leave_a_quorum() {
+fn quorum_survives_gateways_that_restart_without_their_data() {
     let mesh = Mesh::new("no-volumes");
     let mut iad = mesh.cluster("iad").gateways(3).start();
     mesh.wait_voters("iad", 3);
@@ -68,7 +68,7 @@ fn gateways_that_come_back_without_their_data_leave_a_quorum() {
 }
 
 #[test]
-fn a_restart_without_a_quorum_tells_the_remedy_once() {
+fn restart_without_a_quorum_logs_the_remedy_once() {
     let mesh = Mesh::new("quorum-lost");
     let mut iad = mesh.cluster("iad").gateways(3).start();
     mesh.wait_voters("iad", 3);
@@ -80,7 +80,7 @@ fn a_restart_without_a_quorum_tells_the_remedy_once() {
     args.extend(["--context", &second.context, "--join", ""].map(str::to_owned));
     let alone = mesh.process("alone", &args);
     alone.wait_log("causeway gateways recover --data-dir");
-    // each waits for a leader for a while
+    // Each command waits a while for a leader.
     for _ in 0..2 {
         mesh.run(&["token", "create", "--context", &second.context]).refused(&["no-quorum"]);
     }
@@ -112,7 +112,7 @@ fn a_missing_registry_directory_is_reported_at_once() {
         gateway.restart();
         gateway.wait_ready();
     };
-    // the one that made the cluster, and one that joined it
+    // The gateway that created the cluster, and one that joined it.
     lose(&mut iad.gateways[0]);
     lose(&mut iad.gateways[1]);
 }

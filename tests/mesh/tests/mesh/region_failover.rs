@@ -9,34 +9,34 @@ use std::time::{Duration, Instant};
 const IAD: Ipv4Addr = Ipv4Addr::new(10, 233, 0, 1);
 const PHX: Ipv4Addr = Ipv4Addr::new(10, 233, 1, 2);
 const FRA: Ipv4Addr = Ipv4Addr::new(10, 233, 2, 2);
-/// What others send to `fra` goes there, and is late.
+/// The address of the relay that delays traffic to `fra`.
 const FRA_FAR: Ipv4Addr = Ipv4Addr::new(10, 233, 2, 6);
-/// How late, each way: `phx` is nearer.
+/// One-way delay to `fra`, which makes `phx` the nearer region.
 const FAR: Duration = Duration::from_millis(15);
 
 const SERVICE: &str = "pool.test";
 const PORT: &str = "pool.test:80";
 const ENDPOINTS: usize = 3;
 const CLIENTS: usize = 4;
-/// Time from one connection of a client to its next.
+/// Interval between the connections of one client.
 const EVERY: Duration = Duration::from_millis(25);
-/// In which time new connections go to the next region.
+/// Time limit for new connections to fail over to the next region.
 const AWAY: Duration = Duration::from_secs(1);
-/// In which time they are back once it is healed.
+/// Time limit for traffic to return after the partition heals.
 const BACK: Duration = Duration::from_secs(10);
-/// How long what was on its way when it was cut off may wait: the limit of an attempt is five
-/// seconds.
+/// How long a connection that was in flight at the partition may wait. The attempt timeout is 5 s.
 const PATIENCE: Duration = Duration::from_secs(7);
-/// How long the region is cut off.
+/// Duration of the partition.
 const CUT: Duration = Duration::from_secs(8);
-/// QUIC connections that a client has with an endpoint at most: for little data, and for much.
+/// Maximum QUIC connections from a client to an endpoint: one for light traffic and one for bulk
+/// traffic.
 const CONNECTIONS: usize = 2;
-/// In which parts of time the shares of the regions are looked at.
+/// The interval over which the regions' shares are measured.
 const PART: Duration = Duration::from_millis(500);
-/// What the healed region gets at most of the first part in which it gets anything.
+/// Maximum share of the healed region in the first interval in which it gets traffic.
 const FIRST_SHARE: f64 = 0.5;
 
-/// `phx` and `fra` each have a cable to `iad`, and none to each other.
+/// `phx` and `fra` each have a veth link to `iad`, and none to each other.
 fn cables() -> Result<Hosts, String> {
     let hosts = Hosts::new(&["iad", "phx", "fra"])?;
     for (end, near, far) in [("phx", "10.233.1.1", PHX), ("fra", "10.233.2.1", FRA)] {
@@ -60,7 +60,7 @@ struct Regions {
     _clusters: [Cluster; 3],
     _late: Relay,
     _mesh: Mesh,
-    // goes last: what runs in it is killed before
+    // Dropped last, after the processes that run in it are killed.
     hosts: Hosts,
 }
 
@@ -100,7 +100,7 @@ impl Regions {
         Self { phx, clients, _fra: fra, _clusters: clusters, _late: relay, _mesh: mesh, hosts }
     }
 
-    /// What `iad` and `phx` send each other arrives nowhere, and nobody is told so.
+    /// Silently drops all traffic between `iad` and `phx`.
     #[track_caller]
     fn cut(&self) {
         for (host, to, cable) in
@@ -121,7 +121,7 @@ impl Regions {
         }
     }
 
-    /// How many QUIC connections the clients have made so far, each for itself.
+    /// The number of QUIC connections that each client has opened so far.
     #[track_caller]
     fn connections(&self) -> Vec<usize> {
         let made =
@@ -131,7 +131,7 @@ impl Regions {
     }
 }
 
-/// Which region answered, for each of `calls` that was answered.
+/// How many of `calls` were served by `phx` and by `fra`.
 fn shares(calls: &[&Call]) -> (usize, usize) {
     let at = |region: &str| {
         let all = counts(calls.iter().copied());
@@ -140,14 +140,14 @@ fn shares(calls: &[&Call]) -> (usize, usize) {
     (at("phx"), at("fra"))
 }
 
-/// Whether the last calls were all answered by `region`, and began after `from`.
+/// Whether the last 100 calls all started after `from` and were served by `region`.
 fn all_at(calls: &[Call], region: &str, from: Instant) -> bool {
     let last = &calls[calls.len().saturating_sub(100)..];
     let there = |call: &Call| call.answer.as_ref().is_ok_and(|name| name.starts_with(region));
     last.len() == 100 && last.iter().all(|call| call.began > from && there(call))
 }
 
-/// Prints the shares in parts of time, and returns what `phx` got of each.
+/// Prints the shares per interval, and returns those of `phx`.
 fn parts(calls: &[Call], from: Instant, what: &str) -> Vec<f64> {
     let mut all = Vec::new();
     for part in 0..40 {
@@ -207,7 +207,8 @@ fn a_region_that_is_cut_off_is_left_within_a_second_and_gets_its_load_back_bit_b
     let slowest = while_cut.iter().map(|call| call.took).max().unwrap();
     assert!(slowest < away, "a connection took {slowest:?} when the cut was known");
     let first = between(&calls, cut, cut + away);
-    // what was sent to a peer that is silent is not sent to another one: it waits, and then says so
+    // Data sent to an unresponsive peer is not replayed to another one. The connection waits and
+    // then fails.
     let failed = failures(first.iter().copied(), cut);
     println!(
         "of {} in the first second {} failed, the last {:?}",

@@ -8,11 +8,11 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use strict_server::RequestLog;
 
-/// The requests that `causeway-policy` is tested with: method, target, the path that an application
-/// gets, and what two policies say.
+/// The test corpus of `causeway-policy`: method, target, the path that the application receives,
+/// and the decisions of two policies.
 const CORPUS: &str = include_str!("../../../../proto/policy/tests/access/requests.txt");
 
-/// Applies an access policy of `service` with these rules, written as in a document.
+/// Applies an access policy for `service`. The rules are in document syntax.
 fn apply(mesh: &Mesh, context: &str, service: &str, rules: &[&str]) {
     let rules: String = rules.iter().map(|rule| format!("    - {{ {rule} }}\n")).collect();
     let text = format!(
@@ -24,12 +24,12 @@ fn apply(mesh: &Mesh, context: &str, service: &str, rules: &[&str]) {
     mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", context]);
 }
 
-/// Says `bytes` to `addr`, and returns what comes back until the end, for which they have to ask. A
-/// connection that is reset says nothing more.
+/// Sends `bytes` to `addr` and reads until EOF or a reset. The request must make the server close
+/// the connection.
 fn say(addr: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(addr).unwrap();
     stream.set_read_timeout(Some(SOON)).unwrap();
-    // what is refused early is not read to its end
+    // The server may refuse the request before it has read all of it.
     let _ = stream.write_all(bytes);
     let mut answer = Vec::new();
     let end = stream.read_to_end(&mut answer);
@@ -53,7 +53,7 @@ fn passes(answer: &str) -> bool {
     answer.starts_with("HTTP/1.1 200 ")
 }
 
-/// Whether the mesh says that a policy of the other side denied it.
+/// Whether the response reports a policy denial by the server sidecar.
 fn is_denied(answer: &str) -> bool {
     let head = answer.to_ascii_lowercase();
     head.starts_with("http/1.1 403 ")
@@ -67,7 +67,7 @@ fn a_policy_allows_some_requests_of_another_cluster() {
     let (iad, phx) = mesh.pair(1);
     let heard = RequestLog::default();
     let service = heard.application();
-    // its requests are found by how they begin
+    // The port has no declared protocol, so HTTP is detected.
     let pay = mesh.sidecar(&phx, "pay").serve("pay.shop:80", service.addr()).start();
     let [web, job] =
         ["web", "job"].map(|name| mesh.sidecar(&iad, name).listen("pay.shop:80").start());
@@ -93,7 +93,7 @@ fn a_policy_allows_some_requests_of_another_cluster() {
         let answer = request(addr, method, path);
         assert!(is_denied(&answer), "{method} {path}: {answer}");
     }
-    // callers of other clusters are told the policy
+    // The response to a caller in another cluster names the policy.
     let told = request(job.0, "GET", "/orders/1");
     assert!(
         told.contains("of cluster phx, called by") && told.contains(".shop allows it"),
@@ -133,7 +133,7 @@ fn a_policy_allows_some_requests_of_another_cluster() {
     assert_eq!((asks("/orders/1"), asks("/refunds/1")), (Some(0), Some(1)));
 }
 
-/// A caller, and services of one application with a policy each.
+/// A client, and two services of one application with one policy each.
 struct World {
     client: Sidecar,
     heard: RequestLog,
@@ -192,7 +192,7 @@ fn no_other_spelling_of_a_path_passes_a_rule() {
             let right = if allowed {
                 passes(&answer) && asked == [path.as_str()]
             } else {
-                // what is no target of HTTP at all is not carried so far
+                // An invalid request target is rejected before policy evaluation.
                 (is_denied(&answer) || answer.starts_with("HTTP/1.1 400 ")) && asked.is_empty()
             };
             if !right {
@@ -220,7 +220,7 @@ fn nothing_is_smuggled_past_a_rule() {
         if !answer.starts_with(&format!("HTTP/1.1 {status}")) || !strange.is_empty() {
             wrong.push(format!("{what}: {strange:?} in {heard:?}, answered {answer:?}"));
         }
-        // and nobody gets the answer to what somebody else has asked
+        // The next client must not receive a response to an earlier request.
         let next = request(addr, "GET", "/public/next");
         assert!(passes(&next) && next.ends_with("\r\n\r\n/public/next"), "after {what}: {next:?}");
         world.heard.take();

@@ -12,10 +12,10 @@ use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-/// How long a connection may live whose peer is revoked.
+/// How long a connection may survive the revocation of its peer.
 const WITHIN: Duration = Duration::from_secs(5);
 
-/// An echo that tells when each of its connections ended.
+/// An echo server that reports when each connection ends.
 fn mourning() -> (Service, Receiver<Instant>) {
     let (tell, told) = channel();
     let tell = Mutex::new(tell);
@@ -30,7 +30,7 @@ fn mourning() -> (Service, Receiver<Instant>) {
     (service, told)
 }
 
-/// What a gateway at `addr` says to whoever has the key and SVID of `stolen`.
+/// The close reason that the gateway at `addr` sends to a client with the key and SVID of `stolen`.
 fn verdict(addr: SocketAddr, stolen: &StoredIdentity) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -51,7 +51,7 @@ fn id(mesh: &Mesh, at: &str, account: &str) -> String {
     row.unwrap_or_else(|| panic!("{account} in {all}"))["id"].as_str().unwrap().to_owned()
 }
 
-/// Both ends of `stream`, of which the service tells `told`, are gone soon after `at`.
+/// Asserts that both ends of `stream` close soon after `at`. `told` reports the server's end.
 #[track_caller]
 fn ends_soon(what: &str, at: Instant, stream: &TcpStream, told: &Receiver<Instant>) {
     ended(stream);
@@ -62,7 +62,7 @@ fn ends_soon(what: &str, at: Instant, stream: &TcpStream, told: &Receiver<Instan
 }
 
 #[test]
-fn a_revoked_workload_and_a_revoked_identity_are_cut_off_in_both_clusters() {
+fn revoked_workload_and_identity_are_disconnected_in_both_clusters() {
     let mesh = Mesh::new("revoke");
     let (iad, phx) = mesh.pair(1);
     let (service, told) = mourning();
@@ -87,8 +87,8 @@ fn a_revoked_workload_and_a_revoked_identity_are_cut_off_in_both_clusters() {
         StoredIdentity::from_sidecar(&pay.state_dir),
     );
 
-    // one workload, by its key: its token is good for a new certificate, which it asks for by
-    // itself
+    // Revoke one workload by its key. Its token is still valid, so it requests a new certificate by
+    // itself.
     let open = echoing(addr);
     let workload = id(&mesh, "phx", "payments");
     mesh.ok(&["revoke", "--workload", &workload, "--context", "phx"]);
@@ -99,7 +99,7 @@ fn a_revoked_workload_and_a_revoked_identity_are_cut_off_in_both_clusters() {
     told.recv_timeout(SOON).unwrap();
     pay.process.assert_running();
 
-    // an identity, with its tokens
+    // Revoke an identity and its tokens.
     let open = echoing(addr);
     let said = mesh.ok(&["revoke", "test/web", "--context", "iad"]);
     ends_soon("the client is revoked", Instant::now(), &open, &told);
@@ -112,7 +112,7 @@ fn a_revoked_workload_and_a_revoked_identity_are_cut_off_in_both_clusters() {
     assert!(!echoes(addr));
     refused_start(&mut web);
 
-    // a new token makes it good again, with the same state directory
+    // A new token restores access, with the same state directory.
     let token = mesh.ok(&[
         "token",
         "create",
@@ -126,13 +126,13 @@ fn a_revoked_workload_and_a_revoked_identity_are_cut_off_in_both_clusters() {
     let mut web = mesh.sidecar(&iad, "web").token(&token).listen("payments.shop:80").start();
     wait_until(SOON, "the client calls again", || echoes(web.addr("payments.shop:80")));
     web.process.assert_running();
-    // and what was revoked stays so
+    // The old certificate stays revoked.
     let said = verdict(iad.gateways[0].overlay(), &caller);
     assert!(said.contains("revoked"), "{said}");
 }
 
 #[test]
-fn what_was_revoked_is_reinstated_by_the_same_name() {
+fn revoked_identity_is_reinstated_by_the_same_name() {
     let mesh = Mesh::new("reinstate");
     let _iad = mesh.cluster("iad").start();
     mesh.ok(&["token", "create", "--namespace", "test", "--account", "web", "--context", "iad"]);
@@ -143,10 +143,11 @@ fn what_was_revoked_is_reinstated_by_the_same_name() {
     assert!(!is_revoked());
 }
 
-/// Both the connection that it made with its first certificate and the certificate that it renewed
-/// to end, though each gateway has seen a part of that alone, and nobody waits for a lease.
+/// Revocation covers both the connection made with the first certificate and the renewed
+/// certificate, without waiting for a lease, although each gateway has seen only part of that
+/// history.
 #[test]
-fn a_workload_that_renewed_is_revoked_with_all_that_it_has() {
+fn revoking_a_renewed_workload_revokes_all_its_keys() {
     let mesh = Mesh::new("revoke-renewed");
     let iad = mesh.cluster("iad").gateways(2).start();
     let (service, told) = mourning();
@@ -176,20 +177,20 @@ fn a_workload_that_renewed_is_revoked_with_all_that_it_has() {
         |at: &str| mesh.json(&["workloads", "--context", at]).to_string().contains(&workload);
     for at in ["iad", "iad-2"] {
         wait_until(SOON, "it is in no answer any more", || !here(at));
-        // goodbye was said for it: one whose lease ran out counts as lost
+        // It was deregistered. A workload whose lease expired would be listed as lost.
         let checked = mesh.run(&["check", "-o", "json", "--context", at]).stdout;
         assert!(checked.contains("lost sidecars") && !checked.contains(&workload), "{checked}");
     }
     ends_soon("the server that had renewed is revoked", revoked, &open, &told);
     let said = verdict(iad.gateways[0].overlay(), &second);
     assert!(said.contains("revoked"), "{said}");
-    // its token names a root that signs no more: it ends and says why
+    // Its token pins a root that no longer signs, so it exits and logs the reason.
     let exit = pay.process.wait_exit(SOON);
     assert!(exit.code().is_some_and(|code| code != 0), "{exit}");
     assert!(pay.process.tail().contains("SVID was revoked"), "{}", pay.process.tail());
 }
 
-/// A start with the old certificate and the old token is refused, and says why.
+/// Asserts that a start with the old certificate and token is refused with a reason.
 #[track_caller]
 fn refused_start(web: &mut Sidecar) {
     web.restart();

@@ -26,7 +26,7 @@ fn a_wrong_role_is_refused_on_every_protocol() {
         .map(|cluster| StoredIdentity::from_gateway(&cluster.gateways[0].data_dir));
     let addr = iad.gateways[0].overlay();
 
-    // the combinations that are missing are those that are right
+    // The combinations not listed here are the allowed ones.
     let cases = [
         (alpn::RAFT, "our workload", &ours, "wrong-role"),
         (alpn::RAFT, "a linked gateway", &linked, "wrong-role"),
@@ -42,11 +42,11 @@ fn a_wrong_role_is_refused_on_every_protocol() {
         (alpn::CTL, "a linked forwarder", &linked_forwarder, "wrong-role"),
         (alpn::CTL, "a linked gateway", &linked, "wrong-role"),
         (alpn::CTL, "a linked workload", &theirs, "wrong-role"),
-        // nobody vouches for these, so that the handshake ends
+        // These certificates are not trusted, so the handshake fails.
         (alpn::RAFT, "an unlinked gateway", &unlinked, "tls-failed"),
         (alpn::LINK, "an unlinked gateway", &unlinked, "tls-failed"),
         (alpn::CTL, "an unlinked gateway", &unlinked, "tls-failed"),
-        // sidecars speak it among themselves
+        // Only sidecars accept this protocol.
         (alpn::DATA, "our workload", &ours, "tls-failed"),
     ];
     runtime().block_on(async {
@@ -70,12 +70,12 @@ fn a_wrong_role_is_refused_on_every_protocol() {
     );
 }
 
-/// What a gateway says to a call, or the reason of its refusal.
+/// Makes a registry call and returns the gateway's reply or its refusal reason.
 async fn call(connection: &Connection, method: RegistryMethod) -> Result<PeerMessage, String> {
     let (send, recv) = connection.open_bi().await.unwrap();
     let mut writer = FrameWriter::new(send);
-    // one byte that no call's argument begins with: what is not refused for the role is refused for
-    // the argument
+    // No valid argument starts with this byte, so a call that passes the role check fails on its
+    // argument.
     writer.send(&PeerMessage::from(Call { method, body: vec![0xff] })).await.unwrap();
     let mut reader = FrameReader::new(recv);
     let answer = timeout(Duration::from_secs(10), reader.next::<PeerMessage>())
@@ -88,7 +88,7 @@ async fn call(connection: &Connection, method: RegistryMethod) -> Result<PeerMes
 }
 
 #[test]
-fn a_forwarder_has_no_say_in_the_registry_and_serves_no_sidecar() {
+fn forwarder_cannot_change_the_registry_or_serve_sidecars() {
     let mesh = Mesh::new("forwarder-role");
     let mut iad = mesh.cluster("iad").start();
     let place = iad.add_forwarder().overlay();
@@ -110,7 +110,7 @@ fn a_forwarder_has_no_say_in_the_registry_and_serves_no_sidecar() {
         ] {
             assert_eq!(call(&connection, method).await.unwrap_err(), "wrong-role", "{method:?}");
         }
-        // the same calls of a gateway fail by their argument only
+        // With a gateway identity, the same calls fail only on their argument.
         let connection =
             intruder.dial(addr, &gateway, Some(&gateway.svid), alpn::RAFT).await.unwrap();
         for method in [
@@ -122,7 +122,7 @@ fn a_forwarder_has_no_say_in_the_registry_and_serves_no_sidecar() {
         ] {
             assert_ne!(call(&connection, method).await.unwrap_err(), "wrong-role", "{method:?}");
         }
-        // who expects a gateway does not take a forwarder for one
+        // A client that expects a gateway rejects a forwarder.
         for protocol in [alpn::CTL, alpn::LINK, alpn::RAFT] {
             let refused = intruder.dial(place, &gateway, None, protocol).await.unwrap_err();
             let said = close_reason_text(&refused);

@@ -8,7 +8,7 @@ use causeway_test_mesh::{
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// How many requests are made in a second while gateways move.
+/// Requests per second while gateways move.
 const RATE: u32 = 50;
 
 #[test]
@@ -31,7 +31,7 @@ fn a_rolling_restart_of_gateways_and_peers_fails_no_connection() {
     let connecting = ConnectionLoad::start(addr, 4);
     connecting.wait_progress(100);
 
-    // of the second cluster one is enough for every change
+    // In the default run, one gateway of the second cluster is enough.
     let all = if is_measured() { 3 } else { 1 };
     for (cluster, count) in [(&mut iad, 3), (&mut phx, all)] {
         for gateway in cluster.gateways.iter_mut().take(count) {
@@ -72,7 +72,7 @@ fn a_rolling_restart_of_gateways_and_peers_fails_no_connection() {
 }
 
 #[test]
-fn the_only_gateway_of_a_cluster_stops_at_once_and_streams_go_on_when_it_is_back() {
+fn only_gateway_stops_quickly_and_streams_resume_after_restart() {
     let mesh = Mesh::new("only-gateway");
     let (mut iad, mut phx) = mesh.pair(1);
     let service = Service::echo();
@@ -87,7 +87,7 @@ fn the_only_gateway_of_a_cluster_stops_at_once_and_streams_go_on_when_it_is_back
         let began = Instant::now();
         assert_eq!(gateway.process.terminate(SOON).code(), Some(0), "{}", gateway.process.tail());
         let stopped = began.elapsed();
-        // by then, what was lost is sent again every few seconds only
+        // By this time, retransmissions have backed off to several seconds.
         sidecar.process.wait_log("cannot reattach");
         gateway.restart();
         gateway.wait_ready();
@@ -157,8 +157,7 @@ fn gateways_whose_names_get_other_addresses_fail_no_request() {
     }
 }
 
-/// Stops each gateway of two clusters and starts it again at another address, one after the other,
-/// while requests go on.
+/// Restarts the gateways of two clusters at new addresses, one at a time, under load.
 fn move_gateways(mesh: &Mesh) {
     let (mut iad, mut phx) = mesh.pair(3);
     let page = Service::http("page");
@@ -171,7 +170,7 @@ fn move_gateways(mesh: &Mesh) {
         get(addr, "/").is_ok_and(|answer| answer.status == 200)
     });
     let traffic = Traffic::paced(addr, RATE);
-    // for every change two of the one cluster and one of the other are enough
+    // In the default run, two gateways of one cluster and one of the other are enough.
     let (here, there) = if is_measured() { (3, 3) } else { (2, 1) };
     for (cluster, count) in [(&mut iad, here), (&mut phx, there)] {
         for gateway in cluster.gateways.iter_mut().take(count) {
@@ -183,7 +182,7 @@ fn move_gateways(mesh: &Mesh) {
                 gateway.process.tail()
             );
             let stopped = began.elapsed();
-            // as long as it takes to start a pod
+            // About the time that a pod takes to start.
             traffic.wait_progress(u64::from(RATE));
             gateway.restart_at(loopback());
             gateway.wait_ready();

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// How long a change of a route may take to be in effect once the registry has it.
+/// Time limit for a committed route change to take effect.
 const WITHIN: Duration = Duration::from_secs(1);
 
 /// `orders.shop` on two instances in `phx`, `orders-v2.shop` on one in `iad`, and a caller in each
 /// cluster.
 struct Shop {
-    /// In `iad`, and in `phx`.
+    /// The callers in `iad` and `phx`.
     callers: [Sidecar; 2],
     new: Web,
     old: Vec<Web>,
@@ -46,7 +46,7 @@ impl Shop {
         Self { callers, new, old, _served: served, _clusters: (iad, phx), mesh }
     }
 
-    /// Makes these the rules of `orders.shop` for callers in both clusters.
+    /// Applies `rules` to `orders.shop` in both clusters.
     fn apply(&self, rules: &Value) {
         apply(&self.mesh, &["iad", "phx"], rules);
     }
@@ -59,14 +59,14 @@ impl Shop {
         self.client(0).ask(line, fields)
     }
 
-    /// Which instances answer twenty requests.
+    /// The instances that serve twenty requests.
     fn tags(&self, fields: &[(&str, &str)]) -> BTreeSet<String> {
         let mut client = self.client(0);
         (0..20).map(|_| client.ask("GET /", fields).tag()).collect()
     }
 }
 
-/// Makes these the rules of `orders.shop` for callers in `clusters`.
+/// Applies `rules` to `orders.shop` in `clusters`.
 fn apply(mesh: &Mesh, clusters: &[&str], rules: &Value) {
     let spec = json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": rules });
     let document = json!({
@@ -80,15 +80,15 @@ fn apply(mesh: &Mesh, clusters: &[&str], rules: &Value) {
     }
 }
 
-/// Whether the answer takes as long as a slow application.
+/// Whether the response takes at least `SLOW`.
 fn takes_long(shop: &Shop, line: &str) -> bool {
     let began = Instant::now();
     assert_eq!(shop.ask(line, &[]).status, 200);
     began.elapsed() >= SLOW
 }
 
-/// Why `count` requests at the same time were refused, in alphabetical order; nothing for one that
-/// was not.
+/// Sends `count` concurrent requests and returns their sorted refusal reasons. The reason is empty
+/// for an accepted request.
 fn at_once(shop: &Shop, line: &str, count: usize) -> Vec<String> {
     let mut reasons: Vec<String> = std::thread::scope(|scope| {
         let asking = (0..count).map(|_| {
@@ -104,8 +104,8 @@ fn at_once(shop: &Shop, line: &str, count: usize) -> Vec<String> {
 
 type Check = fn(&Shop) -> bool;
 
-/// What a rule is, whether it does it to a request that it is for, and whether it leaves another
-/// one alone.
+/// Each case: its description, the rules, a check that they affect a matching request, and a check
+/// that they do not affect another one.
 fn rows() -> Vec<(&'static str, Value, Check, Check)> {
     let new = json!([{ "name": "orders-v2.shop" }]);
     let only = |path: &str, mut rule: Value| {
@@ -277,7 +277,8 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
                 let quick = (0..4).all(|_| !takes_long(shop, "GET /lame"));
                 quick && shop.old[0].asked("/lame") > 0
             },
-            // what may not be carried out twice waits, as soon as the slow one is tried again
+            // A non-idempotent request is not hedged, so it is slow once the slow instance is
+            // picked again.
             |shop| {
                 let began = Instant::now();
                 std::iter::repeat_with(|| takes_long(shop, "POST /lame"))
@@ -338,7 +339,8 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
             "the next hop has no longer than the first caller waits",
             only("/first", json!({ "timeouts": { "request": "500ms" } })),
             |shop| {
-                // what the application was told of the first request, it copies to a second one
+                // Copy the first request's deadline header to a second request, as an application
+                // would.
                 let first = shop.ask("GET /first", &[]);
                 let until =
                     first.body.lines().find_map(|line| line.strip_prefix("causeway-deadline: "));
@@ -379,7 +381,7 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
             "a session has one instance",
             json!([{ "sessionAffinity": { "header": "x-user" } }]),
             |shop| shop.tags(&[("x-user", "ann")]).len() == 1,
-            // a hundred others are not all at the same one
+            // A hundred other users are spread over both instances.
             |shop| {
                 let users =
                     (0..100).map(|n| shop.ask("GET /", &[("x-user", &format!("user-{n}"))]).tag());
@@ -390,7 +392,7 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
 }
 
 #[test]
-fn each_kind_of_rule_does_what_it_says_and_no_more() {
+fn each_kind_of_rule_affects_only_matching_requests() {
     let shop = Shop::start("routes");
     wait_until(SOON, "both instances answer", || shop.tags(&[]).len() == 2);
     for (what, rules, holds, spares) in rows() {
@@ -411,7 +413,7 @@ fn each_kind_of_rule_does_what_it_says_and_no_more() {
 }
 
 #[test]
-fn the_cluster_of_a_service_says_how_much_clients_may_ask() {
+fn per_client_rate_limits_come_from_the_cluster_of_the_service() {
     let shop = Shop::start("client-limits");
     let limited = || {
         let mut client = shop.client(0);
@@ -464,7 +466,7 @@ impl Pool {
         Client::new(self.caller.addr("orders.shop:80"))
     }
 
-    /// How many requests for `path` the bad one got, and all together.
+    /// The number of requests for `path` at the bad instance, and in total.
     fn asked(&self, path: &str) -> (usize, usize) {
         (self.webs[0].asked(path), self.webs.iter().map(|web| web.asked(path)).sum())
     }
@@ -492,7 +494,7 @@ fn one_bad_instance_of_ten_is_not_seen_by_clients() {
     );
 }
 
-/// How long `count` requests for `path` take that `callers` make at the same time, the 99th of 100.
+/// The p99 latency of `count` requests for `path` from `callers` concurrent clients.
 fn percentile_99(pool: &Pool, path: &str, callers: usize, count: usize) -> Duration {
     let mut took: Vec<Duration> = std::thread::scope(|scope| {
         let asking = (0..callers).map(|_| {
@@ -529,7 +531,7 @@ fn one_slow_instance_of_ten_is_hardly_felt() {
     });
     let count = 10_000;
     let healthy = percentile_99(&pool, "/steady", callers, count);
-    // found out, and not tried again every moment
+    // Warm up until the slow instance is detected and only rarely retried.
     percentile_99(&pool, "/late", callers, count);
     let (before, all_before) = pool.asked("/late");
     let with_a_slow_one = percentile_99(&pool, "/late", callers, count);
@@ -539,12 +541,12 @@ fn one_slow_instance_of_ten_is_hardly_felt() {
         "p99 {healthy:?}, with a slow instance {with_a_slow_one:?}; it got {before} at first, then \
          {share:.4} of all"
     );
-    // an equal one would get a tenth
+    // An equally fast instance would get a tenth.
     assert!(share < 0.01, "{share:.4} of the requests were sent to the slow one");
     assert!(with_a_slow_one <= healthy * 3 / 2, "{with_a_slow_one:?}, without it {healthy:?}");
 }
 
-/// The share of the new service for a caller, and how many requests failed.
+/// Sends `count` requests. Returns the new service's share and the number of failures.
 fn share(client: &mut Client, count: u32) -> (f64, u32) {
     let (mut new, mut failed) = (0, 0);
     for _ in 0..count {
@@ -586,7 +588,7 @@ fn a_canary_gets_its_share_and_a_change_under_load_fails_nothing() {
             scope.spawn(move || {
                 let (mut failed, mut late) = (0, None);
                 let mut since = None;
-                // a second after the change all is as it says now
+                // The new weights must apply within a second of the change.
                 while since.is_none_or(|since: Instant| since.elapsed() < WITHIN) {
                     failed += share(&mut client, 100).1;
                     if changed.load(Relaxed) {

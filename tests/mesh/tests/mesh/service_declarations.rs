@@ -29,7 +29,7 @@ fn a_port_without_a_protocol_has_the_declared_one() {
 }
 
 #[test]
-fn an_unknown_service_or_port_is_said_at_once() {
+fn unknown_service_or_port_is_reported_immediately() {
     let mesh = Mesh::new("unknown-service");
     let iad = mesh.cluster("iad").start();
     let service = Service::http("orders");
@@ -37,7 +37,7 @@ fn an_unknown_service_or_port_is_said_at_once() {
     let web = mesh.sidecar(&iad, "web").listen("orders.shop:80");
     let web = web.listen("orders.shop:81").listen("nobody.shop:80").start();
     wait_until(SOON, "the service is known", || get(web.addr("orders.shop:80"), "/").is_ok());
-    // what is not there is said at once, not after the time that a service gets to appear
+    // The error is immediate. The sidecar does not wait for the service to appear.
     for (unknown, reason) in
         [("orders.shop:81", "port-unknown"), ("nobody.shop:80", "service-unknown")]
     {
@@ -54,7 +54,7 @@ fn an_unknown_service_or_port_is_said_at_once() {
 }
 
 #[test]
-fn a_sidecar_that_names_no_zone_is_in_that_of_one_gateway() {
+fn sidecar_without_a_zone_inherits_the_zone_of_one_gateway() {
     let mesh = Mesh::new("no-zone");
     let mut iad = mesh.cluster("iad").start();
     iad.add_at(loopback(), &["--zone", "AD-2"]);

@@ -17,7 +17,7 @@ fn replaced(args: &[String], flag: &str, value: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_mistake_of_a_configuration_is_named_at_once() {
+fn all_configuration_errors_are_reported_together() {
     let mesh = Mesh::new("mistakes");
     let gateway = mesh.path("gateway.toml");
     let text = "cluster = \"IAD\"\nregoin = \"us-ashburn-1\"\nzone = \"AD-1\"\ndata-dir = \"d\"\n\
@@ -55,7 +55,7 @@ fn every_mistake_of_a_configuration_is_named_at_once() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_named_with_its_flag() {
+fn port_in_use_is_reported_with_its_flag() {
     let mesh = Mesh::new("ports-taken");
     let ip = loopback();
     let args = mesh.gateway_args("iad", ip);
@@ -70,7 +70,7 @@ fn a_port_that_is_taken_is_named_with_its_flag() {
     run(&mesh, &replaced(&args, "--listen", "192.0.2.1:7443"))
         .refused(&["192.0.2.1:7443", "--listen"]);
 
-    // what was begun before is completed once the ports are free
+    // The interrupted first start completes once the ports are free.
     let iad = mesh.cluster("iad").start();
     let token = mesh.ok(&["token", "create", "--account", "x", "--context", "iad"]);
     let taken = TcpListener::bind((loopback(), 8080)).unwrap().local_addr().unwrap();
@@ -100,13 +100,13 @@ fn a_port_that_is_taken_is_named_with_its_flag() {
 }
 
 #[test]
-fn a_sidecar_may_not_serve_what_its_identity_may_not() {
+fn sidecar_cannot_serve_a_service_that_its_identity_does_not_allow() {
     let mesh = Mesh::new("may-not-serve");
     let iad = mesh.cluster("iad").start();
     let service = Service::http("payments");
     let mut pay = mesh.sidecar(&iad, "pay").serve("payments.shop:80", service.addr()).start();
     pay.process.kill();
-    // the identity on disk is of payments.shop, and it needs no token
+    // The stored identity is for payments.shop, so no token is needed.
     let (state, overlay) = (pay.state_dir.to_str().unwrap(), format!("{}:0", pay.ip));
     let serve = format!("orders.shop:80={}", service.addr());
     let orders =

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 const SERVICE: &str = "peer.test:80";
 
-/// An application in phx and a client's sidecar in iad.
+/// An application in phx and a client sidecar in iad.
 struct Path {
     _clusters: (Cluster, Cluster),
     server: Sidecar,
@@ -36,7 +36,7 @@ impl Path {
     }
 }
 
-/// A service that tells the test what became of each connection.
+/// A service that reports the outcome of each connection to the test.
 fn reporting<T: Send + 'static>(
     handle: impl Fn(TcpStream) -> T + Send + Sync + 'static,
 ) -> (Service, Receiver<T>) {
@@ -56,18 +56,18 @@ fn read_all(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 }
 
 #[test]
-fn either_side_may_finish_first_and_go_on_listening() {
+fn either_side_can_half_close_and_keep_reading() {
     const LONG: usize = 300_000;
     let (service, told) = reporting(|mut stream| {
         let mut first = [0];
         stream.read_exact(&mut first)?;
         if first[0] == b'c' {
-            // the client finishes first, then we speak
+            // The client half-closes first, then the server sends.
             let heard = read_all(&mut stream)?.len();
             stream.write_all(&vec![b's'; LONG])?;
             return Ok::<usize, io::Error>(heard);
         }
-        // we finish first, then the client speaks
+        // The server half-closes first, then the client sends.
         stream.write_all(&vec![b's'; LONG])?;
         stream.shutdown(Shutdown::Write)?;
         Ok(read_all(&mut stream)?.len())
@@ -140,7 +140,7 @@ fn a_reset_arrives_as_a_reset() {
     assert_eq!(record["direction"], "inbound", "{record}");
 }
 
-/// Eight bytes that say where they are.
+/// Eight bytes derived from their position in the stream.
 fn word(at: u64) -> [u8; 8] {
     at.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes()
 }
@@ -185,7 +185,7 @@ fn a_reader_that_stalls_stops_the_writer_and_bounds_memory() {
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 if !told_to_go && progress.elapsed() > Duration::from_secs(2) {
-                    // nothing was taken for two seconds: the pipe is full
+                    // No write has succeeded for two seconds, so all buffers are full.
                     assert!(sent < AHEAD, "the mesh took {sent} bytes that nobody reads");
                     for (sidecar, before) in [&path.client, &path.server].into_iter().zip(before) {
                         let grown = sidecar.process.resident().saturating_sub(before);

@@ -15,7 +15,7 @@ fn id(token: &str) -> String {
     token.parse::<JoinToken>().unwrap().core.id_text()
 }
 
-/// Runs a sidecar that is expected to end by itself.
+/// Runs a sidecar that is expected to exit on its own.
 fn sidecar(mesh: &Mesh, token: &str, flags: &[&str]) -> CommandOutput {
     let overlay = format!("{}:0", loopback());
     let args: Vec<&str> =
@@ -26,7 +26,7 @@ fn sidecar(mesh: &Mesh, token: &str, flags: &[&str]) -> CommandOutput {
 const LISTEN: [&str; 2] = ["--listen", "127.0.0.1:0=orders.shop:80"];
 
 #[test]
-fn a_sidecar_is_told_what_is_wrong_with_its_token() {
+fn sidecar_reports_why_its_token_is_invalid() {
     let mesh = Mesh::new("tokens");
     let iad = mesh.cluster("iad").start();
     let fra = mesh.cluster("fra").start();
@@ -40,7 +40,7 @@ fn a_sidecar_is_told_what_is_wrong_with_its_token() {
     damaged[middle] = if damaged[middle] == b'A' { b'B' } else { b'A' };
     sidecar(&mesh, &String::from_utf8(damaged).unwrap(), &LISTEN).refused(&["token"]);
 
-    // right in form, wrong in secret
+    // A well-formed token with a wrong secret.
     let mut forged: JoinToken = good.parse().unwrap();
     forged.core.secret[0] ^= 1;
     sidecar(&mesh, &forged.to_string(), &LISTEN).refused(&[
@@ -48,7 +48,7 @@ fn a_sidecar_is_told_what_is_wrong_with_its_token() {
         &id(&good),
         "causeway token create",
     ]);
-    // an id that nobody made
+    // An unknown token ID.
     let mut unknown: JoinToken = good.parse().unwrap();
     unknown.core.id[0] ^= 1;
     sidecar(&mesh, &unknown.to_string(), &LISTEN).refused(&["token-unknown"]);
@@ -69,12 +69,12 @@ fn a_sidecar_is_told_what_is_wrong_with_its_token() {
         "causeway token create --service",
     ]);
     sidecar(&mesh, &at_link(&mesh), &LISTEN).refused(&["token"]);
-    // none of this has used up the good one
+    // None of these attempts has used up the valid token.
     let mut web = mesh.sidecar(&iad, "web").token(&good).listen("orders.shop:80").start();
     web.process.assert_running();
 }
 
-/// A link token, which is for another purpose.
+/// A link token, which a sidecar cannot use.
 fn at_link(mesh: &Mesh) -> String {
     mesh.ok(&["link", "invite", "--context", "iad"])
 }
@@ -86,7 +86,7 @@ fn used_expired_and_revoked(mesh: &Mesh, at: &impl Fn(&[&str]) -> String) {
         UNIX_EPOCH + Duration::from_secs(expires) <= SystemTime::now()
     });
     sidecar(mesh, &short, &LISTEN).refused(&[&id(&short), "expired", "causeway token create"]);
-    // its holder says that it still lives, and the gateway knows better
+    // The gateway ignores a forged expiry time.
     let mut stretched: JoinToken = short.parse().unwrap();
     stretched.core.expires_at += 3600;
     sidecar(mesh, &stretched.to_string(), &LISTEN).refused(&["token-expired", &id(&short)]);
@@ -115,7 +115,7 @@ fn used_expired_and_revoked(mesh: &Mesh, at: &impl Fn(&[&str]) -> String) {
 }
 
 fn foreign(mesh: &Mesh, iad: &Cluster, fra: &Cluster, good: &str) {
-    // a token of fra that leads to iad's gateway
+    // A token of fra with the address of iad's gateway.
     let mut foreign: JoinToken =
         token(mesh, &["--account", "x", "--context", "fra"]).parse().unwrap();
     let addr = iad.gateways[0].overlay();
@@ -126,13 +126,13 @@ fn foreign(mesh: &Mesh, iad: &Cluster, fra: &Cluster, good: &str) {
         "for another cluster",
         "causeway token create",
     ]);
-    // a state directory of iad with a token of fra
+    // A state directory of iad with a token of fra.
     let mut web = mesh.sidecar(iad, "moved").listen("orders.shop:80").start();
     web.process.kill();
     let other = token(mesh, &["--account", "x", "--context", "fra"]);
     let flags = [&["--state-dir", web.state_dir.to_str().unwrap()][..], &LISTEN].concat();
     sidecar(mesh, &other, &flags).refused(&["iad", "fra", "--state-dir"]);
-    // a token of iad that leads to fra's gateway, and calls it by fra's id
+    // A token of iad with fra's gateway address and cluster ID.
     let mut crossed: JoinToken = good.parse().unwrap();
     let fra_facts = StoredIdentity::from_gateway(&fra.gateways[0].data_dir).cluster;
     crossed.core.gateways = vec![fra.gateways[0].overlay().into()];
@@ -141,7 +141,7 @@ fn foreign(mesh: &Mesh, iad: &Cluster, fra: &Cluster, good: &str) {
 }
 
 #[test]
-fn a_gateway_is_told_what_is_wrong_with_its_token() {
+fn gateway_reports_why_its_token_is_invalid() {
     let mesh = Mesh::new("gateway-tokens");
     let iad = mesh.cluster("iad").start();
     let join = |name: &str, token: &str| {
@@ -157,7 +157,7 @@ fn a_gateway_is_told_what_is_wrong_with_its_token() {
     join("workload", &workload).refused(&["workload"]);
     let forwarder = token(&mesh, &["--role", "forwarder", "--context", "iad"]);
     join("forwarder", &forwarder).refused(&["forwarder", "gateway"]);
-    // its holder says that it is for a gateway, and the cluster knows better
+    // The cluster rejects a forwarder token that is altered to claim the gateway role.
     let mut raised: JoinToken = forwarder.parse().unwrap();
     raised.join = JoinScope::Gateway(GatewayRole::Gateway);
     join("raised", &raised.to_string()).refused(&["token-wrong-kind", "forwarder", "gateway"]);
@@ -173,13 +173,13 @@ fn a_gateway_is_told_what_is_wrong_with_its_token() {
 }
 
 #[test]
-fn a_registration_that_does_not_fit_is_refused_with_the_ports() {
+fn registration_with_mismatched_ports_is_refused() {
     let mesh = Mesh::new("ports");
     let iad = mesh.cluster("iad").start();
     let service = Service::http("payments");
     let _first = mesh.sidecar(&iad, "first").serve("payments.shop:80", service.addr()).start();
     let token = token(&mesh, &["--service", "payments.shop", "--context", "iad"]);
-    // which protocol a port has is declared once
+    // A port's protocol only needs to be declared once.
     let declared =
         mesh.sidecar(&iad, "orders").serve("orders.shop:80/http", service.addr()).start();
     let again = mesh.ok(&["token", "create", "--context", "iad", "--service", "orders.shop:80"]);

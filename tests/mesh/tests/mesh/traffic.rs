@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How long a request may take while a gateway dies: far above the promise of 200 ms, for the cores
-/// are shared with other tests.
+/// Maximum request duration while a gateway dies. Far above the 200 ms target, because other tests
+/// share the cores.
 pub(crate) const SLOWEST: Duration = Duration::from_secs(2);
 
-/// Requests that go on until they are told to stop.
+/// Sends requests until it is stopped.
 pub(crate) struct Traffic {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
@@ -20,15 +20,15 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// As many small requests as the cores allow, and large ones beside them. Where figures do not
-    /// count, other tests get some of the cores.
+    /// Sends small and large requests as fast as possible. Unless the run is measured, it pauses to
+    /// leave CPU time for other tests.
     pub(crate) fn start(addr: SocketAddr) -> Self {
         let every = if is_measured() { Duration::ZERO } else { Duration::from_millis(50) };
         Self::of(addr, &["/", "/", "/", "/bytes/2000000"], every)
     }
 
-    /// About `rate` small requests in a second, from eight callers, each over a connection of its
-    /// own.
+    /// Sends about `rate` small requests per second from eight threads, each request on its own
+    /// connection.
     pub(crate) fn paced(addr: SocketAddr, rate: u32) -> Self {
         Self::of(addr, &["/"; 8], Duration::from_secs(8) / rate)
     }
@@ -51,7 +51,7 @@ impl Traffic {
                         }
                     }
                     done.fetch_add(1, Ordering::Relaxed);
-                    // one that took long is made up for, as far as that was not long ago
+                    // Catch up after a slow request, by at most `SLOWEST`.
                     next = (next + every).max(began.checked_sub(SLOWEST).unwrap_or(began));
                     std::thread::sleep(next.saturating_duration_since(Instant::now()));
                 }
@@ -62,7 +62,7 @@ impl Traffic {
         Self { stop, done, threads }
     }
 
-    /// How many requests are done.
+    /// The number of completed requests.
     pub(crate) fn done(&self) -> u64 {
         self.done.load(Ordering::Relaxed)
     }
@@ -74,13 +74,13 @@ impl Traffic {
         wait_until(SOON, "requests go on", || self.done() >= goal);
     }
 
-    /// What failed.
+    /// Stops the load and returns the failures.
     pub(crate) fn end(self) -> Vec<String> {
         self.stop.store(true, Ordering::Relaxed);
         self.threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     }
 
-    /// Ends it; panics if a request failed.
+    /// Stops the load. Panics if a request failed.
     #[track_caller]
     pub(crate) fn assert_no_failures(self) {
         let failures = self.end();
@@ -88,14 +88,14 @@ impl Traffic {
     }
 }
 
-/// Connections, one after another, each with an echo.
+/// Repeatedly opens a connection and verifies an echo.
 pub(crate) struct ConnectionLoad {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
     threads: Vec<JoinHandle<ConnectionResults>>,
 }
 
-/// What became of the connections of one thread.
+/// The results of one thread.
 #[derive(Default)]
 struct ConnectionResults {
     failed: Vec<String>,
@@ -126,15 +126,15 @@ impl ConnectionLoad {
         Self { stop, done, threads }
     }
 
-    /// Waits until `count` more were made.
+    /// Waits until `count` more connections have completed.
     #[track_caller]
     pub(crate) fn wait_progress(&self, count: u64) {
         let goal = self.done.load(Ordering::Relaxed) + count;
         wait_until(SOON, "connections are made", || self.done.load(Ordering::Relaxed) >= goal);
     }
 
-    /// Ends it, and says how many were made and how long the slowest one took; panics if one
-    /// failed.
+    /// Stops the load, and returns the number of connections and the longest duration. Panics if
+    /// one failed.
     #[track_caller]
     pub(crate) fn assert_no_failures(self) -> (u64, Duration) {
         self.stop.store(true, Ordering::Relaxed);
@@ -147,15 +147,15 @@ impl ConnectionLoad {
     }
 }
 
-/// A connection to an echo that is told something every 20 ms. It ends when this is dropped.
+/// A connection that sends to an echo server every 20 ms. Closed on drop.
 pub(crate) struct EchoStream {
     stream: TcpStream,
-    /// When the last answer came.
+    /// When the last reply arrived.
     answered: Arc<Mutex<Instant>>,
 }
 
 impl EchoStream {
-    /// Talks to an echo at `addr`.
+    /// Connects to the echo server at `addr`.
     #[track_caller]
     pub(crate) fn start(addr: SocketAddr) -> Self {
         let stream = echoing(addr);
@@ -176,7 +176,7 @@ impl EchoStream {
         Self { stream, answered }
     }
 
-    /// Waits for an answer from now on, and says how long that took.
+    /// Waits for the next reply and returns how long that took.
     #[track_caller]
     pub(crate) fn wait_progress(&self) -> Duration {
         let now = Instant::now();
@@ -186,12 +186,12 @@ impl EchoStream {
 
 impl Drop for EchoStream {
     fn drop(&mut self) {
-        // both threads end by that; a connection that has ended already needs no end
+        // This ends both threads. An error means that the connection is already closed.
         let _ = self.stream.shutdown(Shutdown::Both);
     }
 }
 
-/// A connection through which an echo came back.
+/// Opens a connection and verifies one echo.
 #[track_caller]
 pub(crate) fn echoing(addr: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(addr).unwrap();
@@ -200,7 +200,7 @@ pub(crate) fn echoing(addr: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Says something to an echo and hears it again.
+/// Sends a message and verifies the echo.
 pub(crate) fn echo(mut stream: &TcpStream) -> io::Result<()> {
     stream.write_all(b"ping")?;
     let mut answer = [0; 4];
@@ -219,7 +219,7 @@ fn try_echo(addr: SocketAddr) -> io::Result<()> {
     echo(&stream)
 }
 
-/// Waits until the peer ends `stream`, and says how long that took.
+/// Waits until the peer closes `stream`, and returns how long that took.
 #[track_caller]
 pub(crate) fn ended(mut stream: &TcpStream) -> Duration {
     let began = Instant::now();

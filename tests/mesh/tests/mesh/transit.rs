@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 const IAD: Ipv4Addr = Ipv4Addr::new(10, 231, 1, 1);
 const PHX: Ipv4Addr = Ipv4Addr::new(10, 231, 0, 2);
 const FRA: Ipv4Addr = Ipv4Addr::new(10, 231, 2, 2);
-/// Of fra's second gateway.
+/// The address of fra's second gateway.
 const FRA_2: Ipv4Addr = Ipv4Addr::new(10, 231, 2, 6);
-/// How long a path that is gone may still be taken for one.
+/// Time limit for a lost path to be withdrawn.
 const WITHDRAWN: Duration = Duration::from_secs(5);
-/// How long a request over a path that is gone may take to fail.
+/// Time limit for a request over a lost path to fail.
 const FAILED: Duration = Duration::from_secs(20);
 
-/// `iad` and `fra` each have a cable to `phx`, which forwards no IP packets.
+/// `iad` and `fra` each have a veth link to `phx`, which does not forward IP packets.
 fn cables() -> Result<Hosts, String> {
     let hosts = Hosts::new(&["iad", "phx", "fra"])?;
     for (end, cable, [near, far]) in [
@@ -38,7 +38,7 @@ fn cables() -> Result<Hosts, String> {
     Ok(hosts)
 }
 
-/// A cable between `iad` and `fra` itself.
+/// Adds a direct veth link between `iad` and `fra`.
 fn direct_cable(hosts: &Hosts) -> Result<(), String> {
     hosts.ip("iad", "link add direct type veth peer name direct netns @fra")?;
     hosts.ip("iad", "link set direct up")?;
@@ -50,7 +50,7 @@ fn direct_cable(hosts: &Hosts) -> Result<(), String> {
     Ok(())
 }
 
-/// An operator who sits at one cluster after the other.
+/// Runs CLI commands in the network namespace of each cluster.
 struct Operator {
     hosts: Hosts,
     mesh: Mesh,
@@ -132,7 +132,7 @@ fn two_clusters_without_a_network_between_them_meet_through_a_third() {
     operator.link("phx", "iad");
     operator.link("phx", "fra");
 
-    // off by default: there is no way, and the error says so
+    // Transit is off by default, so the error reports that fra is unreachable.
     operator.hosts.enter("fra");
     let token = operator.at("fra", &["link", "invite", "--for", "iad"]);
     operator.hosts.enter("iad");
@@ -183,7 +183,7 @@ fn two_clusters_without_a_network_between_them_meet_through_a_third() {
     let services = operator.at("phx", &["services"]);
     assert!(!services.contains("payments"), "phx offers what passes through it: {services}");
 
-    // phx takes back its word
+    // phx withdraws transit.
     operator.transit("phx", "fra", "off");
     let off = Instant::now();
     operator.wait_reached(WITHDRAWN, &iad, 0.0);
@@ -205,7 +205,7 @@ fn two_clusters_without_a_network_between_them_meet_through_a_third() {
     });
     println!("requests pass again after {:?}", on.elapsed());
 
-    // with a cable of their own they need phx no more
+    // With direct connectivity, traffic no longer passes through phx.
     operator.wait_both();
     let mut open = TcpStream::connect(addr).unwrap();
     open.write_all(b"GET /bytes/1000 HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
@@ -236,7 +236,7 @@ fn two_clusters_without_a_network_between_them_meet_through_a_third() {
     });
 }
 
-/// How a request fails; those that were on their way may still be answered.
+/// Waits for a request to fail and returns the error. The first requests may still succeed.
 fn fails(addr: SocketAddr) -> String {
     let mut failed = None;
     wait_until(SOON, "a request fails", || {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 /// How many records `long` has.
 pub(crate) const LONG: usize = 40;
 
-/// A resolver over UDP and TCP, in threads that end with the test's process.
+/// A UDP and TCP resolver. Its threads run until the process exits.
 pub(crate) struct Upstream {
     addr: SocketAddr,
     asked: Arc<Mutex<HashMap<String, usize>>>,
@@ -42,7 +42,7 @@ impl Upstream {
         self.addr
     }
 
-    /// How often `name` was asked for over UDP.
+    /// The number of UDP queries for `name`.
     pub(crate) fn asked(&self, name: &str) -> usize {
         self.asked.lock().unwrap().get(name).copied().unwrap_or_default()
     }
@@ -51,7 +51,7 @@ impl Upstream {
 fn sockets() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
-        // a port that happens to be free for UDP need not be for TCP
+        // A port that is free for UDP may be in use for TCP.
         if let Ok(tcp) = TcpListener::bind(udp.local_addr().unwrap()) {
             return (udp, tcp);
         }

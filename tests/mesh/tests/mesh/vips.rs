@@ -25,7 +25,7 @@ fn resolve(name: &str, kind: u8) -> Option<IpAddr> {
     let mut answer = [0; 512];
     let length = socket.recv(&mut answer).ok()?;
     let (count, end) = (answer[7], &answer[..length]);
-    // the only answer is the last thing that it says, and its length is that of an address
+    // With one answer and no additional records, the address is at the end of the message.
     let size = if kind == A { 4 } else { 16 };
     let at = length.checked_sub(size).filter(|_| count == 1 && answer[11] == 0)?;
     Some(match kind {
@@ -34,7 +34,7 @@ fn resolve(name: &str, kind: u8) -> Option<IpAddr> {
     })
 }
 
-/// Whether a datagram to `addr` comes back.
+/// Whether a datagram to `addr` is echoed.
 fn returns(addr: SocketAddr) -> bool {
     let any: IpAddr =
         if addr.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
@@ -82,7 +82,7 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
     let flows = [v4, v6].map(|addr| SocketAddr::new(addr.ip(), 53));
     flows.iter().for_each(|addr| assert!(returns(*addr), "{addr}"));
 
-    // from here on nobody asks for the name: handed over
+    // The name is not resolved again from here on. First, a hot restart.
     let (open, connecting) = (echoing(v4), ConnectionLoad::start(v4, 2));
     let over_v6 = ConnectionLoad::start(v6, 1);
     connecting.wait_progress(50);
@@ -107,7 +107,7 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
         web.process.tail()
     );
 
-    // stopped and started again, and killed
+    // Restart after a graceful stop, then after a kill.
     for kill in [false, true] {
         if !kill {
             assert_eq!(web.process.terminate(SOON).code(), Some(0), "{}", web.process.tail());
@@ -119,7 +119,7 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
         flows.iter().for_each(|addr| assert!(returns(*addr), "{addr}"));
     }
 
-    // while nobody offers the service, and no gateway is there
+    // Restart without any endpoint, then also without a gateway.
     assert_eq!(pay.process.terminate(SOON).code(), Some(0), "{}", pay.process.tail());
     mesh.wait_offer("iad", "payments.shop", "iad", 0);
     web.restart();
@@ -137,8 +137,8 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
     }
 }
 
-/// A mesh on a host of its own on which virtual addresses lead to the sidecar; none without the
-/// means for that.
+/// A mesh in its own namespace, with virtual addresses routed to the sidecar. Returns `None` if the
+/// test is skipped.
 fn prepared(name: &str, test: &str) -> Option<(Hosts, Mesh)> {
     let hosts = match Hosts::new(&[name]) {
         Ok(hosts) => hosts,
@@ -162,16 +162,16 @@ fn an_address_that_would_lead_elsewhere_is_not_given_out() {
     let _orders = mesh.sidecar(&iad, "orders").serve("orders.shop:8000", service.addr()).start();
     let web = mesh.sidecar(&iad, "web").flag("--capture", "vip").flag("--dns-listen", DNS).start();
 
-    // the application listens on all addresses, so that it would reach itself
+    // The application listens on the wildcard address, so it would connect to itself.
     let own = TcpListener::bind("0.0.0.0:8000").unwrap();
     wait_until(SOON, "the name is known, and has no answer", || {
         resolve("orders.shop.mesh", A).is_none() && web.process.log().contains("the port is in use")
     });
     assert_eq!(resolve("orders.shop.mesh", AAAA), None);
     drop(own);
-    // nor is it given out while the application may only be starting again
+    // The address is still withheld, because the application may only be restarting.
     assert_eq!(resolve("orders.shop.mesh", A), None);
-    // a process that another test starts has the socket, too, until it runs its program
+    // A child process of another test shares the socket between fork and exec.
     wait_until(SOON, "the application gets its port back", || {
         TcpListener::bind("0.0.0.0:8000").is_ok()
     });
@@ -190,7 +190,8 @@ fn an_address_for_which_there_is_no_descriptor_is_not_given_out() {
         .serve("many.shop:8002", service.addr())
         .serve("many.shop:8003", service.addr())
         .start();
-    // 128 are kept back, and a port takes two in each family: there is room for one of the services
+    // 128 descriptors are reserved and each port needs two per address family, so only one of the
+    // services fits.
     let web = mesh.sidecar(&iad, "web").flag("--capture", "vip").flag("--dns-listen", DNS);
     let web = web.descriptors("-n 138").start();
 

@@ -1,4 +1,4 @@
-//! Two clusters with a bad WAN between them. Slow: it runs when `CAUSEWAY_SLOW` is 1.
+//! Two clusters connected by a lossy WAN. Slow: runs only with `CAUSEWAY_SLOW=1`.
 
 use causeway_test_mesh::{Mesh, Service, get, is_measured, loopback, skip};
 use causeway_wan::{Impairment, Relay};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 const DOWNLOADS: usize = 8;
 const SIZE: usize = 24 << 20;
-/// What the downloads get together at least, in bits per second.
+/// Minimum combined goodput of the downloads, in bits per second.
 const GOODPUT: f64 = 100e6;
 
 #[test]
@@ -22,7 +22,7 @@ fn downloads_over_a_lossy_wan_are_whole_and_fast() {
     let mut relays = Vec::new();
     let [iad, phx] = ["iad", "phx"].map(|name| {
         let ip = loopback();
-        // what others send to this cluster passes its relay
+        // Traffic to this cluster passes through its relay.
         let relay =
             Relay::start((loopback(), 7443).into(), (ip, 7443).into(), path, path, 1).unwrap();
         let [far, near] = [format!("link={}", relay.local_addr()), format!("cluster={ip}:7443")];

@@ -5,27 +5,27 @@ use std::process::Command;
 
 /// How long a program may take, in seconds.
 const LIMIT: &str = "30";
-/// The user that the sidecar runs as. Nobody else has it, and it needs no entry in /etc/passwd.
+/// The sidecar's UID. Nothing else uses it, and it needs no entry in /etc/passwd.
 pub(crate) const SIDECAR: u32 = 64_999;
-/// The user of applications: `nobody`, for some programs ask for the name of their user.
+/// The applications' UID. It is `nobody`, because some programs look up their user name.
 pub(crate) const APPLICATION: u32 = 65_534;
 /// A user whose traffic may be excluded.
 pub(crate) const EXCLUDED: u32 = 64_998;
 
-/// Who a program runs as.
+/// The user and privileges that a program runs with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Account {
-    /// The privileged step before the sidecar.
+    /// For the privileged setup before the sidecar starts.
     Root,
-    /// Without any capability.
+    /// A user without capabilities.
     User(u32),
-    /// With CAP_NET_RAW alone, which captured datagrams need.
+    /// A user with only CAP_NET_RAW, which UDP capture needs.
     Raw(u32),
 }
 
 impl Account {
-    /// The words before a command line that run it as this, in namespace `name`, with the files of
-    /// /etc/netns/NAME over those of /etc.
+    /// The command prefix that runs a program as this account in namespace `name`, with
+    /// /etc/netns/NAME overlaid on /etc.
     pub(crate) fn prefix(self, name: &str) -> String {
         let privilege = |uid: u32, capability: &str| {
             format!(
@@ -42,7 +42,7 @@ impl Account {
     }
 }
 
-/// Runs the shell's command `line` in namespace `name` to its end, which is near.
+/// Runs the shell command `line` in namespace `name` to completion, with a timeout.
 #[track_caller]
 pub(crate) fn run(name: &str, account: Account, line: &str) -> CommandOutput {
     let prefix = account.prefix(name);
@@ -57,7 +57,7 @@ pub(crate) fn run(name: &str, account: Account, line: &str) -> CommandOutput {
     CommandOutput { line: line.to_owned(), code: output.status.code(), stdout, stderr }
 }
 
-/// Whether a program is there; one that is not skips the part `part` of the tests.
+/// Whether `program` is installed. If not, reports that `part` is skipped.
 pub(crate) fn has(program: &str, part: &str) -> bool {
     let found = Command::new("sh").args(["-c", &format!("command -v {program}")]).output();
     let there = found.is_ok_and(|output| output.status.success());

@@ -6,22 +6,21 @@ use crate::system_resolver::{Family, address, application};
 use serde_json::Value;
 use std::time::Instant;
 
-/// What is asked of datagrams.
+/// UDP load and loss limits.
 struct Stream {
-    /// Of the steady one: bytes of each, how many a second, and for how many seconds.
+    /// The constant-rate stream: bytes per datagram, datagrams per second, and seconds.
     steady: [u32; 3],
-    /// The part of it that may be lost, to and fro.
+    /// Maximum round-trip loss, as a fraction.
     loss: f64,
-    /// Of iperf3, and which part of them may be lost.
+    /// The bandwidth and maximum loss for iperf3.
     bandwidth: &'static str,
     iperf_loss: f64,
 }
 
-/// That they come through: a debug build may stand still for a while on a busy machine, and then
-/// queues are full.
+/// Checks connectivity only. A debug build on a busy machine can stall until queues overflow.
 const USUAL: Stream =
     Stream { steady: [1400, 500, 2], loss: 0.1, bandwidth: "5M", iperf_loss: 0.1 };
-/// With `CAUSEWAY_SLOW=1`, for optimised binaries on an idle machine: how well.
+/// Checks performance. Used with `CAUSEWAY_SLOW=1`, for optimized binaries on an idle machine.
 const MEASURED: Stream =
     Stream { steady: [1400, 5000, 5], loss: 0.001, bandwidth: "20M", iperf_loss: 0.01 };
 
@@ -29,7 +28,7 @@ fn stream() -> Stream {
     if causeway_test_mesh::is_measured() { MEASURED } else { USUAL }
 }
 
-/// Runs every program over one family, and says how long each took.
+/// Runs every program over one address family, and prints how long each took.
 #[track_caller]
 pub(crate) fn all(clusters: &Clusters, servers: &Servers, family: Family) {
     for &program in &servers.programs {
@@ -58,7 +57,7 @@ fn curl(clusters: &Clusters, family: Family) -> String {
     let said = application(clusters, &line).ok();
     let (size, speed) = said.split_once(' ').expect("two words");
     assert_eq!(size, "20000000");
-    // one after the other over a kept connection, and ten at once
+    // Fifty requests in parallel.
     let many = application(
         clusters,
         &format!("{curl} --parallel --parallel-immediate '{web}/bytes/1000?[1-50]'"),
@@ -74,7 +73,7 @@ fn redis(clusters: &Clusters, family: Family) -> String {
     let value = "x".repeat(100_000);
     assert_eq!(application(clusters, &format!("{cli} set key {value}")).ok(), "OK");
     assert_eq!(application(clusters, &format!("{cli} get key")).ok(), value);
-    // a pipeline, and a name instead of an address
+    // Many commands on one connection, by name instead of address.
     let said = application(
         clusters,
         "seq 1 2000 | sed 's/.*/incr count/' | redis-cli -h cache.shop.mesh | tail -n 1",
@@ -128,7 +127,7 @@ fn iperf(clusters: &Clusters, family: Family) -> String {
         );
         format!("{lost} of {packets}")
     };
-    // its own choice on loopback is more than a datagram of the mesh takes
+    // On loopback, iperf3's default length exceeds the size of a mesh datagram.
     let (small, large) = (datagrams("--length 1200"), datagrams(""));
     format!(
         "TCP {:.0} Mbit/s, back {:.0}; UDP {small} lost, and {large} large ones",

@@ -4,7 +4,7 @@ use crate::accounts::Account;
 use crate::mesh::Clusters;
 use std::fs;
 
-/// Capture on a host, and what was there before it.
+/// Capture on a host, and the host's state before installation.
 pub(crate) struct Capture<'a> {
     clusters: &'a Clusters,
     host: &'static str,
@@ -12,7 +12,7 @@ pub(crate) struct Capture<'a> {
 }
 
 impl<'a> Capture<'a> {
-    /// What is on `host` now; nothing is changed yet.
+    /// Records the current state of `host` without changing it.
     #[track_caller]
     pub(crate) fn of(clusters: &'a Clusters, host: &'static str) -> Self {
         let mut capture = Self { clusters, host, before: String::new() };
@@ -20,7 +20,7 @@ impl<'a> Capture<'a> {
         capture
     }
 
-    /// `causeway sidecar init FLAGS`, twice, which is as good as once.
+    /// Runs `causeway sidecar init FLAGS` twice and checks that it is idempotent.
     #[track_caller]
     pub(crate) fn install(&self, flags: &str) {
         println!("{}", self.clusters.root(self.host, &format!("sidecar init {flags}")).ok());
@@ -32,7 +32,7 @@ impl<'a> Capture<'a> {
         assert!(!said.contains("missing"), "{said}");
     }
 
-    /// `causeway sidecar cleanup`, twice, after which the host is as it was.
+    /// Runs `causeway sidecar cleanup` twice and checks that the original state is restored.
     #[track_caller]
     pub(crate) fn remove(&self) {
         println!("{}", self.clusters.root(self.host, "sidecar cleanup").ok());
@@ -41,7 +41,7 @@ impl<'a> Capture<'a> {
         assert_eq!(said, "nothing was installed");
     }
 
-    /// Everything on the host that capture may have to do with.
+    /// All host state that capture may change.
     #[track_caller]
     fn state(&self) -> String {
         let resolv_conf = self.clusters.network.resolv_conf(self.host);
@@ -66,7 +66,7 @@ impl<'a> Capture<'a> {
     }
 }
 
-/// Panics with the lines that are in one state only.
+/// Panics with a diff if the states differ.
 #[track_caller]
 fn same(now: &str, before: &str, what: &str) {
     let only = |one: &str, other: &str, sign: &str| {

@@ -1,6 +1,6 @@
-//! Clients and servers that nobody here wrote, each pair directly and through the mesh, with the
-//! same result. The pairs are in `clients/pairs.txt`, one a line; `clients/README.md` tells how to
-//! add one. Slow: it runs when `CAUSEWAY_SLOW` is 1.
+//! Runs third-party client and server pairs directly and through the mesh, and compares the
+//! results. `clients/pairs.txt` lists one pair per line, and `clients/README.md` explains how to
+//! add one. Slow: runs only with `CAUSEWAY_SLOW=1`.
 
 mod outcome;
 mod servers;
@@ -19,7 +19,7 @@ use std::time::Instant;
 use table::{Pair, Server, pairs, servers};
 use tools::Tools;
 
-/// The part of the tests that a missing program skips.
+/// The name under which a missing program is reported as skipped.
 const PART: &str = "programs::clients";
 
 /// Servers on one host, and a client on another whose traffic is captured.
@@ -32,7 +32,7 @@ struct Bench {
 
 impl Bench {
     fn start(name: &str, wanted: &[&Server], programs: &[&str]) -> Option<Self> {
-        // before this thread goes to a host without a way to registries
+        // Build the tools first, because the namespaces cannot reach package registries.
         let tools = Tools::find(programs);
         let network = network::or_skip(name, &["nft"])?;
         let clusters = Clusters::start(&format!("programs-{name}"), network);
@@ -53,8 +53,7 @@ impl Bench {
         Some(Self { clusters, tools, servers, _sidecars: sidecars })
     }
 
-    /// Runs `command` as the application of `host`, where `$at` is `server` by its name in the
-    /// mesh.
+    /// Runs `command` as the application on `host`. `$at` is the mesh name and port of `server`.
     fn run(&self, host: &str, server: &Server, kind: &str, command: &str) -> CommandOutput {
         let home = self.clusters.folder(host, APPLICATION);
         let (name, port) = (server.name_of(kind), server.port);
@@ -70,9 +69,9 @@ impl Bench {
         }
     }
 
-    /// How the outcomes differ on a port of this kind; nothing if they are the same.
+    /// The difference between the direct and meshed outcomes for this kind of port, if any.
     fn compare(&self, pair: &Pair, server: &Server, kind: &str) -> Option<String> {
-        // the server's own host, where its name leads to loopback
+        // On the server's own host, its name resolves to loopback.
         let [direct, meshed] =
             ["server", "client"].map(|host| outcome(&self.run(host, server, kind, &pair.command)));
         let at = format!("{}.mesh:{}", server.name_of(kind), server.port);
@@ -122,8 +121,8 @@ fn every_pair_has_the_same_result_directly_and_through_the_mesh() {
     );
 }
 
-/// The conformance tests of HTTP/2, against the sidecar's listener. The port is not declared: one
-/// of them begins with what is no request, which a port for requests answers in HTTP/1.1.
+/// Runs the HTTP/2 conformance suite against the sidecar's listener. The port has no declared
+/// protocol, because one case sends an invalid preface, to which an HTTP port responds in HTTP/1.1.
 #[test]
 fn h2spec_passes() {
     if !is_measured() {
@@ -145,7 +144,7 @@ fn h2spec_passes() {
     assert_eq!(ran.code, Some(0), "{}", ran.stdout);
 }
 
-/// A host whose programs ask systemd-resolved, which asks the captured resolver.
+/// Programs query systemd-resolved, whose upstream queries are captured.
 #[test]
 fn systemd_resolved_finds_services() {
     const NAME: &str = "programs::clients::resolved";
@@ -165,7 +164,7 @@ fn systemd_resolved_finds_services() {
         let line = format!("export {variables}; exec {prefix} sh \"$files/resolved.sh\"");
         Process::shell(bench.clusters.mesh.dir(), "resolved", &line)
     };
-    // questions of other users are captured, and would not reach it
+    // Queries from other users are captured and would not reach systemd-resolved.
     let ask = |name: &str| {
         let line = format!("dig +tries=1 +time=2 +short @127.0.0.53 {name}");
         bench.clusters.run("client", Account::User(SIDECAR), &line).stdout
@@ -191,9 +190,9 @@ fn systemd_resolved_finds_services() {
     });
 }
 
-/// The table itself, which costs nothing.
+/// Validates the tables without running any program.
 #[test]
-fn the_table_names_what_there_is() {
+fn pair_and_server_tables_are_consistent() {
     let (pairs, servers) = (pairs(), servers());
     let different: BTreeSet<_> = pairs.iter().map(|pair| (&pair.client, &pair.server)).collect();
     assert!(different.len() >= 60, "{} pairs", different.len());

@@ -11,8 +11,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
-/// The port of the first sidecar's telemetry on its host, at loopback; those of others there
-/// follow.
+/// The loopback telemetry port of the first sidecar on a host. Further sidecars use the next ports.
 const TELEMETRY: u16 = 7446;
 
 /// The clusters on their hosts.
@@ -20,30 +19,30 @@ pub(crate) struct Clusters {
     pub(crate) mesh: Mesh,
     _gateways: [Cluster; 2],
     causeway: PathBuf,
-    // goes last: what runs in it is killed before
+    // Dropped last, after the processes that run in it are killed.
     pub(crate) network: Network,
 }
 
 impl Clusters {
-    /// `iad` and `phx`, linked.
+    /// Starts and links `iad` and `phx`.
     #[track_caller]
     pub(crate) fn start(name: &str, network: Network) -> Self {
         let mesh = Mesh::new(name);
-        // other users find their way through it
+        // Other users must be able to traverse the directory.
         fs::set_permissions(mesh.dir(), Permissions::from_mode(0o755)).unwrap();
         let causeway = lend(binary(), &mesh.path("causeway"));
         let gateways = [("iad", IAD), ("phx", PHX)].map(|(name, ip)| {
             network.hosts.enter(name);
             mesh.cluster(name).at(&[ip]).start()
         });
-        // both clusters are reached from here
+        // Both clusters are reachable from this host.
         network.hosts.enter("iad");
         mesh.link(&gateways[0], &gateways[1]);
         Self { mesh, _gateways: gateways, causeway, network }
     }
 
-    /// Starts a sidecar as its user on host `host` and waits until it is ready. Its flags are those
-    /// that follow `causeway sidecar`.
+    /// Starts a sidecar as `account` on `host` and waits until it is ready. `flags` are passed to
+    /// `causeway sidecar`.
     #[track_caller]
     pub(crate) fn sidecar(
         &self,
@@ -54,7 +53,7 @@ impl Clusters {
         self.nth_sidecar(0, host, account, flags)
     }
 
-    /// The same, beside `nth` others on that host.
+    /// Like `sidecar`, for a host that already has `nth` sidecars.
     #[track_caller]
     pub(crate) fn nth_sidecar(
         &self,
@@ -97,7 +96,7 @@ impl Clusters {
         sidecar
     }
 
-    /// A folder for a user.
+    /// A directory owned by `uid`.
     pub(crate) fn folder(&self, name: &str, uid: u32) -> PathBuf {
         let folder = self.mesh.path(&format!("{name}-{uid}"));
         if !folder.exists() {
@@ -107,19 +106,19 @@ impl Clusters {
         folder
     }
 
-    /// Runs `causeway ARGS` on `host` as the privileged step.
+    /// Runs `causeway ARGS` on `host` as root.
     #[track_caller]
     pub(crate) fn root(&self, host: &str, args: &str) -> CommandOutput {
         self.run(host, Account::Root, &format!("{} {args}", self.causeway.display()))
     }
 
-    /// Runs a command line on `host` as somebody, to its end.
+    /// Runs a command line on `host` as `account`, to completion.
     #[track_caller]
     pub(crate) fn run(&self, host: &str, account: Account, line: &str) -> CommandOutput {
         run(&self.network.hosts.name(host), account, line)
     }
 
-    /// Exports services of `phx` and waits until `iad` knows that each can be had.
+    /// Exports services from `phx` and waits until `iad` sees a healthy endpoint for each.
     #[track_caller]
     pub(crate) fn export(&self, services: &[&str]) {
         self.network.hosts.enter("iad");
@@ -139,7 +138,7 @@ impl Clusters {
     }
 }
 
-/// A sidecar. It is killed when this is dropped.
+/// A sidecar process, killed on drop.
 pub(crate) struct Sidecar {
     pub(crate) host: &'static str,
     pub(crate) process: Process,

@@ -6,7 +6,7 @@ use crate::network::{PLAIN, WORLD, WORLD_V6};
 use crate::system_resolver::application;
 use std::time::Instant;
 
-/// Asks for everything that there is.
+/// Checks every kind of lookup.
 #[track_caller]
 pub(crate) fn all(clusters: &Clusters, test: &str) {
     if !has("dig", &format!("programs::{test}::Dig")) {
@@ -30,7 +30,7 @@ pub(crate) fn all(clusters: &Clusters, test: &str) {
     assert!(nobody.contains("status: NXDOMAIN") && nobody.contains("SOA"), "{nobody}");
     let foreign = dig("web.shop.at.iad.mesh");
     assert!(foreign.contains("status: NXDOMAIN"), "a service of another cluster only: {foreign}");
-    // what is not the mesh's is asked for upstream
+    // Names outside the mesh are forwarded upstream.
     assert_eq!(dig(&format!("+short A {PLAIN}")), WORLD.to_string());
     assert_eq!(dig(&format!("+short AAAA {PLAIN}")), WORLD_V6.to_string());
     assert!(dig("other.example").contains("status: NXDOMAIN"));

@@ -17,24 +17,24 @@ use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 use std::thread;
 
-/// The gateway of `iad`, and that of `phx`.
+/// The gateway addresses of `iad` and `phx`.
 pub(crate) const IAD: Ipv4Addr = Ipv4Addr::new(10, 232, 0, 1);
 pub(crate) const PHX: Ipv4Addr = Ipv4Addr::new(10, 232, 0, 2);
-/// The client and the server as gateways see them.
+/// The client and server addresses that gateways see.
 pub(crate) const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 232, 1, 1);
 pub(crate) const SERVER: Ipv4Addr = Ipv4Addr::new(10, 232, 2, 1);
-/// The world as the client sees it.
+/// The address of `world` on the client's link.
 pub(crate) const WORLD: Ipv4Addr = Ipv4Addr::new(10, 232, 3, 2);
 pub(crate) const WORLD_V6: Ipv6Addr = Ipv6Addr::new(0xfd82, 3, 0, 0, 0, 0, 0, 2);
-/// The world as the server sees it.
+/// The address of `world` on the server's link.
 const WORLD_OF_SERVER: Ipv4Addr = Ipv4Addr::new(10, 232, 4, 2);
-/// The server as the world sees it.
+/// The server's addresses on its link to `world`.
 pub(crate) const SERVER_OUTSIDE: [&str; 2] = ["10.232.4.1", "[fd82:4::1]"];
-/// A host name of the world.
+/// A host name outside the mesh.
 pub(crate) const PLAIN: &str = "plain.example";
 
 const HOSTS: [&str; 5] = ["iad", "phx", "client", "server", "world"];
-/// Near end, its cable and address, far end, its cable and address.
+/// The veth pairs: host, interface and address of each end.
 const CABLES: [[&str; 6]; 5] = [
     ["iad", "far", "10.232.0.1/30", "phx", "far", "10.232.0.2/30"],
     ["client", "mesh", "10.232.1.1/30", "iad", "near", "10.232.1.2/30"],
@@ -42,7 +42,7 @@ const CABLES: [[&str; 6]; 5] = [
     ["client", "out", "10.232.3.1/30", "world", "client", "10.232.3.2/30"],
     ["server", "out", "10.232.4.1/30", "world", "server", "10.232.4.2/30"],
 ];
-/// What else there is to say to each.
+/// Additional `ip` commands, each prefixed with its host.
 const REST: &str = "\
 client route add 10.232.0.1/32 via 10.232.1.2
 server route add 10.232.0.2/32 via 10.232.2.2
@@ -55,7 +55,7 @@ client -6 route add default via fd82:3::2
 server route add default via 10.232.4.2
 server -6 route add default via fd82:4::2";
 
-/// The hosts; /etc/netns has what `ip netns exec` puts over their /etc.
+/// The hosts, and their directories in /etc/netns, which `ip netns exec` overlays on /etc.
 #[derive(Debug)]
 pub(crate) struct Network {
     pub(crate) hosts: Hosts,
@@ -64,7 +64,8 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// All hosts with cables, names and the servers of the world; or why there can be none.
+    /// Creates the hosts, links, resolver settings and outside servers, or returns why that is not
+    /// possible.
     pub(crate) fn new() -> Result<Self, String> {
         let hosts = Hosts::new(&HOSTS)?;
         for [near, cable, address, far, far_cable, far_address] in CABLES {
@@ -74,7 +75,7 @@ impl Network {
             )?;
             for (host, cable, address) in [(near, cable, address), (far, far_cable, far_address)] {
                 hosts.ip(host, &format!("addr add {address} dev {cable}"))?;
-                // no address that comes later by itself
+                // Disable automatic link-local addresses, which appear asynchronously.
                 hosts.ip(host, &format!("link set {cable} addrgenmode none"))?;
                 hosts.ip(host, &format!("link set {cable} up"))?;
             }
@@ -91,27 +92,28 @@ impl Network {
                 .map_err(|error| format!("{}: {error}", folder.display()))?;
             folders.push(folder);
         }
-        // each asks the address on its own cable, from which the answer comes
+        // Each host queries the address on its own link, because that is the source address of the
+        // reply.
         for (folder, world) in folders.iter().zip([WORLD, WORLD_OF_SERVER]) {
             let resolver = format!("nameserver {world}\noptions timeout:5 attempts:1\n");
             fs::write(folder.join("resolv.conf"), &resolver).map_err(|error| error.to_string())?;
         }
         hosts.enter("world");
-        // these take IPv4, too
+        // These also accept IPv4.
         let web =
             [80, 8080].map(|port| Service::http_at((Ipv6Addr::UNSPECIFIED, port).into(), "world"));
         resolve();
         Ok(Self { hosts, folders, _web: web })
     }
 
-    /// The file that names the resolvers of host `name`.
+    /// The path of the resolv.conf of `host`.
     pub(crate) fn resolv_conf(&self, host: &str) -> PathBuf {
         PathBuf::from("/etc/netns").join(self.hosts.name(host)).join("resolv.conf")
     }
 }
 
-/// The hosts for test `name`, which needs `programs` besides `ip`; `None`, and a line that says so,
-/// if there can be none.
+/// The network for test `name`, which needs `programs` besides `ip`. Reports a skip and returns
+/// `None` if it cannot be created.
 pub(crate) fn or_skip(name: &str, programs: &[&str]) -> Option<Network> {
     let part = format!("programs::{name}");
     let usual = ["ip", "setpriv", "getent", "timeout"];
@@ -129,8 +131,8 @@ impl Drop for Network {
     }
 }
 
-/// Answers questions for [`PLAIN`], and says of every other name that there is none (RFC 1035). It
-/// lives as long as the test process.
+/// Starts a DNS server (RFC 1035) that resolves [`PLAIN`] and returns NXDOMAIN for other names. It
+/// runs until the process exits.
 fn resolve() {
     let socket = UdpSocket::bind("0.0.0.0:53").expect("a host of its own");
     thread::spawn(move || {
@@ -157,7 +159,7 @@ fn answer(question: &[u8]) -> Option<Vec<u8>> {
     };
     let known = name.to_ascii_lowercase().starts_with(&plain);
     let count = u8::from(known && !address.is_empty());
-    // response, recursion desired and available; no error, or no such name
+    // Flags QR, RD and RA, with NOERROR or NXDOMAIN.
     let head = [0x81, if known { 0x80 } else { 0x83 }, 0, 1, 0, count, 0, 0, 0, 0];
     let mut answer = [&question[..2], &head, &question[12..end + 4]].concat();
     if count == 1 {

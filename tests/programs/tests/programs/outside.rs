@@ -8,7 +8,7 @@ use causeway_test_mesh::{CommandOutput, Service};
 use std::net::Ipv6Addr;
 
 const INIT: &str = "--capture redirect --uid 64999 --unprivileged-ports";
-/// What curl says when a connection is refused, and when it is reset later.
+/// The exit codes of curl for a connection that is refused, or closed or reset later.
 const REFUSED: [Option<i32>; 3] = [Some(7), Some(52), Some(56)];
 
 struct Client<'a>(&'a Clusters);
@@ -19,12 +19,13 @@ impl Client<'_> {
         self.0.run("client", Account::User(uid), &line)
     }
 
-    /// How many connections the sidecar has had.
+    /// The sidecar's total number of outbound connections.
     fn taken(&self) -> f64 {
         self.0.scrape("client").sum("causeway_sidecar_connections_total", "direction=\"outbound\"")
     }
 
-    /// That a request by this user to `url` is answered, and by way of the sidecar or not.
+    /// Asserts that a request by `uid` to `url` succeeds, and whether it passes through the
+    /// sidecar.
     #[track_caller]
     fn reaches(&self, uid: u32, url: &str, through_sidecar: bool) {
         let before = self.taken();
@@ -54,11 +55,11 @@ fn sidecar(clusters: &Clusters, outside: &str) -> Sidecar {
 }
 
 #[test]
-fn what_is_not_the_meshs_is_passed_or_refused_as_told() {
+fn outside_traffic_is_passed_or_refused_as_configured() {
     let Some(network) = network::or_skip("outside", &["nft", "curl"]) else { return };
     let clusters = Clusters::start("programs-outside", network);
     clusters.network.hosts.enter("server");
-    // takes IPv4, too
+    // This also accepts IPv4.
     let _web = Service::http_at((Ipv6Addr::UNSPECIFIED, 8000).into(), "web");
     let served = ["--serve".to_owned(), "web.shop:80=127.0.0.1:8000".to_owned()];
     let _server = clusters.sidecar("server", Account::User(SIDECAR), &served);
@@ -74,7 +75,8 @@ fn what_is_not_the_meshs_is_passed_or_refused_as_told() {
     let capture = Capture::of(&clusters, "client");
     capture.install(INIT);
     let passing = sidecar(&clusters, "pass");
-    // one connection of the sidecar for each, so what it sends itself is not captured
+    // Each request counts as one connection, which shows that the sidecar's own traffic is not
+    // captured.
     for url in world.iter().map(String::as_str).chain([&named, mesh]) {
         client.reaches(APPLICATION, url, true);
     }
@@ -89,7 +91,7 @@ fn what_is_not_the_meshs_is_passed_or_refused_as_told() {
     client.reaches(APPLICATION, &world[2], false);
     client.reaches(APPLICATION, mesh, true);
 
-    // what is included narrows the world, never the mesh
+    // Include rules restrict the capture of outside traffic only, never of mesh traffic.
     capture.install(&format!("{INIT} --include-port 8080 --include-cidr {WORLD}/32"));
     client.reaches(APPLICATION, &world[0], false);
     client.reaches(APPLICATION, &world[1], true);
@@ -107,7 +109,7 @@ fn what_is_not_the_meshs_is_passed_or_refused_as_told() {
         refusing.wait_access("a refused connection", |record| record["reason"] == "outside-mesh");
     println!("{record}");
     drop(refusing);
-    // while no sidecar listens, what is captured is refused; without rules it goes its plain way
+    // Without a sidecar, captured connections are refused. Without the rules, they go directly.
     client.is_refused(&world[0]);
     capture.remove();
     assert_eq!(client.curl(APPLICATION, &world[0]).ok(), "world");
@@ -115,7 +117,7 @@ fn what_is_not_the_meshs_is_passed_or_refused_as_told() {
     served_ports(&clusters, &client);
 }
 
-/// Plain connections from the world to what the server serves.
+/// Checks plain connections from outside the mesh to the server's served ports.
 #[track_caller]
 fn served_ports(clusters: &Clusters, client: &Client<'_>) {
     let plain = |addr: &str| {

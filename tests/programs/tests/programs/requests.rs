@@ -1,5 +1,5 @@
-//! HTTP and gRPC between programs of two regions, whose ports are declared for them: each request
-//! is carried on its own. The programs are told addresses, so this needs no root.
+//! HTTP and gRPC between programs in two regions. The ports declare their protocol, so each request
+//! is proxied individually. The programs use explicit addresses, so root is not needed.
 
 use crate::accounts::has;
 use causeway_test_mesh::{
@@ -44,7 +44,7 @@ impl Regions {
         }
     }
 
-    /// Runs a program of a user to its end.
+    /// Runs a shell command to completion.
     #[track_caller]
     fn run(&self, line: &str) -> CommandOutput {
         let output =
@@ -56,7 +56,7 @@ impl Regions {
 }
 
 #[test]
-fn real_clients_and_servers_speak_http_and_grpc() {
+fn real_http_and_grpc_clients_and_servers_work() {
     if !has("nginx", "programs::requests") || !has("curl", "programs::requests") {
         return;
     }
@@ -89,7 +89,7 @@ fn real_clients_and_servers_speak_http_and_grpc() {
     each_has_a_record(&calling);
 }
 
-/// Ports are declared where they are served.
+/// Strips the protocol, which only the server side declares.
 fn undeclared(service: &str) -> &str {
     service.split_once('/').expect("a declared port").0
 }
@@ -120,8 +120,8 @@ fn servers(mesh: &Mesh, at: Ipv4Addr, own: &str) -> Vec<Process> {
     started
 }
 
-/// One port for HTTP/1.1, and one for HTTP/2 without TLS, which this server tells apart by no other
-/// means.
+/// The nginx configuration. HTTP/1.1 and cleartext HTTP/2 need separate ports, because nginx cannot
+/// detect the version.
 fn nginx(at: Ipv4Addr, folder: &Path) -> String {
     let folder = folder.display();
     let user = if rustix::process::geteuid().is_root() { "user root;" } else { "" };
@@ -144,7 +144,7 @@ fn curl(regions: &Regions, h1: SocketAddr, h2: SocketAddr) {
     let curl =
         |line: String| regions.run(&format!("curl --silent --show-error --max-time 20 {line}"));
     assert_eq!(curl(format!("-H 'host: web.shop' http://{h1}/")).ok(), "HTTP/1.1 web.shop");
-    // one that would like to go on in HTTP/2, and is answered in HTTP/1.1
+    // The client requests an upgrade to HTTP/2 and gets an HTTP/1.1 response.
     assert_eq!(curl(format!("--http2 -H 'host: web.shop' http://{h1}/")).ok(), "HTTP/1.1 web.shop");
     let h2_url = format!("--http2-prior-knowledge -H 'host: web.shop' http://{h2}");
     assert_eq!(curl(format!("{h2_url}/")).ok(), "HTTP/2.0 web.shop");
@@ -160,8 +160,8 @@ fn curl(regions: &Regions, h1: SocketAddr, h2: SocketAddr) {
         assert_eq!(curl(format!("{write} --head {line}/large")).ok(), "200 0");
         assert_eq!(curl(format!("{write} {line}/gone")).ok().split(' ').next(), Some("410"));
     }
-    // a server that answers before it has read all of it; over HTTP/2 this client fails without a
-    // mesh, too
+    // The server responds before it has read the whole body. Over HTTP/2, curl fails at this even
+    // without a mesh.
     for (file, code) in [("part", "200"), ("large", "413")] {
         let line = format!(
             "--write-out '%{{http_code}}' --output /dev/null --data-binary @nginx/{file} \
@@ -190,9 +190,9 @@ fn load(regions: &Regions, h1: SocketAddr, h2: SocketAddr) {
     }
 }
 
-/// Another implementation of gRPC, with calls of all four kinds.
+/// Makes all four kinds of call with a second gRPC implementation.
 fn python(regions: &Regions, words: SocketAddr) {
-    // a system's package may be out of sight of the first interpreter
+    // The first interpreter on the PATH may not see system packages.
     let found = ["python3", "/usr/bin/python3"].into_iter().find(|python| {
         let tried = Command::new(python).args(["-c", "import grpc"]).output();
         tried.is_ok_and(|output| output.status.success())
@@ -207,7 +207,7 @@ fn python(regions: &Regions, words: SocketAddr) {
     println!("grpcio: {}", regions.run(&format!("{python} words.py {words}")).ok());
 }
 
-/// Events arrive while more are to come: an intermediary that gathers them would show none.
+/// Events must arrive while the response is still open. A buffering proxy would deliver none.
 fn events(regions: &Regions, events: SocketAddr) {
     let seconds: usize = if is_measured() { 600 } else { 3 };
     let heard =
@@ -228,7 +228,7 @@ fn each_has_a_record(calling: &Sidecar) {
     assert_eq!(record["dst.service"], "web.shop", "{record}");
 }
 
-/// One connection of an application, and ten endpoints behind gateways that cannot read what they
+/// One client connection and ten endpoints, behind gateways that cannot read the traffic that they
 /// forward.
 #[test]
 fn requests_of_one_connection_are_spread_evenly() {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// The password of the database.
 pub(crate) const PASSWORD: &str = "not-for-the-mesh";
-/// What is served: by which program, as which service ports, and where it listens.
+/// Each program's service ports and local listening port.
 const PORTS: [(Program, &[&str], u16); 7] = [
     (Program::Curl, &["web.shop:80"], 8000),
     (Program::Redis, &["cache.shop:6379"], 6379),
@@ -23,7 +23,7 @@ const PORTS: [(Program, &[&str], u16); 7] = [
     (Program::Datagrams, &["voice.media:4000/udp"], 4000),
 ];
 
-/// What is tested, by its client.
+/// The programs under test, named after the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Program {
     Curl,
@@ -36,7 +36,7 @@ pub(crate) enum Program {
 }
 
 impl Program {
-    /// What it needs of this machine.
+    /// The executables that must be installed.
     fn needs(self) -> &'static [&'static str] {
         match self {
             Self::Curl => &["curl"],
@@ -49,10 +49,10 @@ impl Program {
     }
 }
 
-/// The servers that this machine has. They end with this.
+/// The servers that are installed. They are stopped on drop.
 pub(crate) struct Servers {
     pub(crate) programs: Vec<Program>,
-    /// The client and server that belong to these tests, where applications find them.
+    /// The path of the test application, which other users can execute.
     pub(crate) own: PathBuf,
     processes: Vec<Process>,
     database: Option<Process>,
@@ -60,7 +60,7 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Starts them. `test` is the name under which what is missing is skipped.
+    /// Starts the servers. Missing ones are reported as skipped under `test`.
     #[track_caller]
     pub(crate) fn start(clusters: &Clusters, test: &str) -> Self {
         let own = lend(
@@ -100,7 +100,7 @@ impl Servers {
             .collect()
     }
 
-    /// Their services.
+    /// The service names of the running servers.
     pub(crate) fn services(&self) -> Vec<&'static str> {
         let served = PORTS.iter().filter(|(program, ..)| self.programs.contains(program));
         served.map(|(_, ports, _)| ports[0].split(':').next().expect("a name")).collect()
@@ -144,7 +144,7 @@ impl Servers {
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        // a database that is killed leaves its shared memory behind
+        // A killed database leaks its shared memory.
         if let Some(database) = &mut self.database {
             if database.exit().is_none() {
                 database.signal(Signal::QUIT);
@@ -169,7 +169,7 @@ fn spawn(clusters: &Clusters, name: &str, account: Account, line: &str) -> Proce
     Process::shell(clusters.mesh.dir(), name, &format!("exec {prefix} {line}"))
 }
 
-/// Debian keeps it out of the path.
+/// Finds `initdb`, which Debian does not put on the PATH.
 fn initdb() -> Option<PathBuf> {
     let releases = fs::read_dir("/usr/lib/postgresql").ok()?;
     releases
@@ -177,7 +177,7 @@ fn initdb() -> Option<PathBuf> {
         .find(|path| path.exists())
 }
 
-/// A database that asks every client for its password.
+/// Starts a database that requires a password from every client.
 fn database(clusters: &Clusters, home: &str, at: SocketAddr) -> Process {
     let bin = initdb()
         .map(|path| format!("{}/", path.parent().expect("a folder").display()))
@@ -191,7 +191,7 @@ fn database(clusters: &Clusters, home: &str, at: SocketAddr) -> Process {
          --no-locale --encoding UTF8"
     );
     clusters.run("server", account, &made).ok();
-    // that host rule of a usual set-up: everybody who knows the password
+    // A typical host rule: allow any client with the password.
     fs::write(format!("{data}/pg_hba.conf"), "host all all all scram-sha-256\n").unwrap();
     let line = format!(
         "{bin}postgres -D {data} -p {} -c listen_addresses=127.0.0.1 -c unix_socket_directories= \
@@ -201,12 +201,12 @@ fn database(clusters: &Clusters, home: &str, at: SocketAddr) -> Process {
     spawn(clusters, "Postgres", account, &line)
 }
 
-/// The client's key, which the server takes.
+/// The path of the client's SSH key, which the server authorizes.
 pub(crate) fn key(clusters: &Clusters) -> PathBuf {
     clusters.folder("client", APPLICATION).join("id")
 }
 
-/// The command line of an SSH server with a key of its own, which takes the client's.
+/// The command line of an SSH server that has its own host key and authorizes the client's key.
 fn sshd(clusters: &Clusters, at: SocketAddr) -> String {
     let (own, client) = (clusters.mesh.path("sshd-key"), key(clusters));
     for path in [&own, &client] {
@@ -215,7 +215,7 @@ fn sshd(clusters: &Clusters, at: SocketAddr) -> String {
     }
     let public = format!("{}.pub", client.display());
     chown(&client, Some(APPLICATION), Some(APPLICATION)).unwrap();
-    // where it puts those that are not logged in yet
+    // The privilege separation directory of sshd.
     fs::create_dir_all("/run/sshd").unwrap();
     format!(
         "$(command -v sshd) -D -e -f /dev/null -p {} -o ListenAddress=127.0.0.1 -o HostKey={} -o \

@@ -4,7 +4,7 @@ use crate::accounts::{APPLICATION, Account};
 use crate::mesh::Clusters;
 use causeway_test_mesh::CommandOutput;
 
-/// One of the two kinds of IP.
+/// An IP address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Family {
     V4,
@@ -14,7 +14,7 @@ pub(crate) enum Family {
 impl Family {
     pub(crate) const BOTH: [Self; 2] = [Self::V4, Self::V6];
 
-    /// Its digit, as most programs have it for a flag.
+    /// The digit for flags such as `-4` and `-6`.
     pub(crate) fn digit(self) -> &'static str {
         match self {
             Self::V4 => "4",
@@ -23,13 +23,13 @@ impl Family {
     }
 }
 
-/// Runs a command line as the application of the client.
+/// Runs a command line as the application user on the client host.
 #[track_caller]
 pub(crate) fn application(clusters: &Clusters, line: &str) -> CommandOutput {
     clusters.run("client", Account::User(APPLICATION), line)
 }
 
-/// The address of that family that the system finds for `name`.
+/// Resolves `name` in `family` with the system resolver.
 #[track_caller]
 pub(crate) fn address(clusters: &Clusters, name: &str, family: Family) -> String {
     let said = application(clusters, &format!("getent ahostsv{} {name}", family.digit())).ok();

@@ -26,7 +26,7 @@ fn programs_reach_services_of_another_region() {
     let config = clusters.mesh.path("client.toml");
     fs::write(&config, format!("capture = \"vip\"\ndns-resolv-conf = {resolv_conf:?}\n")).unwrap();
     let flags = ["--config".to_owned(), config.display().to_string()];
-    // as in a pod, whose containers share the file, but not the original beside it
+    // As in a pod, whose containers share resolv.conf but not the backup next to it.
     let [original, away] =
         ["conf.causeway", "away"].map(|extension| resolv_conf.with_extension(extension));
     fs::rename(&original, &away).unwrap();

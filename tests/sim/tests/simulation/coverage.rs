@@ -17,56 +17,56 @@ macro_rules! sometimes {
 }
 
 sometimes! {
-    /// A group of registry nodes has another leader than before.
+    /// A registry group changed its leader.
     LeaderChanged,
-    /// What a deposed leader had appended was never acknowledged, and is lost.
+    /// Unacknowledged entries of a deposed leader were lost.
     TailLost,
-    /// A replica that was far behind got the whole catalog.
+    /// A replica that was far behind installed a catalog snapshot.
     CatalogInstalled,
-    /// A client does not know what became of its write.
+    /// A write timed out with an unknown outcome.
     WriteUnknown,
-    /// Such a write was carried out all the same.
+    /// A write with an unknown outcome was applied.
     UnknownWriteApplied,
-    /// A command was refused, with the reason.
+    /// A command was refused with a reason.
     CommandRefused,
-    /// A watcher that moved to another replica got the deltas.
+    /// A watcher resumed on another replica with deltas.
     WatchResumedByDeltas,
-    /// A watcher that moved to another replica had to take a snapshot.
+    /// A watcher resumed on another replica with a snapshot.
     WatchResumedBySnapshot,
-    /// A watcher came to a replica that was behind what it had seen.
+    /// A watcher moved to a replica that was behind the watcher's revision.
     WatcherAhead,
-    /// A gateway of a linked cluster went on with deltas on a new connection.
+    /// A link session resumed with deltas on a new connection.
     LinkResumedByDelta,
-    /// No delta led on from the copy that a gateway of a linked cluster had.
+    /// A link session could not resume with deltas and needed a snapshot.
     LinkResumedBySnapshot,
-    /// What a gateway of a linked cluster exports was here already, from before it restarted or
-    /// from another one.
+    /// The importer already had a gateway's exports, from before its restart or from another
+    /// gateway.
     ExportsAdopted,
-    /// A copy of exports that had been spoilt was found out by its digest and mended.
+    /// A digest revealed a corrupted copy of exports, and it was repaired.
     MismatchHealed,
     /// A connection ended because one of its directions was dead.
     OneWayPartition,
     /// A disk failed and its node left the group.
     DiskError,
-    /// A linked cluster fell silent and spoke again.
+    /// A linked cluster became stale and recovered.
     StaleAndBack,
-    /// The imports of a cluster that was silent for too long were withdrawn.
+    /// The imports of a cluster that was unresponsive for too long were withdrawn.
     Withdrawn,
     /// A peer offered more than the cap.
     OverCap,
-    /// An offer that a peer may not make was refused.
+    /// An invalid offer was refused.
     OfferRefused,
     /// A link was removed.
     LinkRemoved,
     /// A node's clock was set back.
     ClockSetBack,
-    /// A gateway that was paused forgave the silence that was its own.
+    /// A gateway detected its own stall and did not count it against others.
     StallForgiven,
-    /// A workload whose gateway died attached to another one before anybody called it gone.
+    /// A workload whose gateway died attached to another one before it was declared gone.
     ReattachedInTime,
-    /// A workload that did not re-attach was gone after the grace of its gateway.
+    /// A workload that did not reattach was declared gone after the grace period.
     GoneAfterGrace,
-    /// A sibling's rows were asked for, because some were missing.
+    /// A gateway requested missing presence rows from a sibling.
     PresenceRepaired,
 }
 

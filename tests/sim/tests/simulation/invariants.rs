@@ -11,7 +11,7 @@ pub(crate) mod watches;
 
 use std::fmt;
 
-/// A promise.
+/// A property that every run must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Invariant {
     AcknowledgedWritesSurvive,
@@ -24,7 +24,7 @@ pub(crate) enum Invariant {
     NobodyIsGoneTooEarly,
 }
 
-/// A promise that was broken.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Violation {
     pub(crate) invariant: Invariant,

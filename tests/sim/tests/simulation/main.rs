@@ -1,10 +1,8 @@
-//! The cores of the registry as one system, in virtual time: many clusters of three gateways with
-//! their catalogs, presence and federation, over a network that loses, delays, cuts in one
-//! direction and heals, on nodes that die, stand still, lose their disks and have wrong clocks.
-//! What must hold is in `invariants/`, one promise a file.
-//!
-//! `CAUSEWAY_SEEDS=N` runs N seeds instead of 25, `CAUSEWAY_SEED=N` that one with a trace.
-//! Consensus is a stand-in: the real one is tested in the store.
+//! Simulates the registry cores (catalog, presence and federation) in virtual time, in several
+//! clusters of three gateways. The network drops, delays, partitions in one direction and heals.
+//! Nodes crash, stall, lose disks and have wrong clocks. `invariants/` has one invariant per file.
+//! `CAUSEWAY_SEEDS=N` runs N seeds instead of 25, and `CAUSEWAY_SEED=N` runs one seed with a trace.
+//! Consensus is a simplified model; the real implementation is tested in the store.
 
 #![allow(
     clippy::unwrap_used,
@@ -41,7 +39,7 @@ fn every_promise_holds_in_every_seed() {
 }
 
 #[test]
-fn every_sabotage_is_caught_by_its_invariant() {
+fn every_seeded_bug_is_caught_by_its_invariant() {
     for (seeded_bug, invariant) in SeededBug::ALL {
         let caught = (0..100).find_map(|seed| {
             let violation = World::new(seed, *seeded_bug, false).live().err()?;

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The number of a write among all writes of all clients.
+/// The index of a write among the writes of all clients.
 pub(crate) type WriteId = usize;
 
-/// What a client knows of its write.
+/// The status of a write, as its client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Known {
     Waiting { until: Instant },
@@ -30,10 +30,10 @@ pub(crate) struct Write {
 /// The history of one cluster, as the replicas have applied it.
 #[derive(Default)]
 pub(crate) struct History {
-    /// A catalog beside those of the replicas, which every revision is applied to once.
+    /// A reference catalog, to which every revision is applied once.
     pub(crate) reference: Catalog,
     pub(crate) applied: BTreeMap<Revision, (Arc<Command>, AppliedCommand)>,
-    /// Up to where the log is known, blank entries included.
+    /// The highest known revision of the log, including blank entries.
     pub(crate) known: Revision,
     pub(crate) acknowledged: BTreeMap<Revision, WriteId>,
     pub(crate) intent: Intent,
@@ -63,8 +63,8 @@ impl Oracle {
         id
     }
 
-    /// A replica of `cluster` has applied what its log holds at `revision`: nothing if the entry is
-    /// blank.
+    /// Records that a replica of `cluster` applied the entry at `revision`. `entry` is `None` for a
+    /// blank entry.
     pub(crate) fn applied(
         &mut self,
         cluster: usize,
@@ -91,7 +91,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// A client was told that its write was applied at `revision`.
+    /// Records that a write was acknowledged at `revision`.
     pub(crate) fn acknowledged(&mut self, id: WriteId, revision: Revision) -> Verdict {
         let write = &mut self.writes[id];
         write.known = Known::Acknowledged;

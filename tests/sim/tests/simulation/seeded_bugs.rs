@@ -4,41 +4,41 @@
 
 use crate::invariants::Invariant;
 
-/// What is broken in a world.
+/// The bug that is injected into a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SeededBug {
-    /// Nothing.
+    /// No bug.
     None,
-    /// A leader acknowledges what only it has.
+    /// A leader acknowledges an entry before replicating it.
     AckBeforeMajority,
-    /// A follower acknowledges what is not on its disk yet.
+    /// A follower acknowledges an entry before syncing it to disk.
     AckBeforeSync,
-    /// A watcher's deltas lose an event now and then.
+    /// A watcher's deltas occasionally lose an event.
     SkipWatchEvent,
-    /// A watcher that moves is told its last revision again.
+    /// A watcher that changes replica receives its last revision again.
     RepeatWatchEvent,
-    /// A watcher that moves takes over where its new replica is, even if that is behind.
+    /// A watcher that changes replica adopts that replica's revision, even if it is older.
     TurnBack,
-    /// A replica applies commands at the time of its own clock.
+    /// A replica applies commands with its local time.
     LocalClock,
-    /// Digests of exports do not arrive.
+    /// Export digests are dropped.
     ForgetDigest,
-    /// Nobody answers the request for a snapshot.
+    /// Snapshot requests are dropped.
     ForgetSnapshot,
-    /// Exports that were taken back are still told.
+    /// Withdrawn exports are still announced.
     DropDelete,
-    /// A gateway goes on hearing workloads that are dead.
+    /// A gateway keeps renewing the leases of dead workloads.
     ImmortalLease,
-    /// The cap of imports is not what was configured.
+    /// The configured import cap is ignored.
     RaiseCap,
-    /// A gateway takes a link's peer for whatever cluster its offers name.
+    /// A gateway accepts offers with identities from a foreign trust domain.
     TrustAnyone,
-    /// The rows of a dead gateway go at once.
+    /// The rows of a dead gateway are removed without a grace period.
     EagerDeath,
 }
 
 impl SeededBug {
-    /// Every way to break a world, and the invariant that must notice.
+    /// Every bug, and the invariant that must detect it.
     pub(crate) const ALL: &[(Self, Invariant)] = &[
         (Self::AckBeforeMajority, Invariant::AcknowledgedWritesSurvive),
         (Self::AckBeforeSync, Invariant::AcknowledgedWritesSurvive),

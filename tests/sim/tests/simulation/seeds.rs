@@ -4,7 +4,7 @@ use crate::coverage::Coverage;
 use crate::seeded_bugs::SeededBug;
 use crate::world::World;
 
-/// How many seeds run if nobody says otherwise.
+/// The default number of seeds.
 const SEEDS: u64 = 25;
 
 fn number(name: &str) -> Option<u64> {
@@ -13,7 +13,7 @@ fn number(name: &str) -> Option<u64> {
         .map(|value| value.parse().unwrap_or_else(|_| panic!("{name}={value} is no number")))
 }
 
-/// The one seed that is asked for.
+/// The seed that `CAUSEWAY_SEED` selects, if any.
 pub(crate) fn only() -> Option<u64> {
     number("CAUSEWAY_SEED")
 }
@@ -25,7 +25,7 @@ pub(crate) fn chosen() -> std::ops::Range<u64> {
     }
 }
 
-/// Says how to run a seed again, also when a core panics in it.
+/// Prints how to rerun a seed on any panic, including one in a core.
 struct Named(u64);
 
 impl Drop for Named {
@@ -40,7 +40,7 @@ impl Drop for Named {
     }
 }
 
-/// Runs a seed; what it has reached.
+/// Runs a seed and returns its coverage.
 pub(crate) fn must_hold(seed: u64) -> Coverage {
     let named = Named(seed);
     let mut world = World::new(seed, SeededBug::None, only().is_some());

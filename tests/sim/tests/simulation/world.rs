@@ -1,8 +1,5 @@
-//! The simulated mesh: clusters of three gateways, what runs on them, and the network and disks
-//! under them.
-//!
-//! Time is virtual and moves in ticks. Whatever happens at random comes from the seed, so a seed is
-//! a run.
+//! The simulated mesh: clusters of three gateways, with their processes, network and disks. Time is
+//! virtual and advances in ticks. All randomness comes from the seed, so a seed determines a run.
 
 pub(crate) mod chaos;
 pub(crate) mod clients;
@@ -35,15 +32,15 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use watchers::{Delivery, Watcher};
 
-/// How many gateways a cluster has.
+/// Gateways per cluster.
 pub(crate) const PER_CLUSTER: usize = 3;
-/// The step of time.
+/// The time step.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 
-/// The number of a gateway among all gateways of all clusters.
+/// The index of a gateway among the gateways of all clusters.
 pub(crate) type Addr = usize;
 
-/// What was sent and arrives later, other than over connections.
+/// A scheduled event or a message that is not sent over a connection.
 pub(crate) enum Arrival {
     Group { from: Addr, to: Addr, message: group::Message },
     Synced { at: Addr, process: u64, upto: usize },
@@ -63,7 +60,7 @@ pub(crate) struct World {
     pub(crate) net: Net,
     conns: Vec<Conn>,
     arrivals: BTreeMap<(Instant, u64), Arrival>,
-    /// Numbers everything that needs a number.
+    /// The source of unique numbers.
     sequence: u64,
     pub(crate) workloads: BTreeMap<WorkloadId, Workload>,
     pub(crate) watchers: Vec<Watcher>,
@@ -72,14 +69,14 @@ pub(crate) struct World {
     violation: Option<Violation>,
     tracing: bool,
     ticks: u64,
-    /// How many events a replica remembers.
+    /// How many events a replica retains.
     event_capacity: usize,
-    /// Clusters whose import caps are low, by index: of whom, from whom.
+    /// The cluster pair with a low import cap: the indexes of the importer and the exporter.
     capped: Option<(usize, usize)>,
-    /// Workloads that are dead and go on being heard, in worlds that are broken so.
+    /// Dead workloads whose leases are still renewed, for `SeededBug::ImmortalLease`.
     undead: Vec<(Addr, WorkloadId)>,
     slow_disks: bool,
-    /// Whether frames of exports are spoilt on their way.
+    /// Whether export frames are corrupted in flight.
     pub(crate) spoiling: bool,
 }
 
@@ -119,7 +116,7 @@ impl World {
         world
     }
 
-    /// Runs for `length`, or until a promise is broken.
+    /// Runs for `length`, or until an invariant is violated.
     pub(crate) fn run(&mut self, length: Duration) -> Verdict {
         let end = self.now + length;
         while self.now < end {
@@ -172,14 +169,14 @@ impl World {
         }
     }
 
-    /// What must hold at any time.
+    /// Checks the invariants that must always hold.
     fn check(&self) -> Verdict {
         invariants::replicas::check(self)?;
         invariants::import_limits::check(self)?;
         invariants::acknowledged::check(self)
     }
 
-    /// What must hold some time after everything was healed.
+    /// Checks the invariants that must hold some time after healing.
     pub(crate) fn check_healed(&self) -> Verdict {
         self.check()?;
         invariants::watches::check_settled(self)?;
@@ -187,7 +184,7 @@ impl World {
         invariants::convergence::check(self)
     }
 
-    /// Notes the first promise that is broken.
+    /// Records the first violation.
     pub(crate) fn settle(&mut self, verdict: Verdict) {
         if let Err(violation) = verdict {
             self.trace(|| format!("VIOLATION {violation}"));
@@ -211,7 +208,7 @@ impl World {
         }
     }
 
-    /// The most imports that gateways of cluster `here` are to take from cluster `there`.
+    /// The maximum number of imports that cluster `here` accepts from cluster `there`.
     pub(crate) fn cap(&self, here: usize, there: usize) -> usize {
         if self.capped == Some((here, there)) { 2 } else { 1000 }
     }
@@ -220,7 +217,7 @@ impl World {
         cluster * PER_CLUSTER..(cluster + 1) * PER_CLUSTER
     }
 
-    /// What this run came to, to compare runs of the same seed.
+    /// A summary of this run, for comparing runs of the same seed.
     pub(crate) fn fingerprint(&self) -> (Coverage, u64, Vec<Revision>) {
         let revisions = self.oracle.clusters.iter().map(|history| history.known).collect();
         (self.seen.clone(), self.sequence, revisions)

@@ -50,14 +50,14 @@ fn loss_follows_the_seed_and_meets_its_rate() {
     let once = survivors(7, 0.01, 100_000);
     assert_eq!(once, survivors(7, 0.01, 100_000));
     assert_ne!(once, survivors(8, 0.01, 100_000));
-    // 1,000 expected with a standard deviation of 31
+    // Expect 1,000 losses, with a standard deviation of 31.
     assert!((98_800..=99_200).contains(&once.len()), "{}", once.len());
     assert_eq!(survivors(7, 1.0, 100).len(), 0);
     assert_eq!(survivors(7, 0.0, 100).len(), 100);
 }
 
 #[test]
-fn the_fate_of_a_datagram_does_not_depend_on_earlier_settings() {
+fn loss_pattern_does_not_depend_on_earlier_settings() {
     let start = Instant::now();
     let lossy = Impairment::CLEAR.with_loss(0.5);
     let mut changed = Pipe::new(Impairment::CLEAR, 3);
@@ -72,7 +72,7 @@ fn the_fate_of_a_datagram_does_not_depend_on_earlier_settings() {
 #[test]
 fn the_bottleneck_spaces_datagrams() {
     let start = Instant::now();
-    // 972 + 28 bytes at 8 Mbit/s are a millisecond each
+    // 972 + 28 bytes take 1 ms at 8 Mbit/s.
     let mut pipe =
         Pipe::new(Impairment::CLEAR.with_delay(10 * MS).with_rate(rate(8_000_000), 1 << 20), 1);
     (0..5).for_each(|n| pipe.offer(start, packet(n, 972)));
@@ -81,7 +81,7 @@ fn the_bottleneck_spaces_datagrams() {
         assert_eq!(pipe.next_due(), Some(due));
         assert_eq!(drain(&mut pipe, due), [u64::from(n)]);
     }
-    // an idle bottleneck saves nothing up
+    // An idle bottleneck accumulates no burst credit.
     let later = start + 1000 * MS;
     pipe.offer(later, packet(9, 972));
     assert_eq!(pipe.next_due(), Some(later + 11 * MS));
@@ -93,7 +93,7 @@ fn the_queue_is_bounded_and_drains() {
     let mut pipe = Pipe::new(Impairment::CLEAR.with_rate(rate(8_000_000), 10_000), 1);
     (0..25).for_each(|n| pipe.offer(start, packet(n, 972)));
     assert_eq!(pipe.counters().queue_dropped, 15);
-    // after 4 ms four have left it, so four more fit
+    // After 4 ms, four datagrams have left the queue, so four more fit.
     (100..110).for_each(|n| pipe.offer(start + 4 * MS, packet(n, 972)));
     assert_eq!(pipe.counters().queue_dropped, 15 + 6);
     let through = drain(&mut pipe, start + 1000 * MS);
@@ -101,7 +101,7 @@ fn the_queue_is_bounded_and_drains() {
 }
 
 #[test]
-fn what_is_on_its_way_is_bounded_without_a_rate() {
+fn bytes_in_flight_are_bounded_without_a_rate() {
     let start = Instant::now();
     let mut pipe = Pipe::new(Impairment::CLEAR.with_delay(1000 * MS), 1);
     let size = 1 << 20;
@@ -111,7 +111,7 @@ fn what_is_on_its_way_is_bounded_without_a_rate() {
 }
 
 #[test]
-fn a_cut_takes_what_arrives_and_what_is_on_its_way() {
+fn cut_drops_new_and_in_flight_datagrams() {
     let start = Instant::now();
     let mut pipe = Pipe::new(Impairment::CLEAR.with_delay(10 * MS), 1);
     pipe.offer(start, packet(0, 100));

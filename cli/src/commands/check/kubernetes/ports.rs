@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_no_container_has_is_a_failure() {
+    fn an_undeclared_port_name_is_a_failure() {
         let ports = json!([{ "name": "http", "containerPort": 8080, "protocol": "TCP" }]);
         let named = |name: &str| {
             states(&json!({ "port": 80, "targetPort": name, "protocol": "TCP" }), &ports)
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_is_not_declared_is_a_note_where_others_are() {
+    fn an_undeclared_port_number_is_noted_if_other_ports_are_declared() {
         let port = json!({ "port": 80, "targetPort": 9090, "protocol": "TCP" });
         let other = json!([{ "containerPort": 8080, "protocol": "TCP" }]);
         let expected =
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn other_services_are_left_alone() {
+    fn services_that_proxy_to_no_meshed_pod_are_skipped() {
         let wrong = json!({ "port": 80, "targetPort": "web" });
         let headless = service(&wrong, "None");
         let mut without_selector = service(&wrong, "10.96.0.8");

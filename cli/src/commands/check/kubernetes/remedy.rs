@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_module_that_a_kernel_lacks_is_named() {
+    fn the_missing_kernel_module_is_named() {
         let stderr = "Error: Could not process rule: No such file or directory".to_owned();
         let feature = "connection tracking zones (CONFIG_NF_CONNTRACK_ZONES)";
         let error = CaptureError::MissingKernelFeature { feature, module: "nft_ct", stderr };

@@ -198,7 +198,7 @@ mod tests {
         timestamp(&json!("2026-01-01T00:05:10Z"), "").unwrap()
     }
 
-    /// A pod with a sidecar, whose container has this status.
+    /// A pod whose sidecar container has the given status.
     fn pod(name: &str, node: &str, sidecar: &Value) -> Value {
         let mut status =
             json!({ "name": "causeway", "ready": false, "restartCount": 0, "started": true });

@@ -140,7 +140,7 @@ now      payments.shop             phx       us-phx-1        AD-1,AD-2   \
     }
 
     #[test]
-    fn a_long_first_table_comes_in_portions() {
+    fn a_large_snapshot_is_printed_in_batches() {
         let mut screen = WatchPrinter::new(ListFormat::Table);
         let mut lines = 0;
         for index in 0..2 * BATCH_SIZE + 1 {

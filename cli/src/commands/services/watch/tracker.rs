@@ -190,8 +190,7 @@ mod tests {
         Change(u8, Option<u32>),
         /// The gateway forgets older changes, as after a restart or failover.
         Forget,
-        /// What the gateway has to tell arrives up to so many events; a cut ends the connection
-        /// there.
+        /// Delivers at most `most` pending events, then drops the connection if `cut` is set.
         Deliver {
             most: usize,
             cut: bool,
@@ -287,10 +286,10 @@ mod tests {
             prop_assert_eq!(client.synced, 1);
         }
 
-        /// While a connection holds, what is shown of a service are the states it was told to have,
-        /// in that order.
+        /// On an uninterrupted connection, the output has every state change of a service, in
+        /// order.
         #[test]
-        fn every_change_of_a_held_connection_is_shown_in_order(
+        fn every_change_on_an_open_connection_is_shown_in_order(
             changes in proptest::collection::vec((0_u8..4, proptest::option::of(0_u32..3)), 0..40),
         ) {
             let mut known = WatchTracker::new(fingerprint_for(ListFormat::Table));

@@ -127,7 +127,7 @@ pub(super) mod tests {
         ServiceInfo { name: name.to_owned(), offers }
     }
 
-    /// An offer of `cluster`, which is in `region`.
+    /// An offer from `cluster` in `region`.
     pub(in crate::handlers::services) fn offer(cluster: &str, region: &str) -> OfferInfo {
         OfferInfo {
             cluster: cluster.to_owned(),

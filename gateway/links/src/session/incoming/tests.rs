@@ -12,14 +12,14 @@ use causeway_wire::view::{BundleView, VersionInfo};
 use std::time::SystemTime;
 use tokio::time::timeout;
 
-/// The linked cluster, which can send any message.
+/// A mock linked cluster that can send arbitrary messages.
 struct Phx {
     ca: ClusterCa,
     peer: LinkedGateway,
 }
 
 impl Phx {
-    /// Links the gateway's cluster with it.
+    /// Creates the mock cluster and links `iad` to it.
     async fn link(iad: &Fixture) -> Self {
         let told = cluster("phx", 2);
         let ca = ClusterCa::create(&told.trust_domain, SystemTime::now()).unwrap();
@@ -42,7 +42,7 @@ impl Phx {
         Self { ca, peer }
     }
 
-    /// At `revision` it has gateways 7 and `other`.
+    /// The cluster's facts at `revision`, with gateways 7 and `other`.
     fn facts(&self, revision: u64, other: u64) -> Facts {
         let trust_domain = self.peer.cluster.trust_domain.clone();
         Facts {
@@ -68,7 +68,7 @@ impl Phx {
         iad.state.catalog().audit().filter(|entry| entry.command == "update-link-peer").count()
     }
 
-    /// What the registry has of it.
+    /// The peer revision and gateways that the registry stores for this cluster.
     fn known(&self, iad: &Fixture) -> (Revision, Vec<u64>) {
         let catalog = iad.state.catalog();
         let link = catalog.link_by_id(self.peer.cluster.id).unwrap();
@@ -87,7 +87,7 @@ async fn changing_facts_are_rate_limited_and_the_latest_are_written() {
     let iad = Fixture::start().await.serving(crate::serve);
     let phx = Phx::link(&iad).await;
     let start = Instant::now();
-    // two connections of one link: what they may is shared
+    // Two connections of the same link share one rate limit.
     let (mut first, mut outgoing) = phx.handlers(&iad);
     let (mut second, _) = phx.handlers(&iad);
     for round in 0..100 {
@@ -100,7 +100,7 @@ async fn changing_facts_are_rate_limited_and_the_latest_are_written() {
     }
     assert_eq!(phx.writes(&iad), 8, "the burst");
     assert_eq!(phx.known(&iad), (Revision(107), vec![7, 17]));
-    // time goes by: the older of the two that wait is no news once the newer one is written
+    // Advance the time. Once the newer pending update is written, the older one is obsolete.
     let mut now = start;
     for _ in 0..20 {
         now = [first.facts_due, second.facts_due].into_iter().flatten().max().unwrap_or(now);
@@ -128,12 +128,12 @@ async fn unchanged_and_superseded_facts_are_not_written() {
         incoming.handle_message(start, facts.into(), &mut outgoing).unwrap();
         assert_eq!(incoming.facts_due, None);
     }
-    // a change that is taken back before it is written
+    // A change that is reverted before it is written.
     incoming.handle_message(start, phx.facts(200, 8).into(), &mut outgoing).unwrap();
     assert!(incoming.facts_due.is_some());
     let back = Facts { revision: Revision(201), ..same };
     incoming.handle_message(start, back.into(), &mut outgoing).unwrap();
-    // facts that are late
+    // Outdated facts that arrive late.
     incoming.handle_message(start, phx.facts(99, 8).into(), &mut outgoing).unwrap();
     incoming.handle_timeout(start + FACTS_RETRY_INTERVAL, &mut outgoing);
     assert_eq!(incoming.facts_due, None);
@@ -143,7 +143,7 @@ async fn unchanged_and_superseded_facts_are_not_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_is_slowed_down_and_frames_of_later_releases_are_counted() {
+async fn a_flood_is_throttled_and_unknown_frames_are_counted() {
     let iad = Fixture::start().await.serving(crate::serve);
     let phx = Phx::link(&iad).await;
     let id = causeway_model::SpiffeId::gateway(&phx.peer.cluster.trust_domain, phx.peer.node);

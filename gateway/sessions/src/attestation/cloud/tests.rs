@@ -16,7 +16,7 @@ fn at(seconds: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
 }
 
-/// An attestor with the document `spec`, as a gateway knows it.
+/// Loads an attestor from `spec`, as a gateway would.
 fn attestor(name: &str, spec: &Value) -> ActiveAttestor {
     let attestor: causeway_model::Attestor = serde_json::from_value(spec.clone()).unwrap();
     let roots = |pem: &causeway_model::PemCertificates| {
@@ -35,7 +35,7 @@ fn attestor(name: &str, spec: &Value) -> ActiveAttestor {
     ActiveAttestor { name: name.parse().unwrap(), attestor: attestor.into(), verifier }
 }
 
-/// Who may join with `evidence` to serve `service`, or why nobody may.
+/// Returns the identity that `evidence` grants for serving `service`, or the refusal.
 fn evaluate(
     attestors: &[ActiveAttestor],
     evidence: &str,
@@ -49,10 +49,11 @@ fn evaluate(
     Ok(format!("{} is {} by {}", instance.name, first.identity, first.attestor))
 }
 
-/// What is wrong, the evidence, the expected reason, and two parts of the expected message.
+/// A description of the case, the evidence, the expected reason, and two substrings of the expected
+/// message.
 struct BadEvidence<'a>(&'a str, String, &'a str, [&'a str; 2]);
 
-/// Each piece of evidence is refused for its reason, with these words.
+/// Asserts that each case is refused with the expected reason and message.
 #[track_caller]
 fn refused(attestors: &[ActiveAttestor], cases: &[BadEvidence<'_>]) {
     for BadEvidence(what, evidence, reason, parts) in cases {
@@ -83,7 +84,7 @@ fn signed(instance: &OciInstance, key: &str, challenge: &[u8]) -> String {
 }
 
 #[test]
-fn an_instance_of_oci_joins_by_its_certificate_and_key() {
+fn an_oci_instance_joins_with_its_certificate_and_key() {
     let ca = Oci::new();
     let attestors = [attestor("oci", &oci_spec(&ca))];
     let shown = |units: &[String], from: u64| {
@@ -92,11 +93,11 @@ fn an_instance_of_oci_joins_by_its_certificate_and_key() {
     };
     let web = units("t1", "c1", "i1");
     let expected = "oci instance i1 is spiffe://iad.mesh/ns/shop/sa/web by oci";
-    // clocks may be apart by five minutes
+    // Up to five minutes of clock skew is tolerated.
     for from in [NOW - HOUR, NOW - 24 * HOUR - 290, NOW + 290] {
         assert_eq!(evaluate(&attestors, &shown(&web, from), "web.shop").unwrap(), expected);
     }
-    // the first entry that is for the instance and the service
+    // The first entry that matches both the instance and the service applies.
     let two = shown(&units("t1", "c1", "i9"), NOW);
     assert!(evaluate(&attestors, &two, "pay.shop").unwrap().contains("/sa/pay"));
     let (reason, message) = evaluate(&attestors, &shown(&web, NOW), "pay.shop").unwrap_err();
@@ -206,14 +207,14 @@ fn an_instance_of_oci_joins_by_its_certificate_and_key() {
     assert!(reason == "no-attestor" && message.contains("spec.oci"), "{message}");
 }
 
-/// Many certificates, none of which is one.
+/// Evidence with a long chain of malformed certificates.
 fn huge() -> String {
     let text = causeway_identity::certificate_pem(&[0x30]).repeat(150);
     Evidence::from(&SignedEvidence { text, signature: vec![0; 256] }).0
 }
 
 #[test]
-fn an_instance_of_aws_joins_by_its_document() {
+fn an_aws_instance_joins_with_its_identity_document() {
     let region = Aws::new();
     let spec = |max_age: Value| {
         let mut spec = json!({
@@ -294,7 +295,7 @@ fn an_instance_of_aws_joins_by_its_document() {
     );
 }
 
-/// `claims` with another value at `path`, or without it.
+/// Returns `claims` with `path` set to `value`, or removed if `value` is null.
 fn with(claims: &Value, path: &str, value: &Value) -> Value {
     let mut claims = claims.clone();
     let (parent, name) = path.rsplit_once('/').unwrap();
@@ -307,7 +308,7 @@ fn with(claims: &Value, path: &str, value: &Value) -> Value {
     claims
 }
 
-/// `token` with the claims of another instance, and its old signature.
+/// Replaces the claims of `token` with another instance's but keeps the original signature.
 fn changed(token: &str, claims: &Value) -> String {
     let other = Kubernetes::new("one").sign(&with(claims, "/sub", &json!("1")));
     let (signed, _) = other.rsplit_once('.').unwrap();
@@ -315,7 +316,7 @@ fn changed(token: &str, claims: &Value) -> String {
 }
 
 #[test]
-fn an_instance_of_gcp_joins_by_its_token() {
+fn a_gcp_instance_joins_with_its_identity_token() {
     let google = Kubernetes::new("one");
     let attestors = [attestor(
         "gce",
@@ -410,7 +411,7 @@ fn an_instance_of_gcp_joins_by_its_token() {
 }
 
 #[test]
-fn a_virtual_machine_of_azure_joins_by_the_token_of_its_identity() {
+fn an_azure_vm_joins_with_its_managed_identity_token() {
     let tenant = Kubernetes::new("one");
     let attestors = [attestor(
         "vms",

@@ -129,14 +129,14 @@ fn clusters_with_one_issuer_name_are_distinguished_by_their_keys() {
     assert_eq!(whose(&one).unwrap(), "a");
     assert_eq!(whose(&two).unwrap(), "b");
     assert_eq!(whose(&other).unwrap_err().0, "unknown-key");
-    // the error of the attestor that has the key is reported, not those of the others
+    // Only the error from the attestor that has the signing key is reported.
     let late = two.sign(&claims("shop", "web", "causeway", NOW - 10_000));
     let (reason, message) = evaluate(&all, &late).unwrap_err();
     assert!(reason == "expired" && message.starts_with("attestor b: "), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_platform_may_change_its_keys() {
+async fn rotated_platform_keys_are_fetched() {
     let gateway = Fixture::start().await;
     let (one, two, login) =
         (Kubernetes::new("one"), Kubernetes::new("two"), Login::start(&[]).await);

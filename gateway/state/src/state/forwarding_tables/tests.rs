@@ -20,7 +20,7 @@ fn service(number: u8) -> ServiceName {
     format!("s{number}.shop").parse().unwrap()
 }
 
-/// Of the three services two are exported.
+/// Two of the three services are exported.
 fn offered(service: &ServiceName) -> Option<ExportScope> {
     let handle = match service.to_string().as_str() {
         "s0.shop" => 10,
@@ -112,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// While it is `silent` nothing comes through between gateways.
+    /// Advances the time. If `silent` is set, no messages are delivered between gateways.
     fn pause(&mut self, millis: u64, silent: bool) {
         for _ in 0..millis / 100 {
             self.now += Duration::from_millis(100);
@@ -144,7 +144,7 @@ fn keys(epoch: u8) -> CidKeys {
     CidKeys::new(cluster(), [epoch, epoch + 1].map(|epoch| (Epoch(u64::from(epoch)), [epoch; 16])))
 }
 
-/// Everything, without a look at what was.
+/// Rebuilds the forwarder inputs from scratch.
 fn anew(presence: &PresenceTracker, keys: CidKeys) -> ForwarderInputs {
     let mut inputs = ForwarderInputs::for_cluster(cluster());
     assert!(inputs.set_keys(keys));
@@ -177,7 +177,7 @@ proptest! {
             let (tags, elsewhere, services) = inputs.snapshot();
             let (all_tags, all_elsewhere, all_services) = anew(presence, keys(epoch)).snapshot();
             prop_assert_eq!((tags, elsewhere), (all_tags, all_elsewhere));
-            // a service that was reported a moment ago is reported again a little later
+            // Service updates are throttled, so compare them only after a pause.
             if matches!(step, Step::Pause { silent: false, millis } if millis >= 400) {
                 let sorted = |services: ServiceTargetMap| services.into_iter().collect::<BTreeMap<_,
                 _>>();

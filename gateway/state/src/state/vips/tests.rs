@@ -10,7 +10,7 @@ fn name(text: &str) -> VipName {
     text.parse().unwrap()
 }
 
-/// Declares the service, by a token.
+/// Declares `service` by creating a token for it.
 async fn declare(gateway: &Fixture, id: u64, service: &str) {
     let identity = format!("spiffe://{}/ns/shop/sa/web", gateway.state.node.cluster().trust_domain);
     let services =
@@ -40,7 +40,7 @@ async fn link(gateway: &Fixture, cluster: &str, id: u32) {
     gateway.state.propose("test", link).await.unwrap();
 }
 
-/// Retries until there is a reply.
+/// Requests a VIP for each name and returns the replies in request order.
 async fn allocated(gateway: &Fixture, names: &[VipName]) -> Vec<Result<Vip, RequestError>> {
     let (answer, mut answers) = mpsc::channel(names.len());
     for (request, name) in (0..).zip(names) {
@@ -56,7 +56,7 @@ async fn allocated(gateway: &Fixture, names: &[VipName]) -> Vec<Result<Vip, Requ
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_is_allocated_once_however_many_ask() {
+async fn concurrent_requests_for_a_name_allocate_one_vip() {
     let gateway = Fixture::start().await;
     declare(&gateway, 1, "web.shop").await;
     let state = &gateway.state;
@@ -67,7 +67,7 @@ async fn a_name_is_allocated_once_however_many_ask() {
     assert!(answers.iter().all(|answer| *answer == Ok(vip)));
     assert_eq!(state.vip(&name("web.shop")), Ok(Some(vip)));
     assert_eq!(state.vip_name(vip), Ok(name("web.shop")));
-    // those that came while the first was proposed are answered from the replica
+    // Requests that arrive during the first proposal are served from the replica.
     assert!(state.registry.revision() <= Revision(before.0 + 2), "{:?}", state.registry.revision());
     let revision = state.registry.revision();
     assert_eq!(allocated(&gateway, &[name("web.shop")]).await, [Ok(vip)]);
@@ -76,7 +76,7 @@ async fn a_name_is_allocated_once_however_many_ask() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_names_are_a_few_commands() {
+async fn allocations_are_batched_into_few_commands() {
     let gateway = Fixture::start().await;
     let names: Vec<VipName> = (0..1_000).map(|n| name(&format!("s{n}.shop"))).collect();
     let before = gateway.state.registry.revision();
@@ -97,13 +97,13 @@ async fn an_unoffered_name_is_refused_without_a_proposal() {
     let state = &gateway.state;
     let own = state.node.cluster().name.clone();
     assert_eq!(state.vip(&name(&format!("web.shop@{own}"))), Ok(None));
-    // linked, but it exports nothing
+    // phx is linked but exports nothing.
     for unknown in ["pay.shop", "web.shop@phx", "web.shop@lhr", &format!("pay.shop@{own}")] {
         let refused = state.vip(&name(unknown)).unwrap_err();
         assert_eq!(refused.reason, "service-unknown", "{refused:?}");
     }
     assert_eq!(state.vip_name(Vip::new(77).unwrap()).unwrap_err().reason, "vip-unknown");
-    // the link went after it was looked at: the others have theirs
+    // Simulates a link removed after validation. The other names still get their VIPs.
     let answers = allocated(&gateway, &[name("web.shop@lhr"), name("web.shop")]).await;
     assert_eq!(answers[0].clone().unwrap_err().reason, "link-unknown");
     assert!(answers[1].is_ok());

@@ -16,7 +16,7 @@ fn resolver<'a>(kind: &str, grants: &'a ReferenceGrants) -> RouteResolver<'a> {
     }
 }
 
-/// The valid `spec` that the registry gets.
+/// Returns the validated `spec` sent to the registry, and the unresolved references.
 fn translated(resolver: &RouteResolver<'_>, given: &Value) -> (Value, UnresolvedRefs) {
     let (route, source) = (resolver.resolve(given).unwrap(), resolver.source);
     let object = object(source.kind, Some("shop"), "a", &route.spec);

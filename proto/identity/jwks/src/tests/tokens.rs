@@ -15,13 +15,13 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
-/// What tokens have in `iss`, unless they say otherwise.
+/// The default `iss` claim.
 pub(crate) const ISSUER: &str = "https://login.example";
 
 /// An issuer with one key.
 pub(crate) struct Signer {
     key: EcdsaKeyPair,
-    /// What the key is called, if it has a name.
+    /// The key ID, if any.
     kid: Option<&'static str>,
 }
 
@@ -34,7 +34,7 @@ impl Signer {
         Self { kid: Some(kid), ..Self::new() }
     }
 
-    /// It as a policy names it.
+    /// The issuer entry for an access policy, with the key inline.
     pub(crate) fn named(&self) -> Value {
         json!({ "issuer": ISSUER, "jwks": keys(&[self]) })
     }
@@ -45,7 +45,7 @@ impl Signer {
         json!({ "kty": "EC", "kid": self.kid, "crv": "P-256", "x": x, "y": y })
     }
 
-    /// A token that expires `exp` seconds after 1970.
+    /// Signs a token that expires at Unix time `exp`.
     pub(crate) fn token(&self, exp: u64, claims: &Value) -> String {
         let mut all = json!({ "iss": ISSUER, "exp": exp });
         all.as_object_mut().unwrap().extend(claims.as_object().unwrap().clone());
@@ -57,17 +57,17 @@ impl Signer {
     }
 }
 
-/// The set of the keys of `signers`.
+/// The key set of `signers`.
 pub(crate) fn keys(signers: &[&Signer]) -> Value {
     json!({ "keys": signers.iter().map(|signer| signer.jwk()).collect::<Vec<_>>() })
 }
 
-/// A server that publishes keys over HTTPS, with a certificate of a CA of its own.
+/// An HTTPS server that publishes keys. Its certificate comes from its own CA.
 pub(crate) struct Login {
     addr: SocketAddr,
-    /// What it answers, to the letter; nothing if it is empty.
+    /// The raw response. If it is empty, the server sends nothing.
     answer: Arc<Mutex<Vec<u8>>>,
-    /// When it was asked.
+    /// The arrival time of each request.
     asked: Arc<Mutex<Vec<Instant>>>,
     dir: TempDir,
     _serving: AbortOnDropHandle<()>,
@@ -97,7 +97,7 @@ impl Login {
                     let _ = tls.read(&mut [0; 4096]).await;
                     notes.lock().unwrap().push(Instant::now());
                     let answer: Vec<u8> = says.lock().unwrap().clone();
-                    // whoever has read enough hangs up
+                    // The client may close the connection before it has read everything.
                     let _ = tls.write_all(&answer).await;
                     let _ = tls.read(&mut [0]).await;
                 });
@@ -108,12 +108,12 @@ impl Login {
         login
     }
 
-    /// Answers with the keys of `signers` from now on.
+    /// Serves the keys of `signers` for subsequent requests.
     pub(crate) fn publish(&self, signers: &[&Signer]) {
         self.say("200 OK", &keys(signers).to_string());
     }
 
-    /// Answers with this from now on.
+    /// Sets the response for subsequent requests.
     pub(crate) fn say(&self, status: &str, body: &str) {
         let length = body.len();
         self.say_raw(format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\n\r\n{body}"));
@@ -123,7 +123,7 @@ impl Login {
         *self.answer.lock().unwrap() = answer.into();
     }
 
-    /// How often it was asked.
+    /// The number of requests received.
     pub(crate) fn asked(&self) -> usize {
         self.asked_at().len()
     }
@@ -136,12 +136,12 @@ impl Login {
         format!("https://localhost:{}/keys?a=b", self.addr.port())
     }
 
-    /// The certificate of its CA.
+    /// The path of the CA certificate.
     pub(crate) fn ca_file(&self) -> PathBuf {
         self.dir.path().join("ca.pem")
     }
 
-    /// The issuer as a policy names it.
+    /// The issuer entry for an access policy, with the URI of this server.
     pub(crate) fn named(&self) -> Value {
         json!({ "issuer": ISSUER, "jwksUri": self.uri() })
     }

@@ -1,4 +1,4 @@
-//! Key sets, and which of them are refused.
+//! Parsing and validation of key sets.
 
 use crate::claims;
 use crate::signer::{NOW, Signer, sign, token};
@@ -9,7 +9,7 @@ fn set(keys: &[Value]) -> Result<Jwks, JwksError> {
     Jwks::parse(&json!({ "keys": keys }).to_string())
 }
 
-/// A key on P-256 with some of its members changed.
+/// A P-256 key with `members` overridden.
 fn changed(members: &Value) -> Value {
     let mut key = Signer::p256("one").jwk;
     key.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
@@ -17,7 +17,7 @@ fn changed(members: &Value) -> Value {
 }
 
 #[test]
-fn a_key_that_cannot_be_used_is_named_with_its_cause() {
+fn an_unusable_key_is_reported_with_its_id_and_cause() {
     let rsa = Signer::all().pop().unwrap().jwk;
     let short = json!({ "kty": "RSA", "kid": "one", "n": "v".repeat(172), "e": "AQAB" });
     let encrypting =
@@ -54,7 +54,7 @@ fn a_set_is_bounded() {
 }
 
 #[test]
-fn two_keys_may_not_have_one_name() {
+fn duplicate_key_ids_are_refused() {
     let error = set(&[changed(&json!({})), changed(&json!({}))]).unwrap_err();
     assert_eq!(error, JwksError::DuplicateKid { kid: "one".into() });
     let unnamed = changed(&json!({ "kid": null }));
@@ -87,7 +87,7 @@ fn unusable_keys_of_a_published_set_are_skipped() {
 }
 
 #[test]
-fn a_key_without_an_algorithm_signs_with_any_that_fits_it() {
+fn a_key_without_alg_accepts_any_compatible_algorithm() {
     for signer in Signer::all() {
         let mut key = signer.jwk.clone();
         key.as_object_mut().unwrap().remove("alg");
@@ -108,7 +108,7 @@ fn a_key_without_an_algorithm_signs_with_any_that_fits_it() {
 }
 
 #[test]
-fn without_keys_every_token_is_signed_by_an_unknown_one() {
+fn an_empty_key_set_refuses_every_token_as_unknown_key() {
     let ann = Signer::p256("one");
     let nobody = JwtVerifier {
         issuer: "https://login.example".into(),
@@ -121,7 +121,7 @@ fn without_keys_every_token_is_signed_by_an_unknown_one() {
     }
 }
 
-/// Issuers publish both kinds in one set.
+/// Issuers publish signing and encryption keys in one set.
 #[test]
 fn keys_for_encryption_are_left_out() {
     let encrypting = json!({

@@ -1,4 +1,4 @@
-//! Tokens and key sets as issuers make them, and each way in which one is refused.
+//! Verification of tokens and key sets, including every reason for refusal.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use signer::{NOW, Signer, sign, token};
 
-/// An issuer with the keys of `signers`, for whom we are `ours`.
+/// A verifier with the keys of `signers` and the audience `ours`.
 fn issuer(signers: &[&Signer]) -> JwtVerifier {
     let keys: Vec<Value> = signers.iter().map(|signer| signer.jwk.clone()).collect();
     let keys = Jwks::parse(&json!({ "keys": keys }).to_string()).unwrap().into();
@@ -42,9 +42,9 @@ fn tokens_of_every_key_type_verify() {
     }
 }
 
-/// RFC 7515 appendices A.2 and A.3: tokens and keys that others made.
+/// Test vectors from RFC 7515 appendices A.2 and A.3.
 #[test]
-fn the_examples_of_the_standard_are_read() {
+fn the_rfc_7515_examples_are_verified() {
     let claims = "\
         eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0\
         cnVlfQ";
@@ -103,7 +103,7 @@ fn an_issuer_without_audiences_accepts_any() {
 }
 
 #[test]
-fn a_token_that_names_no_key_is_checked_with_each() {
+fn a_token_without_a_key_id_is_checked_against_every_key() {
     let (one, two) = (Signer::p256("one"), Signer::p256("two"));
     let issuer = issuer(&[&one, &two]);
     let unnamed = sign(&two, &json!({ "alg": "ES256" }), &claims());
@@ -122,9 +122,9 @@ proptest! {
         prop_assert!(Jwks::parse(&token).is_err());
     }
 
-    /// Any JSON in the place of header and claims.
+    /// Uses arbitrary JSON values in the header and the claims.
     #[test]
-    fn no_json_panics(
+    fn arbitrary_json_does_not_panic(
         alg in ".{0,8}", kid in ".{0,8}", exp in any::<f64>(), nbf in any::<i64>(),
         now in any::<u64>()
     ) {

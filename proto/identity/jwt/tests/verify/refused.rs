@@ -1,11 +1,11 @@
-//! Tokens that are refused, each for its own reason.
+//! The reasons for refusing a token.
 
 use super::{claims, issuer};
 use crate::signer::{NOW, Signer, sign, text, token};
 use causeway_jwt::{JwtError, MAX_TOKEN_LEN};
 use serde_json::{Value, json};
 
-/// Why a token with these claims is refused that the issuer's own key signed.
+/// Returns the error for a correctly signed token whose claims were modified by `change`.
 fn refusal(change: impl FnOnce(&mut Value)) -> JwtError {
     let ann = Signer::p256("one");
     let mut claims = claims();
@@ -27,9 +27,9 @@ fn a_claim_that_is_missing_is_named() {
     }
 }
 
-/// Else a text in the place of a time would make a token valid for ever.
+/// Otherwise a string in place of a timestamp would make a token valid forever.
 #[test]
-fn a_claim_of_the_wrong_kind_is_not_one_that_is_missing() {
+fn a_claim_of_the_wrong_type_is_refused() {
     for (claim, value) in [
         ("exp", json!("never")),
         ("exp", json!(null)),
@@ -49,7 +49,7 @@ fn a_claim_of_the_wrong_kind_is_not_one_that_is_missing() {
 }
 
 #[test]
-fn another_issuer_or_audience_is_named() {
+fn a_wrong_issuer_or_audience_is_reported() {
     let error = refusal(|claims| claims["iss"] = json!("https://evil.example"));
     assert_eq!(
         error.to_string(),
@@ -60,7 +60,7 @@ fn another_issuer_or_audience_is_named() {
 }
 
 #[test]
-fn a_key_of_another_is_not_the_issuers() {
+fn a_token_signed_with_a_foreign_key_is_refused() {
     let (ann, eve) = (Signer::p256("one"), Signer::p256("one"));
     let forged = token(&eve, &claims());
     let error = issuer(&[&ann]).verify(&forged, NOW).unwrap_err();
@@ -71,8 +71,7 @@ fn a_key_of_another_is_not_the_issuers() {
     assert_eq!(error, JwtError::UnknownKey { kid: "two".into() });
 }
 
-/// The public key as the secret of a symmetric signature, and no signature at all (RFC 8725 section
-/// 2.1).
+/// Covers using the public key as an HMAC secret, and unsigned tokens (RFC 8725 section 2.1).
 #[test]
 fn the_token_does_not_choose_the_algorithm() {
     let all = Signer::all();
@@ -93,8 +92,7 @@ fn the_token_does_not_choose_the_algorithm() {
     assert!(matches!(issuer.verify(&unsigned, NOW), Err(JwtError::WrongAlgorithm { .. })));
 }
 
-/// One key, published for PS256: what it signed with RS256 is not of that kind, whatever the header
-/// says.
+/// A key published for PS256 must not verify an RS256 signature, whatever `alg` the header has.
 #[test]
 fn a_key_signs_with_one_algorithm() {
     let all = Signer::all();

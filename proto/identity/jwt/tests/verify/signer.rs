@@ -1,4 +1,4 @@
-//! Issuers of tokens, with keys of each kind.
+//! Token signers for each key type.
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
@@ -10,20 +10,20 @@ use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 use std::sync::LazyLock;
 
-/// When the tests are.
+/// The current Unix time in these tests.
 pub(crate) const NOW: u64 = 1_800_000_000;
 
-/// Makes the signature of a message.
+/// Signs a message.
 type Sign = Box<dyn Fn(&[u8]) -> Vec<u8>>;
 
-/// A private key, and what its issuer publishes of it.
+/// A private key and its public JWK.
 pub(crate) struct Signer {
     pub(crate) alg: &'static str,
     pub(crate) jwk: Value,
     pub(crate) sign: Sign,
 }
 
-/// Making one takes a while.
+/// Shared, because generating an RSA key is slow.
 static RSA: LazyLock<RsaKeyPair> =
     LazyLock::new(|| RsaKeyPair::generate(KeySize::Rsa2048).unwrap());
 
@@ -77,7 +77,7 @@ impl Signer {
         }
     }
 
-    /// The `kid` is the algorithm; the key is one for all.
+    /// Uses the algorithm name as `kid`. All RSA signers share one key.
     pub(crate) fn rsa(alg: &'static str, encoding: &'static dyn RsaEncoding) -> Self {
         let (n, e) = rsa_numbers();
         let jwk = json!({ "kty": "RSA", "kid": alg, "alg": alg, "n": n, "e": e });
@@ -90,20 +90,20 @@ impl Signer {
     }
 }
 
-/// The modulus and exponent of the key: the end of its PKCS#1 form (RFC 8017 appendix A.1.1) is 256
-/// bytes, a head of two, and three.
+/// The modulus and exponent of the key. Its PKCS#1 encoding (RFC 8017 appendix A.1.1) ends with the
+/// 256-byte modulus, a 2-byte DER header and the 3-byte exponent.
 fn rsa_numbers() -> (String, String) {
     let der = RSA.public_key().as_ref();
     let (rest, exponent) = der.split_at(der.len() - 3);
     (text(&rest[rest.len() - 2 - 256..rest.len() - 2]), text(exponent))
 }
 
-/// A token with `claims`, signed as its header says.
+/// Signs a token with `claims` and a header that matches the key.
 pub(crate) fn token(signer: &Signer, claims: &Value) -> String {
     sign(signer, &json!({ "alg": signer.alg, "kid": signer.jwk["kid"], "typ": "JWT" }), claims)
 }
 
-/// A token with `header`, whatever that says.
+/// Signs a token with an arbitrary `header`.
 pub(crate) fn sign(signer: &Signer, header: &Value, claims: &Value) -> String {
     let signed =
         format!("{}.{}", text(header.to_string().as_bytes()), text(claims.to_string().as_bytes()));
@@ -111,7 +111,7 @@ pub(crate) fn sign(signer: &Signer, header: &Value, claims: &Value) -> String {
     format!("{signed}.{}", text(&signature))
 }
 
-/// Bytes as tokens and keys write them.
+/// Encodes bytes as unpadded base64url.
 pub(crate) fn text(bytes: &[u8]) -> String {
     BASE64URL_NOPAD.encode(bytes)
 }

@@ -22,7 +22,8 @@ fn domain() -> TrustDomain {
     "iad.mesh".parse().unwrap()
 }
 
-/// A CA certificate in the making: what OpenSSL would write, with what a test changes.
+/// A test CA certificate and its key. It resembles OpenSSL output, plus any changes that a test
+/// makes.
 struct Made {
     der: Vec<u8>,
     key: rcgen::KeyPair,
@@ -149,7 +150,7 @@ fn an_intermediate_can_be_revoked_by_its_key() {
 }
 
 #[test]
-fn what_may_not_sign_is_named() {
+fn an_unsuitable_ca_certificate_is_refused_with_the_cause() {
     let root = root();
     let refused = |edit: fn(&mut CertificateParams)| {
         let text = cause(build(&[&root.sign(edit)], &root));
@@ -186,7 +187,7 @@ fn what_may_not_sign_is_named() {
 }
 
 #[test]
-fn the_path_length_of_each_is_enough() {
+fn path_length_constraints_are_checked() {
     let root = root();
     let short = root.sign(|_| {});
     let below = short.sign(|params| params.distinguished_name.push(DnType::CommonName, "Below"));
@@ -197,8 +198,8 @@ fn the_path_length_of_each_is_enough() {
     assert!(text.contains("the root (O=Example, CN=Root): its path length is 0"), "{text}");
 }
 
-/// Name constraints (RFC 5280 section 4.2.1.10): subtrees of the class `tag` with one base each, of
-/// the form `kind`.
+/// Builds a name constraints extension (RFC 5280 section 4.2.1.10) with one subtree. `tag` selects
+/// permitted or excluded, and `kind` is the name type of `base`.
 fn constraints(tag: u8, kind: u8, base: &[u8]) -> CustomExtension {
     let wrap =
         |tag: u8, content: &[u8]| [&[tag, u8::try_from(content.len()).unwrap()], content].concat();
@@ -233,7 +234,7 @@ fn name_constraints_that_refuse_svids_are_found() {
 }
 
 #[test]
-fn the_chain_and_the_key_belong_together() {
+fn a_mismatched_chain_or_key_is_refused() {
     let (root, other) = (root(), root_with(|_| {}));
     let signer = root.sign(|_| {});
     let text = cause(build(&[&signer], &other));
@@ -283,7 +284,7 @@ fn an_upcoming_expiry_is_reported() {
 }
 
 #[test]
-fn an_operator_brings_files() {
+fn an_operator_ca_is_loaded_from_pem() {
     let root = root();
     let signer = root.sign(|_| {});
     let (one, two) = (certificate_pem(&signer.der), certificate_pem(&root.der));

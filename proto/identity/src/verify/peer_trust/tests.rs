@@ -4,7 +4,7 @@ use causeway_model::{Revocation, RevokedSubject};
 use std::time::{Duration, SystemTime};
 
 const TTL: Duration = Duration::from_secs(3600);
-/// When the revocations of these tests are made, in Unix seconds.
+/// The revocation time in these tests, in Unix seconds.
 const REVOKED: u64 = 1_800_000_000;
 
 fn at(unix: u64) -> SystemTime {
@@ -48,7 +48,7 @@ fn only_certificates_issued_until_the_revocation_are_refused() {
     let store = store(revoking(&iad, subject, REVOKED));
     let issued = |seconds: i64| {
         let when = timestamp::from_unix(i64::try_from(REVOKED).unwrap() + seconds);
-        // parts of a second are lost in the certificate
+        // The certificate drops fractions of a second.
         issue(&iad, path, when + Duration::from_millis(700))
     };
     for (seconds, expected) in
@@ -78,7 +78,7 @@ fn an_unauthenticated_peer_does_not_learn_who_is_revoked() {
 }
 
 #[test]
-fn a_key_is_revoked_whatever_its_name() {
+fn a_key_is_revoked_independently_of_its_identity() {
     let iad = ca("iad.mesh");
     let chain = issue(&iad, "/ns/a/sa/b", at(REVOKED));
     let trusting = store(iad.bundle());
@@ -93,7 +93,7 @@ fn a_key_is_revoked_whatever_its_name() {
 }
 
 #[test]
-fn the_latest_of_a_full_list_counts() {
+fn the_latest_revocation_in_a_full_list_applies() {
     let iad = ca("iad.mesh");
     let one = |n: usize, issued_before| Revocation {
         subject: format!("spiffe://iad.mesh/ns/a/sa/w{}", n / 2).parse().unwrap(),
@@ -116,7 +116,7 @@ fn a_connected_peer_is_reevaluated_on_every_change() {
         (standing.id().path(), *standing.root()),
         ("/ns/a/sa/b", fingerprint(iad.root_der()))
     );
-    // nobody asks for the time, so that it has expired is no reason
+    // The trust check ignores the time, so expiry does not affect it.
     assert_eq!(reason(store.check_trust(&standing)), "ok");
     let roots = |cas: &[&ClusterCa]| {
         let roots = cas.iter().map(|ca| ca.root_der().to_vec()).collect();

@@ -1,16 +1,16 @@
-//! The limit against a simulated server, in virtual time.
+//! Tests of the adaptive limit against a simulated server, in virtual time.
 
 #![expect(clippy::cast_possible_truncation, reason = "times of seconds, in microseconds")]
 
 use super::*;
 use std::collections::{BTreeSet, VecDeque};
 
-/// A server that works at so many requests at once; the others wait.
+/// A server that processes up to `workers` requests at once and queues the rest.
 struct Server {
     workers: usize,
-    /// What a request takes, in microseconds.
+    /// The mean service time, in microseconds.
     service: u64,
-    /// When each request ends that is worked at, and when it came.
+    /// The completion time, arrival time and number of each request in progress.
     working: BTreeSet<(u64, u64, u64)>,
     waiting: VecDeque<(u64, u64)>,
 }
@@ -25,7 +25,7 @@ struct Simulation {
     turned_away: u64,
 }
 
-/// What was seen in a time: answers for each second, and their mean time in milliseconds.
+/// The result of a run: responses per second and their mean latency in milliseconds.
 #[derive(Debug)]
 struct Seen {
     rate: f64,
@@ -59,8 +59,7 @@ impl Simulation {
         (self.random >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// Requests come at random, so many a second, for some seconds; those that are not let through
-    /// are gone.
+    /// Sends Poisson arrivals at `rate` per second for `seconds`. Refused requests are not retried.
     fn run(&mut self, seconds: u64, rate: f64) -> Seen {
         let end = self.now + seconds * 1_000_000;
         let (mut next, mut answers, mut total) = (self.now, 0_u64, 0_u64);
@@ -93,7 +92,7 @@ impl Simulation {
     fn work(&mut self) {
         while self.server.working.len() < self.server.workers {
             let Some((came, count)) = self.server.waiting.pop_front() else { return };
-            // from half to one and a half of the mean
+            // Between 0.5 and 1.5 times the mean.
             let takes = self.server.service as f64 * (0.5 + self.random());
             self.server.working.insert((self.now + takes as u64, came, count));
         }
@@ -114,8 +113,8 @@ fn the_limit_converges_on_the_servers_capacity() {
 }
 
 #[test]
-fn it_follows_a_server_that_changes() {
-    // 40 workers answer 1000 a second
+fn the_limit_follows_changes_in_capacity() {
+    // The 40 workers handle 1000 requests per second.
     let mut simulation = Simulation::new(40, 40);
     simulation.run(10, 3000.0);
     let before = simulation.limit.limit();
@@ -131,11 +130,11 @@ fn it_follows_a_server_that_changes() {
 }
 
 #[test]
-fn it_learns_that_requests_take_longer_than_before() {
+fn the_limit_adapts_to_a_higher_base_latency() {
     let mut simulation = Simulation::new(40, 40);
     simulation.run(10, 3000.0);
     simulation.server.service = 120_000;
-    // at first that looks like a queue
+    // At first the higher latency looks like queueing.
     simulation.run(12, 3000.0);
     let slow = simulation.run(20, 3000.0);
     assert!(slow.rate > 300.0 && slow.ms < 240.0, "{slow:?}, limit {}", simulation.limit.limit());
@@ -144,7 +143,7 @@ fn it_learns_that_requests_take_longer_than_before() {
 #[test]
 fn no_request_is_rejected_below_capacity() {
     let mut simulation = Simulation::new(100, 40);
-    // a quarter of what it can do
+    // A quarter of the server's capacity.
     simulation.run(2, 625.0);
     simulation.turned_away = 0;
     simulation.run(60, 625.0);
@@ -157,7 +156,7 @@ fn no_request_is_rejected_below_capacity() {
 }
 
 #[test]
-fn losses_shrink_it_and_never_to_nothing() {
+fn losses_shrink_the_limit_to_its_minimum() {
     let now = Instant::now();
     let mut limit = AdaptiveLimit::new(now);
     for ms in 0..20_000 {

@@ -14,12 +14,13 @@ fn route(spec: &Value) -> Route {
     serde_json::from_value(spec.clone()).unwrap_or_else(|error| panic!("{spec}: {error}"))
 }
 
-/// The routes of orders.shop:80 that has one with these rules.
+/// Compiles the table for orders.shop:80 from one route with these rules.
 fn routes(rules: &Value) -> RouteTable {
     compiled(&[json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": rules })]).unwrap()
 }
 
-/// Those of orders.shop:80 out of several, each older than the next, called r0.shop and so on.
+/// Compiles the table for orders.shop:80 from several routes, oldest first, named r0.shop, r1.shop
+/// and so on.
 fn compiled(specs: &[Value]) -> Result<RouteTable, Vec<InvalidRouteError>> {
     let all: Vec<(RouteName, Route)> = specs
         .iter()
@@ -34,7 +35,7 @@ fn compiled(specs: &[Value]) -> Result<RouteTable, Vec<InvalidRouteError>> {
     RouteTable::compile(&"orders.shop".parse().unwrap(), 80, &sources.collect::<Vec<_>>())
 }
 
-/// A request from `METHOD URI`, and its headers.
+/// Builds a request from `METHOD URI` and headers.
 fn request(line: &str, headers: &[(&str, &str)]) -> request::Parts {
     let (method, uri) = line.split_once(' ').unwrap();
     let mut request = http::Request::builder().method(method).uri(uri);
@@ -47,7 +48,7 @@ fn request(line: &str, headers: &[(&str, &str)]) -> request::Parts {
 const GRPC: (&str, &str) = ("content-type", "application/grpc+proto");
 
 #[test]
-fn each_condition_has_requests_that_it_holds_for_and_others() {
+fn each_condition_matches_only_the_expected_requests() {
     let header = |test: Value| json!({ "headers": [test] });
     let query = |test: Value| json!({ "queryParams": [test] });
     let path = |kind: &str, value: &str| json!({ "path": { "type": kind, "value": value } });
@@ -151,7 +152,7 @@ fn each_condition_has_requests_that_it_holds_for_and_others() {
 }
 
 #[test]
-fn hosts_are_matched_by_name_and_ending() {
+fn hosts_are_matched_exactly_or_by_suffix() {
     let spec = json!({
         "parentRefs": [{ "name": "orders.shop" }], "hostnames": ["a.b", "*.c.d"], "rules": [{}]
     });
@@ -178,7 +179,7 @@ fn hosts_are_matched_by_name_and_ending() {
 }
 
 #[test]
-fn a_route_is_for_its_services_and_ports() {
+fn a_route_applies_only_to_its_services_and_ports() {
     let with = |parent: Value| {
         json!({
             "parentRefs": [{ "name": "x.shop" }, parent],
@@ -204,7 +205,7 @@ fn a_route_is_for_its_services_and_ports() {
 }
 
 #[test]
-fn connections_take_the_first_rule_for_everything() {
+fn tcp_connections_use_the_first_catch_all_rule() {
     let backend = |name: &str| json!([{ "name": name, "port": 5432 }]);
     let rules = json!([
         { "matches": [{ "method": "GET" }], "backendRefs": backend("a.b") },
@@ -253,7 +254,7 @@ fn requests_are_split_by_weight_within_a_percent() {
 }
 
 #[test]
-fn a_backend_is_a_service_in_a_cluster() {
+fn a_backend_keeps_its_port_and_cluster() {
     let routes =
         routes(&json!([{ "backendRefs": [{ "name": "a.b", "port": 8080, "cluster": "phx" }] }]));
     let backend =
@@ -323,7 +324,7 @@ fn headers_are_set_added_and_removed() {
 }
 
 #[test]
-fn clients_are_sent_elsewhere() {
+fn redirects_have_the_expected_location_and_status() {
     let rows = [
         (json!({ "hostname": "c.d" }), "http://c.d:8080/foo/x?q", 302),
         (json!({ "scheme": "https" }), "https://a.b/foo/x?q", 302),
@@ -364,7 +365,7 @@ fn clients_are_sent_elsewhere() {
 }
 
 #[test]
-fn trouble_is_made_for_its_share_of_the_requests_that_are_meant() {
+fn faults_are_injected_into_a_share_of_matching_requests() {
     let fault = json!({
         "delay": { "percent": 50, "duration": "2s" }, "abort": { "percent": 10, "statusCode": 503 },
         "headers": [{ "name": "x-chaos", "type": "Present" }],
@@ -386,7 +387,7 @@ fn trouble_is_made_for_its_share_of_the_requests_that_are_meant() {
 }
 
 #[test]
-fn copies_are_made_of_a_share() {
+fn a_share_of_requests_is_mirrored() {
     let mirror = |name: &str, percent: u8| {
         json!({
             "requestMirror": { "backendRef": { "name": name }, "percent": percent }
@@ -441,7 +442,7 @@ fn a_backend_has_filters_of_its_own() {
 }
 
 #[test]
-fn routes_that_name_the_caller_replace_those_for_all() {
+fn client_specific_routes_override_general_ones() {
     let to = |parent: Value, backend: &str| {
         let rule = json!({ "backendRefs": [{ "name": backend }] });
         json!({ "parentRefs": [parent], "rules": [rule] })
@@ -460,7 +461,7 @@ fn routes_that_name_the_caller_replace_those_for_all() {
 }
 
 #[test]
-fn a_browser_is_answered_for_the_request_that_would_follow() {
+fn a_cors_preflight_uses_the_rule_of_the_actual_request() {
     let cors =
         json!({ "cors": { "allowOrigins": ["https://web.example"], "allowMethods": ["PUT"] } });
     let routes = routes(

@@ -10,7 +10,7 @@ const TARGETS: [&str; 5] = ["pay.shop", "db.shop", "pay.ops", "*.shop", "*.ops"]
 const NAMESPACES: [&str; 2] = ["shop", "ops"];
 const PORTS: [&str; 3] = ["80", "81", "53/udp"];
 const METHODS: [&str; 4] = ["GET", "POST", "POST", "get"];
-/// The hosts that requests name; an empty one cannot be read.
+/// The hosts of a request. An empty string represents an unparsable host.
 const HOSTS: [&[&str]; 6] =
     [&["a.org"], &["b.org"], &["A.org"], &["x.a.org"], &["a.org", "b.org"], &["a.org", ""]];
 const PATHS: [Path; 11] = [
@@ -30,7 +30,7 @@ const PATHS: [Path; 11] = [
     Path { sent: "/b/..//%61/./b", normal: Some("/a/b"), lenient: "/a/b" },
     Path { sent: "/a%2fb", normal: None, lenient: "" },
 ];
-/// What the tokens of end users say; a request without one has no claims.
+/// The claims of end-user tokens. A request without a token has no claims.
 const TOKENS: [&str; 8] = [
     "{}",
     r#"{"sub":"x"}"#,
@@ -43,7 +43,7 @@ const TOKENS: [&str; 8] = [
 ];
 const HEADERS: [&[&str]; 6] = [&[], &["1"], &["2"], &["1, 2"], &["1", "2"], &["3"]];
 
-/// The fields of a rule, each with what makes its value.
+/// Rule fields, each with a generator for its value.
 type Fields = [(&'static str, fn(&mut Random) -> Value)];
 
 const FROM: &Fields = &[
@@ -101,7 +101,7 @@ impl Random {
         self.below(n) == 0
     }
 
-    /// One to three of `from`.
+    /// Picks one to three items from `from`.
     fn some<T: Copy>(&mut self, from: &[T]) -> Vec<T> {
         (0..=self.below(3)).map(|_| self.pick(from)).collect()
     }
@@ -110,7 +110,7 @@ impl Random {
         self.pick(&["iad.mesh", "phx.mesh", "new.mesh"])
     }
 
-    /// A mapping with some of `fields`, at least one of them.
+    /// A mapping with a nonempty random subset of `fields`.
     fn mapping(&mut self, fields: &Fields) -> Value {
         let mut map = Map::new();
         while map.is_empty() {
@@ -176,7 +176,7 @@ impl Random {
     }
 }
 
-/// What is known of what is asked for.
+/// The kind of operation, which determines the attributes available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Opaque,
@@ -184,13 +184,13 @@ pub(super) enum Kind {
     Request,
 }
 
-/// Who asks.
+/// The client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Who {
     pub(super) domain: &'static str,
     /// The cluster of that trust domain, if it is known.
     pub(super) cluster: Option<&'static str>,
-    /// Its namespace and account; without them it is a gateway.
+    /// The namespace and service account, or `None` for a gateway.
     pub(super) workload: Option<(&'static str, &'static str)>,
 }
 
@@ -202,14 +202,14 @@ impl Who {
     }
 }
 
-/// A path.
+/// A request path in its different forms.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Path {
-    /// As the caller writes it.
+    /// The path as the client sends it.
     sent: &'static str,
-    /// In its normal form, if it has one.
+    /// The normalized path, if it can be normalized.
     pub(super) normal: Option<&'static str>,
-    /// As the most lenient application reads it.
+    /// The path as the most lenient application interprets it.
     pub(super) lenient: &'static str,
 }
 
@@ -219,7 +219,7 @@ impl Path {
     }
 }
 
-/// What is asked for, in plain words.
+/// A request described as plain data.
 #[derive(Clone, Debug)]
 pub(super) struct Plain {
     pub(super) kind: Kind,
@@ -229,14 +229,14 @@ pub(super) struct Plain {
     pub(super) method: &'static str,
     pub(super) hosts: &'static [&'static str],
     pub(super) path: Path,
-    /// What the end user's token says.
+    /// The claims of the end-user token, as JSON.
     pub(super) token: &'static str,
-    /// The lines of the field `x-tenant`.
+    /// The values of the `x-tenant` header, one per header line.
     pub(super) headers: &'static [&'static str],
 }
 
 impl Plain {
-    /// What `rules` say to it.
+    /// Evaluates `rules` for this request.
     pub(super) fn decide(&self, rules: &AccessRules) -> AccessDecision {
         let (first, others) = self.hosts.split_first().unwrap();
         let mut ask = Ask::http(self.method, &format!("http://{first}{}", self.path.sent));

@@ -1,16 +1,15 @@
-//! What the documents say of access policies, as naively as it can be written: over the text of the
-//! policies, without anything compiled.
+//! A naive implementation of the documented access policy semantics. It works directly on the
+//! policy JSON.
 //!
-//! It knows no "maybe". It asks each rule whether it is about the request *in the narrow or in the
-//! wide sense*: what is not known, or what applications read in different ways, counts in the wide
-//! sense alone.
+//! It has no "maybe" result. Each rule is matched in either a *narrow* or a *wide* sense. Values
+//! that are unknown, or that applications interpret differently, match only in the wide sense.
 
 use super::generate::{Kind, Plain};
 use causeway_model::AccessAction;
 use causeway_policy::{AccessDecision, AccessOutcome, RuleRef};
 use serde_json::Value;
 
-/// What `policies`, which are called `p0.shop`, `p1.shop` and so on, say to `plain`.
+/// Evaluates `policies`, named `p0.shop`, `p1.shop` and so on, for `plain`.
 pub(super) fn decide(policies: &[Value], plain: &Plain) -> AccessDecision {
     let own = |policy: &Value| {
         let (_, namespace) = plain.service.split_once('.').unwrap();
@@ -26,7 +25,7 @@ pub(super) fn decide(policies: &[Value], plain: &Plain) -> AccessDecision {
     }
 }
 
-/// What those of `policies` say that count.
+/// Evaluates the policies selected by `counts`.
 fn ruling(policies: &[Value], plain: &Plain, counts: impl Fn(&Value) -> bool) -> AccessOutcome {
     let first = |action: AccessAction, wide: bool| {
         let mut named = policies.iter().enumerate().filter(|(_, policy)| counts(policy));
@@ -37,8 +36,8 @@ fn ruling(policies: &[Value], plain: &Plain, counts: impl Fn(&Value) -> bool) ->
             Some(RuleRef { policy: format!("p{n}.shop").parse().unwrap(), index, action })
         })
     };
-    // where requests are still to come, one of them may be allowed, and one that is denied denies
-    // no other
+    // When a stream for requests opens, a later request may be allowed, and denying one request
+    // does not deny the others.
     let opens = plain.kind == Kind::Opening;
     if !policies.iter().any(&counts) {
         AccessOutcome::Open
@@ -66,20 +65,20 @@ fn is_about(rule: &Value, plain: &Plain, wide: bool) -> bool {
             .all(|part| rule["when"][part].is_null() || all(&rule["when"][part]))
 }
 
-/// One value, or those of a list, as text.
+/// Converts a value or a list of values to strings.
 fn texts(said: &Value) -> Vec<String> {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     said.as_array().map_or_else(|| vec![text(said)], |list| list.iter().map(text).collect())
 }
 
-/// Whether `text` is `pattern`, in which one `*` stands for any letters.
+/// Whether `text` matches `pattern`, in which a single `*` matches any characters.
 fn glob(pattern: &str, text: &str) -> bool {
     let Some((head, tail)) = pattern.split_once('*') else { return pattern == text };
     text.strip_prefix(head).is_some_and(|rest| rest.ends_with(tail))
 }
 
 impl Plain {
-    /// Whether one of `patterns` is what is to be said of it in `field`.
+    /// Whether one of `patterns` matches the request's value for `field`.
     fn is(&self, field: &str, patterns: &[String], wide: bool) -> bool {
         let any = |is: &dyn Fn(&str) -> bool| patterns.iter().any(|pattern| is(pattern));
         let value = |value: &str| any(&|pattern| pattern == "*" || pattern == value);
@@ -100,11 +99,11 @@ impl Plain {
                 self.caller.workload.is_some_and(|(_, name)| any(&|pattern| glob(pattern, name)))
             }
             "ports" => any(&|port| port == self.port),
-            // of the others nobody can say anything
+            // The remaining fields are unknown without a request.
             _ if self.kind != Kind::Request => wide,
             "methods" if wide => any(&|method| method == self.method.to_uppercase()),
             "methods" => any(&|method| method == self.method),
-            // an application may look at any of them
+            // An application may use any of the hosts.
             "hosts" if wide => self.hosts.iter().any(host),
             "hosts" => self.hosts.iter().all(host),
             "paths" => any(&|pattern| self.is_path(pattern, wide)),
@@ -122,8 +121,7 @@ impl Plain {
         }
     }
 
-    /// Whether the claim of the token, at the end of the names that lead to it, has a value that is
-    /// meant.
+    /// Whether the nested claim at the path `names` has a value that `meant` accepts.
     fn says(&self, names: &[&str], meant: impl Fn(&str) -> bool) -> bool {
         let token: Value = serde_json::from_str(self.token).unwrap();
         let said = names.iter().try_fold(&token, |outer, name| outer.as_object()?.get(*name));

@@ -58,7 +58,7 @@ fn service(random: u64) -> Cid {
 }
 
 #[test]
-fn connections_spread_over_the_gateways_that_answer() {
+fn connections_spread_over_responsive_gateways() {
     let table = table(&[target(1, &[1]), target(2, &[2]), target(3, &[3])]);
     let count = |table: &NextHopTable| {
         let mut counts = [0; 4];
@@ -67,7 +67,7 @@ fn connections_spread_over_the_gateways_that_answer() {
         }
         counts
     };
-    // none answers: all are tried
+    // If no gateway responds, all of them are used.
     assert!(count(&table)[1..].iter().all(|&count| count > 900), "{:?}", count(&table));
     revive(&table.gateways[0].hops[0]);
     assert_eq!(count(&table), [0, 3000, 0, 0]);
@@ -79,14 +79,14 @@ fn connections_spread_over_the_gateways_that_answer() {
 }
 
 #[test]
-fn a_gateway_id_goes_to_its_gateway_if_that_answers() {
+fn a_gateway_id_is_routed_to_that_gateway_if_it_responds() {
     let table = table(&[target(1, &[1]), target(2, &[2])]);
     let ids = |node| (0..64).map(move |random| Cid::gateway(cluster(1), NodeId(node), random));
     revive(&table.gateways[0].hops[0]);
     assert!(ids(2).all(|cid| port(&table, cid) == Some(1)));
     revive(&table.gateways[1].hops[0]);
     assert!(ids(2).all(|cid| port(&table, cid) == Some(2)));
-    // another cluster's gateway, and any gateway, go by the hash
+    // IDs for any gateway, or for a gateway of another cluster, are routed by hash.
     assert!(ids(0).any(|cid| port(&table, cid) == Some(1)));
     assert!(ids(0).any(|cid| port(&table, cid) == Some(2)));
     let foreign = |random| Cid::gateway(cluster(2), NodeId(2), random);
@@ -94,7 +94,7 @@ fn a_gateway_id_goes_to_its_gateway_if_that_answers() {
 }
 
 #[test]
-fn the_first_address_that_answers_is_used() {
+fn the_first_responsive_address_is_used() {
     let table = table(&[target(1, &[1, 2, 3])]);
     assert_eq!(port(&table, service(1)), Some(1));
     revive(&table.gateways[0].hops[2]);
@@ -104,7 +104,7 @@ fn the_first_address_that_answers_is_used() {
 }
 
 #[test]
-fn a_direct_address_is_used_once_it_answers() {
+fn a_direct_address_is_used_once_it_responds() {
     let table = table(&[target(1, &[1])]).with_direct(WorkloadId(9), addr(9), [3; 32], addr(0));
     let cid = keys().encode(WorkloadId(9), 4).unwrap();
     revive(&table.gateways[0].hops[0]);
@@ -113,14 +113,14 @@ fn a_direct_address_is_used_once_it_answers() {
     assert_eq!(port(&table, cid), Some(9));
     assert_eq!(port(&table, keys().encode(WorkloadId(8), 4).unwrap()), Some(1));
     assert!(table.source(&addr(9)).is_some_and(|link| link.is_direct()));
-    // the same again keeps what is known, another key starts over
+    // The same address and key keep the path state. A different key resets it.
     let same = table.with_direct(WorkloadId(9), addr(9), [3; 32], addr(0));
     assert!(same.direct[&WorkloadId(9)].is_alive());
     let other = table.with_direct(WorkloadId(9), addr(9), [4; 32], addr(0));
     assert!(!other.direct[&WorkloadId(9)].is_alive());
     let gone = table.without_direct(WorkloadId(9));
     assert_eq!((port(&gone, cid), gone.source(&addr(9)).is_none()), (Some(1), true));
-    // an address that the socket cannot reach ends the old one
+    // An address that the socket cannot reach removes the old direct path.
     let unreachable =
         table.with_direct(WorkloadId(9), "[::1]:9".parse().unwrap(), [3; 32], addr(0));
     assert_eq!(port(&unreachable, cid), Some(1));

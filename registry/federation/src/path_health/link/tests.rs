@@ -18,11 +18,12 @@ enum Message {
 struct End {
     from: GatewayId,
     to: GatewayId,
-    /// When something arrived here last; nothing once this end has given up.
+    /// When this end last received a message, or `None` after it timed out.
     alive: Option<Instant>,
 }
 
-/// Two clusters; connections between some of their gateways; directions that lose everything.
+/// Simulates two clusters with connections between some of their gateways. A direction in `cut`
+/// drops all messages.
 struct World {
     start: Instant,
     now: Instant,
@@ -129,7 +130,7 @@ impl World {
         self.gateways[&at].pair_status(self.now, of.node).unwrap()
     }
 
-    /// Runs for `seconds`; `check` sees the time since the beginning of the run after every step.
+    /// Runs for `seconds`, calling `check` with the elapsed time after every step.
     fn run(&mut self, seconds: u64, mut check: impl FnMut(&Self, Duration)) {
         let start = self.now;
         while self.now < start + Duration::from_secs(seconds) {
@@ -138,7 +139,7 @@ impl World {
         }
     }
 
-    /// Both ends of the pair say `verdict`, from 3 s on and as long as this runs.
+    /// Asserts that both ends report `verdict` from 3 s into the run until it ends.
     fn expect(&mut self, seconds: u64, a: GatewayId, b: GatewayId, verdict: PairConnectivity) {
         self.run(seconds, |world, since| {
             let both = [world.verdict(a, b), world.verdict(b, a)];
@@ -153,7 +154,7 @@ impl World {
     }
 }
 
-/// Gateways 1 and 2 of clusters 1 and 2; node ids are the same in both on purpose.
+/// Gateways 1 and 2 of clusters 1 and 2. The clusters deliberately use the same node IDs.
 fn four() -> (GatewayId, GatewayId, GatewayId, GatewayId) {
     (id(1, 1), id(1, 2), id(2, 1), id(2, 2))
 }
@@ -172,7 +173,7 @@ fn a_pair_that_works_is_up_and_stays_so() {
 }
 
 #[test]
-fn one_way_loss_has_one_name_at_both_ends_and_outlives_the_connection() {
+fn one_way_loss_is_seen_at_both_ends_and_outlives_the_connection() {
     let (a1, a2, b1, b2) = four();
     for (from, to) in [(a1, b1), (b1, a1)] {
         for offset in 0..10 {
@@ -201,7 +202,7 @@ fn one_way_loss_has_one_name_at_both_ends_and_outlives_the_connection() {
 }
 
 #[test]
-fn a_direct_third_connection_serves_as_well() {
+fn one_way_loss_is_detected_through_a_second_direct_connection() {
     let (a1, _, b1, b2) = four();
     let mut world = World::new(&[(a1, b1), (a1, b2)]);
     world.run(5, |_, _| {});
@@ -284,7 +285,7 @@ fn a_peer_cannot_report_for_local_gateways_or_exhaust_memory() {
 }
 
 #[test]
-fn the_timers_come_to_rest_between_heartbeats() {
+fn timers_do_not_spin_between_heartbeats() {
     let (a1, _, b1, _) = four();
     let mut world = World::new(&[(a1, b1)]);
     world.run(3, |_, _| {});

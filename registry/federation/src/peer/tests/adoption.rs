@@ -31,7 +31,7 @@ fn exports_received_from_another_gateway_are_not_fetched_again() {
     assert_eq!((world.imports.adopted(), world.imports.active_nodes().count()), (1, 2));
     let sets = sets(&world);
     assert!(sets.iter().all(|set| *set == sets[0]), "one set for all: {sets:?}");
-    // a delta follows from what was adopted
+    // A delta applies on top of the adopted set.
     let change = world.tell(B, &[(1, 5), (2, 4)]);
     assert_eq!((world.held(), change.changed.len()), (vec![(1, 5), (2, 4)], 1));
     assert_eq!(
@@ -60,7 +60,7 @@ fn offers_adopted_by_an_active_gateway_appear_in_queries() {
     world.tell(B, &[(1, 5), (3, 5)]);
     world.tell(A, &[(1, 4), (2, 5)]);
     assert_eq!(world.held(), [(1, 4), (2, 5), (3, 5)]);
-    // the delta to what the other gateway has is lost
+    // The delta that would bring A to the same state as B is lost.
     set(&mut world, A, &[(1, 5), (3, 5)]);
     let said = world.digest(A);
     assert_eq!((said.action, world.held()), (DigestAction::InSync, vec![(1, 5), (3, 5)]));
@@ -79,7 +79,7 @@ fn a_flood_of_digests_does_not_rescan_all_offers() {
     let mut changed = 0;
     for number in 0..1000 {
         world.now += Duration::from_millis(1);
-        // B says now that it has what A has, now that it has what it had
+        // B alternates between A's digest and its own.
         let digest = ExportsDigest {
             epoch: epoch(100 + number),
             ..digests[usize::from(number % 2 == 1)].clone()
@@ -110,10 +110,10 @@ fn snapshots_are_fetched_one_at_a_time_without_starvation() {
     assert_eq!(world.digest(A).action, DigestAction::RequestSnapshot);
     assert!(world.imports.is_fetching(world.now));
     assert_eq!(world.digest(B).action, DigestAction::Wait, "the other one's turn comes next");
-    // the request is lost: somebody else is asked
+    // The request is lost, so the snapshot is requested from another gateway.
     world.pass(2);
     assert_eq!(world.digest(B).action, DigestAction::RequestSnapshot);
-    // parts that trickle in hold nobody up for long
+    // A snapshot whose parts arrive slowly blocks other gateways only for a limited time.
     let many: Vec<(u64, u32)> = (0..3000).map(|handle| (handle, 5)).collect();
     set(&mut world, B, &many);
     let first = world.exporters[&B].snapshot().remove(0);

@@ -5,10 +5,10 @@ use super::strict_server::Request;
 const ADMIN: &str = "GET /admin HTTP/1.1\r\nHost: pay\r\n\r\n";
 const ROOT: &str = "By=spiffe://iad.mesh/ns/a/sa/b;URI=spiffe://iad.mesh/ns/shop/sa/root";
 
-/// The connection is closed after the answer to this.
+/// The server closes the connection after responding to this request.
 const LAST: &str = "GET /public/a HTTP/1.1\r\nHost: pay\r\nConnection: close\r\n\r\n";
 
-/// What is tried, the bytes, and how the status of the first answer begins.
+/// Each case: its description, the bytes to send, and the status prefix of the first response.
 pub(super) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let get = |fields: &str| format!("GET /public/a HTTP/1.1\r\nHost: pay\r\n{fields}\r\n");
     let post = |fields: &str, rest: &str| {
@@ -106,7 +106,7 @@ pub(super) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         .collect()
 }
 
-/// What must not arrive, of a request that did.
+/// The lines of a received request that must not reach the application.
 pub(super) fn strange(request: &Request) -> Vec<&String> {
     let identities: Vec<&str> = request.field("x-forwarded-client-cert").collect();
     let known = matches!(

@@ -13,12 +13,12 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// What it asks for.
+    /// The request target.
     pub(super) fn target(&self) -> &str {
         self.head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default()
     }
 
-    /// The values of a field.
+    /// The values of a header.
     pub(super) fn field<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let fields = self.head.iter().skip(1).filter_map(|line| line.split_once(':'));
         fields
@@ -27,18 +27,18 @@ impl Request {
     }
 }
 
-/// What an application was asked.
+/// The requests that an application received.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RequestLog(Arc<Mutex<Vec<Request>>>);
 
 impl RequestLog {
-    /// An application that keeps requests here, and answers with what it was asked for.
+    /// Starts an application that records its requests here and responds with the request target.
     pub(super) fn application(&self) -> Service {
         let heard = self.clone();
         Service::tcp(move |stream| heard.serve(stream))
     }
 
-    /// The requests since this was last asked.
+    /// Returns and clears the recorded requests.
     pub(super) fn take(&self) -> Vec<Request> {
         std::mem::take(&mut self.0.lock().unwrap())
     }
@@ -63,7 +63,7 @@ impl RequestLog {
     }
 }
 
-/// Lines until an empty one, or the end.
+/// Reads lines up to an empty line or EOF.
 fn lines(reader: &mut impl BufRead) -> io::Result<Vec<String>> {
     let mut lines = Vec::new();
     loop {
@@ -76,7 +76,7 @@ fn lines(reader: &mut impl BufRead) -> io::Result<Vec<String>> {
     }
 }
 
-/// Passes over a body in chunks, and returns its trailers.
+/// Skips a chunked body and returns its trailers.
 fn chunks(reader: &mut impl BufRead) -> io::Result<Vec<String>> {
     loop {
         let mut size = String::new();
@@ -85,7 +85,7 @@ fn chunks(reader: &mut impl BufRead) -> io::Result<Vec<String>> {
         if size == 0 {
             return lines(reader);
         }
-        // the line end after a chunk is part of it
+        // Include the CRLF after the chunk.
         io::copy(&mut reader.by_ref().take(size + 2), &mut io::sink())?;
     }
 }

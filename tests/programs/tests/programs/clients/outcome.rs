@@ -13,18 +13,17 @@ const OWN: [&str; 6] = [
     "x-forwarded-client-cert",
 ];
 
-/// Exit code and output, as they are compared.
+/// The exit code and output, normalized for comparison.
 pub(crate) fn outcome(ran: &CommandOutput) -> String {
     let said =
         format!("exit code {:?}\n{}\n-- standard error\n{}", ran.code, ran.stdout, ran.stderr);
     let field = Regex::new(r"^([ <*]*:?)([A-Za-z0-9_-]+): (.*)$").expect("a pattern");
-    // the version is that of each connection
+    // The HTTP version is per hop.
     let status = Regex::new(r"^( *)HTTP/1\.[01] ").expect("a pattern");
     let (mut lines, mut fields) = (Vec::new(), Vec::new());
     for line in said.replace('\r', "").lines() {
         let Some(parts) = field.captures(line) else {
-            // neither the order of fields nor the case of their names means anything (RFC 9110
-            // section 5)
+            // Header order and the case of header names are not significant (RFC 9110 section 5).
             fields.sort();
             lines.append(&mut fields);
             lines.push(status.replace(line, "${1}HTTP/1 ").into_owned());
@@ -41,7 +40,7 @@ pub(crate) fn outcome(ran: &CommandOutput) -> String {
     lines.join("\n")
 }
 
-/// The lines that only one of them has; nothing if they are the same.
+/// The lines that differ, or `None` if the outcomes are equal.
 pub(crate) fn difference(direct: &str, meshed: &str) -> Option<String> {
     let only = |one: &str, other: &str, sign: &str| -> String {
         let lines = one.lines().filter(|line| !other.lines().any(|known| known == *line));

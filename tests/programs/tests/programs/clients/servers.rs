@@ -1,4 +1,4 @@
-//! The servers of the table, on loopback of the host `server`.
+//! Runs the servers from the table on the loopback interface of the host `server`.
 
 use super::PART;
 use super::table::Server;
@@ -13,15 +13,15 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// How long the servers may take to end by themselves.
+/// Timeout for a graceful server shutdown.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How many services a workload may serve.
 const MOST: usize = 64;
-/// What every web server has: a name, and how many bytes.
+/// The files that every web server serves: name and size in bytes.
 const PAGES: [(&str, usize); 4] =
     [("empty", 0), ("small.txt", 100), ("page.html", 20_000), ("large.bin", 5_000_000)];
 
-/// The running servers. They end with this.
+/// The running servers. They are stopped on drop.
 pub(crate) struct Servers {
     running: Vec<Server>,
     processes: Vec<Process>,
@@ -29,7 +29,7 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Starts those of `wanted` that this machine has, and says which it has not.
+    /// Starts the `wanted` servers that are installed, and reports the others as skipped.
     #[track_caller]
     pub(crate) fn start(clusters: &Clusters, tools: &Tools, wanted: &[&Server]) -> Self {
         let mut servers = Self {
@@ -75,7 +75,7 @@ impl Servers {
         assert!(open.success());
     }
 
-    /// The variables with which commands find these.
+    /// The environment variables that point commands to these files.
     pub(crate) fn paths(&self) -> String {
         let folder = self.folder.display();
         format!(
@@ -117,7 +117,7 @@ impl Servers {
         self.each().map(|(server, kind)| server.name_of(kind)).collect()
     }
 
-    /// The flags of the sidecars that serve them, each as many as one may.
+    /// The flags for each server sidecar, with at most `MOST` services per sidecar.
     pub(crate) fn flags(&self) -> Vec<Vec<String>> {
         let flags = |(server, kind): (&Server, &String)| {
             let protocols: &[&str] = match kind.as_str() {
@@ -144,7 +144,7 @@ impl Servers {
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        // a database that is killed leaves its shared memory behind
+        // A killed database leaks its shared memory.
         let mut running: Vec<&mut Process> = self
             .processes
             .iter_mut()
@@ -159,7 +159,7 @@ impl Drop for Servers {
     }
 }
 
-/// Where the host `server` itself finds them: an /etc/hosts.
+/// The /etc/hosts of the host `server`, which maps the service names to loopback.
 fn names(servers: &[&Server]) -> String {
     let names =
         servers.iter().flat_map(|server| server.kinds.iter().map(|kind| server.name_of(kind)));

@@ -1,55 +1,55 @@
-//! The files of the table. In each line the last column is a command of the shell, and `#` begins a
+//! Parses the table files. The last column of each line is a shell command, and `#` starts a
 //! comment line.
 
 const PAIRS: &str = include_str!("../../../clients/pairs.txt");
 const SERVERS: &str = include_str!("../../../clients/servers.txt");
 const TOOLS: &str = include_str!("../../../clients/tools.txt");
 
-/// What one client asks of one server.
+/// A client command to run against one server.
 #[derive(Debug)]
 pub(crate) struct Pair {
-    /// A program, or a tool of the table.
+    /// An installed program, or a tool from `tools.txt`.
     pub(crate) client: String,
     pub(crate) server: String,
     pub(crate) command: String,
 }
 
 impl Pair {
-    /// It as it is in the table.
+    /// The pair as a line of the table.
     pub(crate) fn line(&self) -> String {
         format!("{} {} {}", self.client, self.server, self.command)
     }
 }
 
-/// A server, and as what its port is declared.
+/// A server and the declared protocols of its port.
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     pub(crate) name: String,
-    /// A program, or a tool of the table.
+    /// An installed program, or a tool from `tools.txt`.
     pub(crate) program: String,
     /// Whether it runs as root instead of as an application.
     pub(crate) is_root: bool,
     pub(crate) port: u16,
-    /// `auto` for a port that is not declared, else the protocol: a service for each.
+    /// The declared protocols, or `auto` for none. Each gets its own service.
     pub(crate) kinds: Vec<String>,
     pub(crate) command: String,
 }
 
 impl Server {
-    /// The service for a kind of port.
+    /// The service name for a kind of port.
     pub(crate) fn name_of(&self, kind: &str) -> String {
         format!("{}.{kind}", self.name)
     }
 }
 
-/// What is no command of the system: how it is found or built.
+/// A program that is not a system command, and the command that finds or builds it.
 #[derive(Debug)]
 pub(crate) struct Tool {
     pub(crate) name: String,
     pub(crate) command: String,
 }
 
-/// The lines of a file, in `N` columns.
+/// Splits the lines of a file into `N` columns.
 fn rows<const N: usize>(text: &str) -> Vec<[String; N]> {
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let row = |mut line: &str| {

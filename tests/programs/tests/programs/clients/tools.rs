@@ -6,20 +6,20 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The scripts of the table.
+/// The directory of the scripts that the tables use.
 pub(crate) const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients");
 
-/// The programs that are there.
+/// The available programs.
 pub(crate) struct Tools {
     found: BTreeSet<String>,
-    /// Where those are that were built.
+    /// The directory of the built tools.
     pub(crate) folder: PathBuf,
 }
 
 impl Tools {
-    /// Looks for `programs`.
+    /// Finds or builds `programs`.
     pub(crate) fn find(programs: &[&str]) -> Self {
-        // kept from run to run
+        // Cached between runs.
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("tools");
         fs::create_dir_all(&folder).expect("the target folder can be written");
         let tools = tools();

@@ -1,4 +1,4 @@
-//! Acknowledged writes survive: in every replica at or beyond their revision, with their effect.
+//! Every replica at or beyond the revision of an acknowledged write has that write and its effect.
 
 use super::{Invariant, Verdict, Violation};
 use crate::oracle::History;
@@ -11,7 +11,7 @@ fn broken(what: impl Into<String>) -> Violation {
     Violation::new(Invariant::AcknowledgedWritesSurvive, what)
 }
 
-/// The entry at the revision that was acknowledged to `asked` is by `found`.
+/// Checks that the entry at `revision`, written by `found`, is the one acknowledged to `asked`.
 pub(crate) fn check_kept(revision: Revision, asked: &str, found: Option<&str>) -> Verdict {
     if found == Some(asked) {
         return Ok(());
@@ -20,8 +20,7 @@ pub(crate) fn check_kept(revision: Revision, asked: &str, found: Option<&str>) -
     Err(broken(format!("revision {revision} was acknowledged to {asked} and now is by {found}")))
 }
 
-/// What was asked for, by the words of the commands alone: a second opinion on what a catalog
-/// should hold.
+/// An independent model of the catalog's expected content, derived only from the commands.
 #[derive(Default)]
 pub(crate) struct Intent {
     services: BTreeSet<ServiceName>,
@@ -31,7 +30,7 @@ pub(crate) struct Intent {
 }
 
 impl Intent {
-    /// `body` was carried out.
+    /// Records that `body` was applied.
     pub(crate) fn follow(&mut self, body: &CommandBody) {
         match body {
             CommandBody::CreateToken(c) => {
@@ -82,8 +81,8 @@ impl Intent {
     }
 }
 
-/// Every replica holds what was acknowledged up to its revision; and those that are up to date have
-/// the effect of it.
+/// Checks that every replica has the acknowledged writes up to its revision, and that up-to-date
+/// replicas match the model.
 pub(crate) fn check(world: &World) -> Verdict {
     for gateway in &world.gateways {
         let Some(process) = &gateway.process else { continue };

@@ -1,5 +1,5 @@
-//! Once everything is healed, both sides of every link agree within 10 s: the digests are equal,
-//! and the imports are what the exporting cluster's catalog and live workloads say.
+//! Within 10 s of healing, both sides of every link agree: the digests are equal, and the imports
+//! match the exporting cluster's catalog and live workloads.
 
 use super::{Invariant, Verdict, Violation};
 use crate::world::{PER_CLUSTER, Peer, World};
@@ -14,8 +14,7 @@ pub(crate) fn check(world: &World) -> Verdict {
         for (cluster, peer) in &process.peers {
             let whom = format!("gateway {} about {}", gateway.node, world.clusters[*cluster].name);
             let truth = world.true_exports(*cluster, gateway.cluster);
-            // of more offers than the cap some are left out, and are fetched again only after a
-            // longer time
+            // Offers beyond the cap are dropped, and are only fetched again after a longer delay.
             if truth.len() <= world.cap(gateway.cluster, *cluster) && !peer.imports.is_over_cap() {
                 check_content(peer, &truth, &whom)?;
                 check_digests(world, gateway.cluster, *cluster, peer, &whom)?;

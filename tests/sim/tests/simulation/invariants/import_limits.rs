@@ -9,7 +9,7 @@ pub(crate) fn check(world: &World) -> Verdict {
         for (cluster, peer) in peers {
             let cap = world.cap(gateway.cluster, *cluster);
             let held = peer.imports.len();
-            // gateways of the peer may disagree for a while, and each has a copy of its own
+            // The peer's gateways may disagree for a while, and a separate copy is kept for each.
             if held > cap * peer.imports.active_nodes().count().max(1) {
                 return Err(broken(format!(
                     "gateway {} holds {held} imports, the cap is {cap}",

@@ -1,18 +1,17 @@
-//! Nobody is gone while a gateway vouches for him, or while his dead gateway's grace lasts: a
-//! workload whose gateway died and which attached elsewhere in time was never gone.
+//! A workload is never declared gone while a gateway reports it as attached, or during the grace
+//! period of its dead gateway. A workload that reattaches in time is therefore never gone.
 
 use super::{Invariant, Verdict, Violation};
 use crate::world::{Addr, Workload, World};
 use causeway_model::WorkloadId;
 use std::time::Duration;
 
-/// How long two gateways must have been undisturbed before one must have heard what the other
-/// knows.
+/// How long two gateways must be undisturbed before their presence must be in sync.
 pub(crate) const CALM: Duration = Duration::from_secs(2);
-/// The grace of a dead gateway, less what a tick may take.
+/// The grace period of a dead gateway, minus a margin for one tick.
 pub(crate) const GRACE: Duration = Duration::from_millis(4900);
 
-/// The gateway at `observer` says that `id` is gone.
+/// Checks that the gateway at `observer` may declare `id` gone.
 pub(crate) fn check_gone(world: &World, observer: Addr, id: WorkloadId) -> Verdict {
     let Some(workload) = world.workloads.get(&id) else { return Ok(()) };
     if workload.was_silent(world.now) {
@@ -35,8 +34,8 @@ pub(crate) fn check_gone(world: &World, observer: Addr, id: WorkloadId) -> Verdi
     }
 }
 
-/// A gateway that has vouched for `workload` so long, with nothing between it and `observer`, that
-/// this must be known.
+/// A gateway that has had `workload` attached, and been connected to `observer`, long enough that
+/// `observer` must have its row.
 fn vouching(world: &World, observer: Addr, workload: &Workload) -> Option<Addr> {
     let settled = |home: &Addr| {
         let Some(held) = workload.homes.get(home) else { return false };

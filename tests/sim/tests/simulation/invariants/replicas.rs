@@ -1,4 +1,4 @@
-//! Replicas with equal revision are equal, and answer every command alike.
+//! Replicas at the same revision are equal, and return the same result for every command.
 
 use super::{Invariant, Verdict, Violation};
 use crate::oracle::History;
@@ -11,7 +11,7 @@ fn broken(what: String) -> Violation {
     Violation::new(Invariant::EqualRevisionsAreEqual, what)
 }
 
-/// A replica applied at `revision` what others applied there, with the same answer.
+/// Checks that a replica applied the same entry at `revision` as the others, with the same result.
 pub(crate) fn check_entry(
     history: &History,
     revision: Revision,
@@ -24,7 +24,7 @@ pub(crate) fn check_entry(
     Err(broken(format!("revision {revision} is {other:?} at one replica and {entry:?} at another")))
 }
 
-/// The first replica that applied a command answered as the reference did.
+/// Checks that the first replica to apply a command got the same result as the reference.
 pub(crate) fn check_answer(
     revision: Revision,
     expected: &AppliedCommand,
@@ -38,7 +38,7 @@ pub(crate) fn check_answer(
     )))
 }
 
-/// Equal revisions, equal catalogs.
+/// Checks that catalogs at the same revision are equal.
 pub(crate) fn check(world: &World) -> Verdict {
     for (cluster, history) in world.oracle.clusters.iter().enumerate() {
         let members = world.gateways.iter().filter(|gateway| gateway.cluster == cluster);

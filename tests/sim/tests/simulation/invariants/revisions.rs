@@ -3,7 +3,7 @@
 use super::{Invariant, Verdict, Violation};
 use causeway_model::Revision;
 
-/// A client that has seen `before` is shown `now`.
+/// Checks the step of a client from revision `before` to `now`.
 pub(crate) fn check_step(client: usize, before: Revision, now: Revision) -> Verdict {
     if now >= before {
         return Ok(());

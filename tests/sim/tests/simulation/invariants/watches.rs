@@ -1,4 +1,4 @@
-//! A watch sees each change once and in order, over reconnections and changes of leader.
+//! A watch sees each change once and in order, across reconnections and leader changes.
 
 use super::{Invariant, Verdict, Violation};
 use crate::oracle::History;
@@ -6,7 +6,7 @@ use crate::world::World;
 use causeway_catalog::CatalogEvent;
 use causeway_model::Revision;
 
-/// A watcher that had seen everything up to `from` was told `told`, and goes on from `to`.
+/// Checks that `told` contains exactly the events after `from`, up to and including `to`.
 pub(crate) fn check_deltas(
     watcher: usize,
     history: &History,
@@ -28,7 +28,7 @@ pub(crate) fn check_deltas(
     Err(Violation::new(Invariant::WatchesSeeEachChangeOnce, what))
 }
 
-/// Who followed the events alone knows what the catalog says.
+/// Checks that the state that each watcher built from events matches the catalog.
 pub(crate) fn check_settled(world: &World) -> Verdict {
     for (number, watcher) in world.watchers.iter().enumerate() {
         let reference = &world.oracle.clusters[watcher.cluster].reference;

@@ -5,11 +5,11 @@ use causeway_model::WorkloadId;
 use causeway_wire::link::Exports;
 use std::time::Duration;
 
-/// A trust domain that is no cluster's.
+/// A trust domain that belongs to no cluster.
 pub(crate) const FOREIGN: &str = "foreign.mesh";
 
 impl World {
-    /// One fault, or one of the things that people and workloads do.
+    /// Injects one random fault, repair, or client or workload action.
     pub(crate) fn disturb(&mut self) {
         match self.rng.below(100) {
             0..36 => self.write_something(),
@@ -71,7 +71,7 @@ impl World {
         }
     }
 
-    /// A leader is given something to do, and dies, stands still or is cut off before it is done.
+    /// Sends writes to a leader that crashes, stalls or is partitioned before it completes them.
     fn strike_leader(&mut self) {
         let cluster = self.any_cluster();
         let Some(leader) = self.leader_of(cluster) else { return };
@@ -89,7 +89,7 @@ impl World {
             }
             _ => self.pause(leader, Duration::from_millis(2500)),
         }
-        // clients that have not heard of it
+        // Clients that are unaware of the fault.
         for _ in 0..2 {
             let body =
                 causeway_catalog::RemoveService { name: super::facts::service(self.rng.below(9)) };
@@ -99,7 +99,7 @@ impl World {
         }
     }
 
-    /// All gateways of a cluster die at once, and are started again.
+    /// Kills all gateways of a cluster at once and restarts them.
     pub(crate) fn cut_power(&mut self, cluster: usize) {
         self.trace(|| format!("the power of cluster {cluster} is cut"));
         let members = self.members(cluster);
@@ -131,7 +131,7 @@ impl World {
         }
     }
 
-    /// Something is repaired.
+    /// Repairs one random fault.
     fn mend(&mut self) {
         match self.rng.below(3) {
             0 => {
@@ -164,7 +164,7 @@ impl World {
         self.jump(at);
     }
 
-    /// The disk of a gateway is mended, which takes a restart.
+    /// Repairs a gateway's disk, which requires a restart.
     pub(crate) fn repair(&mut self, at: Addr) {
         if self.gateways[at].disk.failed {
             self.kill(at);
@@ -173,12 +173,11 @@ impl World {
         }
     }
 
-    /// Takes something out of a frame of exports on its way, or puts something in that its sender
-    /// may not say.
+    /// May corrupt an export frame in flight, by removing an entry or adding a forged one.
     pub(crate) fn spoil(&mut self, conn: usize, side: usize, frame: &mut Exports) {
         let [sender, listener] =
             [side, 1 - side].map(|side| self.conn(conn).ends[side].addr / super::PER_CLUSTER);
-        // what is beyond the cap is not held, so no digest can tell what else is missing
+        // Offers beyond the cap are not stored, so a digest could not reveal other missing ones.
         if !self.spoiling
             || self.capped == Some((listener, sender))
             || frame.snapshot.is_some()

@@ -13,11 +13,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a client waits for an answer.
+/// How long a client waits for a reply.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl World {
-    /// A client of `cluster` asks any gateway for something.
+    /// Sends a write to a random running gateway of `cluster`.
     pub(crate) fn write(
         &mut self,
         cluster: usize,
@@ -41,7 +41,7 @@ impl World {
         revision: Revision,
         _refused: Option<CommandRefusal>,
     ) {
-        // an answer that comes too late tells the client all the same
+        // A late reply still counts as an acknowledgment.
         let checked = self.oracle.acknowledged(write, revision);
         self.settle(checked);
     }
@@ -56,7 +56,7 @@ impl World {
         }
     }
 
-    /// A command is applied of which its client may have given up hope.
+    /// Records coverage if `command` is applied after its client timed out.
     pub(crate) fn note_applied_late(&mut self, command: &Arc<Command>) {
         let number =
             command.by.strip_prefix("client/").and_then(|number| number.parse::<usize>().ok());
@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// Whether a client still waits for an answer.
+    /// Whether a client is still waiting for a reply.
     pub(crate) fn is_waiting(&self) -> bool {
         self.oracle
             .writes
@@ -75,7 +75,7 @@ impl World {
             .any(|write| matches!(write.known, Known::Waiting { .. }))
     }
 
-    /// Something that somebody may ask for at any time.
+    /// Sends a random write.
     pub(crate) fn write_something(&mut self) {
         let cluster = self.rng.index(self.clusters.len());
         let body = match self.rng.below(100) {
@@ -102,7 +102,7 @@ impl World {
 
     fn some_token(&mut self, cluster: usize) -> CommandBody {
         let (number, service) = (self.number() + 1000, self.rng.below(facts::SERVICES));
-        // some are dead within the run, and some on arrival where a clock is wrong
+        // Some tokens expire during the run. With a wrong clock, some are expired on arrival.
         let life = self.rng.below(400);
         let expires_at = self.wall_secs(cluster * super::PER_CLUSTER) + life;
         facts::token(cluster, number, service, expires_at).into()
@@ -156,7 +156,7 @@ impl World {
         UpdateLinkPeer { cluster, gateways, roots, peer_revision, revoked, paused }.into()
     }
 
-    /// The link between two clusters is removed on both sides, or made on both.
+    /// Removes or creates the link between two clusters, on both sides.
     pub(crate) fn change_link(&mut self, a: usize, b: usize) {
         let linked = self.oracle.clusters[a].reference.link(&facts::name(b)).is_some();
         for (here, there) in [(a, b), (b, a)] {

@@ -1,9 +1,7 @@
-//! Connections between gateways: reliable, in order, and gone when one direction is silent for too
-//! long.
-//!
-//! A loss is a delay for what follows it. What is under way when a connection ends is lost. Each
-//! end has its own view of whether the connection lives, and only an end whose process works tells
-//! the other one when it closes.
+//! Connections between gateways: reliable, ordered, and closed when one direction is idle for too
+//! long. A lost packet delays the frames after it. Frames in flight are lost when a connection
+//! ends. Each end tracks the connection state separately, and only a running process sends a close
+//! frame.
 
 use super::{Addr, World};
 use crate::coverage::Sometimes;
@@ -14,11 +12,11 @@ use causeway_wire::link::{Exports, ExportsDigest};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// An end that has heard nothing for this long gives up.
+/// An end that has received nothing for this long closes the connection.
 const IDLE: Duration = Duration::from_secs(4);
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
-/// What is said on a connection. On one between siblings only the dialler speaks of rows.
+/// A message on a connection. Between siblings, only the dialer sends rows.
 pub(crate) enum Frame {
     Keepalive,
     Close,
@@ -37,25 +35,25 @@ pub(crate) struct End {
     pub(crate) open: bool,
     heard: Instant,
     keepalive: Instant,
-    /// What is on its way to this end, in the order in which it arrives.
+    /// Frames in flight to this end, in arrival order.
     inbox: VecDeque<(Instant, Frame)>,
-    /// On links: the revision of the own catalog that made the link.
+    /// On links: the local catalog revision that established the link.
     pub(crate) established: Revision,
-    /// On links, once the peer has said hello: what it has been told.
+    /// On links, after the peer's hello: what has been sent to the peer.
     pub(crate) cursor: Option<ExportCursor>,
     pub(crate) digest: Instant,
-    /// On links: the peer knows that its exports are here.
+    /// On links: whether `Have` was sent to confirm the peer's exports.
     pub(crate) have_said: bool,
 }
 
 pub(crate) struct Conn {
     pub(crate) link: bool,
-    /// The dialler first.
+    /// The dialer's end comes first.
     pub(crate) ends: [End; 2],
 }
 
 impl World {
-    /// Opens a connection, if both gateways work and reach each other.
+    /// Opens a connection, if both gateways are running and can reach each other.
     fn open(&mut self, from: Addr, to: Addr, link: bool) {
         let works = |at: Addr| self.gateways[at].runs();
         if !works(from) || !works(to) || !self.net.are_open(from, to) {
@@ -82,7 +80,7 @@ impl World {
         }
     }
 
-    /// Every gateway dials those to which it has no connection.
+    /// Makes every gateway dial its missing connections.
     pub(crate) fn dial(&mut self) {
         self.conns.retain(|conn| conn.ends.iter().any(|end| end.open));
         let connected: BTreeSet<(Addr, Addr)> =
@@ -96,7 +94,7 @@ impl World {
                 if from == to || connected.contains(&(from, to)) || self.rng.percent(20) {
                     continue;
                 }
-                // some pairs of linked gateways have two connections
+                // Some pairs of linked gateways have two connections.
                 if near || (from < to || (from + to) % 4 == 0) && self.are_linked(from, to) {
                     self.open(from, to, !near);
                 }
@@ -170,7 +168,7 @@ impl World {
         inbox.push_back((last.max(self.now + delay), frame));
     }
 
-    /// One end closes; `tell` the other one unless that said so itself.
+    /// Closes one end. With `tell`, sends a close frame to the other end.
     pub(crate) fn close(&mut self, conn: usize, side: usize, tell: bool) {
         if !std::mem::take(&mut self.conns[conn].ends[side].open) {
             return;
@@ -201,7 +199,8 @@ impl World {
         &mut self.conns[conn].ends[side]
     }
 
-    /// The open connection from `a` to its sibling `b` that `a` dialled and both believe in.
+    /// Whether siblings `a` and `b` have each dialed a connection to the other that is open at both
+    /// ends.
     pub(crate) fn hears_sibling(&self, a: Addr, b: Addr) -> bool {
         let holds = |from: Addr, to: Addr| {
             self.conns.iter().any(|conn| {
@@ -218,7 +217,7 @@ impl World {
 }
 
 impl Conn {
-    /// The two gateways, if the dialler believes that it is connected.
+    /// The two gateways, if the dialer's end is open.
     fn dialled(&self) -> Option<(Addr, Addr)> {
         self.ends[0].open.then(|| (self.ends[0].addr, self.ends[1].addr))
     }

@@ -9,13 +9,13 @@ use causeway_wire::view::ExportSummary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Changes within this time are told together.
+/// Changes within this interval are batched.
 const DELAY: Duration = Duration::from_millis(20);
 
 pub(crate) type Exports = BTreeMap<ServiceHandle, ExportSummary>;
 
 impl World {
-    /// Adds up the exports when something changed, and lets the sessions speak.
+    /// Recomputes the exports after a change, and sends updates on the link sessions.
     pub(crate) fn step_exports(&mut self, at: Addr) {
         let now = self.now;
         let process = self.process(at);
@@ -25,7 +25,7 @@ impl World {
             process.flush = true;
             self.refresh_exports(at);
         }
-        // digests and snapshots that are due are noticed by and by
+        // Poll periodically for digests and snapshots that are due.
         if std::mem::take(&mut self.process(at).flush)
             || (self.ticks + at as u64).is_multiple_of(10)
         {
@@ -51,7 +51,7 @@ impl World {
         }
     }
 
-    /// What cluster `of` exports to cluster `to` when everybody knows everything.
+    /// What cluster `of` exports to cluster `to` once all state has converged.
     pub(crate) fn true_exports(&self, of: usize, to: usize) -> Exports {
         let catalog = &self.oracle.clusters[of].reference;
         if catalog.link_by_id(self.clusters[to].id).is_none() {

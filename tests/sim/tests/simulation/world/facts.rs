@@ -11,7 +11,7 @@ use causeway_model::{
     PortSet, ServiceHandle, ServiceName, SpiffeId,
 };
 
-/// How many services there are to be declared in each cluster; all clusters use the same names.
+/// The number of services per cluster. All clusters use the same names.
 pub(crate) const SERVICES: u64 = 9;
 
 pub(crate) fn cluster(index: usize) -> ClusterFacts {
@@ -57,12 +57,12 @@ pub(crate) fn identity(cluster: usize, account: u64) -> SpiffeId {
     format!("spiffe://c{cluster}.mesh/ns/shop/sa/w{account}").parse().unwrap()
 }
 
-/// A handle of the services of a cluster.
+/// A service handle that is unique to `cluster`.
 pub(crate) fn handle(cluster: usize, number: u64) -> ServiceHandle {
     ServiceHandle((cluster as u64 + 1) << 40 | number)
 }
 
-/// A token with a number of its own, that declares one service.
+/// A token with the ID `number` that declares one service.
 pub(crate) fn token(
     cluster: usize,
     number: u64,
@@ -112,12 +112,12 @@ fn first_commands(index: usize, linked: &[usize]) -> Vec<CommandBody> {
 }
 
 impl World {
-    /// Writes the logs that all runs begin with, and starts every gateway.
+    /// Writes the initial logs and starts every gateway.
     pub(crate) fn found_clusters(&mut self) {
         let count = self.clusters.len();
         for index in 0..count {
             self.oracle.clusters.push(History::default());
-            // the first two are always linked, the others mostly
+            // The first two clusters are always linked, and most other pairs are.
             let is_linked = |a: usize, b: usize| a + b == 1 || !(a + b).is_multiple_of(3);
             let linked: Vec<usize> =
                 (0..count).filter(|peer| *peer != index && is_linked(*peer, index)).collect();

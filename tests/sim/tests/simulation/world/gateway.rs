@@ -1,4 +1,4 @@
-//! A gateway: its disk and clock, which survive, and its process, which does not.
+//! A gateway: its disk and clock, which survive a crash, and its process, which does not.
 
 use super::exports::Exports;
 use super::group::{Disk, Member};
@@ -18,14 +18,14 @@ pub(crate) struct Gateway {
     pub(crate) cluster: usize,
     pub(crate) node: NodeId,
     pub(crate) disk: Disk,
-    /// How far its clock is from the truth.
+    /// The offset of its clock from the true time.
     pub(crate) clock_error_ms: i64,
     pub(crate) process: Option<Process>,
-    /// Until when the process stands still.
+    /// When the process resumes, if it is paused.
     pub(crate) paused: Option<Instant>,
     /// The greatest incarnation of any of its processes.
     pub(crate) last_incarnation: u64,
-    /// Since when nothing has been between it and another gateway of its cluster.
+    /// For each gateway of its cluster, since when the pair has been undisturbed.
     pub(crate) calm: BTreeMap<Addr, Instant>,
 }
 
@@ -44,7 +44,7 @@ impl Gateway {
         }
     }
 
-    /// Whether its process runs and does not stand still.
+    /// Whether its process exists and is not paused.
     pub(crate) fn runs(&self) -> bool {
         self.process.is_some() && self.paused.is_none()
     }
@@ -62,7 +62,7 @@ pub(crate) struct Process {
     pub(crate) catalog_changed: bool,
     pub(crate) exports_changed: bool,
     pub(crate) exported_at: Instant,
-    /// Sessions of links have something to say.
+    /// Whether the link sessions have updates to send.
     pub(crate) flush: bool,
 }
 
@@ -71,9 +71,9 @@ pub(crate) struct Peer {
     pub(crate) exporter: Exporter,
     pub(crate) imports: PeerImports,
     pub(crate) verdicts: BTreeMap<NodeId, DigestAction>,
-    /// The gateways of whose exports something was kept from us.
+    /// The gateways whose export frames were corrupted in flight.
     pub(crate) spoilt: BTreeSet<NodeId>,
-    /// What was told last, in worlds that forget to take it back.
+    /// The last announced exports, for `SeededBug::DropDelete`.
     pub(crate) told: Exports,
     stale: bool,
 }
@@ -93,7 +93,7 @@ impl World {
         }
         let (id, wall, now) = (self.number(), self.wall_ms(at), self.now);
         let gateway = &mut self.gateways[at];
-        // the last one is on its disk: the clock may have been set back
+        // The last incarnation is stored on disk, because the clock may have been set back.
         let incarnation = wall.max(gateway.last_incarnation + 1);
         gateway.last_incarnation = incarnation;
         let config = presence_config(self.seeded_bug, at);
@@ -118,7 +118,7 @@ impl World {
         self.sync_peers(at);
     }
 
-    /// The process dies, and with it all it had in memory and had written without a sync.
+    /// Kills the process. Its memory and unsynced writes are lost.
     pub(crate) fn kill(&mut self, at: Addr) {
         if self.gateways[at].process.is_none() {
             return;
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// Peers come and go with the links of the catalog.
+    /// Adds and removes peers to match the links in the catalog.
     fn sync_peers(&mut self, at: Addr) {
         let linked: BTreeSet<usize> = {
             let catalog = &self.process(at).catalog;
@@ -225,7 +225,7 @@ impl World {
         self.end_removed_links(at);
     }
 
-    /// Keeps the account of how long pairs of siblings have been undisturbed.
+    /// Tracks how long each pair of siblings has been undisturbed.
     pub(crate) fn measure_calm(&mut self) {
         for a in 0..self.gateways.len() {
             for b in self.members(self.gateways[a].cluster) {
@@ -242,14 +242,14 @@ impl World {
             && (a == b || self.net.are_open(a, b) && self.hears_sibling(a, b))
     }
 
-    /// For how long nothing has been between two gateways of a cluster.
+    /// How long two gateways of a cluster have been running and connected.
     pub(crate) fn calm_for(&self, a: Addr, b: Addr) -> Duration {
         self.now - self.gateways[a].calm[&b]
     }
 }
 
 impl Peer {
-    /// Takes note of what an event changed.
+    /// Records the coverage and staleness from `change`.
     pub(crate) fn learn(&mut self, change: &ImportChange, seen: &mut crate::coverage::Coverage) {
         if change.refused_count > 0 {
             seen.note(Sometimes::OfferRefused);

@@ -1,10 +1,8 @@
-//! A stand-in for the consensus of a cluster: one log, ordered by a leader, acknowledged by a
-//! majority, on disks that crash and fail.
-//!
-//! It keeps the promises of Raft and not its messages: an election is one step, decided by who can
-//! reach whom; but a voter's term is on its disk at once, only an up-to-date log is elected, only
-//! entries of the leader's own term are counted, what a follower has and its leader has not is cut
-//! off, and what was not synced is lost in a crash.
+//! A simplified model of a cluster's consensus: one log, ordered by a leader and acknowledged by a
+//! majority, on disks that crash and fail. It keeps Raft's guarantees but not its messages: an
+//! election is a single step, decided by reachability. A voter persists its term immediately, only
+//! an up-to-date log wins an election, only entries of the leader's own term are counted, a
+//! follower's conflicting entries are truncated, and unsynced entries are lost in a crash.
 
 mod elect;
 mod replicate;
@@ -19,8 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// An entry of the log; a blank one begins the term of a leader. The first has index 1, which is
-/// its revision.
+/// A log entry. A blank one starts a leader's term. Indexes start at 1 and equal revisions.
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub(crate) term: u64,
@@ -32,11 +29,11 @@ pub(crate) struct Entry {
 pub(crate) struct Disk {
     pub(crate) term: u64,
     pub(crate) log: Vec<Entry>,
-    /// How many entries are safe.
+    /// The number of durable entries.
     pub(crate) synced: usize,
-    /// How many entries were known to be committed when that was last written.
+    /// The last persisted commit index.
     pub(crate) committed: usize,
-    /// It takes no more writes; its node has left the group until it is repaired and started again.
+    /// The disk rejects writes. Its node is out of the group until it is repaired and restarted.
     pub(crate) failed: bool,
 }
 
@@ -50,17 +47,17 @@ impl Disk {
     }
 }
 
-/// A process's part in the group.
+/// A process's state as a group member.
 pub(crate) struct Member {
     pub(crate) leads: bool,
     pub(crate) leader: Option<Addr>,
     commit: usize,
     applied: usize,
-    /// When the leader was last heard, or, leading, when a majority was.
+    /// The last contact with the leader or, on a leader, with a majority.
     heard: Instant,
     patience: Duration,
     followers: BTreeMap<Addr, Follower>,
-    /// The writes that wait for an entry, with the term that it must have.
+    /// Pending writes by log index, with the term that the entry must have.
     waiting: BTreeMap<usize, (u64, WriteId)>,
 }
 
@@ -86,7 +83,7 @@ impl Member {
     }
 }
 
-/// What members tell each other; any of them may be lost or overtaken.
+/// A message between members. It may be lost or reordered.
 #[derive(Clone)]
 pub(crate) enum Message {
     Append {
@@ -96,7 +93,7 @@ pub(crate) enum Message {
         entries: Vec<Entry>,
         commit: usize,
     },
-    /// All of the catalog, for who is far behind.
+    /// A catalog snapshot, for a follower that is far behind.
     Install {
         term: u64,
         log: Vec<Entry>,
@@ -113,7 +110,7 @@ pub(crate) enum Message {
 }
 
 impl World {
-    /// Puts the same first entries on all disks of a cluster.
+    /// Writes the same initial entries to all disks of a cluster.
     pub(crate) fn write_logs(&mut self, cluster: usize, commands: Vec<CommandBody>) {
         let at = self.wall_secs(cluster * super::PER_CLUSTER);
         let command = |body| Some(Arc::new(Command { at, by: "founder".into(), body }));
@@ -131,7 +128,7 @@ impl World {
         }
     }
 
-    /// A process that starts applies what its disk knows to be committed.
+    /// At startup, applies the entries up to the persisted commit index.
     pub(crate) fn recover(&mut self, at: Addr) {
         let committed = self.gateways[at].disk.committed;
         self.new_patience(at);
@@ -144,7 +141,7 @@ impl World {
         self.process(at).member.patience = patience;
     }
 
-    /// A write arrives at a gateway, which sends it on if another one leads.
+    /// Handles a write at a gateway. A follower forwards it to the leader.
     pub(crate) fn propose(&mut self, write: WriteId, at: Addr) {
         if !self.gateways[at].runs() || self.gateways[at].disk.failed {
             return;
@@ -170,7 +167,7 @@ impl World {
         }
     }
 
-    /// A leader adds an entry to its log; its index.
+    /// Appends an entry to a leader's log and returns its index.
     fn append(&mut self, at: Addr, command: Option<Arc<Command>>) -> usize {
         let disk = &mut self.gateways[at].disk;
         disk.log.push(Entry { term: disk.term, command });
@@ -180,7 +177,7 @@ impl World {
         length
     }
 
-    /// What the log holds now will be safe in a moment.
+    /// Schedules a sync of the current log.
     fn sync(&mut self, at: Addr) {
         let (process, upto) = (self.process_id(at).unwrap(), self.gateways[at].disk.log.len());
         let slow = self.slow_disks && self.rng.percent(70) || self.rng.percent(3);
@@ -204,7 +201,7 @@ impl World {
         }
     }
 
-    /// Applies what is committed, and answers the writes among it.
+    /// Applies committed entries and replies to their pending writes.
     fn apply_committed(&mut self, at: Addr) {
         let cluster = self.gateways[at].cluster;
         loop {
@@ -243,7 +240,7 @@ impl World {
         }
     }
 
-    /// The disk of a gateway takes no more writes.
+    /// Fails a gateway's disk, unless a disk in its cluster has already failed.
     pub(crate) fn fail_disk(&mut self, at: Addr) {
         let others = self
             .members(self.gateways[at].cluster)
@@ -262,7 +259,7 @@ impl World {
         }
     }
 
-    /// The gateway that leads a cluster's group, as it thinks itself.
+    /// A running gateway of `cluster` that considers itself the leader.
     pub(crate) fn leader_of(&self, cluster: usize) -> Option<Addr> {
         self.members(cluster).find(|at| {
             let gateway = &self.gateways[*at];

@@ -5,16 +5,16 @@ use super::facts;
 use crate::invariants::{Invariant, Verdict, Violation};
 use std::time::Duration;
 
-/// How long everything may go wrong.
+/// Duration of the fault injection phase.
 const DISTURBANCE: Duration = Duration::from_secs(16);
-/// How long it may take, once everything is healed, until clients are answered: one that asked
-/// before gives up after 2 s, and one that asks before there is a leader asks again after as long.
+/// Time limit for clients to get replies after healing. An earlier write times out after 2 s, and a
+/// write sent before there is a leader is retried after another 2 s.
 const ANSWERED: Duration = Duration::from_secs(8);
-/// Within which time everything agrees again.
+/// Time limit for convergence after healing.
 const HEALED: Duration = Duration::from_secs(10);
 
 impl World {
-    /// The whole of a run.
+    /// Performs a complete run.
     pub(crate) fn live(&mut self) -> Verdict {
         self.run(Duration::from_secs(2))?;
         let end = self.now + DISTURBANCE;
@@ -41,8 +41,8 @@ impl World {
         }
     }
 
-    /// The operators of both sides of a link see to it that it is there on both or on none, because
-    /// what they asked for amid the disturbance may have been lost on one side.
+    /// Removes one-sided links, as operators would. A link change during the faults may have been
+    /// lost on one side.
     fn agree_on_links(&mut self) -> Verdict {
         let end = self.now + ANSWERED;
         loop {
@@ -62,7 +62,7 @@ impl World {
         }
     }
 
-    /// Links that are there on one side only.
+    /// Links that exist on one side only.
     fn odd_links(&self) -> Vec<(usize, usize)> {
         let has = |here: usize, there: usize| {
             self.oracle.clusters[here].reference.link(&facts::name(there)).is_some()

@@ -11,17 +11,17 @@ use causeway_model::{Epoch, NodeId, Revision};
 use causeway_wire::link::{Exports, ExportsDigest};
 use std::time::Duration;
 
-/// How long the imports of a silent cluster stay.
+/// How long the imports of an unresponsive cluster are kept.
 const WITHDRAW_AFTER: Duration = Duration::from_secs(6);
 
 impl World {
-    /// The revision that made the link to `cluster`, as the catalog at `at` has it.
+    /// The revision that established the link to `cluster`, in the catalog at `at`.
     pub(crate) fn link_established(&self, at: Addr, cluster: usize) -> Option<Revision> {
         let catalog = &self.gateways[at].process.as_ref()?.catalog;
         catalog.link_by_id(self.clusters[cluster].id).map(|link| link.established)
     }
 
-    /// Whether both gateways hold their clusters to be linked.
+    /// Whether both gateways have a link to each other's cluster.
     pub(crate) fn are_linked(&self, a: Addr, b: Addr) -> bool {
         let side = |at: Addr, other: Addr| {
             let cluster = self.gateways[other].cluster;
@@ -69,7 +69,7 @@ impl World {
         }
     }
 
-    /// Ends the connections over links that the catalog no longer has, or has anew.
+    /// Closes the connections of links that were removed or re-established.
     pub(crate) fn end_removed_links(&mut self, at: Addr) {
         for (conn, side) in self.open_at(at, true) {
             let cluster = self.ends(conn, side).2;
@@ -163,7 +163,7 @@ impl World {
         }
     }
 
-    /// Says what is new on all connections to linked clusters.
+    /// Sends pending updates on all connections to linked clusters.
     pub(crate) fn speak_over_links(&mut self, at: Addr) {
         let now = self.now;
         for (conn, side) in self.open_at(at, true) {
@@ -188,7 +188,7 @@ impl World {
         }
     }
 
-    /// The peer at the other end of a connection, as that end sees this one.
+    /// The remote end's state for this cluster, and this gateway's node ID.
     pub(crate) fn listener(&mut self, conn: usize, side: usize) -> Option<(&mut Peer, NodeId)> {
         let (at, node, cluster) = self.ends(conn, 1 - side);
         let peer = self.gateways[at].process.as_mut()?.peers.get_mut(&cluster)?;

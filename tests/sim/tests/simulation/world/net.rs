@@ -5,11 +5,11 @@ use crate::rng::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Retransmission makes a loss a delay for a connection; what goes without one is lost.
+/// On a connection, retransmission turns a loss into a delay. Connectionless messages are dropped.
 pub(crate) struct Net {
     /// Directions in which nothing arrives.
     blocked: BTreeSet<(Addr, Addr)>,
-    /// Of 100 packets, how many are lost.
+    /// Packet loss, in percent.
     pub(crate) loss: u64,
 }
 

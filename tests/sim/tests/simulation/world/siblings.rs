@@ -15,7 +15,7 @@ impl World {
     pub(crate) fn sibling_closed(&mut self, conn: usize, side: usize) {
         let [at, peer] = [side, 1 - side].map(|side| self.conn(conn).ends[side].addr);
         let (now, node) = (self.now, self.gateways[peer].node);
-        // only the dialler speaks, so only he has nobody to speak to
+        // Only the dialer sends, so only the dialer treats the sibling as down.
         if side == 0 {
             self.trace(|| format!("gateway {at} lost its sibling {peer}"));
             self.process(at).presence.handle_peer_down(now, node);
@@ -30,15 +30,15 @@ impl World {
         }
         let presence = &mut self.process(at).presence;
         let before = presence.counters().requests;
-        // a fenced or unknown sibling is not believed, which is its business
+        // Messages from a fenced or unknown sibling are ignored.
         let _ = presence.handle_message(now, node, message);
         if presence.counters().requests > before {
             self.seen.note(Sometimes::PresenceRepaired);
         }
     }
 
-    /// A sibling says which process it is: a connection of ours that leads to an older one is
-    /// closed and dialled anew.
+    /// Handles a sibling's hello: closes our connections to its older processes, so that they are
+    /// redialed.
     fn supersede(&mut self, at: Addr, peer: Addr, process: u64) {
         for (conn, side) in self.open_at(at, false) {
             let other = &self.conn(conn).ends[1 - side];
@@ -48,7 +48,7 @@ impl World {
         }
     }
 
-    /// Sends what the presence core has to say, on the connections that this gateway dialled.
+    /// Sends pending presence messages on the connections that this gateway dialed.
     pub(crate) fn speak_to_siblings(&mut self, at: Addr) {
         let dialled = self.open_at(at, false).into_iter().filter(|(_, side)| *side == 0);
         for (conn, side) in dialled.collect::<Vec<_>>() {

@@ -1,5 +1,4 @@
-//! Watchers: clients that follow a cluster's catalog by its events, through one replica after the
-//! other.
+//! Watchers: clients that follow a cluster's catalog events and move between replicas.
 
 use super::{Addr, Arrival, World};
 use crate::coverage::Sometimes;
@@ -12,18 +11,18 @@ use std::time::Instant;
 
 pub(crate) struct Watcher {
     pub(crate) cluster: usize,
-    /// Up to where it has seen everything.
+    /// The revision up to which it has received every event.
     pub(crate) revision: Revision,
-    /// The services of the catalog, as it has followed them.
+    /// The catalog's services, built from the events.
     pub(crate) services: BTreeSet<ServiceName>,
     session: Option<Session>,
-    /// Numbers its sessions: what is under way from an earlier one is lost.
+    /// The current session number. Deliveries from earlier sessions are dropped.
     sessions: u64,
-    /// When it goes elsewhere of its own accord.
+    /// When it next moves to another replica voluntarily.
     moves: Instant,
 }
 
-/// The replica that it asks, and what that has sent.
+/// The watcher's current replica, and what that replica has sent.
 struct Session {
     at: Addr,
     process: u64,
@@ -51,7 +50,7 @@ impl World {
         });
     }
 
-    /// Watchers whose replica is gone, or who feel like it, go to another one.
+    /// Moves each watcher whose replica is down or whose move is due.
     pub(crate) fn step_watchers(&mut self) {
         for number in 0..self.watchers.len() {
             let watcher = &self.watchers[number];
@@ -92,7 +91,7 @@ impl World {
         }
     }
 
-    /// A replica sends its watchers what is new.
+    /// Sends a replica's new events to its watchers.
     pub(crate) fn push_watches(&mut self, at: Addr) {
         let (now, process) = (self.now, self.process_id(at).unwrap());
         let latest = self.process(at).events.latest();
@@ -143,7 +142,7 @@ impl World {
         }
     }
 
-    /// What a replica sent arrives.
+    /// Handles a delivery from a replica.
     pub(crate) fn watched(&mut self, number: usize, session: u64, delivery: Delivery) {
         let watcher = &mut self.watchers[number];
         if watcher.sessions != session {

@@ -1,5 +1,5 @@
-//! Workloads and their sidecars: they probe two gateways, and go to another one when a gateway does
-//! not answer.
+//! Workloads and their sidecars, which probe up to two gateways and fail over when one does not
+//! reply.
 
 use super::gateway::Gateway;
 use super::{Addr, World, facts};
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 const PROBE: Duration = Duration::from_millis(500);
-/// A gateway that misses so many probes is left.
+/// A sidecar leaves a gateway after this many missed probes.
 const MISSES: u8 = 2;
 /// A gateway that a workload is attached to.
 pub(crate) struct Home {
@@ -21,7 +21,7 @@ pub(crate) struct Home {
     misses: u8,
 }
 
-/// When the last gateway of a workload died, and who must know of the workload's grace.
+/// When a workload's last gateway died, and the gateways that must honor its grace period.
 pub(crate) struct Lost {
     pub(crate) at: Instant,
     pub(crate) observers: BTreeSet<Addr>,
@@ -33,14 +33,14 @@ pub(crate) struct Workload {
     pub(crate) homes: BTreeMap<Addr, Home>,
     pub(crate) lost: Option<Lost>,
     next_probe: Instant,
-    /// How many gateways its sidecar keeps.
+    /// How many gateways its sidecar attaches to.
     keeps: usize,
-    /// Until when its sidecar does nothing, as if its machine stood still.
+    /// Until when its sidecar is frozen, as if its machine were paused.
     frozen: Option<Instant>,
 }
 
 impl Workload {
-    /// Whether it has been silent so lately that it may well be taken for dead.
+    /// Whether it was frozen recently enough that it may be declared dead.
     pub(crate) fn was_silent(&self, now: Instant) -> bool {
         self.frozen.is_some_and(|until| now < until + Duration::from_secs(3))
     }
@@ -107,7 +107,7 @@ impl World {
         for at in homes {
             let works = self.gateways[at].runs();
             let misses = self.workloads[&id].homes[&at].misses;
-            // a single probe may be lost
+            // A single probe may be lost.
             let answered = works && (misses > 0 || !self.rng.percent(10));
             let workload = self.workloads.get_mut(&id).unwrap();
             if answered {
@@ -133,8 +133,7 @@ impl World {
         }
     }
 
-    /// A probe comes to a gateway, which may have been started anew, or have taken the workload for
-    /// dead.
+    /// Delivers a probe. Reattaches if the gateway has restarted or has declared the workload dead.
     fn reach(&mut self, id: WorkloadId, at: Addr) {
         let (now, process) = (self.now, self.process_id(at));
         let known = self.process(at).presence.local_rows().any(|row| row.workload == id);
@@ -161,7 +160,7 @@ impl World {
         }
     }
 
-    /// A workload dies, with or without a word.
+    /// Kills a workload. With `goodbye`, it deregisters first.
     pub(crate) fn die(&mut self, id: WorkloadId, goodbye: bool) {
         let Some(workload) = self.workloads.remove(&id) else { return };
         self.trace(|| format!("workload {id} dies"));
@@ -176,7 +175,7 @@ impl World {
         }
     }
 
-    /// The health of one service of a workload changes.
+    /// Randomly sets the health of one service of a workload.
     pub(crate) fn change_health(&mut self, id: WorkloadId) {
         let health = if self.rng.percent(50) { Health::Healthy } else { Health::Unhealthy };
         let Some(workload) = self.workloads.get_mut(&id) else { return };
@@ -184,8 +183,8 @@ impl World {
         let homes: Vec<(Addr, u64)> =
             workload.homes.iter().map(|(at, home)| (*at, home.process)).collect();
         for (at, process) in homes {
-            // what a gateway that stands still is told it takes when it goes on; here the sidecar
-            // attaches elsewhere
+            // A real paused gateway would process the update when it resumes. Here the sidecar
+            // attaches elsewhere instead.
             if self.process_id(at) == Some(process) && self.gateways[at].runs() {
                 self.attach(id, at);
             } else {
@@ -202,7 +201,7 @@ impl World {
         }
     }
 
-    /// Sidecars go on.
+    /// Unfreezes all sidecars.
     pub(crate) fn thaw(&mut self) {
         let now = self.now;
         for workload in self.workloads.values_mut() {
@@ -210,7 +209,7 @@ impl World {
         }
     }
 
-    /// The gateway at `dead` is about to die: whose last one is it?
+    /// Records the workloads whose last gateway is `dead`, which is about to be killed.
     pub(crate) fn note_lost_homes(&mut self, dead: Addr) {
         let now = self.now;
         let members = self.members(self.gateways[dead].cluster);
@@ -229,7 +228,7 @@ impl World {
                 workload.lost = Some(Lost { at: now, observers: observers.clone() });
             }
         }
-        // who is started anew knows nothing of anybody's grace
+        // A restarted gateway has no record of any grace period.
         for workload in self.workloads.values_mut() {
             if let Some(lost) = &mut workload.lost {
                 lost.observers.remove(&dead);
@@ -237,7 +236,7 @@ impl World {
         }
     }
 
-    /// A gateway says that a workload is gone.
+    /// Records coverage when a gateway declares a workload gone.
     pub(crate) fn note_gone(&mut self, id: WorkloadId) {
         let lost = self.workloads.get(&id).and_then(|workload| workload.lost.as_ref());
         if lost.is_some_and(|lost| lost.at + GRACE <= self.now) {

@@ -13,7 +13,7 @@ fn pod(namespace: &str, name: &str, labels: &Value) -> Value {
     })
 }
 
-/// A namespace as `kubectl label` leaves it.
+/// A namespace after `kubectl label` has enabled injection.
 fn namespace(name: &str, labelled: &str) -> Value {
     let field = format!("f:{INJECT}");
     json!({ "metadata": { "name": name, "labels": { INJECT: "enabled" }, "managedFields": [

@@ -122,7 +122,7 @@ async fn omitted_fields_take_their_defaults() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_export_ends_up_with_exactly_the_clusters_that_are_named() {
+async fn applying_an_export_replaces_its_target_clusters() {
     let fixture = Fixture::start().await;
     declare(&fixture, "orders.shop").await;
     let name = "orders.shop".parse().unwrap();

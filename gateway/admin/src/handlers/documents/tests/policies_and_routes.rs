@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_access_policy_is_made_changed_shown_and_deleted() {
+async fn an_access_policy_is_created_updated_shown_and_deleted() {
     let fixture = Fixture::start().await;
     let rules = json!([
         {
@@ -118,7 +118,7 @@ async fn a_policy_with_claims_needs_a_valid_issuer() {
         actions(&applied(&fixture, &policy(&issuer(json!(KEY)))).await),
         [ApplyAction::Created]
     );
-    // The same keys as a mapping are no change.
+    // Passing the same keys as a mapping does not count as a change.
     let mapping: Value = serde_json::from_str(KEY).unwrap();
     assert_eq!(
         actions(&applied(&fixture, &policy(&issuer(mapping))).await),
@@ -132,7 +132,7 @@ async fn a_policy_with_claims_needs_a_valid_issuer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_route_is_made_changed_shown_and_deleted() {
+async fn a_route_is_created_updated_shown_and_deleted() {
     let fixture = Fixture::start().await;
     let route = |rule: Value| {
         [doc(

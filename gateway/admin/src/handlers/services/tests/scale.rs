@@ -166,7 +166,7 @@ fn names(page: &ServicePage) -> Vec<ServiceName> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists_of_many_services() {
+async fn paging_through_many_services_scans_a_bounded_number() {
     let (gateway, all) = filled().await;
     a_page_anywhere_looks_at_no_more_than_it_has(&gateway, &all).await;
     a_filter_that_takes_few_gives_pages_that_end(&gateway, &all).await;
@@ -289,7 +289,7 @@ async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_miss_and_repeat_nothing_while_services_come_and_go() {
+async fn paging_has_no_gaps_or_duplicates_during_concurrent_changes() {
     let (gateway, all) = filled().await;
     let (mut seen, mut after, mut round) = (Vec::new(), None, 0);
     loop {

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn growing_staleness_is_no_change_but_its_beginning_and_end_are() {
+    fn only_the_start_and_end_of_staleness_cause_events() {
         let mut previous = SentServices::for_snapshot();
         let mut events = 0;
         for stale_for in [None, Some(3), Some(4), Some(5), Some(600), None, None] {

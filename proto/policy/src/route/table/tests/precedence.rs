@@ -8,7 +8,7 @@ use proptest::prelude::*;
 fn the_better_match_wins_in_any_position() {
     let path = |kind: &str, value: &str| json!({ "path": { "type": kind, "value": value } });
     let header = |name: &str| json!({ "name": name, "type": "Present" });
-    // the second of each pair counts, whichever stands first
+    // The second match of each pair wins, regardless of rule order.
     let pairs = [
         (path("PathPrefix", "/a/b"), path("Exact", "/a/b")),
         (path("PathPrefix", "/a/b"), path("RegularExpression", "/a/.*")),
@@ -45,7 +45,7 @@ fn the_better_match_wins_in_any_position() {
 }
 
 #[test]
-fn the_longer_host_counts_and_then_the_older_route() {
+fn the_longer_host_wins_and_then_the_older_route() {
     let with = |hosts: Value| {
         json!({
             "parentRefs": [{ "name": "orders.shop" }], "hostnames": hosts, "rules": [{}]
@@ -69,7 +69,7 @@ fn the_longer_host_counts_and_then_the_older_route() {
         let chosen = routes.match_request(&request("GET /", &[("host", host)])).unwrap();
         assert_eq!(chosen.rule.id().to_string(), format!("{expected}.shop/0"), "{host}");
     }
-    // made at once: by namespace, then by name
+    // Routes of the same age are ordered by namespace, then by name.
     let names: Vec<RouteName> = ["a.z", "b.a", "c.a"].map(|name| name.parse().unwrap()).into();
     let route = route(&with(json!([])));
     let sources =
@@ -83,7 +83,7 @@ fn the_longer_host_counts_and_then_the_older_route() {
     );
 }
 
-/// Whether a request matches, segment by segment and header by header.
+/// Whether a request matches, comparing path segments and headers one by one.
 fn naive_holds(one: &RouteMatch, parts: &request::Parts) -> bool {
     let segments = |path: &str| {
         path.split('/').filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>()
@@ -109,7 +109,7 @@ fn naive_holds(one: &RouteMatch, parts: &request::Parts) -> bool {
     path && method && headers
 }
 
-/// What the Gateway API compares, in its order; more is better.
+/// The Gateway API precedence criteria, in order. Higher values win.
 fn naive_rank(host: Option<&str>, one: &RouteMatch) -> [usize; 6] {
     let (exact, prefix) = match &one.path {
         Some(PathMatch::Exact(_)) => (1, 0),
@@ -121,7 +121,7 @@ fn naive_rank(host: Option<&str>, one: &RouteMatch) -> [usize; 6] {
     [plain, host.map_or(0, str::len), exact, prefix, method, headers]
 }
 
-/// The place of the route and the rule that a request gets.
+/// The indexes of the route and the rule that a request matches.
 fn naive(specs: &[Route], host: &str, parts: &request::Parts) -> Option<(usize, usize)> {
     let mut best: Option<([usize; 6], (usize, usize))> = None;
     for (at, route) in specs.iter().enumerate() {
@@ -189,7 +189,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn requests_get_the_rule_that_a_naive_reading_gives_them(
+    fn rule_selection_matches_the_naive_reference(
         specs in prop::collection::vec(any_route(), 1..5),
         asked in prop::collection::vec(any_request(), 1..40),
     ) {

@@ -5,13 +5,13 @@ use crate::coverage::Sometimes;
 use crate::world::{Addr, PER_CLUSTER, World};
 use std::time::{Duration, Instant};
 
-/// A leader that has not heard a majority for this long steps down.
+/// A leader without contact with a majority for this long steps down.
 const LOST: Duration = Duration::from_millis(800);
-/// Who has heard a leader so lately does not vote for another one.
+/// A member that had contact with a leader within this time does not vote for another one.
 const LOYAL: Duration = Duration::from_millis(400);
 
 impl World {
-    /// Leaders speak or step down, others lose patience.
+    /// A leader replicates or steps down. A follower starts an election after its timeout.
     pub(crate) fn step_group(&mut self, at: Addr) {
         let now = self.now;
         if self.gateways[at].disk.failed {
@@ -37,7 +37,7 @@ impl World {
         self.replicate(at);
     }
 
-    /// `at` asks for the votes of those that it can reach.
+    /// Makes `at` request votes from the members that it can reach.
     fn stand(&mut self, at: Addr) {
         let now = self.now;
         self.process(at).member.heard = now;
@@ -91,7 +91,7 @@ impl World {
         self.append(at, None);
     }
 
-    /// Takes note of a newer term; true if `term` is not older than the own one.
+    /// Adopts a newer term. Returns whether `term` is at least the local term.
     pub(super) fn accept_term(&mut self, at: Addr, term: u64) -> bool {
         let gateway = &mut self.gateways[at];
         if term > gateway.disk.term {

@@ -7,7 +7,7 @@ use crate::world::{Addr, Arrival, PER_CLUSTER, World};
 use causeway_catalog::Catalog;
 use std::sync::Arc;
 
-/// Who is so many entries behind gets the catalog instead.
+/// A follower more than this many entries behind gets a catalog snapshot instead.
 const FAR_BEHIND: usize = 8;
 
 impl World {
@@ -18,7 +18,7 @@ impl World {
         }
     }
 
-    /// The leader tells everybody what he lacks.
+    /// Sends each follower its missing entries.
     pub(super) fn replicate(&mut self, at: Addr) {
         for follower in self.siblings(at) {
             let gateway = &self.gateways[at];
@@ -74,7 +74,7 @@ impl World {
         }
     }
 
-    /// A leader of `term` speaks; false if it is not to be followed.
+    /// Accepts `leader` for `term`. Returns false if the term is stale.
     fn follow(&mut self, at: Addr, leader: Addr, term: u64) -> bool {
         if !self.accept_term(at, term) {
             let term = self.gateways[at].disk.term;
@@ -135,14 +135,15 @@ impl World {
         }
     }
 
-    /// A copy of the leader's catalog takes the place of the own one, unless that is as new.
+    /// Installs the leader's catalog snapshot, unless the local catalog is at least as new.
     fn install(&mut self, at: Addr, leader: Addr, log: Vec<Entry>, catalog: &Catalog) {
         let gateway = &mut self.gateways[at];
         let process = gateway.process.as_mut().unwrap();
         let length = log.len();
         if length > process.member.applied {
             self.seen.note(Sometimes::CatalogInstalled);
-            // what follows the same entry is the leader's, and may be acknowledged
+            // If the last entry matches, keep the entries after it, which may already be
+            // acknowledged.
             if gateway.disk.term_at(length) != log[length - 1].term {
                 gateway.disk.log = log;
                 gateway.disk.synced = length;
@@ -159,11 +160,11 @@ impl World {
         self.tell(at, leader, Message::Appended { term, matched: length });
     }
 
-    /// A follower tells its leader what is safe with it and is the leader's.
+    /// Reports to the leader how far the follower's log is durable and matches the leader's.
     pub(super) fn say_appended(&mut self, at: Addr, leader: Addr) {
         let gateway = &self.gateways[at];
         let (disk, member) = (&gateway.disk, &gateway.process.as_ref().unwrap().member);
-        // beyond what its own leader has said, the log may be that of an earlier one
+        // Entries beyond those sent by the current leader may come from an earlier one.
         let safe =
             (member.commit + 1..=disk.synced).rfind(|index| disk.term_at(*index) == disk.term);
         let matched = safe.unwrap_or(member.commit.min(disk.synced));
@@ -184,7 +185,7 @@ impl World {
         self.count(at);
     }
 
-    /// The leader looks how far a majority has got.
+    /// Advances the commit index to the last entry that a majority has stored.
     pub(super) fn count(&mut self, at: Addr) {
         let gateway = &mut self.gateways[at];
         let member = &mut gateway.process.as_mut().unwrap().member;
