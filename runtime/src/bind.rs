@@ -112,7 +112,7 @@ mod tests {
     use std::net::TcpStream;
 
     #[test]
-    fn a_taken_port_is_named_with_its_flag() {
+    fn a_port_in_use_is_reported_with_its_flag() {
         let first = bind_tcp("telemetry", "--telemetry", "127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = first.local_addr().unwrap();
         let error = bind_tcp("telemetry", "--telemetry", addr).unwrap_err();
@@ -128,19 +128,19 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_another_host_is_named() {
+    fn a_non_local_address_is_reported() {
         let error = bind_tcp("admin", "--admin", "192.0.2.1:0".parse().unwrap()).unwrap_err();
         assert_eq!(error.reason(), "address_not_here");
     }
 
     #[test]
-    fn a_kernel_without_ipv6_has_all_addresses_of_ipv4() {
+    fn the_wildcard_address_is_ipv4_without_ipv6() {
         assert_eq!(wildcard_addr(7, false).to_string(), "0.0.0.0:7");
         assert_eq!(wildcard_addr(7, true).to_string(), "[::]:7");
     }
 
     #[test]
-    fn a_port_is_free_again_at_once_and_the_unspecified_ipv6_address_takes_ipv4() {
+    fn a_port_rebinds_immediately_and_the_ipv6_wildcard_accepts_ipv4() {
         let mut addr: SocketAddr = "[::]:0".parse().unwrap();
         for _ in 0..3 {
             let listener = bind_tcp("test", "--test", addr).unwrap();

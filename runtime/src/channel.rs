@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_that_nobody_read_leave_with_their_receiver() {
+    async fn dropping_the_receiver_resets_the_depth() {
         let metrics = Metrics::new();
         let (sender, receiver) = channel("test", 4, &metrics);
         sender.try_send(1).unwrap();

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_drain_gives_up_after_its_grace_and_counts_what_is_left() {
+    async fn a_drain_times_out_and_counts_the_remaining_guards() {
         let (trigger, drain) = Drain::new();
         let guards = [drain.guard(), drain.guard()];
         let began = tokio::time::Instant::now();

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_refused_wherever_it_leads() {
+    fn a_symlink_is_refused_whatever_its_target() {
         let dir = tempfile::tempdir().unwrap();
         let (file, link) = (dir.path().join("file"), dir.path().join("link"));
         reject_symlink(&file).unwrap();

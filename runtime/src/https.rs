@@ -100,7 +100,7 @@ mod tests {
         answer
     }
 
-    /// A server that says who asks, until `token` is cancelled.
+    /// Serves the client's IP address until `token` is cancelled.
     async fn serve(
         listener: TcpListener,
         config: Arc<ServerConfig>,
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn idle_connections_keep_no_operator_away() {
+    async fn idle_connections_do_not_block_new_requests() {
         crate::limits::raise_nofile().unwrap();
         let ((server, client), (listener, addr)) = (configs(), listener());
         let serving = tokio::spawn(serve(listener, server, CancellationToken::new()));

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flag_wins_then_our_variable_then_rusts() {
+    fn filter_precedence_is_flag_then_causeway_log_then_rust_log() {
         let chosen = |given| select_filter(given).unwrap().to_string();
         assert_eq!(chosen([some("debug"), some("warn"), some("error")]), "debug");
         assert_eq!(chosen([None, some("off"), some("error")]), "off");
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_print_as_they_parse() {
+    fn formats_round_trip_through_text() {
         for format in [LogFormat::Text, LogFormat::Json] {
             assert_eq!(format.to_string().parse::<LogFormat>().unwrap(), format);
             assert_eq!(serde_json::to_string(&format).unwrap(), format!("\"{format}\""));

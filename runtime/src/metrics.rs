@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_is_described_without_the_prefix() {
+    fn process_metrics_have_no_prefix() {
         let text = Metrics::new().encode();
         let value = |name: &str| -> f64 {
             let line = text

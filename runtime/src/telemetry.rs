@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_three_paths_answer() {
+    async fn metrics_live_and_ready_are_served() {
         let telemetry = start();
         let metrics = request(telemetry.addr, "/metrics").await;
         assert!(metrics.starts_with("HTTP/1.1 200 OK\r\n"), "{metrics}");
@@ -191,12 +191,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn idle_connections_keep_no_probe_away() {
+    async fn idle_connections_do_not_block_probes() {
         let telemetry = start();
         let mut held = Vec::new();
         for number in 0..2 * MAX_CONNECTIONS {
             let mut stream = TcpStream::connect(telemetry.addr).await.unwrap();
-            // some have made a request, as scrapers do that keep their connection
+            // Some have sent a request, like scrapers that use keep-alive.
             if number % 2 == 0 {
                 stream.write_all(b"GET /live HTTP/1.1\r\nHost: test\r\n\r\n").await.unwrap();
                 timeout(SOON, stream.read_exact(&mut [0])).await.unwrap().unwrap();
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_idle_connection_does_not_hold_up_the_end() {
+    async fn an_idle_connection_does_not_delay_shutdown() {
         let telemetry = start();
         let mut idle = TcpStream::connect(telemetry.addr).await.unwrap();
         assert!(request(telemetry.addr, "/live").await.starts_with("HTTP/1.1 200"));

@@ -1,5 +1,5 @@
-//! Signals end whole processes, so each test runs this test binary again as a child, with the one
-//! ignored test as its body.
+//! Signals affect the whole process, so each test reruns this binary as a child that executes the
+//! one ignored test.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 

@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn a_socket_that_listens_is_found_without_a_connection() {
         for own in ["127.0.0.1:0", "0.0.0.0:0", "[::1]:0", "[::]:0"] {
-            // a system without IPv6 has nothing to find there
+            // Skip IPv6 on a host without it.
             let Ok(listener) = TcpListener::bind(own) else { continue };
             let port = listener.local_addr().unwrap().port();
             let ip: IpAddr = if own.starts_with("[::1") {

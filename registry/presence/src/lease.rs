@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_runs_out_between_its_time_and_one_slot_later() {
+    fn a_lease_expires_within_one_slot_of_its_deadline() {
         let start = Instant::now();
         let mut leases = LeaseTable::new(LEASE, start);
         let granted = start + Duration::from_millis(13);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn attaching_and_leaving_again_and_again_leaves_nothing_behind() {
+    fn repeated_grant_and_end_leaks_nothing() {
         let start = Instant::now();
         let mut leases = LeaseTable::new(LEASE, start);
         for i in 0..1000u64 {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn each_lease_is_looked_at_about_once_per_lease_time() {
+    fn each_lease_is_checked_about_once_per_lease_time() {
         let start = Instant::now();
         let mut leases = LeaseTable::new(LEASE, start);
         let count = 50_000u64;

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_departures_raise_the_floor() {
+    fn dropped_tombstones_raise_the_journal_floor() {
         let mut own = table(2);
         for w in 1..=3 {
             own.put(row(w, &[]));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn large_rows_make_short_messages() {
+    fn large_rows_reduce_the_rows_per_message() {
         let mut own = table(2);
         let names: Vec<String> =
             (0..64).map(|i| format!("{}{i}.{}", "s".repeat(60), "n".repeat(63))).collect();

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_go_before_the_digest_that_sums_them_up() {
+    fn rows_are_sent_before_their_digest() {
         let config = PresenceConfig { max_rows_per_message: 2, ..PresenceConfig::default() };
         let mut own = LocalTable::new(Incarnation(1), &config);
         let mut outbox = PresenceOutbox::default();
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_answered_from_the_journal_or_with_a_snapshot_and_not_too_often() {
+    fn requests_get_deltas_or_a_snapshot_and_are_rate_limited() {
         let config = PresenceConfig {
             max_rows_per_message: 2,
             max_tombstones: 1,
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sibling_that_fell_far_behind_gets_a_snapshot_unasked() {
+    fn a_sibling_far_behind_gets_an_unsolicited_snapshot() {
         let config = PresenceConfig { max_tombstones: 1, ..PresenceConfig::default() };
         let mut own = LocalTable::new(Incarnation(1), &config);
         let mut outbox = PresenceOutbox::default();

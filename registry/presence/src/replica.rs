@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_replaces_the_copy_when_all_its_parts_came() {
+    fn a_snapshot_replaces_the_replica_once_complete() {
         let (mut replica, mut view) = fixture();
         let now = Instant::now();
         let part = |number, last, rows| TableSnapshotPart { version: 9, number, last, rows };

@@ -347,7 +347,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_row_that_is_too_large_as_a_whole_is_refused() {
+    fn an_oversized_row_is_refused() {
         let mut large = row(1, &[]);
         let ports =
             (1..=64).map(|port| ServicePort { port, protocol: Protocol::Grpc }).collect::<Vec<_>>();
@@ -359,7 +359,7 @@ pub(crate) mod tests {
         assert_eq!(large.check().unwrap_err().reason(), "row_too_large");
     }
 
-    /// A row that is as large as a row may be.
+    /// A row of the maximum encoded size.
     pub(crate) fn largest(workload: u64) -> WorkloadRow {
         let room = |row: &WorkloadRow| WorkloadRow::MAX_ENCODED - row.encoded_len();
         let locality = Locality { region: String::new(), zone: String::new() };
@@ -381,7 +381,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_row_that_is_as_large_as_may_be_stays_good_while_its_workload_renews() {
+    fn a_maximum_size_row_stays_valid_across_renewals() {
         let mut row = largest(1);
         assert_eq!(row.encoded_len(), WorkloadRow::MAX_ENCODED);
         for key in 1..=5 {

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_gateway_is_no_second_endpoint_and_losing_one_is_no_loss() {
+    fn a_workload_on_two_gateways_is_one_endpoint_until_both_drop_it() {
         let (mut view, w) = (PresenceView::new(NodeId(2)), WorkloadId(1));
         view.put(NodeId(1), shared(1, &["a.b"], true), true);
         assert_eq!(events(&mut view), [PresenceEvent::Up(w), changed("a.b")]);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn live_comes_before_attached_before_own() {
+    fn gateways_are_ranked_by_live_then_attached_then_local() {
         let (mut view, w) = (PresenceView::new(NodeId(1)), WorkloadId(1));
         view.put(NodeId(1), shared(1, &[], false), true);
         view.put(NodeId(2), shared(1, &[], true), false);

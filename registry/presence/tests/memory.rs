@@ -1,4 +1,4 @@
-//! What a workload costs in memory, in a replica of its gateway's table.
+//! Memory use per workload in a replica of a gateway's table.
 
 #![allow(clippy::unwrap_used, reason = "test code outside test functions")]
 
@@ -13,10 +13,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 const WORKLOADS: u64 = 100_000;
-/// Bytes, as asked of the allocator.
+/// Limit per workload, in bytes requested from the allocator.
 const MOST: usize = 600;
 
-/// A row whose names are its own, as decoding makes it. Ids are random, so they come in no order.
+/// A row that shares no strings, like a decoded one. Ids are scrambled because real ones are
+/// random.
 fn row(number: u64) -> WorkloadRow {
     let port = ServicePort { port: 80, protocol: Protocol::Http };
     let served = WorkloadService {

@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 const DEAD: usize = 0;
 const LOST: u64 = 50_000;
 const ALL: u64 = 100_000;
-/// The endpoints of each service.
+/// Endpoints per service.
 const EACH: u64 = 1_000;
 const STEP: Duration = Duration::from_millis(1);
 const DELAY: Duration = Duration::from_millis(5);
-/// A sidecar attaches again between one and four seconds after its gateway died.
+/// A sidecar reattaches one to four seconds after its gateway dies.
 const REATTACH: (u64, u64) = (1_000, 4_000);
 
-/// What one gateway sent and told since the counts were reset.
+/// Messages and events of one gateway since the last reset.
 #[derive(Debug, Default)]
 struct Tally {
     frames: u64,
@@ -47,7 +47,7 @@ struct World {
     now: Instant,
     gateways: Vec<Gateway>,
     wire: VecDeque<(Instant, usize, NodeId, PresenceMessage)>,
-    /// At which gateway each workload is.
+    /// The gateway each workload is attached to.
     homes: Vec<usize>,
 }
 
@@ -121,7 +121,7 @@ impl World {
         world
     }
 
-    /// One input of a gateway, and what it leads to.
+    /// Applies one input to a gateway and collects the resulting messages and events.
     fn with(&mut self, at: usize, input: impl FnOnce(&mut PresenceTracker, Instant)) {
         let gateway = &mut self.gateways[at];
         if !gateway.alive {
@@ -168,7 +168,7 @@ impl World {
         }
     }
 
-    /// Every workload probes its gateway, as it does twice a second.
+    /// Every workload probes its gateway. This happens twice a second.
     fn probe(&mut self) {
         let now = self.now;
         for (number, &home) in self.homes.iter().enumerate() {
@@ -191,13 +191,13 @@ impl World {
     }
 }
 
-/// Where and when, after the death, a workload attaches again.
+/// The gateway a workload reattaches to, and the delay after the crash in milliseconds.
 fn again(number: u64) -> (usize, u64) {
     let hash = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
     (1 + index(hash % 2), REATTACH.0 + hash % (REATTACH.1 - REATTACH.0))
 }
 
-/// `weight` is what the sidecars register when they attach again; they registered 100.
+/// `weight` is the weight that sidecars register when they reattach. The original weight is 100.
 fn storm(weight: u16) -> World {
     let mut world = World::new();
     for number in 0..ALL {
@@ -237,7 +237,7 @@ fn check(world: &World) {
             "{:?}",
             core.counters()
         );
-        // told that its gateway died, and that another one vouches for it
+        // A workload changes when its gateway dies and again when another gateway reports it.
         assert!(tally.changed <= 2 * LOST + LOST, "{}", tally.changed);
         assert!(
             tally.frames < 2_000 && tally.bytes < 25_000_000 && tally.largest < 1 << 20,

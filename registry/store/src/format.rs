@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_reads_back() {
+    fn a_membership_entry_round_trips() {
         let membership = RaftMembership::new(
             vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])],
             BTreeMap::from([(4, RaftMember { disk: Some(DiskId(9)) })]),

@@ -125,7 +125,7 @@ mod tests {
     use tokio::time::advance;
 
     #[tokio::test(start_paused = true)]
-    async fn the_silence_of_an_earlier_leadership_does_not_count() {
+    async fn unresponsiveness_in_an_earlier_term_does_not_count() {
         let (contacts, node) = (MemberTracker::default(), NodeId(2));
         let (short, long) = (Duration::from_secs(1), Duration::from_secs(3600));
         contacts.record_request(node, 1);
@@ -140,7 +140,7 @@ mod tests {
         advance(long).await;
         assert_eq!(contacts.since_last_response(node, 1), Some(long));
 
-        // it leads again, and has not called anybody yet
+        // Leader again in a later term, with no request sent yet.
         assert_eq!(
             (contacts.since_last_response(node, 9), contacts.unresponsive_for(node, 9)),
             (None, None)
@@ -151,12 +151,12 @@ mod tests {
             (contacts.since_last_response(node, 9), contacts.unresponsive_for(node, 9)),
             (None, Some(short))
         );
-        // an answer that was on its way
+        // A late response from the earlier term.
         contacts.record_response(node, 1);
         assert_eq!(contacts.since_last_response(node, 9), None);
         contacts.record_response(node, 9);
         assert_eq!(contacts.since_last_response(node, 9), Some(Duration::ZERO));
-        // what else is known of it stays
+        // The member's disk ID and supported commands are kept.
         assert!(contacts.disk(node) == Some(DiskId(7)) && contacts.supports_command(node, 3));
     }
 }

@@ -163,7 +163,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_record_reads_back_and_no_changed_bit_passes(
+        fn a_record_round_trips_and_any_bit_flip_is_detected(
             text in ".{0,40}", at: prop::sample::Index, bit in 0u8..8
         ) {
             let mut record = encode_record(RecordKind::Vote, &text).unwrap();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_one_kind_is_not_one_of_another() {
+    fn a_record_does_not_decode_as_another_kind() {
         let record = encode_record(RecordKind::Purged, &7u64).unwrap();
         assert_eq!(
             decode_record::<u64>(RecordKind::Committed, &record),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_before_access_policies_and_routes_is_read() {
+    fn a_snapshot_predating_access_policies_and_routes_is_read() {
         let hex: String = include_str!("../tests/catalog.1.hex").split_whitespace().collect();
         let bytes: Vec<u8> = (0..hex.len())
             .step_by(2)

@@ -76,7 +76,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_that_come_twice_still_make_the_whole(
+        fn a_snapshot_is_reassembled_despite_duplicate_chunks(
             bytes: Vec<u8>, size in 1usize..9, again: Vec<bool>
         ) {
             let mut incoming = IncomingSnapshot::default();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_or_another_snapshot_starts_again() {
+    fn a_chunk_out_of_order_or_of_another_snapshot_is_a_gap() {
         let mut incoming = IncomingSnapshot::default();
         assert_eq!(incoming.add_chunk(&chunk("a", 4, b"x", false)).unwrap(), ChunkProgress::Gap);
         assert_eq!(

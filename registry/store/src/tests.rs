@@ -1,4 +1,4 @@
-//! The registry as a whole, over an in-process network whose links can be cut.
+//! End-to-end registry tests over an in-process network whose links can be cut.
 
 mod announce;
 mod backup;

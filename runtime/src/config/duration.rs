@@ -107,7 +107,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_duration_prints_as_it_parses(secs in 0u64..1 << 40, nanos in 0u32..1_000_000_000) {
+        fn a_duration_round_trips_through_text(
+            secs in 0u64..1 << 40, nanos in 0u32..1_000_000_000
+        ) {
             let duration = ConfigDuration(Duration::new(secs, nanos));
             prop_assert_eq!(duration.to_string().parse::<ConfigDuration>().unwrap(), duration);
         }

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_never_shows() {
+    fn a_secret_is_always_redacted() {
         let secret = "hunter2".parse::<Secret<String>>().unwrap();
         let json = serde_json::to_string(&secret).unwrap();
         for shown in

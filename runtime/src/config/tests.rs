@@ -2,7 +2,7 @@ use super::*;
 use proptest::prelude::*;
 use std::net::SocketAddr;
 
-/// The report on `text` after `read` has read it.
+/// The error report for `text` after `read` has consumed it.
 fn report(text: &str, read: impl FnOnce(&ConfigSection)) -> String {
     let reader = ConfigReader::parse("gw.toml", text).unwrap();
     read(reader.root());
@@ -10,7 +10,7 @@ fn report(text: &str, read: impl FnOnce(&ConfigSection)) -> String {
 }
 
 #[test]
-fn all_mistakes_are_named_at_once_with_their_lines() {
+fn all_errors_are_reported_together_with_line_numbers() {
     let text = "cluster = \"iad\"\n\nlisten = \"localhost\"\nidle = 15\n\n[limits]\n# a comment\n\
         streems = 100\nconnections = -1\n";
     let said = report(text, |top| {
@@ -71,7 +71,7 @@ fn each_item_of_a_list_is_checked() {
 }
 
 #[test]
-fn tables_lists_of_tables_and_maps_are_checked_to_the_bottom() {
+fn tables_arrays_of_tables_and_maps_are_checked_recursively() {
     let text = "[[route]]\nto = \"a\"\n[[route]]\nto = \"b\"\nweigth = 2\n[labels]\napp = \"x\"\n\
         any-key = \"y\"\n[other]\nx = 1\n";
     let said = report(text, |top| {
@@ -90,7 +90,7 @@ fn tables_lists_of_tables_and_maps_are_checked_to_the_bottom() {
 }
 
 #[test]
-fn the_wrong_shape_is_a_mistake() {
+fn a_value_of_the_wrong_shape_is_an_error() {
     let said = report("limits = 5\nname = [\"a\"]\nroute = [1]\n", |top| {
         assert_eq!(top.table("limits").or("streams", 1), 1);
         assert_eq!(top.optional::<String>("name"), None);
@@ -133,7 +133,7 @@ fn an_invalid_flag_is_reported_by_name_and_not_as_missing() {
 }
 
 #[test]
-fn a_value_that_the_problem_names_is_named_once() {
+fn a_value_quoted_in_the_error_is_not_repeated() {
     let said = report("name = \"IAD\"\n", |top| {
         top.reject("name", "invalid name \"IAD\": use small letters");
     });
@@ -199,7 +199,7 @@ proptest! {
     }
 
     #[test]
-    fn every_key_that_nobody_asked_for_is_reported(
+    fn every_unknown_key_is_reported(
         keys in proptest::collection::btree_set("[a-z]{1,8}", 0..10)
     ) {
         let text: String = keys.iter().map(|key| format!("{key} = 1\n")).collect();

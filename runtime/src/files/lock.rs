@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_that_is_shared_holds_until_both_have_let_go() {
+    fn a_shared_lock_holds_until_both_release_it() {
         let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let first = lock_dir(dir.path()).unwrap();
         let shared = || first.as_fd().try_clone_to_owned().unwrap();

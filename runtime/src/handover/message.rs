@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic_the_reader(bytes: Vec<u8>) {
+        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             let _ = serde_json::from_slice::<PredecessorMessage>(&bytes);
             let _ = serde_json::from_slice::<SuccessorMessage>(&bytes);
         }

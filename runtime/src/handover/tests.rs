@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// A process that runs: its folder, its sockets, and the wait for its successor.
+/// The running process: its directory, its sockets and the task that waits for a successor.
 struct Old {
     dir: TempDir,
     listen: SocketAddr,
@@ -47,7 +47,7 @@ async fn take(old: &Old) -> Predecessor {
 #[tokio::test]
 async fn a_listener_is_handed_over_with_its_backlog() {
     let old = old(0);
-    // waits in the queue, for nobody accepts yet
+    // The connection waits in the accept queue.
     let mut client = TcpStream::connect(old.listen).unwrap();
     client.write_all(b"early").unwrap();
     let mut taken = take(&old).await;
@@ -61,7 +61,7 @@ async fn a_listener_is_handed_over_with_its_backlog() {
     timeout(SOON, taken.confirm()).await.unwrap();
     let successor = timeout(SOON, old.handing).await.unwrap().unwrap();
     assert_eq!(successor.pid, std::process::id());
-    // the old one's handle of the lock is gone, and the folder is still locked
+    // The directory stays locked after the old process drops its lock handle.
     drop(old.offers);
     lock.write_pid().unwrap();
     assert_eq!(lock_dir(old.dir.path()).unwrap_err().reason(), "dir_in_use");
@@ -88,7 +88,7 @@ async fn sockets_opened_during_the_handover_are_sent_last() {
     timeout(SOON, old.handing).await.unwrap().unwrap();
     let [(name, socket)] = &rest[..] else { panic!("{rest:?}") };
     assert_eq!((name.as_str(), socket.local_addr()), ("late", Some(addr)));
-    // whoever would be sent to a later one would find nobody
+    // A socket added after the handover would have no process to serve it.
     let error = old.offers.add("later".to_owned(), HandoverSocket::Tcp(listening())).unwrap_err();
     assert_eq!(error.reason(), "handover_over");
     old.offers.clear();
@@ -112,7 +112,7 @@ async fn a_successor_that_exits_early_leaves_the_old_process_running() {
 }
 
 #[tokio::test]
-async fn one_at_a_time_takes_over() {
+async fn a_concurrent_takeover_is_refused() {
     let old = old(0);
     let first = take(&old).await;
     let error = timeout(SOON, take_over(old.dir.path())).await.unwrap().unwrap_err();
@@ -141,7 +141,7 @@ async fn many_sockets_are_handed_over_and_unused_ones_are_closed() {
 }
 
 #[tokio::test]
-async fn what_is_not_offered_any_more_is_closed() {
+async fn sockets_removed_from_the_set_are_closed() {
     let dir = tempfile::tempdir().unwrap();
     let offers = HandoverSet::new(Arc::new(lock_dir(dir.path()).unwrap()));
     let listening = || bind_tcp("test", "--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
@@ -154,7 +154,7 @@ async fn what_is_not_offered_any_more_is_closed() {
     assert!(TcpStream::connect(addrs[0]).is_err() && TcpStream::connect(addrs[1]).is_ok());
     offers.clear();
     assert!(TcpStream::connect(addrs[1]).is_err());
-    // one that is bound while the process ends
+    // A socket bound during shutdown is closed too.
     let late = listening();
     let addr = late.local_addr().unwrap();
     offers.add("late".to_owned(), HandoverSocket::Tcp(late)).unwrap();
@@ -166,7 +166,7 @@ async fn without_a_process_there_is_nothing_to_take() {
     let dir = tempfile::tempdir().unwrap();
     assert!(take_over(dir.path()).await.unwrap().is_none());
     assert!(take_over(&dir.path().join("none")).await.unwrap().is_none());
-    // one that crashed left its socket
+    // A crashed process leaves its socket file behind.
     drop(HandoverListener::bind(dir.path()).unwrap());
     assert!(dir.path().join(SOCKET_FILE).exists());
     assert!(take_over(dir.path()).await.unwrap().is_none());

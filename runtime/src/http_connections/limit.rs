@@ -242,7 +242,7 @@ mod tests {
         IpAddr::from([10, 0, 0, last_id])
     }
 
-    /// `place` has read a request, or answered it.
+    /// Sets the activity counters of `slot` to match `state`.
     fn note(slot: &LimiterSlot, state: ConnectionUsage) {
         let (read, written) = match state {
             ConnectionUsage::Unused => (0, 0),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_connection_gives_its_place_to_a_new_one() {
+    fn an_idle_connection_is_evicted_for_a_new_one() {
         let limit = ConnectionLimiter::new(3);
         let places: Vec<LimiterSlot> = (0..3).map(|_| limit.acquire(client(1)).unwrap()).collect();
         [ConnectionUsage::Busy, ConnectionUsage::Idle, ConnectionUsage::Unused]

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_that_stalls_costs_lines_and_no_time() {
+    fn a_stalled_reader_drops_lines_without_blocking() {
         let (lines, queued) = LogSink::new(2);
         for number in 0..5 {
             write!(lines.line(QUEUED_TARGET), "line {number};").unwrap();
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_do_not_wait() {
+    fn only_access_log_lines_are_queued() {
         let (lines, _queued) = LogSink::new(2);
         assert!(lines.line("causeway_sidecar").sink.is_none());
         assert!(lines.line(QUEUED_TARGET).sink.is_some());

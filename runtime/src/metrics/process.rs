@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stat_line_with_a_nasty_name_is_read() {
+    fn a_stat_line_with_parentheses_in_the_name_is_parsed() {
         let line = "17 (a ) b) S 1 2 3 4 5 6 7 8 9 10 250 50 13 14 20 0 9 0 12345 16 17";
         assert_eq!(
             ProcStat::parse(line),
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_other_files_are_read() {
+    fn boot_time_and_page_counts_are_parsed() {
         assert_eq!(boot_time("cpu 1 2\nbtime 1700000000\n"), Some(1_700_000_000.0));
         assert_eq!(boot_time("cpu 1 2\n"), None);
         assert_eq!(pages("100 20 3 4 5 6 7\n"), Some([100, 20]));

@@ -361,8 +361,8 @@ mod tests {
     use crate::EndpointFault;
     use proptest::prelude::*;
 
-    /// What happens to the only endpoint between two choices: it may be told ill or silent, the
-    /// last connection may go wrong, and time passes.
+    /// Steps between two choices of the only endpoint: whether it is healthy and reachable, the
+    /// fault of the last connection, and the elapsed milliseconds.
     fn history() -> impl Strategy<Value = Vec<(bool, bool, Option<EndpointFault>, u64)>> {
         let fault = prop_oneof![
             4 => Just(None), 1 => Just(Some(EndpointFault::Refused)),
@@ -374,7 +374,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_only_endpoint_is_chosen_as_if_there_were_more_to_weigh(
+        fn the_single_endpoint_fast_path_matches_weighted_choice(
             history in history(), saturated in prop::option::of(1u32..4)
         ) {
             let settings = BalancerSettings {

@@ -103,14 +103,14 @@ mod tests {
         assert!(latency.estimate > 0.2, "{latency:?}");
     }
 
-    /// When the endpoint, which is slow at `now`, is taken for as good as others again.
+    /// How long after `now` a slow endpoint is rated as good as the others again.
     fn retried(latency: &LatencyEstimate, now: Instant) -> Duration {
         let like_others = |wait: &u64| !is_worse(latency.estimate(BEST, now + ms(*wait)), BEST);
         ms((0..100_000).step_by(10).find(like_others).unwrap())
     }
 
     #[test]
-    fn a_slow_one_is_tried_again_soon_and_then_later_and_later() {
+    fn a_slow_endpoint_is_retried_with_backoff() {
         let (mut latency, mut now) = (LatencyEstimate::default(), Instant::now());
         let mut waits = Vec::new();
         for _ in 0..8 {
@@ -120,7 +120,7 @@ mod tests {
         }
         assert!(waits.is_sorted() && waits[0] < ms(500), "{waits:?}");
         assert!((ms(5000)..ms(8000)).contains(&waits[7]), "{waits:?}");
-        // and all is forgotten with the first good sample
+        // The first good sample resets the backoff.
         latency.sample(ms(5), BEST, now + ms(10_000));
         assert_eq!(retried(&latency, now + ms(10_000)), ms(0));
         latency.sample(ms(50), BEST, now + ms(12_000));

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn one_refusal_is_enough_and_breaking_takes_three_in_a_row() {
+    fn one_refusal_or_three_broken_connections_in_a_row_eject() {
         let now = Instant::now();
         assert_eq!(
             fail(&mut OutlierDetector::default(), EndpointFault::Refused, now),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_without_a_result_is_made_again() {
+    fn a_cancelled_trial_is_repeated() {
         let (mut outlier, now) = (OutlierDetector::default(), Instant::now());
         fail(&mut outlier, EndpointFault::Refused, now).unwrap();
         outlier.start_trial(now + ms(600));

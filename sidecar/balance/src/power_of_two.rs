@@ -76,7 +76,7 @@ mod tests {
         assert!(a.beats(&b) && !b.beats(&a));
         let b = cost(0.019, 1.9, 2.0);
         assert!(!a.beats(&b) && b.beats(&a));
-        // noise
+        // A latency difference this small is noise.
         assert!(cost(0.0022, 1.0, 1.0).beats(&cost(0.0003, 1.0, 2.0)));
     }
 
@@ -91,7 +91,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn two_are_drawn_and_they_differ(
+        fn two_distinct_endpoints_are_drawn(
             weights in prop::collection::vec(0.0f64..1000.0, 0..20), a in 0.0f64..1.0,
             b in 0.0f64..1.0
         ) {
@@ -106,7 +106,7 @@ mod tests {
         }
 
         #[test]
-        fn of_two_at_most_one_is_better(
+        fn cost_comparison_is_asymmetric(
             a in (0.0f64..1.0, 0.01f64..9.0, 0.0f64..9.0),
             b in (0.0f64..1.0, 0.01f64..9.0, 0.0f64..9.0)
         ) {

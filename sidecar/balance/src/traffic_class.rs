@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_that_lasts_is_noted_before_its_end_and_once() {
+    fn a_long_connection_is_counted_once_and_before_it_ends() {
         let mut volume = TrafficVolume::default();
         volume.record_progress(8 << 20);
         assert_eq!(volume.class(), TrafficClass::Small);

@@ -66,7 +66,7 @@ mod tests {
     use std::net::TcpStream;
 
     #[test]
-    fn without_a_route_the_step_before_is_named() {
+    fn a_missing_route_suggests_sidecar_init() {
         let addr = "[fd9c:43a6:77c1::1]:80".parse().unwrap();
         for error in [bind_tcp(addr).unwrap_err(), bind_udp(addr).unwrap_err()] {
             if error.reason() == "route_missing" {
@@ -75,8 +75,8 @@ mod tests {
                     "{error}"
                 );
             } else {
-                // a host without IPv6 has no such socket, one without CAP_NET_BIND_SERVICE no such
-                // port
+                // Without IPv6 the socket cannot be created, and without CAP_NET_BIND_SERVICE the
+                // port cannot be bound.
                 assert!(["socket_error", "address_denied"].contains(&error.reason()), "{error}");
             }
         }

@@ -34,12 +34,12 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn a_connection_that_no_rule_redirected_has_no_original_destination() {
+    fn an_unredirected_connection_has_no_original_destination() {
         for bind in ["127.0.0.1:0", "[::1]:0"] {
             let Ok(listener) = TcpListener::bind(bind) else { continue };
             let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (accepted, _) = listener.accept().unwrap();
-            // tracked or not, as it happens to be on this host
+            // The error depends on whether this host tracks connections.
             let error = original_destination(&accepted).unwrap_err();
             let kinds = [io::ErrorKind::NotConnected, io::ErrorKind::NotFound];
             let unsupported = error.raw_os_error() == Some(libc::ENOPROTOOPT);

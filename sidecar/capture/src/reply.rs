@@ -136,7 +136,7 @@ fn checksum(mut sum: u64) -> u16 {
 mod tests {
     use super::*;
 
-    /// As a receiver checks it: the sum with the checksum in it is all ones.
+    /// Verifies the checksum as a receiver does: the sum including the checksum is all ones.
     fn is_good(headers: &[u8], payload: &[u8]) -> bool {
         let (ip, addresses) = if headers[0] == 0x45 { (20, 12..20) } else { (40, 8..40) };
         let length = u64::from(u16::from_be_bytes([headers[ip + 4], headers[ip + 5]]));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_those_of_the_standards() {
+    fn headers_have_a_valid_udp_checksum() {
         for (from, to) in [("240.0.0.9:9001", "127.0.0.1:9001"), ("[fd9c::9]:53", "[::1]:40000")] {
             let (from, to) = (from.parse().unwrap(), to.parse().unwrap());
             for payload in [&b""[..], b"a", b"ab", &[0xff; 1401]] {

@@ -99,8 +99,8 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// A root without network namespace has the capability but no route to a virtual address;
-    /// others have neither.
+    /// Without a network namespace, root has the capability but no route to a VIP. Other users have
+    /// neither.
     #[tokio::test]
     async fn datagrams_come_with_source_and_destination() {
         for host in ["127.0.0.1", "[::1]"] {
@@ -110,7 +110,7 @@ mod tests {
                     assert!(error.to_string().contains("CAP_NET_RAW or CAP_NET_ADMIN"), "{error}");
                     continue;
                 }
-                // no IPv6 here
+                // This host has no IPv6.
                 Err(error) => {
                     assert!(host == "[::1]" && error.reason() != "address_in_use", "{error}");
                     continue;

@@ -107,7 +107,7 @@ mod tests {
         assert!(one.insert(received("pay.shop", 1)) && two.insert(received("pay.shop", 2)));
         assert!(access.update(one.commit(&known(5, &["pay.shop", "web.shop"]))));
         assert_eq!((access.get(&pay).unwrap().clusters.len(), access.get(&web)), (1, None));
-        // a gateway that lags, and has caught up without a change of its own
+        // A lagging gateway, which then catches up without new policies.
         assert!(!access.update(two.commit(&known(4, &["pay.shop"]))));
         assert_eq!(access.get(&pay).unwrap().clusters.len(), 1);
         assert!(access.update(two.commit(&known(6, &["pay.shop"]))));

@@ -115,7 +115,7 @@ mod tests {
         assert!(!verdict.is_fatal(lasts, start, start + ms(5)));
         assert!(!verdict.is_fatal(lasts, start + ms(250), start + ms(255)));
         assert!(verdict.is_fatal(lasts, start + ms(500), start + ms(505)));
-        // a gateway without a leader does not know, however often it says so
+        // Refusals from a gateway without a leader are inconclusive, however often they repeat.
         for n in 1..10 {
             let requested_at = start + n * ms(3000);
             assert!(!verdict.is_fatal(lasts, requested_at, requested_at + ms(2000)));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lagging_registry_is_no_mistake_of_the_configuration() {
+    fn a_lagging_registry_is_not_a_configuration_error() {
         assert_eq!(registration_severity("ports-differ"), RefusalSeverity::Fatal);
         assert_eq!(registration_severity("may-not-serve"), RefusalSeverity::FatalIfPersistent);
         assert_eq!(registration_severity("a-word-of-a-later-release"), RefusalSeverity::Transient);

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_has_a_text() {
+    fn any_timestamp_can_be_formatted() {
         assert_eq!(format_timestamp(1_800_000_000), "2027-01-15T08:00:00Z");
         assert_eq!(format_timestamp(MAX_TIMESTAMP), "9999-12-31T23:59:59Z");
         assert_eq!(format_timestamp(u64::MAX), "a time after the year 9999");

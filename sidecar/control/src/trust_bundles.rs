@@ -123,7 +123,7 @@ mod tests {
             merge_revocations(with(vec![revoked(2, 60), revoked(3, 40)]), Some(&known)).unwrap();
         assert_eq!(kept.revoked, [revoked(2, 60), revoked(1, 50), revoked(3, 40)]);
         assert_eq!(merge_revocations(ca.bundle(), None).unwrap(), ca.bundle());
-        // as many as there may be, of which the oldest give way
+        // At the limit, the oldest revocations are dropped.
         let full =
             with((0..Revocation::MAX_PER_DOMAIN).map(|n| revoked(n, 100 + n as u64)).collect());
         let kept = merge_revocations(with(vec![revoked(9999, 5000)]), Some(&full)).unwrap();
@@ -172,7 +172,7 @@ mod tests {
         );
         telling.clear();
         assert_eq!(count(&telling, &[&iad, &lhr]), [one("iad.mesh", 0)]);
-        // what a gateway may tell is bounded
+        // The number of bundles from a gateway is bounded.
         let many: Vec<TrustDomain> =
             (0..=MAX_BUNDLES).map(|n| format!("c{n}.mesh").parse().unwrap()).collect();
         assert!(telling.resolve(&many, &store).is_none());

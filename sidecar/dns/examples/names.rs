@@ -1,5 +1,5 @@
-//! Serves `s0.shop.mesh` to `s999.shop.mesh`, to be asked by dig or dnsperf:
-//! `cargo run --release -p causeway-dns --example names -- 127.0.0.1:5300 [UPSTREAM...]`.
+//! Serves `s0.shop.mesh` to `s999.shop.mesh` for testing with dig or dnsperf: `cargo run --release
+//! -p causeway-dns --example names -- 127.0.0.1:5300 [UPSTREAM...]`.
 
 use causeway_dns::{
     DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip,

@@ -81,7 +81,7 @@ mod tests {
     use hickory_proto::rr::rdata::PTR;
 
     #[test]
-    fn only_the_name_of_a_service_counts() {
+    fn only_a_ptr_to_a_service_name_identifies_a_service() {
         let name = |text: &str| Name::from_ascii(text).unwrap();
         let zones = ServedZones::new(&name("mesh."), true, Some(&name("cluster.local.")));
         let answered = |target: &str| {

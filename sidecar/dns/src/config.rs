@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_is_good_and_names_the_usual_zone() {
+    fn the_default_is_valid_and_uses_the_mesh_zone() {
         assert_eq!(reason(|_| ()), "good");
         assert_eq!(DnsConfig::default().zone.to_string(), "mesh.");
         assert_eq!(clusterset_zone().to_string(), "clusterset.local.");

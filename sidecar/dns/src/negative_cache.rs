@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_absent_for_a_time_and_the_names_are_bounded() {
+    fn entries_expire_and_are_bounded() {
         let (absent, now) = (NegativeCache::new(Duration::from_secs(5)), Instant::now());
         let name = |n: usize| format!("s{n}.shop").parse::<VipName>().unwrap();
         for n in 0..MAX_ENTRIES + 10 {

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn upstreams_are_those_that_a_file_named_before_it_was_pointed_at_us() {
+    fn upstreams_come_from_the_backup_if_the_file_points_at_us() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("resolv.conf");
         std::fs::write(&path, "nameserver 127.0.0.1\n").unwrap();
@@ -148,14 +148,14 @@ mod tests {
         assert_eq!(upstreams(&from, &listen).unwrap_err().reason(), "dns-loop");
         std::fs::write(backup_path(&path), "nameserver 127.0.0.1\nnameserver 192.0.2.1\n").unwrap();
         assert_eq!(upstreams(&from, &listen).unwrap(), addresses(&["192.0.2.1:53"]));
-        // an operator who names another one since is heard
+        // A name server that the operator set later takes precedence.
         std::fs::write(&path, "nameserver 192.0.2.2\n").unwrap();
         assert_eq!(upstreams(&from, &listen).unwrap(), addresses(&["192.0.2.2:53"]));
     }
 
     #[test]
     fn without_the_backup_upstreams_come_from_the_file_itself() {
-        // what `causeway sidecar init` writes, as the other containers of a pod see it
+        // The file written by `causeway sidecar init`, as the pod's other containers see it.
         let text = "# written by `causeway sidecar init`\n# before: nameserver 127.0.0.1\n# \
             before: nameserver 192.0.2.1 # x\nnameserver 127.0.0.1\nsearch mesh\n";
         let (_file, from) = file(text);
@@ -163,7 +163,7 @@ mod tests {
             upstreams(&from, &addresses(&["127.0.0.1:53"])).unwrap(),
             addresses(&["192.0.2.1:53"])
         );
-        // pointed at another address than this server has, it is as good as any file
+        // If it points at an address other than this server's, it is read like any other file.
         assert_eq!(
             upstreams(&from, &addresses(&["127.0.0.2:53"])).unwrap(),
             addresses(&["127.0.0.1:53"])
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_name_servers_is_an_error_and_none_is_not() {
+    fn missing_name_servers_are_an_error_unless_upstreams_are_off() {
         let (_file, from) = file("search mesh\n");
         assert_eq!(upstreams(&from, &[]).unwrap_err().reason(), "dns-no-upstream");
         let missing = DnsUpstreams::ResolvConf("/nonexistent/resolv.conf".into());

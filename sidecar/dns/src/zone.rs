@@ -289,19 +289,19 @@ mod tests {
     }
 
     #[test]
-    fn names_of_services_are_read_in_any_case() {
+    fn service_names_are_case_insensitive() {
         assert_eq!(owner("pay.shop.mesh."), service("pay.shop"));
         assert_eq!(owner("PAY.Shop.MESH."), service("pay.shop"));
         assert_eq!(owner("pay.shop.at.phx.mesh."), service("pay.shop@phx"));
         assert_eq!(owner("pay.shop.AT.PHX.mesh."), service("pay.shop@phx"));
         assert_eq!(owner("pay.shop.svc.clusterset.local."), service("pay.shop"));
-        // a namespace may be called as the words are
+        // Labels such as `svc` and `at` are valid service, namespace and cluster names.
         assert_eq!(owner("svc.at.mesh."), service("svc.at"));
         assert_eq!(owner("at.at.at.at.mesh."), service("at.at@at"));
     }
 
     #[test]
-    fn names_with_underscores_mean_ports() {
+    fn underscore_labels_select_ports() {
         let http = SrvPortSelector::ByProtocol(Protocol::Http);
         assert_eq!(owner("_http._tcp.pay.shop.mesh."), ports("pay.shop", false, http));
         assert_eq!(owner("_HTTP._TCP.pay.shop.mesh."), ports("pay.shop", false, http));
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_of_our_zones_mean_nothing_and_other_zones_are_not_ours() {
+    fn non_service_names_are_classified_and_other_zones_not_served() {
         assert_eq!(owner("mesh."), Some(ZoneNode::Apex));
         assert_eq!(owner("clusterset.local."), Some(ZoneNode::Apex));
         assert_eq!(owner("svc.clusterset.local."), Some(ZoneNode::EmptyNonTerminal));
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn without_clusterset_its_zone_is_not_ours() {
+    fn the_clusterset_zone_is_not_served_when_disabled() {
         let zones = ServedZones::new(&zone(["mesh", "internal"]), false, None);
         let name = |name| Name::from_ascii(name).unwrap();
         assert!(zones.find(&name("pay.shop.svc.clusterset.local.")).is_none());
@@ -365,14 +365,14 @@ mod tests {
     }
 
     #[test]
-    fn names_of_kubernetes_are_ours_if_they_are_of_services_or_cannot_exist() {
+    fn kubernetes_names_are_classified_as_service_pod_or_nonexistent() {
         let zones = ServedZones::new(&zone(["mesh"]), true, Some(&zone(["cluster", "local"])));
         let find = |name: &str| {
             zones.find_kubernetes(&Name::from_ascii(name).unwrap()).map(|(_, name)| name)
         };
         let service = KubernetesName::Service("pay.shop".parse().unwrap());
         assert_eq!(find("Pay.shop.svc.cluster.local."), Some(service));
-        // what the search list makes of pay.shop.mesh and pay.shop.svc.clusterset.local
+        // Search list expansions of `pay.shop.mesh` and `pay.shop.svc.clusterset.local`.
         for nothing in [
             "pay.shop.mesh.web.svc.cluster.local.",
             "pay.shop.mesh.cluster.local.",
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reverse_answer_is_read_as_the_name_it_is_for() {
+    fn a_ptr_target_parses_back_to_its_service() {
         for name in ["pay.shop", "pay.shop@phx"] {
             let forward = forward_name(&zone(["mesh"]), &name.parse().unwrap()).unwrap();
             assert_eq!(owner(&forward.to_ascii()), service(name));

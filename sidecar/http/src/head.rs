@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_read_as_they_were_written() {
+    fn request_heads_round_trip() {
         let rows = [
             ("GET", "/a?b=c", Some("web.shop"), Version::HTTP_11, "GET web.shop /a?b=c"),
             ("OPTIONS", "*", Some("web.shop"), Version::HTTP_11, "OPTIONS web.shop *"),
@@ -533,7 +533,7 @@ mod tests {
         assert_eq!(RequestHead::of(&mut request).unwrap_err().to_string(), "missing Host header");
     }
 
-    /// What a peer that is not to be trusted may say in the place of an authority and a path.
+    /// Invalid authorities and paths that an untrusted peer might send.
     #[test]
     fn a_peer_cannot_put_a_host_in_the_path() {
         let said = |method: &str, authority: &str, path: &str| {
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_is_that_of_the_body() {
+    fn content_length_must_be_valid_and_consistent_with_the_body() {
         let said = |flags: u8, lengths: &[&str]| {
             let mut out = BytesMut::from(&[flags, 11][..]);
             ["GET", "a.shop", "/x"]
@@ -614,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_as_they_were_written() {
+    fn response_heads_round_trip() {
         let build =
             || Response::builder().header("connection", "upgrade").header("upgrade", "websocket");
         let moved =
@@ -637,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_has_bounds() {
+    fn a_head_with_too_many_headers_is_refused() {
         let mut request =
             Request::builder().uri("/").header("host", "a").body(Empty::<Bytes>::new()).unwrap();
         for n in 0..257 {

@@ -232,7 +232,7 @@ mod tests {
             (&[("te", "gzip")], ""),
             (&[("proxy-connection", "close"), ("http2-settings", "AAAA")], ""),
             (&[("x-forwarded-client-cert", "URI=spiffe://td/ns/a/sa/b")], ""),
-            // CGI takes these for the same names
+            // CGI treats underscores and hyphens in names as the same.
             (
                 &[
                     ("X_Forwarded-Client_Cert", "URI=spiffe://td/ns/a/sa/b"),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn cookies_are_one_field() {
+    fn cookies_are_joined_into_one_header() {
         let mut fields = headers(&[("cookie", "a=1"), ("cookie", "b=2; c=3")]);
         join_cookies(&mut fields);
         assert_eq!(
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_for_one_host() {
+    fn a_request_has_at_most_one_valid_host() {
         let rows = [
             ("/x", vec![("host", "a.shop")], Ok(Some("a.shop"))),
             ("/x", vec![], Ok(None)),

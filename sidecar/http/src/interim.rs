@@ -136,7 +136,7 @@ mod tests {
         let link = ("link", "</style.css>; rel=preload");
         let said =
             headers(&[link, ("content-length", "5"), ("connection", "x-hop"), ("x-hop", "1")]);
-        // nobody waits for this one
+        // The client does not expect 100 Continue.
         interim.push(StatusCode::CONTINUE, &said);
         interim.push(StatusCode::SWITCHING_PROTOCOLS, &said);
         interim.push(StatusCode::EARLY_HINTS, &said);
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(head.headers, headers(&[link]));
         let text = "HTTP/1.1 103 Early Hints\r\nlink: </style.css>; rel=preload\r\n\r\n";
         assert_eq!(head.into_interim_http1(), text.as_bytes());
-        // a peer need not be as careful
+        // Headers from a peer are sanitized too.
         let said = headers(&[
             ("causeway-reason", "denied"),
             ("transfer-encoding", "chunked"),

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_see_a_path_that_no_standard_allows() {
+    fn nonstandard_targets_are_normalized_for_rules() {
         for (raw, normalized) in [
             ("/api/v1/query?query=up>0", Some("/api/v1/query?query=up%3E0")),
             ("/a<b>?c=\"d\"?e`", Some("/a%3Cb%3E?c=%22d%22?e%60")),
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn an_application_gets_what_was_written_unless_a_rule_changed_it() {
+    fn the_raw_target_is_forwarded_unless_a_rule_changed_it() {
         let raw = Bytes::from_static(b"/a>b?c>d");
         for (normalized, expected) in [
             ("/a%3Eb?c%3Ed", Some("/a>b?c>d")),

@@ -282,7 +282,7 @@ mod tests {
                 "{text}, {ipv6}"
             );
         }
-        // DNS answers, listeners and their sockets all go by it
+        // DNS answers, listeners and their sockets all follow the host's IPv6 support.
         let (here, spec) = (LocalHost.has_ipv6(), spec(""));
         assert_eq!(
             (spec.dns().ipv6, spec.families().v6, spec.dns_addresses().len() == 2),

@@ -87,14 +87,14 @@ fn a_whole_file_is_read() {
 }
 
 #[test]
-fn the_overlay_takes_all_families_unless_an_address_is_given() {
+fn the_overlay_binds_all_families_by_default() {
     let overlay = |text: &str| load(&format!("{STATE}{text}")).unwrap().overlay;
     assert_eq!(overlay(""), causeway_runtime::all_addresses(0));
     assert_eq!(overlay("overlay = \"0.0.0.0:7444\"").to_string(), "0.0.0.0:7444");
 }
 
 #[test]
-fn three_mistakes_are_reported_at_once() {
+fn several_errors_are_reported_together() {
     let said = report("weigth = 3\noverlay = \"here\"\n[limits]\nconnect-timeout = \"1h\"\n");
     assert!(said.contains("side.toml:1: weigth: unknown key, did you mean \"weight\"?"), "{said}");
     assert!(said.contains("side.toml:2: overlay = \"here\": expected IP:PORT"), "{said}");
@@ -112,7 +112,7 @@ fn three_mistakes_are_reported_at_once() {
 }
 
 #[test]
-fn every_mistake_is_named() {
+fn every_invalid_setting_is_reported() {
     for (text, expected) in [
         ("serve = [\"payments:80=127.0.0.1:1\"]", "expected SERVICE.NAMESPACE:PORT=IP:PORT"),
         ("serve = [\"pay.shop:80=127.0.0.1:0\"]", "expected SERVICE.NAMESPACE:PORT=IP:PORT"),
@@ -226,7 +226,7 @@ fn every_mistake_is_named() {
 }
 
 #[test]
-fn flags_override_the_file_and_need_none() {
+fn flags_override_the_file_and_work_without_one() {
     let flags = SidecarOptions {
         state_dir: Some("/s".into()),
         weight: Some(7),
@@ -277,7 +277,7 @@ fn the_udp_idle_timeout_defaults_to_the_nat_minimum() {
 
 proptest! {
     #[test]
-    fn specs_print_as_they_parse(
+    fn specs_round_trip_through_text(
         s in "(\\[::1\\]|127.0.0.1|[a-z.]{0,6}):[0-9]{1,5}(/(tcp|http|udp))?=\
             ([a-z.]{0,6}|127.0.0.1):[0-9]{1,5}"
     ) {

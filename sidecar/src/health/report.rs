@@ -104,8 +104,8 @@ pub(super) fn service_health(ports: &[PortHealth], service: &ServiceName) -> Hea
 mod tests {
     use super::*;
 
-    /// A report on ports of these services, and what it tells when the health of some is set one
-    /// after the other.
+    /// Builds a reporter for `ports`. The closure sets port health in order and returns the service
+    /// changes that were reported.
     fn changes(ports: &[(&str, bool)]) -> impl Fn(&[(usize, bool)]) -> Vec<(String, Health)> {
         let told: Arc<Mutex<Vec<(String, Health)>>> = Arc::default();
         let note = Arc::clone(&told);

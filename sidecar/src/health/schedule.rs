@@ -106,7 +106,7 @@ mod tests {
                     <= REFUSED_BACKOFF.1
             );
         }
-        // it listens, but does not accept yet
+        // The application listens but does not accept yet.
         assert!(schedule.next_delay(HealthCheckResult::Failed, false, 1.0).is_some());
         assert_eq!(schedule.next_delay(HealthCheckResult::Passed, true, 1.0), None);
         assert_eq!(schedule.next_delay(HealthCheckResult::Failed, true, 1.0), None);

@@ -128,7 +128,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against the definition: the last signs in a row.
+        /// Compares with a model that counts the latest consecutive results.
         #[test]
         fn health_follows_from_the_latest_results(
             signs in proptest::collection::vec(result(), 0..60), start: bool, down in 1u32..5,

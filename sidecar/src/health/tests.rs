@@ -1,4 +1,4 @@
-//! Checks against real listeners.
+//! Health checks against real listeners.
 
 use super::*;
 use crate::config::SidecarOptions;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Checks that run, and what they told last.
+/// Running checks and the health they last reported.
 struct Running {
     told: watch::Receiver<Option<Health>>,
     readiness: Readiness,
@@ -71,13 +71,13 @@ async fn listener() -> (TcpListener, SocketAddr) {
     (listener, addr)
 }
 
-/// The same port again.
+/// Listens on `addr` again.
 async fn again(addr: SocketAddr) -> TcpListener {
     let socket = causeway_runtime::bind_tcp("test", "--test", addr).unwrap();
     TcpListener::from_std(socket).unwrap()
 }
 
-/// An HTTP server that answers with `status` and notes what it was asked.
+/// An HTTP server that responds with `status` and records each request head.
 fn http(
     listener: TcpListener,
     status: watch::Receiver<&'static str>,
@@ -101,7 +101,7 @@ async fn an_application_that_starts_later_is_found() {
     drop(closed);
     let mut running =
         run(addr, "[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\ninterval = \"1h\"\n");
-    // the first result makes it ready, whatever it is
+    // Any first result makes the sidecar ready.
     timeout(SOON, running.readiness.wait()).await.unwrap();
     assert_eq!(*running.told.borrow(), None, "it was unhealthy from the start");
     let _open = again(addr).await;
@@ -203,7 +203,7 @@ async fn a_closed_port_does_not_make_the_others_unhealthy() {
     drop(closed);
     let mut running = run_ports(&[(80, web), (9090, metrics)], "");
     running.app.dial(&service(), 9090, SOON).await.unwrap_err();
-    // then the other one is looked at
+    // The refusal triggers a check of the other port.
     timeout(SOON, async {
         let passed =
             "causeway_sidecar_health_checks_total{service=\"pay.shop\",result=\"passed\"} 1";
@@ -288,9 +288,9 @@ async fn a_closed_port_is_unhealthy_from_the_start() {
     for (serve, health) in [
         (up.clone(), Health::Healthy),
         (down.clone(), Health::Unhealthy),
-        // callers leave a single port alone by themselves
+        // Clients avoid a single failing port on their own.
         (format!("{up}, {down}"), Health::Healthy),
-        // whether somebody listens for datagrams cannot be seen
+        // A UDP port cannot be probed for a listener.
         (format!("{down}, \"pay.shop:53/udp={closed}\""), Health::Healthy),
     ] {
         let config = config(&serve);

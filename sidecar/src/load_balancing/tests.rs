@@ -14,7 +14,7 @@ fn target(id: u32, instance: u64) -> PeerTarget {
     PeerTarget::Endpoint(cluster(id), WorkloadId(instance))
 }
 
-/// Balances of cluster 1, whose gateways answer as long as the sender says so.
+/// Load balancers for cluster 1. The sender controls whether its gateways are reachable.
 fn balances() -> (LoadBalancers, watch::Sender<bool>) {
     let (gateways, alive) = watch::channel(true);
     let counts = BalanceMetrics::default();
@@ -25,7 +25,7 @@ fn silence() -> ReceiveSnapshot {
     ReceiveSnapshot(Vec::new())
 }
 
-/// A line that knows `targets`.
+/// A port balancer that tracks `targets`.
 fn line(balances: &LoadBalancers, port: u16, targets: &[PeerTarget]) -> Arc<PortBalancer> {
     let line = balances.for_port(&"pay.shop".parse().unwrap(), PortKey::tcp(port));
     let place = Locality { region: "a".into(), zone: "b".into() };
@@ -65,7 +65,7 @@ fn a_timeout_in_the_local_cluster_is_the_endpoints_fault() {
         SuspicionOutcome::Unchanged
     );
     assert_eq!((line.ejected(), balances.is_suspect(cluster(1))), (1, false));
-    // without any gateway, nobody is
+    // With no gateway reachable, no endpoint or cluster is blamed.
     gateways.send_replace(false);
     assert_eq!(
         balances.record_attempt_timeout(target(1, 2), Instant::now(), &silence()),

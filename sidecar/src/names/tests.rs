@@ -11,14 +11,14 @@ use tokio::sync::watch;
 
 type Told = watch::Sender<Option<Arc<ServiceView>>>;
 
-/// Says of each service what the test tells it, counts what it is asked, and gives out addresses
-/// one after the other.
+/// A directory that serves the views set by the test, counts subscriptions and allocates VIPs
+/// sequentially.
 #[derive(Default)]
 struct Fake {
     views: Mutex<BTreeMap<String, Told>>,
     vips: Mutex<Vec<VipName>>,
     subscribed: AtomicUsize,
-    /// No gateway gives out addresses.
+    /// Whether VIP queries fail because no gateway is reachable.
     silent: std::sync::atomic::AtomicBool,
 }
 
@@ -32,7 +32,7 @@ impl Fake {
             .clone()
     }
 
-    /// A gateway says what ports `service` has in each cluster.
+    /// Publishes the ports of `service` in each cluster.
     fn tell(&self, service: &str, offers: &[&str]) {
         self.told(service).send_replace(Some(Arc::new(view(service, offers))));
     }
@@ -77,7 +77,7 @@ impl ServiceDirectory for Fake {
     }
 }
 
-/// The address that was given out after `count` others.
+/// The VIP allocated after `count` others.
 fn vip(count: usize) -> Vip {
     Vip::new(u32::try_from(count).unwrap() + 1).unwrap()
 }
@@ -110,7 +110,7 @@ fn name(name: &str) -> VipName {
     name.parse().unwrap()
 }
 
-/// A table for `most` names, and those whose connections are to be made ready.
+/// A table for up to `most` names, and the queue of names whose connections should be warmed.
 fn table(most: usize) -> (Arc<Fake>, Arc<NameTable>, mpsc::Receiver<Arc<ActiveName>>) {
     let (warm, warmed) = mpsc::channel(WARM_QUEUE_LEN);
     let fake = Arc::new(Fake::default());
@@ -137,7 +137,7 @@ async fn a_name_is_looked_up_once_and_cached() {
     assert_eq!(questions.resolve(name("pay.shop")).await, Ok(resolved));
     assert_eq!((questions.name_of(vip(0)), fake.asked()), (Some(name("pay.shop")), 1));
 
-    // the first question has the connection made ready, and those of the next seconds do not
+    // The first query warms the connection. Later ones within `WARM_INTERVAL` do not.
     assert_eq!(warmed.try_recv().unwrap().name, name("pay.shop"));
     assert!(warmed.try_recv().is_err());
     tokio::time::advance(WARM_INTERVAL).await;
@@ -153,11 +153,11 @@ async fn a_name_without_offers_is_cached_as_unknown() {
         assert_eq!(names.find(name("gone.shop")).await.unwrap_err(), NameTableError::Unknown);
     }
     assert_eq!(fake.asked(), 1, "asked for once");
-    // as soon as somebody offers it, it is there
+    // The name resolves as soon as it has an offer.
     fake.tell("gone.shop", &["80"]);
     assert_eq!(names.find(name("gone.shop")).await.unwrap().vip, vip(0));
 
-    // and one in use that nobody offers any more is gone, with its address kept
+    // A name in use that loses its offers becomes unknown but keeps its VIP.
     let questions = MeshNameResolver::of(&names);
     fake.tell("gone.shop", &[]);
     assert_eq!(questions.cached(&name("gone.shop")), None);
@@ -220,7 +220,7 @@ async fn queries_wait_until_the_sidecar_has_joined() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_address_is_known_whether_or_not_its_name_is_in_use() {
+async fn a_vip_resolves_whether_or_not_its_name_is_in_use() {
     let (fake, names, _warmed) = table(8);
     let questions = MeshNameResolver::of(&names);
     fake.tell("pay.shop", &["80"]);
@@ -309,7 +309,7 @@ fn a_name_without_offers_stays_subscribed_while_queried() {
 }
 
 #[test]
-fn where_clusters_differ_about_a_port_the_nearest_one_counts() {
+fn the_nearest_cluster_wins_a_port_conflict() {
     let ports = offered_ports(&view("pay.shop", &["80/http", "80/tcp 443 53/udp"]));
     assert_eq!(ports.iter().find(|port| port.port == 80).unwrap().to_string(), "80/http");
     assert_eq!(ports.iter().count(), 3);
@@ -317,7 +317,7 @@ fn where_clusters_differ_about_a_port_the_nearest_one_counts() {
 
 #[tokio::test(start_paused = true)]
 async fn restored_names_are_in_use_before_the_first_query() {
-    /// What it was told of each name.
+    /// Records each name and the ports it was notified of.
     #[derive(Default)]
     struct Followed(Mutex<Vec<(VipName, Option<Vec<String>>)>>);
 
@@ -334,13 +334,13 @@ async fn restored_names_are_in_use_before_the_first_query() {
     let followed = Arc::new(Followed::default());
     names.set_observer(Arc::clone(&followed) as _);
     fake.tell("b.shop", &["80/tcp"]);
-    // of too many the first is left out
+    // Above the limit, the first name is dropped.
     names.restore((0..3).map(|at| (name(["a.shop", "b.shop", "c.shop"][at]), vip(at))).collect());
     assert_eq!(names.by_vip(vip(1)).await.unwrap().name, name("b.shop"));
     assert_eq!(names.table().by_name(&name("a.shop")).map(|name| name.vip), None);
-    // one of which no gateway has said anything yet exists, as far as anybody knows
+    // A restored name without a view yet is unavailable, not unknown.
     assert!(matches!(names.find(name("c.shop")).await, Err(NameTableError::Unavailable(_))));
-    // a question that learns of other ports first does not keep them from the follower
+    // The observer is notified of new ports even if a query sees them first.
     let stop = CancellationToken::new();
     tokio::spawn(Arc::clone(&names).run_refresh(stop.clone()));
     fake.tell("c.shop", &["53/udp"]);
@@ -358,7 +358,7 @@ async fn restored_names_are_in_use_before_the_first_query() {
 
 #[tokio::test(start_paused = true)]
 async fn a_name_with_an_unusable_address_fails_with_the_reason() {
-    /// Listens nowhere while somebody else has the port.
+    /// An observer that cannot listen while another socket has the port.
     #[derive(Default)]
     struct Taken(std::sync::atomic::AtomicBool);
 
@@ -384,7 +384,7 @@ async fn a_name_with_an_unusable_address_fails_with_the_reason() {
         assert_eq!(questions.cached(&name("pay.shop")), None);
     }
     assert!(warmed.try_recv().is_err(), "nobody is about to connect");
-    // the next question finds that it is free
+    // The next query finds the port free.
     taken.0.store(false, Relaxed);
     assert_eq!(questions.resolve(name("pay.shop")).await.unwrap().vip, vip(0));
     assert!(questions.cached(&name("pay.shop")).is_some());

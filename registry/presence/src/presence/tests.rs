@@ -17,7 +17,7 @@ fn core(node: NodeId, now: Instant) -> PresenceTracker {
     PresenceTracker::new(node, Incarnation(1), PresenceConfig::default(), now)
 }
 
-/// Calls timeouts when they are due, as a driver does.
+/// Fires each timeout when it is due, as a driver does.
 fn advance(core: &mut PresenceTracker, until: Instant) {
     while let Some(due) = core.poll_timeout().filter(|&due| due <= until) {
         core.handle_timeout(due);
@@ -34,7 +34,7 @@ fn of_workloads(core: &mut PresenceTracker) -> Vec<PresenceEvent> {
     events
 }
 
-/// Carries messages between cores until none is left.
+/// Delivers messages between the trackers until none is left.
 fn exchange(now: Instant, cores: &mut [&mut PresenceTracker]) {
     loop {
         let mut sent = Vec::new();
@@ -98,7 +98,7 @@ fn a_workload_expires_unless_its_lease_is_renewed() {
 }
 
 #[test]
-fn a_lost_control_connection_is_no_loss_while_probes_come() {
+fn probes_keep_a_detached_workload_alive() {
     let start = Instant::now();
     let mut core = core(A, start);
     core.handle_attach(start, row(1, &["a.b"])).unwrap();
@@ -157,20 +157,20 @@ fn a_workload_that_moves_between_gateways_does_not_flap() {
 }
 
 #[test]
-fn a_gateway_that_stood_still_does_not_declare_everyone_gone() {
+fn a_stalled_gateway_does_not_expire_all_workloads() {
     let start = Instant::now();
     let mut core = core(A, start);
     core.handle_attach(start, row(1, &["a.b"])).unwrap();
     core.handle_timeout(start + Duration::from_secs(10));
     assert!(core.is_alive(WorkloadId(1)));
     assert_eq!(core.counters().stalls, 1);
-    // but only once in a while, or a slow driver would keep the dead alive
+    // Stall protection is rate limited. Otherwise a slow driver would keep dead workloads alive.
     core.handle_timeout(start + Duration::from_secs(14));
     assert!(!core.is_alive(WorkloadId(1)));
 }
 
 #[test]
-fn a_dead_gateway_has_its_grace_and_a_removed_one_too() {
+fn dead_and_removed_gateways_get_a_grace_period() {
     let start = Instant::now();
     for removed in [false, true] {
         let mut core = core(A, start);
@@ -219,7 +219,7 @@ fn a_workload_lost_together_with_all_siblings_may_still_be_alive() {
         );
     }
 
-    // where it is heard here all the time, the other way to it stays known, too
+    // A workload that keeps probing this gateway also keeps its path through the other gateway.
     let mut core = self::core(A, start);
     core.handle_attach(start, row(1, &["a.b"])).unwrap();
     for node in [B, C] {
@@ -257,7 +257,8 @@ fn an_isolated_gateway_declares_no_workload_gone() {
     );
     assert_eq!(core.counts(&"a.b".parse().unwrap()), (6, 6));
 
-    // one comes here, and goes: then it is gone, whatever the silent ones said of it once
+    // A workload that attaches here and deregisters is gone, despite stale rows of the unresponsive
+    // siblings.
     core.handle_attach(at(60_000), row(1, &["a.b"])).unwrap();
     for step in 1..=70 {
         core.handle_seen(at(60_000 + 100 * step), WorkloadId(1));
@@ -266,15 +267,15 @@ fn an_isolated_gateway_declares_no_workload_gone() {
     core.handle_deregister(at(67_000), WorkloadId(1));
     assert!(!core.is_alive(WorkloadId(1)) && core.is_alive(WorkloadId(2)));
 
-    // one that was heard here long after them is gone when it falls silent, as if it had said
-    // goodbye
+    // A workload last seen here long after the siblings went down is gone once its lease expires.
     core.handle_attach(at(67_000), row(3, &["a.b"])).unwrap();
     advance(&mut core, at(68_400));
     assert!(core.is_alive(WorkloadId(3)));
     advance(&mut core, at(69_000));
     assert!(!core.is_alive(WorkloadId(3)));
 
-    // the first sibling that is heard again has to say everything; the other one has its grace then
+    // The first sibling to reconnect must resend its table. The other one's grace period starts
+    // then.
     advance(&mut core, at(70_000));
     core.handle_peer_up(at(70_000), B);
     let digest = TableDigest::default();
@@ -336,7 +337,7 @@ fn a_workload_id_cannot_be_taken_over_by_another_identity() {
 }
 
 #[test]
-fn twenty_thousand_workloads_reach_a_gateway_that_comes_late() {
+fn twenty_thousand_workloads_sync_to_a_late_gateway() {
     let start = Instant::now();
     let (mut a, mut b) = (core(A, start), core(B, start));
     for w in 0..20_000 {
@@ -374,7 +375,7 @@ fn limits_hold_for_local_workloads_and_for_siblings() {
 }
 
 #[test]
-fn a_row_as_large_as_may_be_is_exchanged_with_all_the_keys_that_it_comes_to_have() {
+fn a_maximum_size_row_is_replicated_with_all_its_keys() {
     let start = Instant::now();
     let (mut a, mut b) = (core(A, start), core(B, start));
     a.handle_peer_up(start, B);
@@ -385,7 +386,7 @@ fn a_row_as_large_as_may_be_is_exchanged_with_all_the_keys_that_it_comes_to_have
     for key in 1..=3 {
         a.handle_renewed(start, WorkloadId(1), [key; 32]);
     }
-    // as changes, and as a snapshot
+    // Send the row both as deltas and in a snapshot.
     exchange(start, &mut [&mut a, &mut b]);
     let mut c = core(C, start);
     c.handle_peer_up(start, A);
@@ -402,7 +403,7 @@ fn a_row_as_large_as_may_be_is_exchanged_with_all_the_keys_that_it_comes_to_have
 }
 
 #[test]
-fn a_row_that_breaks_a_limit_does_not_keep_those_beside_it_out() {
+fn an_invalid_row_does_not_block_other_rows_in_its_message() {
     let start = Instant::now();
     let mut core = core(A, start);
     core.handle_peer_up(start, B);
@@ -440,7 +441,7 @@ fn a_row_that_breaks_a_limit_does_not_keep_those_beside_it_out() {
 }
 
 #[test]
-fn a_sibling_whose_digest_never_fits_is_asked_ever_more_rarely() {
+fn snapshot_requests_back_off_on_persistent_digest_mismatch() {
     let start = Instant::now();
     let mut core = core(A, start);
     core.handle_peer_up(start, B);
@@ -457,7 +458,7 @@ fn a_sibling_whose_digest_never_fits_is_asked_ever_more_rarely() {
 }
 
 #[test]
-fn a_talkative_sibling_does_not_starve_another() {
+fn messages_are_sent_to_siblings_round_robin() {
     let start = Instant::now();
     let config = PresenceConfig { max_rows_per_message: 1, ..PresenceConfig::default() };
     let mut core = PresenceTracker::new(A, Incarnation(1), config, start);
@@ -469,7 +470,7 @@ fn a_talkative_sibling_does_not_starve_another() {
 }
 
 #[test]
-fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
+fn svid_keys_are_merged_across_gateways() {
     let start = Instant::now();
     let (mut a, mut b) = (core(A, start), core(B, start));
     a.handle_peer_up(start, B);
@@ -481,7 +482,8 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
     exchange(start, &mut [&mut a, &mut b]);
     events(&mut b);
     let later = start + ms(20);
-    // it renews over its connection to a, and b hears of that without an event: nobody routes by it
+    // The workload renews through `a`. `b` learns the key without an event, because routing does
+    // not use it.
     a.handle_renewed(later, w, [2; 32]);
     a.handle_renewed(later, w, [2; 32]);
     a.handle_renewed(later, WorkloadId(2), [9; 32]);
@@ -492,11 +494,11 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
         core.svid_keys(w).into_iter().map(|key| key[0]).collect::<Vec<u8>>()
     };
     assert_eq!((keys(&a), keys(&b), events(&mut b)), (vec![1, 2], vec![1, 2], vec![]));
-    // what it registers anew over the older connection brings no key back as the newest, and loses
-    // none
+    // Registering again over the older connection neither restores an old key as the newest nor
+    // drops one.
     a.handle_attach(later, row(1, &["a.b"])).unwrap();
     assert_eq!((a.version(), keys(&a)), (2, vec![1, 2]));
-    // a gateway that it attaches to afterwards knows them, when the others are gone, too
+    // A gateway it attaches to later keeps the keys even after the other rows are gone.
     let mut c = core(C, start);
     c.handle_peer_up(later, A);
     a.handle_peer_up(later, C);
@@ -505,7 +507,7 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
     a.handle_deregister(later, w);
     exchange(later, &mut [&mut a, &mut c]);
     assert_eq!(keys(&c), [1, 2]);
-    // the newest are kept
+    // Only the newest keys are kept.
     (3..=7).for_each(|key| c.handle_renewed(later, w, [key; 32]));
     assert_eq!((keys(&c), c.get(w).unwrap().row.svid_key), (vec![4, 5, 6, 7], [7; 32]));
 }
@@ -567,8 +569,8 @@ fn any_message() -> impl Strategy<Value = PresenceMessage> {
 }
 
 proptest! {
-    /// Whatever a sibling says, what this gateway and another sibling own stays, is shown as they
-    /// say, and counts add up.
+    /// No message from a sibling can alter the rows owned by this gateway or another sibling, or
+    /// make the counts inconsistent.
     #[test]
     fn a_hostile_sibling_affects_only_its_own_rows(
         messages in prop::collection::vec((any_message(), 0u64..400), 1..60)
@@ -618,7 +620,7 @@ fn a_paused_workload_returns_when_it_renews() {
     assert!(a.is_alive(WorkloadId(1)) && a.is_alive(WorkloadId(2)));
     assert!(!a.is_alive(WorkloadId(3)), "it has no control connection");
     assert_eq!(a.get(WorkloadId(1)).unwrap().row.services[0].health, Health::Draining);
-    // gone for good: the connection ends meanwhile, or it says goodbye
+    // Workloads that detach or deregister while expired do not come back.
     advance(&mut a, later + ms(2_000));
     a.handle_detach(later + ms(2_000), WorkloadId(1));
     a.handle_deregister(later + ms(2_000), WorkloadId(2));

@@ -1,4 +1,4 @@
-//! The allocator of this test: the system's, counting the bytes in use.
+//! A wrapper around the system allocator that counts the bytes in use.
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without")]
 
@@ -17,19 +17,19 @@ pub(crate) fn live() -> usize {
     LIVE.load(Relaxed)
 }
 
-// SAFETY: every call is handed to the system's allocator as it came; counting touches no memory of
-// the caller
+// SAFETY: every call is forwarded unchanged to the system allocator, and counting does not touch
+// the caller's memory.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         LIVE.fetch_add(layout.size(), Relaxed);
-        // SAFETY: the caller keeps the contract of `alloc`, which is the same
+        // SAFETY: the caller upholds the contract of `alloc`, which is the same for `System`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         LIVE.fetch_sub(layout.size(), Relaxed);
-        // SAFETY: `block` came from `alloc` above, thus from the system's allocator, with this
-        // layout
+        // SAFETY: `block` was allocated with this layout by `alloc` above, and so by the system
+        // allocator.
         unsafe { System.dealloc(block, layout) }
     }
 }

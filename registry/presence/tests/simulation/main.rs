@@ -1,6 +1,6 @@
-//! Several cores against each other in virtual time, over a network that loses, delays, repeats and
-//! reorders, with partitions, dying and restarting gateways. A failing run prints its seed;
-//! `SEED=N` runs only that one, `SEEDS=N` many of each test.
+//! Simulates several trackers in virtual time, with message loss, delay, duplication and
+//! reordering, partitions, and gateway crashes and restarts. A failing run prints its seed.
+//! `SEED=N` runs only that seed, and `SEEDS=N` runs N seeds of each test.
 
 #![allow(
     clippy::unwrap_used,
@@ -214,7 +214,7 @@ fn with_any(world: &mut World, act: fn(&mut World, WorkloadId)) {
 }
 
 #[test]
-fn a_large_table_comes_in_parts_and_survives_some_loss() {
+fn a_large_table_syncs_in_parts_despite_loss() {
     each_seed(5, |seed| {
         let config = PresenceConfig {
             max_rows_per_message: 8,

@@ -15,7 +15,7 @@ impl Rng {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    /// A number under `limit`, or 0.
+    /// A number below `limit`, or 0 if `limit` is 0.
     pub(crate) fn below(&mut self, limit: u64) -> u64 {
         (self.next() >> 11) % limit.max(1)
     }
@@ -41,7 +41,7 @@ impl Drop for Seed {
     }
 }
 
-/// Runs a test with seeds 0 to `count`, or as the environment says.
+/// Runs a test with seeds `0..count`, unless `SEED` or `SEEDS` overrides them.
 pub(crate) fn each_seed(count: u64, mut test: impl FnMut(u64)) {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
     let seeds = match number("SEED") {

@@ -1,4 +1,4 @@
-//! The simulated cluster: gateways, their connections, workloads, and the truth to compare with.
+//! The simulated cluster: gateways, connections, workloads and the expected state.
 
 use crate::rng::Rng;
 use causeway_model::{
@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 const PROBE: Duration = Duration::from_millis(500);
-/// How long a broken connection stays unnoticed.
+/// Time to detect a broken connection.
 const NOTICE: Duration = Duration::from_millis(1000);
 
-/// How the network treats messages between gateways.
+/// Network conditions between gateways.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Net {
     pub(crate) loss_percent: u64,
@@ -31,7 +31,7 @@ enum Action {
     Attach(WorkloadId, NodeId),
 }
 
-/// A gateway process and what was learned from its events alone.
+/// A gateway process and the state reconstructed from its events alone.
 struct Gateway {
     core: PresenceTracker,
     known: BTreeSet<WorkloadId>,
@@ -114,7 +114,7 @@ impl World {
         self.gateways.values().flatten().map(|gateway| gateway.core.counters())
     }
 
-    /// How often the process at `node` told `event`.
+    /// How many times the process at `node` emitted `event`.
     pub(crate) fn saw(&self, node: NodeId, event: &PresenceEvent) -> usize {
         self.gateways[&node].as_ref().unwrap().events.iter().filter(|&seen| seen == event).count()
     }
@@ -191,7 +191,7 @@ impl World {
 
     pub(crate) fn heal(&mut self, a: NodeId, b: NodeId) {
         if self.cuts.remove(&pair(a, b)) {
-            // a connection is only made anew once the old one is known to be broken
+            // A connection is only re-established after the old one is detected as broken.
             self.agenda.retain(
                 |_, action| !matches!(action, Action::PeerDown(x, y) if pair(*x, *y) == pair(a, b)),
             );
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// Everything is connected and running, every workload is attached somewhere.
+    /// Heals all partitions, restarts all dead gateways and reattaches orphaned workloads.
     pub(crate) fn end_disturbance(&mut self) {
         self.cuts.clone().into_iter().for_each(|(a, b)| self.heal(a, b));
         (1..=self.size()).for_each(|node| self.restart(NodeId(node)));
@@ -232,7 +232,8 @@ impl World {
         }
     }
 
-    /// Every workload whose gateways all died attaches to a live one, between two times from now.
+    /// Schedules each workload whose gateways all died to attach to a live one, after a delay
+    /// between `earliest` and `latest`.
     pub(crate) fn reattach_orphans(&mut self, earliest: Duration, latest: Duration) {
         let orphans: Vec<_> =
             self.workloads.iter().filter(|(_, w)| w.homes.is_empty()).map(|(&id, _)| id).collect();
@@ -245,7 +246,7 @@ impl World {
         }
     }
 
-    /// Silently.
+    /// Kills a workload without deregistering it.
     pub(crate) fn die(&mut self, id: WorkloadId) {
         self.workloads.remove(&id);
     }
@@ -276,7 +277,7 @@ impl World {
         }
     }
 
-    /// Attaches to another gateway first, then leaves one without a word.
+    /// Attaches to another gateway, then detaches from an old one without deregistering.
     pub(crate) fn relocate(&mut self, id: WorkloadId) {
         let live = self.live();
         let to = *self.rng.pick(&live).unwrap();
@@ -329,7 +330,8 @@ impl World {
         match action {
             Action::Deliver { from, to, message } if !self.cuts.contains(&pair(from, to)) => {
                 self.delivered += 1;
-                // refused only where the receiver does not know of the connection yet
+                // A message is refused only if the receiver has not seen the connection come up
+                // yet.
                 self.with(to, |core, now| {
                     let result = core.handle_message(now, from, message);
                     assert!(
@@ -387,9 +389,9 @@ impl World {
         }
     }
 
-    // truth
+    // checks
 
-    /// Every live gateway says exactly what is true, and its events alone told the same.
+    /// Asserts that the view and the events of every live gateway match the expected state.
     pub(crate) fn check_settled(&self) {
         for (node, gateway) in &self.gateways {
             let Some(gateway) = gateway else { continue };

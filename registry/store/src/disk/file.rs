@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_database_behind_a_symbolic_link_is_neither_opened_nor_made() {
+    fn a_database_behind_a_symlink_is_neither_opened_nor_created() {
         let dir = tempfile::tempdir().unwrap();
         let (other, path) = (dir.path().join("other"), path_in(dir.path()));
         std::os::unix::fs::symlink(&other, &path).unwrap();

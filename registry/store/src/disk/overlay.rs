@@ -149,7 +149,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_as_the_file_would_be_and_the_file_stays(
+        fn the_overlay_acts_like_a_file_and_leaves_the_original_unchanged(
             before in prop::collection::vec(any::<u8>(), 0..12_000), steps in steps()
         ) {
             let dir = tempfile::tempdir().unwrap();

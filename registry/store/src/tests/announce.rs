@@ -7,7 +7,7 @@ use causeway_model::NodeId;
 use std::sync::Arc;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_waits_until_every_member_knows_it() {
+async fn a_command_is_refused_until_every_member_supports_it() {
     let (dirs, mesh) =
         ([tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()], Arc::new(Mesh::default()));
     let known_to_all = later_command().body.number() - 1;

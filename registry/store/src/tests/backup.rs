@@ -63,7 +63,7 @@ async fn a_restore_continues_after_every_issued_revision() {
         (RegistryRole::Leader, vec![NodeId(7)], vec![])
     );
 
-    // it is a registry like any other: it grows, and comes back
+    // The restored registry works normally: it adds members and survives a restart.
     let second = tempfile::tempdir().unwrap();
     let two = mesh.open(second.path(), 2).await;
     registry.add_learner(NodeId(2)).await.unwrap();
@@ -111,7 +111,7 @@ async fn every_damage_is_reported() {
             let reason = reason(&changed);
             let expected: &[&str] = match at {
                 0..16 => &["not-a-backup"],
-                // a length that says more looks like a file that is cut off
+                // A length that is too large looks like a truncated file.
                 18..22 => &["truncated", "damaged"],
                 _ => &["damaged"],
             };

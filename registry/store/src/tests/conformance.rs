@@ -1,4 +1,4 @@
-//! openraft's own suite for stores.
+//! openraft's storage conformance suite.
 
 use crate::disk::RegistryDisk;
 use crate::log::LogStore;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 const DIR: &str = "CAUSEWAY_STORE_CRASH_DIR";
 
-/// Not a test of its own: the process that is killed. It prints each change that was acknowledged.
+/// The body of the child process that is killed, not a test. It prints each acknowledged change.
 #[tokio::test]
 #[ignore = "run by acknowledged_writes_survive_a_kill, as a process of its own"]
 async fn writer() {
@@ -54,7 +54,7 @@ async fn acknowledged_writes_survive_a_kill() {
         let mesh = Arc::new(Mesh::default());
         let registry = mesh.open(dir.path(), 1).await;
         let found = port(&registry).unwrap();
-        // the change that was being made when it was killed may have been made
+        // The write in flight at the kill may have been committed.
         assert!((acknowledged..=acknowledged + 1).contains(&found), "{found} after {acknowledged}");
         mesh.stop(1).await;
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempDir;
 
-/// A database with a few changes, closed.
+/// A closed database with a few changes.
 pub(super) async fn written() -> (TempDir, PathBuf) {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let config = StoreConfig {
@@ -60,12 +60,12 @@ async fn rows(disk: &Arc<RegistryDisk>) -> Rows {
     read.await.unwrap()
 }
 
-/// Opens what `bytes` make of the file: it is refused by name, or holds exactly what was
-/// acknowledged. True when refused.
+/// Writes `bytes` as the database and opens it. It must be refused with its path, or hold exactly
+/// the acknowledged rows. Returns true if it was refused.
 async fn refused_or_whole(dir: &Path, bytes: &[u8], whole: &Rows, what: &str) -> bool {
     let path = dir.join("registry.redb");
     std::fs::write(&path, bytes).unwrap();
-    // whoever examines the file first is told the same, and leaves it as it is
+    // `examine` must report the same fault and leave the file unchanged.
     let report = examine(dir);
     assert!(std::fs::read(&path).unwrap() == bytes, "{what}: it was changed");
     match RegistryDisk::open(dir, NodeId(1)).await {
@@ -84,7 +84,7 @@ async fn refused_or_whole(dir: &Path, bytes: &[u8], whole: &Rows, what: &str) ->
     }
 }
 
-/// The same file, opened and closed once more as each check does it, and its rows.
+/// The file's bytes and rows after one more open and close, which each check also does.
 async fn settled(dir: &Path, path: &Path) -> (Vec<u8>, Rows) {
     let disk = RegistryDisk::open(dir, NodeId(1)).await.unwrap();
     let whole = rows(&disk).await;
@@ -93,10 +93,10 @@ async fn settled(dir: &Path, path: &Path) -> (Vec<u8>, Rows) {
 }
 
 #[tokio::test]
-async fn a_changed_bit_is_refused_or_harmless_wherever_it_is() {
+async fn any_bit_flip_is_refused_or_harmless() {
     let (dir, path) = written().await;
     let (bytes, whole) = settled(dir.path(), &path).await;
-    // not in memory that was never written: the file is mostly that
+    // Skip pages that were never written, which make up most of the file.
     let used = |at: &usize| bytes[at / 4096 * 4096..].iter().take(4096).any(|byte| *byte != 0);
     let (mut refused, mut checked) = (0, 0);
     for at in (0..bytes.len()).step_by(3 * 64).filter(used) {
@@ -112,7 +112,7 @@ async fn a_changed_bit_is_refused_or_harmless_wherever_it_is() {
 }
 
 #[tokio::test]
-async fn a_file_that_was_cut_off_is_refused_or_whole() {
+async fn a_truncated_file_is_refused_or_intact() {
     let (dir, path) = written().await;
     let (bytes, whole) = settled(dir.path(), &path).await;
     let pages = (0..bytes.len()).step_by(1024);
@@ -126,7 +126,7 @@ async fn a_file_that_was_cut_off_is_refused_or_whole() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_database_is_refused() {
+async fn a_file_that_is_not_a_database_is_refused() {
     let (dir, path) = written().await;
     for bytes in [&b""[..], &b"not a database"[..], &[0; 8192][..]] {
         std::fs::write(&path, bytes).unwrap();
@@ -136,7 +136,7 @@ async fn a_file_that_is_no_database_is_refused() {
     }
 }
 
-/// Changes a row behind the store's back, pages and their checksums being right.
+/// Edits the database directly, bypassing the store. Page checksums stay valid.
 pub(super) fn with_database(path: &Path, change: impl FnOnce(&redb::WriteTransaction)) {
     let database = Database::open(path).unwrap();
     let transaction = database.begin_write().unwrap();
@@ -198,7 +198,7 @@ async fn a_later_release_is_not_reported_as_damage() {
 }
 
 #[tokio::test]
-async fn a_record_in_another_ones_place_is_refused() {
+async fn a_record_under_the_wrong_key_is_refused() {
     let (dir, path) = written().await;
     with_database(&path, |transaction| {
         let owner = DatabaseOwner { node: NodeId(1), disk: DiskId(1) };
@@ -214,7 +214,7 @@ async fn a_record_in_another_ones_place_is_refused() {
 }
 
 #[tokio::test]
-async fn an_unfinished_birth_is_forgotten() {
+async fn a_partially_created_database_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("registry.redb.new"), b"half").unwrap();
     let disk = RegistryDisk::open(dir.path(), NodeId(1)).await.unwrap();

@@ -16,7 +16,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The faults as what and cause.
+/// The faults as `(what, cause)` pairs.
 fn faults(report: &DatabaseReport) -> Vec<(String, String)> {
     let parts = |fault: &StoreError| match fault {
         StoreError::Corrupt { path, what, cause } => {
@@ -32,13 +32,13 @@ fn fault(what: &str, cause: &str) -> (String, String) {
     (what.to_owned(), cause.to_owned())
 }
 
-/// What a start ends with.
+/// The error that startup fails with.
 async fn refusal(dir: &Path) -> StoreError {
     RegistryDisk::open(dir, NodeId(1)).await.unwrap_err()
 }
 
 #[tokio::test]
-async fn a_sound_database_is_described_and_left_as_it_is() {
+async fn a_healthy_database_is_described_and_left_unchanged() {
     let (dir, path) = written().await;
     let before = std::fs::read(&path).unwrap();
     let report = examine(dir.path());
@@ -53,7 +53,7 @@ async fn a_sound_database_is_described_and_left_as_it_is() {
     assert_eq!(report.vote, Some((1, NodeId(1))));
     assert_eq!((report.voters.as_slice(), report.changing_voters), (&[NodeId(1)][..], false));
 
-    // what a start serves from it
+    // Compare with what a started registry serves.
     let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
     assert!(
@@ -90,7 +90,7 @@ async fn the_replayed_log_matches_the_state_machine() {
     assert_eq!((report.revision, report.faults), (catalog.revision(), vec![]));
     assert!(report.snapshot.unwrap() < report.revision, "some of it was replayed");
     assert_eq!(replayed.as_ref(), Some(&*catalog));
-    // the mark of what is committed is written late, and the only voter needs none
+    // The commit marker is written lazily, and a sole voter does not need it.
     with_database(&dir.path().join("registry.redb"), |transaction| {
         transaction.open_table(STATE).unwrap().remove(RecordKind::Committed.name()).unwrap();
     });
@@ -116,14 +116,14 @@ async fn an_inspection_does_not_block_a_gateway_start() {
     let (dir, path) = written().await;
     let mut opened = None;
     let looked = crate::disk::inspect(&path, |_, _| {
-        // at the first entry: in the middle of the look
+        // Runs at the first entry, in the middle of the inspection.
         opened.get_or_insert_with(|| {
             redb::Database::open(&path).map(drop).map_err(|error| error.to_string())
         });
         None
     });
     assert_eq!(opened, Some(Ok(())));
-    // and what it may have read half of is not called damage
+    // A possibly torn read is not reported as corruption.
     assert_eq!(looked.map(drop).unwrap_err().reason(), "locked");
     assert_eq!(examine(dir.path()).faults, []);
 }
@@ -158,7 +158,7 @@ async fn every_damaged_record_is_reported_as_at_startup() {
         said.to_string().ends_with(said.advice()) && said.advice().contains("restore a backup"),
         "{said}"
     );
-    // the rest is told all the same
+    // The rest of the report is still filled in.
     assert_eq!((report.node, report.entries > 0), (Some(NodeId(1)), true));
 }
 
@@ -238,7 +238,7 @@ async fn a_snapshot_of_another_log_is_reported() {
         assert!(
             decode_record::<Catalog>(RecordKind::Snapshot, &right).unwrap().revision().0 <= covered
         );
-        // a whole catalog, whose audit knows of other commands
+        // A valid catalog whose audit log lists different commands.
         let mut foreign: Catalog = decode_record(RecordKind::Snapshot, &other).unwrap();
         for revision in [1, covered] {
             drop(foreign.apply(Revision(revision), &init()));
@@ -252,9 +252,9 @@ async fn a_snapshot_of_another_log_is_reported() {
     assert!(!report.faults.is_empty() && faults(&report).iter().all(named), "{:?}", report.faults);
 }
 
-/// They are not in the audit, by which a snapshot is compared with its log.
+/// VIP allocations are not in the audit log, which is used to compare a snapshot with the Raft log.
 #[tokio::test]
-async fn virtual_addresses_are_kept_and_no_damage() {
+async fn vips_are_kept_and_not_reported_as_corruption() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let config = StoreConfig {
         snapshot_every: 8,

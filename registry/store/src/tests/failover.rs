@@ -1,4 +1,4 @@
-//! What happens to a write loop when nodes die, links break and members fall behind.
+//! Continuous writes while nodes die, links break and members fall behind.
 
 use super::mesh::{Cut, SOON, port, set_port, until};
 use super::voting::Voters;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// A loop of writes through one node: each is another number.
+/// A write loop through one node. Each write sets a different number.
 struct Writer {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU16>,
@@ -19,7 +19,7 @@ struct Writer {
 
 #[derive(Debug)]
 struct Written {
-    /// What was acknowledged, with its revision.
+    /// The acknowledged numbers and their revisions.
     acknowledged: Vec<(u16, Revision)>,
     failed: usize,
     /// The longest time between two acknowledgements.
@@ -63,7 +63,8 @@ impl Writer {
     }
 }
 
-/// Everything that was acknowledged is in the audit of `registry`, as far as that goes back.
+/// Asserts that every acknowledged write is in the audit log of `registry`, as far back as that log
+/// goes.
 fn assert_kept(written: &Written, registry: &Registry) {
     let catalog = registry.catalog();
     let audited: Vec<Revision> = catalog.audit().map(|entry| entry.revision).collect();
@@ -97,7 +98,7 @@ async fn a_leader_is_killed_under_a_write_loop() {
         written.failed
     );
     assert!(elected < Duration::from_secs(2) && written.gap < Duration::from_secs(2));
-    // the leader had one write of the loop at most
+    // At most one write was in flight at the leader.
     assert!(written.failed <= 1, "{written:?}");
     let end = group.node(4).current().await.unwrap().revision();
     group.reopen(1).await;
@@ -110,7 +111,7 @@ async fn a_leader_is_killed_under_a_write_loop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_that_come_and_go_hold_nothing_up() {
+async fn follower_restarts_do_not_block_writes() {
     let mut group = Voters::new(3).await;
     let writer = Writer::start(group.node(1));
     for node in [2, 3, 2] {
@@ -135,7 +136,7 @@ async fn followers_that_come_and_go_hold_nothing_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_cannot_send_is_replaced() {
     let group = Voters::new(4).await;
-    // it hears the others, and they do not hear it
+    // The leader can receive but not send.
     for other in [2, 3, 4] {
         group.mesh.cut_one_way(1, other, true);
     }
@@ -153,7 +154,7 @@ async fn a_leader_that_cannot_send_is_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_cannot_receive_acknowledges_nothing() {
     let group = Voters::new(3).await;
-    // it is heard, and hears no answer: it cannot count a majority
+    // The leader can send but gets no responses, so it cannot reach a majority.
     for other in [2, 3] {
         group.mesh.cut_one_way(other, 1, true);
     }
@@ -190,7 +191,7 @@ async fn one_broken_link_between_voters_is_survived() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_away_for_long_gets_a_snapshot() {
+async fn a_member_far_behind_gets_a_snapshot() {
     let group = Voters::new(4).await;
     for slow in [4, 3] {
         group.mesh.cut(slow, Cut::Swallowed);
@@ -205,7 +206,7 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot() {
         group.mesh.heal(slow);
         let end = group.node(1).current().await.unwrap().revision();
         group.node(slow).wait_applied(end, SOON).await.unwrap();
-        // a voter that was cut off may come back with a newer term, and depose the leader
+        // A partitioned voter may return with a newer term and depose the leader.
         let mut seen = group.mesh.seen.lock().unwrap().clone().into_iter();
         assert!(seen.any(|(_, method)| method == RegistryMethod::Snapshot), "node {slow}");
         assert_kept(&written, group.node(slow));

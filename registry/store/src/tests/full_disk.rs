@@ -1,4 +1,4 @@
-//! A disk that fails while it is used.
+//! Disk failures at run time.
 
 use super::mesh::{Mesh, init, port, set_port, until};
 use crate::disk::RegistryDisk;
@@ -54,7 +54,7 @@ impl StorageBackend for Filling {
 }
 
 #[tokio::test]
-async fn a_full_disk_ends_the_part_that_the_node_takes_and_is_reported() {
+async fn a_full_disk_stops_the_node_and_is_reported() {
     let full = Arc::new(AtomicBool::new(false));
     let backend = Filling { inner: InMemoryBackend::new(), full: full.clone() };
     let disk = RegistryDisk::on_backend(PathBuf::from("/state/registry.redb"), backend, NodeId(1));
@@ -73,7 +73,7 @@ async fn a_full_disk_ends_the_part_that_the_node_takes_and_is_reported() {
     assert_eq!(registry.failure().borrow().as_ref().unwrap().reason(), "disk");
     until("it is shown", || registry.status().role == RegistryRole::Stopped).await;
     assert_eq!(port(&registry), Some(2), "the last catalog stays readable");
-    // space alone does not bring it back: it may have forgotten what it acknowledged
+    // Free space alone does not recover the node: it may have lost writes that it acknowledged.
     full.store(false, Ordering::Relaxed);
     assert_eq!(registry.propose(set_port(4)).await.unwrap_err().reason(), "registry-failed");
     let refused =

@@ -16,7 +16,7 @@ struct Group {
 }
 
 impl Group {
-    /// Node 1 votes; 2 and 3 learn.
+    /// Node 1 is the voter. Nodes 2 and 3 are learners.
     async fn new() -> Self {
         let mesh = Arc::new(Mesh::default());
         let dirs: Vec<TempDir> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
@@ -52,7 +52,7 @@ impl Group {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn learners_follow_and_pass_changes_on() {
+async fn learners_replicate_and_forward_proposals() {
     let group = Group::new().await;
     let [one, two, three] = &group.nodes[..] else { panic!("three nodes") };
     let done = one.propose(set_port(2)).await.unwrap();
@@ -78,15 +78,14 @@ async fn learners_follow_and_pass_changes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_voter_changes_are_refused_soon_and_reads_go_on() {
+async fn without_the_voter_writes_fail_fast_and_reads_continue() {
     for how in [Cut::Refused, Cut::Swallowed] {
         let group = Group::new().await;
         let two = &group.nodes[1];
         let done = two.propose(set_port(2)).await.unwrap();
         group.all_at(done.revision).await;
         group.mesh.cut(1, how);
-        // a leader that was heard a moment ago gets the benefit of the doubt: then the outcome of a
-        // call is unknown
+        // A recently seen leader is still tried, and the outcome of that call would be unknown.
         until("the leader is silent", || !two.leader_seen_recently(NodeId(1))).await;
         let asked = Instant::now();
         let error = two.propose(set_port(3)).await.unwrap_err();
@@ -119,7 +118,7 @@ async fn a_voter_that_is_restarted_leads_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_comes_back_from_its_disk_even_without_its_leader() {
+async fn a_learner_restarts_from_disk_without_a_leader() {
     let mut group = Group::new().await;
     let done = group.nodes[0].propose(set_port(2)).await.unwrap();
     group.all_at(done.revision).await;
@@ -135,7 +134,7 @@ async fn a_learner_comes_back_from_its_disk_even_without_its_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_that_lost_its_disk_is_filled_again() {
+async fn a_learner_that_lost_its_disk_is_resynced() {
     let mut group = Group::new().await;
     let done = group.nodes[0].propose(set_port(2)).await.unwrap();
     group.all_at(done.revision).await;
@@ -149,7 +148,7 @@ async fn a_learner_that_lost_its_disk_is_filled_again() {
     group.stop().await;
 }
 
-/// Makes changes until there is a snapshot that holds `revision`.
+/// Proposes changes until a snapshot covers `revision`.
 async fn until_snapshot(registry: &Registry, revision: Revision) {
     for number in 1000..2000 {
         if registry.status().snapshot >= revision {
@@ -161,7 +160,7 @@ async fn until_snapshot(registry: &Registry, revision: Revision) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_newcomer_gets_a_snapshot_in_chunks_once_the_log_is_compacted() {
+async fn a_new_member_gets_a_chunked_snapshot_after_compaction() {
     let mesh = Arc::new(Mesh::default());
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let config = |node: u64, dir: &TempDir| StoreConfig {
@@ -193,7 +192,7 @@ async fn a_newcomer_gets_a_snapshot_in_chunks_once_the_log_is_compacted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_backlog_travels_in_calls_of_bounded_size() {
+async fn a_long_backlog_is_sent_in_calls_of_bounded_size() {
     let group = Group::new().await;
     group.mesh.cut(2, Cut::Refused);
     for _ in 0..8 {

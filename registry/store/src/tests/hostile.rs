@@ -1,4 +1,4 @@
-//! Calls that no honest member of this release makes.
+//! Calls that a well-behaved member of this release never makes.
 
 use super::mesh::{Mesh, init, set_port};
 use crate::format::{EntryId, LogEntry, StoredVote};
@@ -59,7 +59,7 @@ async fn refusal(registry: &Registry, from: u64, method: RegistryMethod, body: V
 }
 
 #[tokio::test]
-async fn what_does_not_belong_together_is_refused() {
+async fn inconsistent_calls_are_refused() {
     let (_dir, mesh, registry) = node().await;
     let vote = encode(&RaftVoteRequest { disk: None, ballot: ballot(2), last: None }).unwrap();
     assert_eq!(refusal(&registry, 3, RegistryMethod::Vote, vote).await, "wrong-speaker");
@@ -104,7 +104,7 @@ async fn what_does_not_belong_together_is_refused() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_is_none_does_not_end_the_node() {
+async fn an_invalid_snapshot_does_not_stop_the_node() {
     let (_dir, mesh, registry) = node().await;
     let meta = SnapshotMeta {
         last_log_id: Some(LogId::new(CommittedLeaderId::new(9, 2), 500)),
@@ -158,7 +158,7 @@ async fn a_replaced_leader_is_ignored() {
     assert!(!registry.leader_seen_recently(NodeId(2)));
     assert_eq!(registry.status().leader, Some(NodeId(1)));
 
-    // one of a newer term is heard, by each of its words
+    // A leader with a newer term counts as seen after a snapshot chunk or an append.
     let newer = StoredVote { term: own.term + 1, ..ballot(2) };
     let taken =
         decode::<SnapshotChunkReply>(&call(RegistryMethod::Snapshot, chunk(newer, false)).await)
@@ -177,7 +177,7 @@ async fn a_replaced_leader_is_ignored() {
 }
 
 #[test]
-fn noise_is_refused() {
+fn random_bytes_are_refused() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (_dir, mesh, registry) = runtime.block_on(node());
     proptest!(|(method in prop::sample::select(&METHODS[..]), noise: Vec<u8>, versioned: bool)| {
@@ -185,7 +185,8 @@ fn noise_is_refused() {
         if versioned {
             body.insert(0, 1);
         }
-        // an empty read index is the one call that is right by chance, and node 2 does not lead
+        // An empty read index request is the only call that random bytes can form, and node 2 is
+        // not the leader.
         if !(method == RegistryMethod::ReadIndex && body == [1]) {
             prop_assert!(runtime.block_on(registry.handle_call(NodeId(2), method, body)).is_err());
         }

@@ -1,4 +1,4 @@
-//! Registries of one process that call each other, and commands for them.
+//! An in-process network of registries, and sample commands.
 
 use crate::message::SNAPSHOT_CHUNK;
 use crate::{
@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long anything may take that must happen.
+/// Timeout for anything that must happen.
 pub(super) const SOON: Duration = Duration::from_secs(20);
 
 /// How a link is broken.
@@ -25,7 +25,7 @@ pub(super) const SOON: Duration = Duration::from_secs(20);
 pub(super) enum Cut {
     /// Calls fail at once.
     Refused,
-    /// Calls are swallowed.
+    /// Calls time out.
     Swallowed,
 }
 
@@ -34,13 +34,13 @@ pub(super) enum Cut {
 pub(super) struct Mesh {
     nodes: Mutex<HashMap<NodeId, Registry>>,
     cut: Mutex<HashMap<NodeId, Cut>>,
-    /// From whom to whom nothing gets through.
+    /// The `(from, to)` pairs whose messages are dropped.
     one_way: Mutex<HashSet<(NodeId, NodeId)>>,
-    /// Which methods were called, by whom.
+    /// The methods that each node has called.
     pub(super) seen: Mutex<HashSet<(NodeId, RegistryMethod)>>,
 }
 
-/// One node's way into the network.
+/// One node's transport.
 struct Port {
     from: NodeId,
     mesh: Arc<Mesh>,
@@ -100,7 +100,7 @@ impl Mesh {
         self.cut.lock().unwrap().insert(NodeId(node), how);
     }
 
-    /// Swallows what `from` says to `to`, or no longer.
+    /// Starts or stops dropping messages from `from` to `to`.
     pub(super) fn cut_one_way(&self, from: u64, to: u64, cut: bool) {
         let mut one_way = self.one_way.lock().unwrap();
         match cut {
@@ -109,14 +109,14 @@ impl Mesh {
         };
     }
 
-    /// Ends a node at once: nothing that it says or is told any more arrives. Its directory can be
-    /// opened again, after [`Mesh::heal`].
+    /// Stops a node abruptly and drops all messages to and from it. Its directory can be reopened
+    /// after [`Mesh::heal`].
     pub(super) async fn kill(&self, node: u64) {
         self.cut(node, Cut::Swallowed);
         self.stop(node).await;
     }
 
-    /// Puts it back.
+    /// Reconnects a node to the network.
     pub(super) fn heal(&self, node: u64) {
         self.cut.lock().unwrap().remove(&NodeId(node));
     }
@@ -142,7 +142,7 @@ impl Mesh {
         registry.shutdown().await.unwrap();
     }
 
-    /// A port for a registry that nobody calls.
+    /// A transport for a registry that receives no calls.
     pub(super) fn port(self: &Arc<Self>, node: u64) -> Arc<dyn RaftTransport> {
         Arc::new(Port { from: NodeId(node), mesh: self.clone() })
     }
@@ -162,7 +162,7 @@ pub(super) fn admit(node: u64, role: GatewayRole) -> Command {
     command(AddGateway { facts: GatewayFacts { node: NodeId(node), role, ..gateway(1) } })
 }
 
-/// The first command that not every release knows.
+/// The first command that not every release supports.
 pub(super) fn later_command() -> Command {
     command(DrainGateway { node: NodeId(1), draining: false, ready: BTreeSet::new() })
 }
@@ -181,7 +181,7 @@ fn command(body: impl Into<CommandBody>) -> Command {
     Command { at: 1_700_000_000, by: "test".into(), body: body.into() }
 }
 
-/// The first command.
+/// The command that initializes the cluster.
 pub(super) fn init() -> Command {
     command(InitCluster {
         facts: ClusterFacts {
@@ -198,12 +198,12 @@ pub(super) fn init() -> Command {
     })
 }
 
-/// A change that can be made again and again: [`port`] reads it back.
+/// A repeatable change. [`port`] reads it back.
 pub(super) fn set_port(port: u16) -> Command {
     command(UpdateGateway { facts: gateway(port) })
 }
 
-/// A large command that the catalog refuses, and the log keeps.
+/// A large command that enters the log but is refused by the catalog.
 pub(super) fn refused_command(size: usize) -> Command {
     let mut command = init();
     if let CommandBody::InitCluster(init) = &mut command.body {
@@ -212,7 +212,7 @@ pub(super) fn refused_command(size: usize) -> Command {
     command
 }
 
-/// Makes the catalog larger than a chunk of a snapshot, by its audit.
+/// Grows the audit log until the catalog is larger than one snapshot chunk.
 pub(super) async fn fill(registry: &Registry) {
     let ports: Vec<ServicePort> =
         (1001..=1064).map(|number: u16| number.to_string().parse().unwrap()).collect();
@@ -233,7 +233,7 @@ pub(super) async fn fill(registry: &Registry) {
     assert!(size > SNAPSHOT_CHUNK, "{size}");
 }
 
-/// What [`set_port`] set last.
+/// The last value set by [`set_port`].
 pub(super) fn port(registry: &Registry) -> Option<u16> {
     Some(registry.catalog().gateway(NodeId(1))?.cluster_addrs.first()?.port())
 }

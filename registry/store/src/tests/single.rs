@@ -1,4 +1,4 @@
-//! One node alone.
+//! A single-node registry.
 
 use super::mesh::{Mesh, SOON, init, port, refused_command, set_port};
 use crate::{InitError, ProposeError, Registry, RegistryRole, StoreConfig, StoreError};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 #[tokio::test]
-async fn everything_is_there_after_a_restart() {
+async fn state_survives_a_restart() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let registry = mesh.open(dir.path(), 1).await;
     assert!(!registry.is_initialised());
@@ -91,7 +91,7 @@ async fn a_command_that_is_too_large_never_enters_the_log() {
 }
 
 #[tokio::test]
-async fn a_log_that_was_compacted_comes_back_from_its_snapshot() {
+async fn a_compacted_log_is_restored_from_its_snapshot() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let config = StoreConfig {
         snapshot_every: 10,
@@ -113,7 +113,7 @@ async fn a_log_that_was_compacted_comes_back_from_its_snapshot() {
 }
 
 #[tokio::test]
-async fn an_initialisation_that_was_cut_short_is_completed() {
+async fn an_interrupted_initialization_is_completed() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let registry = mesh.open(dir.path(), 1).await;
     registry.form_group_of_one().await;
@@ -148,7 +148,7 @@ async fn the_file_is_private_and_bound_to_its_node() {
 }
 
 #[tokio::test]
-async fn a_registry_that_is_dropped_without_a_shutdown_lets_go_of_its_file() {
+async fn dropping_a_registry_without_shutdown_releases_its_file() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let open = || Registry::open(StoreConfig::new(dir.path(), NodeId(1)), mesh.port(1));
     let registry = open().await.unwrap();
@@ -169,7 +169,7 @@ async fn a_registry_that_is_dropped_without_a_shutdown_lets_go_of_its_file() {
 }
 
 #[tokio::test]
-async fn senseless_settings_and_missing_directories_are_refused() {
+async fn invalid_settings_and_missing_directories_are_refused() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
     let any = mesh.open_with(StoreConfig::new(dir.path(), NodeId::ANY)).await.err().unwrap();
     assert_eq!(any.reason(), "config");

@@ -13,7 +13,7 @@ pub(super) fn ids(nodes: &[u64]) -> BTreeSet<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
 }
 
-/// Some nodes, of which the first three vote; node 1 leads.
+/// A group whose first three nodes are voters. Node 1 is the leader.
 pub(super) struct Voters {
     pub(super) mesh: Arc<Mesh>,
     pub(super) dirs: Vec<TempDir>,
@@ -65,7 +65,7 @@ impl Voters {
         until("all have everything", all).await;
     }
 
-    /// The one that leads among `nodes`, once all of them agree.
+    /// Waits until `nodes` agree on a leader among them, and returns it.
     pub(super) async fn leader(&self, nodes: &[u64]) -> u64 {
         let leader = || {
             let seen: BTreeSet<Option<NodeId>> =
@@ -92,7 +92,7 @@ async fn learners_become_voters_and_back() {
     let (one, four) = (group.node(1), group.node(4));
     let chosen = choose_voters(&one.voters(), &one.candidates()).unwrap();
     assert_eq!(chosen, ids(&[1, 2, 3, 4, 5]));
-    // asked of a learner
+    // The request goes to a learner.
     four.set_voters(chosen.clone()).await.unwrap();
     assert_eq!(one.voters(), chosen);
     assert_eq!(choose_voters(&one.voters(), &one.candidates()), None);
@@ -145,7 +145,7 @@ async fn a_member_that_could_block_the_group_is_not_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lead_changes_hands_within_a_second() {
+async fn leadership_transfers_within_a_second() {
     let group = Voters::new(4).await;
     let mut leader = 1;
     for round in 2..5 {
@@ -156,7 +156,7 @@ async fn the_lead_changes_hands_within_a_second() {
         println!("handed over from {leader} to {next} in {took:?}");
         assert!(next != leader && took < Duration::from_secs(1), "{took:?}");
         assert_eq!(group.node(leader).status().role, RegistryRole::Follower);
-        // a change that comes while it happens waits
+        // A proposal made during the transfer waits for it.
         let writer = group.node(4).clone();
         let write = tokio::spawn(async move { writer.propose(set_port(round)).await });
         group.node(next).transfer_leadership().await.unwrap();
@@ -164,7 +164,7 @@ async fn the_lead_changes_hands_within_a_second() {
         leader = group.leader(&[1, 2, 3, 4]).await;
         assert_ne!(leader, next);
     }
-    // one that does not lead has nothing to hand over
+    // On a node that is not the leader, the transfer does nothing.
     group.node(4).transfer_leadership().await.unwrap();
     assert_eq!(group.leader(&[1, 2, 3, 4]).await, leader);
     group.stop(&[1, 2, 3, 4]).await;
@@ -180,25 +180,25 @@ async fn there_is_no_handover_without_a_second_process() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn voters_are_removed_alive_dead_and_leading() {
+async fn live_dead_and_leading_voters_can_be_removed() {
     let group = Voters::new(5).await;
-    // a dead one: the learner that has everything takes its place
+    // Removing a dead voter promotes the up-to-date learner.
     group.mesh.kill(2).await;
     group.node(5).remove_member(NodeId(2)).await.unwrap();
     assert_eq!(group.node(1).voters(), ids(&[1, 3, 4]));
-    // the leader: somebody else leads, and its place is taken
+    // Removing the leader transfers leadership and promotes a replacement.
     group.node(1).remove_member(NodeId(1)).await.unwrap();
     let leader = group.leader(&[3, 4, 5]).await;
     assert_eq!(group.node(leader).voters(), ids(&[3, 4, 5]));
     let status = group.node(leader).status();
     assert_eq!((status.voters.len(), status.learners), (3, vec![]));
     group.node(4).remove_member(NodeId(1)).await.unwrap();
-    // nobody is left to take the place: the leader alone
+    // With no replacement left, the leader becomes the only voter.
     let gone = [3, 4, 5].into_iter().find(|&node| node != leader).unwrap();
     group.node(leader).remove_member(NodeId(gone)).await.unwrap();
     assert_eq!(group.node(leader).voters(), ids(&[leader]));
     let done = group.node(leader).propose(set_port(9)).await.unwrap();
-    // it hands over to the learner
+    // Removing the only voter hands leadership to the learner.
     group.node(leader).remove_member(NodeId(leader)).await.unwrap();
     let last = [3, 4, 5].into_iter().find(|&node| node != leader && node != gone).unwrap();
     until("the last one leads", || group.node(last).status().role == RegistryRole::Leader).await;
@@ -211,7 +211,7 @@ async fn voters_are_removed_alive_dead_and_leading() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_lost_its_disk_takes_no_part_until_it_is_added_again() {
+async fn a_voter_that_lost_its_disk_is_excluded_until_added_again() {
     let mut group = Voters::new(3).await;
     group.mesh.kill(3).await;
     let done = group.node(1).propose(set_port(2)).await.unwrap();
@@ -223,7 +223,7 @@ async fn a_voter_that_lost_its_disk_takes_no_part_until_it_is_added_again() {
     group.node(1).propose(set_port(3)).await.unwrap();
     assert_eq!(group.node(3).revision(), Revision(0), "it was not filled");
 
-    // with its help nobody is elected
+    // Its vote does not count toward an election.
     group.mesh.kill(1).await;
     until("its leader is silent", || !group.node(2).leader_seen_recently(NodeId(1))).await;
     let error = group.node(2).propose(set_port(4)).await.unwrap_err();
@@ -250,14 +250,14 @@ async fn a_voter_that_lost_its_disk_takes_no_part_until_it_is_added_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_lost_its_vote_may_lose_its_disk() {
+async fn a_demoted_voter_rejoins_after_losing_its_disk() {
     let mut group = Voters::new(4).await;
     group.node(1).set_voters(ids(&[1, 2, 4])).await.unwrap();
     group.mesh.kill(3).await;
     std::fs::remove_file(group.dirs[2].path().join("registry.redb")).unwrap();
     group.reopen(3).await;
     let done = group.node(1).propose(set_port(2)).await.unwrap();
-    // it asks to join, as a gateway does that starts
+    // It requests to join, as a gateway does at startup.
     group.node(3).add_learner(NodeId(3)).await.unwrap_err();
     group.node(1).add_learner(NodeId(3)).await.unwrap();
     group.node(3).wait_applied(done.revision, SOON).await.unwrap();

@@ -93,7 +93,7 @@ fn a_stopping_voter_steps_down_when_the_quorum_needs_it() {
         "two of three suffice, and it comes back"
     );
     assert_eq!(voters_after_shutdown(&three, NodeId(4), &all(1..=4)), None, "it has no vote");
-    // gateway 3 is away: the next one that stops would take the majority with it
+    // Gateway 3 is down, so stopping another voter would lose the majority.
     let away = [fine(1), fine(2), dead(3, 4)];
     assert_eq!(voters_after_shutdown(&three, NodeId(2), &away), Some(nodes(&[1])));
     let back = [fine(1), fine(2), dead(3, 4), fine(4)];
@@ -117,7 +117,7 @@ fn a_stopping_voter_steps_down_when_the_quorum_needs_it() {
 }
 
 #[test]
-fn a_dead_one_is_replaced_before_one_that_drains() {
+fn a_dead_voter_is_replaced_before_a_draining_one() {
     let group = [fine(1), draining(2), dead(3, 60), fine(4)];
     assert_eq!(choose_voters(&nodes(&[1, 2, 3]), &group), Some(nodes(&[1, 2, 4])));
 }
@@ -141,7 +141,7 @@ fn an_even_group_becomes_odd() {
 }
 
 #[test]
-fn zones_are_shared_out() {
+fn voters_are_spread_across_zones() {
     let at = |node: u64, zone: &str| VoterCandidate { zone: zone.into(), ..fine(node) };
     let group = [at(1, "a"), at(2, "a"), at(3, "a"), at(4, "b"), at(5, "c")];
     assert_eq!(choose_voters(&nodes(&[1]), &group[..4]), Some(nodes(&[1, 2, 4])));
@@ -151,7 +151,7 @@ fn zones_are_shared_out() {
 }
 
 #[test]
-fn a_removal_is_made_up_for_or_shrinks_to_the_leader() {
+fn a_removed_voter_is_replaced_or_the_group_shrinks() {
     let three = nodes(&[1, 2, 3]);
     let out = |gone, leader, candidates: &[VoterCandidate]| {
         voters_after_removal(&three, NodeId(gone), NodeId(leader), candidates)
@@ -216,17 +216,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4096))]
 
     #[test]
-    fn the_rules_hold((current, candidates) in group()) {
+    fn voter_selection_keeps_its_invariants((current, candidates) in group()) {
         let Some(next) = choose_voters(&current, &candidates) else { return Ok(()) };
         prop_assert!(!next.is_empty());
         prop_assert!(next != current);
         prop_assert!(next.len() % 2 == 1, "{next:?}");
         prop_assert!(next.len() <= 5 || next.len() < current.len());
-        // who is new may vote
+        // Every new voter is eligible.
         for node in next.difference(&current) {
             prop_assert!(find(&candidates, *node).is_some_and(VoterCandidate::is_eligible));
         }
-        // a majority of those that live stays, unless a lone one hands over
+        // A majority of the live voters stays, unless the only live voter hands over.
         let lives = |node: &&NodeId| find(&candidates, **node).is_some_and(|one| one.alive);
         let living = current.iter().filter(lives).count();
         let dropped = current.difference(&next).filter(lives).count();
@@ -235,13 +235,13 @@ proptest! {
                 living == 1 && !next.is_disjoint(&nodes(&[1,2,3,4,5,6,7,8,9]))
             )
         );
-        // who lives and should stay does, unless there were too many
+        // Live voters that may keep their vote do, unless there were too many.
         let stays = |node: &&NodeId| find(&candidates, **node).is_some_and(
             |one| one.alive && one.may_keep_vote()
         );
         let lost = current.difference(&next).filter(stays).count();
         prop_assert!(lost == 0 || current.len() % 2 == 0 || current.len() > 5);
-        // three do not become one
+        // A group of three or more never shrinks below three.
         prop_assert!(current.len() < 3 || next.len() >= 3);
     }
 
@@ -255,7 +255,7 @@ proptest! {
         let (living, going) = (
             current.iter().filter(alive).count(), current.iter().filter(go).count()
         );
-        // one step does, unless a majority is to go or the group is of no regular size
+        // One step is enough, unless a majority must leave or the group size is not 1, 3 or 5.
         if matches!(current.len(), 1 | 3 | 5) && going <= living / 2 {
             prop_assert_eq!(choose_voters(&first, &candidates), None, "after {:?}", first);
         }

@@ -1,11 +1,11 @@
-//! The commands of a catalog's life, each at least once, in an order in which most are carried out.
+//! Sample commands. Each appears at least once, in an order in which most of them succeed.
 
 use crate::values::*;
 use causeway_catalog::*;
 use causeway_model::*;
 use std::sync::Arc;
 
-/// Commands with the names of their files.
+/// The commands and their golden file names.
 pub(crate) fn all() -> Vec<(&'static str, Command)> {
     let parts = [
         cluster(),
@@ -49,7 +49,7 @@ fn cluster() -> Vec<Named> {
         ("init-cluster", init.into()),
         ("add-gateway", AddGateway { facts: gateway(2, GatewayRole::Forwarder) }.into()),
         ("update-gateway", UpdateGateway { facts: moved }.into()),
-        // refused: there is no such gateway
+        // Refused: the gateway does not exist.
         (
             "remove-gateway",
             RemoveGateway { node: NodeId(u64::MAX), revoked_until: 1_700_086_400 }.into(),
@@ -197,7 +197,7 @@ fn trust() -> Vec<Named> {
     ]
 }
 
-/// Changes of what still is what it was; of the exports they are refused.
+/// Conditional changes. The ones for exports are refused.
 fn guarded() -> Vec<Named> {
     let guarded = |name, was, change: ResourceChange| (name, ChangeIf { was, change }.into());
     let intent = LinkPrecondition {
@@ -225,12 +225,12 @@ fn guarded() -> Vec<Named> {
 }
 
 fn vips() -> Vec<Named> {
-    // there is no link to the last one's cluster
+    // The cluster of the last name is not linked.
     let names = ["payments.shop", "payments.shop@phx", "web.shop@nrt"].map(parsed).into();
     vec![("allocate-vips", AllocateVips { names }.into())]
 }
 
-/// What would leave nothing to take back if it came earlier.
+/// Removals. They come late so that there is something to remove.
 fn endings() -> Vec<Named> {
     vec![
         ("unexport", Unexport { service: parsed("web.shop"), from: None }.into()),
@@ -239,7 +239,7 @@ fn endings() -> Vec<Named> {
     ]
 }
 
-/// One policy stays.
+/// Access policy commands. One policy remains.
 fn access() -> Vec<Named> {
     let policy =
         |text: &str| -> Arc<AccessPolicy> { Arc::new(serde_json::from_str(text).unwrap()) };
@@ -282,7 +282,7 @@ fn access() -> Vec<Named> {
     ]
 }
 
-/// What came after the catalog of the sample was written, which stays as it is.
+/// Commands added after the sample catalog was written. That catalog must not change.
 pub(crate) fn later() -> Vec<(&'static str, Command)> {
     let written = r#"{
         "service": "payments.shop",
@@ -334,7 +334,7 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
     named.map(|(name, body)| (name, Command { at: 1_700_000_000, by: "ops".into(), body })).into()
 }
 
-/// The same for attestors of clouds.
+/// Like `later`, for cloud attestors.
 pub(crate) fn cloud() -> (&'static str, Command) {
     let text = r#"{
         "aws": { "certificates": "-----BEGIN CERTIFICATE-----", "maxAge": "1h" },
@@ -345,7 +345,7 @@ pub(crate) fn cloud() -> (&'static str, Command) {
     ("set-attestor-of-a-cloud", Command { at: 1_700_000_000, by: "ops".into(), body })
 }
 
-/// The same for routes.
+/// Like `later`, for routes with per-client rate limits.
 pub(crate) fn client_limit() -> (&'static str, Command) {
     let text = r#"{
         "parentRefs": [{ "name": "payments.shop" }],
@@ -356,7 +356,7 @@ pub(crate) fn client_limit() -> (&'static str, Command) {
     ("set-route-that-limits-clients", Command { at: 1_700_000_000, by: "ops".into(), body })
 }
 
-/// One route stays.
+/// Route commands. One route remains.
 fn routes() -> Vec<Named> {
     let route = |text: &str| -> Arc<Route> { Arc::new(Route::from_json(text).unwrap()) };
     let canary = route(
@@ -394,7 +394,8 @@ fn routes() -> Vec<Named> {
     ]
 }
 
-/// One attestor stays, and a workload that it vouches for may serve what it said.
+/// Attestor commands. One attestor remains, and a workload it admits may serve the services it
+/// allows.
 fn attestors() -> Vec<Named> {
     let attestor = |text: &str| -> Arc<Attestor> { Arc::new(serde_json::from_str(text).unwrap()) };
     let one = attestor(

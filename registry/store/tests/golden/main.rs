@@ -1,9 +1,9 @@
-//! Golden files: an example of everything of the registry that is stored or sent, as each release
-//! wrote it: the commands in the log, a whole catalog, and what gateways tell each other of
-//! liveness. The crates that own these know no encoding; here they meet the codec. Records and
-//! their checksums are in `format`.
+//! Golden files for everything the registry stores or sends, as each release wrote it: log
+//! commands, a whole catalog and presence messages. The crates that define these types have no
+//! encoding, so they are tested with the codec here. Records and their checksums are tested in
+//! `format`.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p causeway-store --test golden` rewrites the files of the present
+//! `UPDATE_GOLDEN=1 cargo test -p causeway-store --test golden` rewrites the files of the current
 //! version.
 
 #![allow(
@@ -30,10 +30,10 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// The files, rewritten at most once however many tests look at them.
+/// Rewrites the files at most once, however many tests use them.
 static UPDATED: LazyLock<()> = LazyLock::new(|| drop(golden()));
 
-/// `value` in the store's encoding, which must read back as it was.
+/// A sample of `value` in the store's encoding. It must decode to the same value.
 fn stored<T>(name: String, value: T) -> Sample
 where
     T: Serialize + DeserializeOwned + PartialEq + Debug + 'static,
@@ -49,8 +49,8 @@ where
     )
 }
 
-/// A whole catalog. That of an earlier release need only read back: the words of its audit may be
-/// others.
+/// A sample of a whole catalog. One from an earlier release only has to round-trip, because its
+/// audit texts may differ.
 fn snapshot(name: &str, catalog: &Catalog) -> Sample {
     let zeros = Catalog::missing_fields(catalog.layout()).unwrap();
     let written = move |catalog: &Catalog| {
@@ -71,7 +71,7 @@ fn snapshot(name: &str, catalog: &Catalog) -> Sample {
     })
 }
 
-/// A catalog that saw every command, with some of them refused.
+/// A catalog with every command applied, some of them refused.
 fn catalog() -> Catalog {
     let mut catalog = Catalog::new();
     for (revision, (_, command)) in (1..).zip(commands::all()) {
@@ -80,7 +80,7 @@ fn catalog() -> Catalog {
     catalog
 }
 
-/// A catalog with what came later.
+/// A catalog with a named gateway, which the main sample predates.
 fn named() -> Catalog {
     let mut catalog = Catalog::new();
     let all = commands::all();
@@ -101,7 +101,7 @@ fn samples() -> Vec<Sample> {
         .collect();
     samples.push(snapshot("catalog", &catalog()));
     samples.push(snapshot("catalog-with-a-named-gateway", &named()));
-    // what the audit keeps of a refusal begins with its place in this list
+    // The audit log stores a refusal starting with its index in this list.
     let refusals: Vec<String> = CommandRefusal::REASONS.iter().map(ToString::to_string).collect();
     samples.push(Sample::list("refusals", &refusals));
     samples
@@ -134,7 +134,7 @@ fn every_command_has_a_sample() {
 }
 
 #[test]
-fn the_catalog_of_the_sample_has_something_of_everything() {
+fn the_sample_catalog_has_every_kind_of_resource() {
     let catalog = catalog();
     assert!(catalog.cluster().is_some());
     assert!(catalog.services().count() > 0 && catalog.exports().count() > 0);
@@ -166,8 +166,7 @@ fn a_stored_catalog_goes_on_where_it_was() {
     }
 }
 
-/// Policies were stored before a claim could be inside of another, and before issuers published
-/// their keys.
+/// Some stored policies predate nested claims and published issuer keys.
 #[test]
 fn stored_policies_round_trip_and_are_readable_without_uri_support() {
     let claim: ClaimName = from_slice_unlimited(&to_vec_unlimited(&"a]").unwrap()).unwrap();

@@ -9,7 +9,7 @@ use causeway_presence::{
 use causeway_wire::codec;
 use std::sync::Arc;
 
-/// Each message, with the name of its file.
+/// Each message and its golden file name.
 pub(crate) fn all() -> Vec<(&'static str, PresenceMessage)> {
     let incarnation = Incarnation(1_700_000_000_000_000);
     let digest = TableDigest { count: 300, hash: u64::MAX };
@@ -36,7 +36,7 @@ pub(crate) fn all() -> Vec<(&'static str, PresenceMessage)> {
     messages.into_iter().map(|message| (name(&message), message)).collect()
 }
 
-/// A new variant does not compile here: give it a name, and an example above.
+/// The match is exhaustive on purpose: a new variant needs a name here and a sample above.
 fn name(message: &PresenceMessage) -> &'static str {
     match message {
         PresenceMessage::Hello { .. } => "hello",

@@ -17,7 +17,7 @@ fn run(world: &mut World, time: Duration) {
 }
 
 #[test]
-fn a_failing_endpoint_is_out_within_a_second_and_comes_back() {
+fn a_failing_endpoint_is_ejected_within_a_second_and_returns() {
     for behavior in [Behavior::Refuses, Behavior::Breaks, Behavior::Hangs] {
         for seed in 0..SEEDS {
             let mut world = World::new(seed, BalancerSettings::default(), ten());
@@ -27,12 +27,12 @@ fn a_failing_endpoint_is_out_within_a_second_and_comes_back() {
             run(&mut world, ms(11_000));
             let all = world.log.iter().filter(|served| served.at > failed + ms(1000));
             let to_it = all.filter(|served| served.by == 7).count();
-            // one trial for each ejection, of which one half a second and one a second long began
-            // within the first second
+            // One trial per ejection. The 0.5 s and 1 s ejections both began within the first
+            // second.
             assert!(to_it <= 5, "seed {seed}, {behavior:?}: {to_it} trials");
             assert!(to_it >= 1, "seed {seed}, {behavior:?}: it is never tried again");
             world.servers.get_mut(&7).unwrap().behavior = Behavior::Healthy;
-            // the longest ejection that can be under way
+            // Outlast the longest ejection that can be in progress.
             run(&mut world, ms(22_000));
             let from = world.elapsed();
             run(&mut world, ms(5000));
@@ -55,7 +55,8 @@ fn a_failing_endpoint_causes_no_failed_connection() {
         while world.elapsed() < ms(10_000) {
             lost += u32::from(!world.connect());
         }
-        // three attempts meet the three that fail before any is known
+        // One connection may spend its three attempts on the three failing endpoints before any is
+        // ejected.
         assert!(lost <= 1, "seed {seed}: {lost}");
     }
 }
@@ -70,7 +71,7 @@ fn not_more_than_half_are_ejected() {
         }
         let counts = world.counts(ms(10_000));
         let (well, failing): (Vec<_>, Vec<_>) = counts.iter().partition(|(key, _)| **key >= 8);
-        // three of the five that are in fail
+        // Three of the five endpoints that are not ejected are failing.
         let failing: usize = failing.into_iter().map(|(_, count)| count).sum();
         let well: usize = well.into_iter().map(|(_, count)| count).sum();
         assert!(well > 0 && failing > well / 10, "seed {seed}: {counts:?}");
@@ -78,7 +79,7 @@ fn not_more_than_half_are_ejected() {
 }
 
 #[test]
-fn the_last_is_never_ejected() {
+fn the_last_endpoint_is_never_ejected() {
     for count in 1..=3 {
         for seed in 0..SEEDS {
             let mut world = World::new(
@@ -101,7 +102,7 @@ fn the_last_is_never_ejected() {
 }
 
 #[test]
-fn one_alone_is_ejected_if_another_tier_can_stand_in() {
+fn the_only_endpoint_of_a_tier_is_ejected_if_another_tier_exists() {
     for seed in 0..SEEDS {
         let servers = [Server::new(ZONE, ms(1)), Server::new(REMOTE, ms(40))];
         let mut world = World::new(seed, BalancerSettings::default(), servers);

@@ -1,5 +1,5 @@
-//! The balancer in virtual time: endpoints with latencies and failures, clients, and what each got.
-//! Every seed that fails is printed.
+//! Simulates the balancer in virtual time against endpoints with latencies and failures. A failing
+//! test prints its seed.
 
 mod ejection;
 mod spill;

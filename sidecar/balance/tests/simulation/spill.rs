@@ -9,7 +9,7 @@ fn world(seed: u64, settings: BalancerSettings, tiers: &[(LocalityTier, usize)])
     World::new(seed, settings, servers)
 }
 
-/// The part of connections after `from` that went to `tier`.
+/// The fraction of connections after `from` that went to `tier`.
 fn part(world: &World, tier: LocalityTier, from: Duration) -> f64 {
     let all = world.log.iter().filter(|served| served.at > from);
     let (count, there) = all
@@ -25,7 +25,7 @@ fn run(world: &mut World, time: Duration) {
 }
 
 #[test]
-fn the_nearest_has_all_while_it_is_well_enough() {
+fn the_nearest_tier_gets_all_load_while_healthy_enough() {
     for seed in 0..SEEDS {
         let mut world = world(seed, BalancerSettings::default(), &[(ZONE, 10), (REMOTE, 10)]);
         run(&mut world, ms(2000));
@@ -36,7 +36,7 @@ fn the_nearest_has_all_while_it_is_well_enough() {
 }
 
 #[test]
-fn the_part_that_is_missing_spills_over() {
+fn load_spills_over_in_proportion_to_missing_capacity() {
     for (gone, expected) in [(4, 6.0 / 7.0), (6, 4.0 / 7.0), (9, 1.0 / 7.0), (10, 0.0)] {
         for seed in 0..SEEDS {
             let mut world = world(
@@ -56,7 +56,7 @@ fn the_part_that_is_missing_spills_over() {
 }
 
 #[test]
-fn a_region_that_is_cut_off_is_left_at_once_and_comes_back_without_a_herd() {
+fn an_unreachable_region_fails_over_at_once_and_back_gradually() {
     const CLIENTS: u64 = 50;
     for seed in 0..SEEDS / 10 {
         let mut returned = Vec::new();
@@ -92,7 +92,7 @@ fn a_region_that_is_cut_off_is_left_at_once_and_comes_back_without_a_herd() {
                 here.fold((0u32, 0u32), |(all, near), (_, is)| (all + 1, near + u32::from(*is)));
             f64::from(near) / f64::from(all.max(1))
         };
-        // a share of 2 % each 100 ms, and what chance adds
+        // The share grows by 2% every 100 ms, plus random noise.
         let steps: Vec<f64> = (0..100).map(share).collect();
         let greatest = steps.windows(2).map(|two| two[1] - two[0]).fold(steps[0], f64::max);
         assert!(greatest < 0.12, "seed {seed}: {greatest} in {steps:?}");
@@ -100,7 +100,7 @@ fn a_region_that_is_cut_off_is_left_at_once_and_comes_back_without_a_herd() {
 }
 
 #[test]
-fn a_false_alarm_moves_nothing_for_long() {
+fn load_returns_at_once_after_a_brief_outage() {
     for seed in 0..SEEDS {
         let mut world = world(seed, BalancerSettings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
         run(&mut world, ms(1000));
@@ -114,7 +114,7 @@ fn a_false_alarm_moves_nothing_for_long() {
 }
 
 #[test]
-fn when_all_clusters_are_silent_the_nearest_is_tried() {
+fn when_all_clusters_are_unreachable_the_nearest_is_tried() {
     let mut world = world(1, BalancerSettings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
     world.servers.values_mut().for_each(|server| server.reachable = false);
     run(&mut world, ms(500));
@@ -122,12 +122,12 @@ fn when_all_clusters_are_silent_the_nearest_is_tried() {
 }
 
 #[test]
-fn when_nobody_is_healthy_the_nearest_is_tried_all_the_same() {
+fn when_no_endpoint_is_healthy_the_nearest_is_tried() {
     let mut world = world(1, BalancerSettings::default(), &[(ZONE, 5), (REMOTE, 5)]);
     world.servers.values_mut().for_each(|server| server.healthy = false);
     run(&mut world, ms(500));
     assert!(world.log.iter().all(|served| served.tier == ZONE));
-    // the only healthy one gets all
+    // The only healthy endpoint gets all connections.
     world.servers.get_mut(&7).unwrap().healthy = true;
     let from = world.elapsed() + ms(1);
     run(&mut world, ms(500));
@@ -147,8 +147,8 @@ fn a_saturated_tier_shares_with_the_next() {
     let settings = BalancerSettings { spill_in_flight: Some(10), ..BalancerSettings::default() };
     for seed in 0..SEEDS / 4 {
         let mut world = world(seed, settings, &[(ZONE, 5), (REMOTE, 5)]);
-        // twice what the zone may have: 200 a second that stay half a second are 100, and it may
-        // have 50
+        // Twice the zone's limit of 50: 200 connections per second, each held for 0.5 s, make 100
+        // in flight.
         while world.elapsed() < ms(30_000) {
             world.hold(ms(500));
             world.wait(ms(5));
@@ -157,7 +157,7 @@ fn a_saturated_tier_shares_with_the_next() {
         assert!((0.35..=0.65).contains(&near), "seed {seed}: {near}");
         let held: Vec<u32> = (0..5).map(|key| world.balancer.in_flight(key)).collect();
         assert!(held.iter().sum::<u32>() <= 75, "seed {seed}: {held:?}");
-        // and takes all again when there is less
+        // The zone gets all connections again when the load drops.
         while world.elapsed() < ms(60_000) {
             world.hold(ms(50));
             world.wait(ms(5));
@@ -167,7 +167,7 @@ fn a_saturated_tier_shares_with_the_next() {
 }
 
 #[test]
-fn paths_that_are_measured_anew_move_nothing() {
+fn small_path_class_changes_move_no_load() {
     let mut world = world(3, BalancerSettings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
     run(&mut world, ms(1000));
     for path in [8, 9, 10, 9, 8] {
@@ -180,7 +180,7 @@ fn paths_that_are_measured_anew_move_nothing() {
 }
 
 #[test]
-fn one_client_returns_by_small_steps() {
+fn one_client_fails_back_in_small_steps() {
     let load = |tier, available| TierLoad { tier, total: 10.0, available, in_flight: 0.0 };
     for seed in 0..SEEDS {
         let mut random = Random::new(seed);

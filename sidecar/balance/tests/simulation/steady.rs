@@ -15,7 +15,7 @@ fn ratio(world: &World) -> f64 {
 }
 
 #[test]
-fn ten_equal_endpoints_get_equal_parts_of_a_sequence() {
+fn equal_endpoints_share_sequential_connections_evenly() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed, BalancerSettings::default(), ten(ms(1)));
         for _ in 0..10_000 {
@@ -26,7 +26,7 @@ fn ten_equal_endpoints_get_equal_parts_of_a_sequence() {
 }
 
 #[test]
-fn equal_endpoints_far_away_get_equal_parts_too() {
+fn equal_distant_endpoints_share_connections_evenly() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed, BalancerSettings::default(), ten(ms(80)));
         for _ in 0..2000 {
@@ -37,7 +37,7 @@ fn equal_endpoints_far_away_get_equal_parts_too() {
 }
 
 #[test]
-fn connections_that_stay_are_spread_as_well() {
+fn long_lived_connections_are_spread_evenly() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed, BalancerSettings::default(), ten(ms(5)));
         for _ in 0..3000 {
@@ -53,7 +53,7 @@ fn connections_that_stay_are_spread_as_well() {
 }
 
 #[test]
-fn an_endpoint_that_is_ten_times_slower_gets_less_than_a_twentieth_within_five_seconds() {
+fn a_10x_slower_endpoint_gets_under_5_percent_within_5_seconds() {
     for (fast, slow) in [(1, 10), (5, 50), (50, 500)] {
         for seed in 0..SEEDS {
             let mut world = World::new(seed, BalancerSettings::default(), ten(ms(fast)));
@@ -68,12 +68,12 @@ fn an_endpoint_that_is_ten_times_slower_gets_less_than_a_twentieth_within_five_s
             let counts = world.counts(from);
             let all: usize = counts.values().sum();
             assert!(counts[&3] * 20 < all, "seed {seed}: {counts:?}");
-            // it comes back when it is well again
+            // It gets traffic again after it recovers.
             world.servers.get_mut(&3).unwrap().latency = ms(fast);
             let from = world.elapsed() + ms(20_000);
             while world.elapsed() < from + ms(3000) {
                 world.connect();
-                // most of the time nobody calls
+                // The client is idle most of the time.
                 world.wait(ms(10));
             }
             let counts = world.counts(from);
@@ -84,12 +84,12 @@ fn an_endpoint_that_is_ten_times_slower_gets_less_than_a_twentieth_within_five_s
 }
 
 #[test]
-fn a_slow_one_gets_little_of_a_load_of_many_at_once() {
+fn a_slow_endpoint_gets_little_of_a_concurrent_load() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed, BalancerSettings::default(), ten(ms(5)));
         world.servers.get_mut(&3).unwrap().latency = ms(50);
         while world.elapsed() < ms(10_000) {
-            // 400 a second, each as long as its endpoint takes
+            // 400 connections per second, each lasting as long as its endpoint's latency.
             let slow = world.hold(ms(0));
             assert!(slow);
             world.wait(Duration::from_micros(2500));
@@ -101,7 +101,7 @@ fn a_slow_one_gets_little_of_a_load_of_many_at_once() {
 }
 
 #[test]
-fn a_weight_is_a_share() {
+fn load_is_proportional_to_weight() {
     for held in [None, Some(ms(300))] {
         for seed in 0..SEEDS {
             let mut servers = ten(ms(5));
@@ -126,7 +126,7 @@ fn a_weight_is_a_share() {
 }
 
 #[test]
-fn two_endpoints_of_any_weights_share_by_them() {
+fn two_endpoints_share_load_by_any_weights() {
     for seed in 0..SEEDS {
         let mut random = Random::new(seed);
         let weights = [0, 1].map(|_| 1 + u16::try_from(random.below(10)).unwrap());

@@ -19,7 +19,7 @@ pub(crate) struct Random(u64);
 impl Random {
     pub(crate) fn new(seed: u64) -> Self {
         let mut one = Self(seed);
-        // the streams of neighbours must not be one another's, shifted
+        // Scramble the seed so that adjacent seeds do not give shifted copies of one stream.
         one.0 = one.next();
         one
     }
@@ -32,7 +32,7 @@ impl Random {
         x ^ (x >> 31)
     }
 
-    /// From 0 to 1, without 1.
+    /// A number in `[0, 1)`.
     #[expect(clippy::cast_precision_loss, reason = "53 bits are kept")]
     pub(crate) fn unit(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1u64 << 53) as f64
@@ -47,15 +47,15 @@ impl Random {
     }
 }
 
-/// How a connection to an endpoint goes.
+/// How an endpoint handles a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Behavior {
     Healthy,
-    /// Its application refuses.
+    /// The application refuses the connection.
     Refuses,
-    /// It takes a connection and resets it.
+    /// It accepts the connection and resets it.
     Breaks,
-    /// It does not answer within a second.
+    /// It does not respond within a second.
     Hangs,
 }
 
@@ -63,7 +63,7 @@ pub(crate) enum Behavior {
 pub(crate) struct Server {
     pub(crate) tier: LocalityTier,
     pub(crate) weight: u16,
-    /// How long it takes on average.
+    /// Mean latency.
     pub(crate) latency: Duration,
     pub(crate) behavior: Behavior,
     pub(crate) healthy: bool,
@@ -90,7 +90,7 @@ impl Server {
     }
 }
 
-/// What one connection met.
+/// The record of one connection attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Served {
     pub(crate) by: u32,
@@ -139,7 +139,7 @@ impl World {
         self.now = until;
     }
 
-    /// Ends what is over at `until`.
+    /// Closes the connections that end by `until`.
     fn close(&mut self, until: Instant) {
         self.open.sort_by_key(|(at, _)| *at);
         while self.open.first().is_some_and(|(at, _)| *at <= until) {
@@ -166,13 +166,13 @@ impl World {
         self.balancer.choose(&self.candidates(tried), self.now, random)
     }
 
-    /// One connection that ends before the next begins, with three attempts. Returns whether it was
-    /// served.
+    /// Makes one connection, with up to three attempts, and waits for it to end. Returns whether it
+    /// was served.
     pub(crate) fn connect(&mut self) -> bool {
         self.attempts(None)
     }
 
-    /// One connection that stays open for `held`, while the time stands still.
+    /// Opens one connection that stays open for `held`, without advancing the clock.
     pub(crate) fn hold(&mut self, held: Duration) -> bool {
         self.attempts(Some(held))
     }
@@ -191,8 +191,8 @@ impl World {
         false
     }
 
-    /// A latency with a tail: half of it is fixed, the rest is exponential, and one in a hundred
-    /// waits for something else.
+    /// A long-tailed latency: half fixed and half exponential, with an extra stall in 1% of
+    /// samples.
     fn latency(&mut self, mean: Duration) -> Duration {
         let tail = -(1.0 - self.random.unit()).ln();
         let stall = if self.random.unit() < 0.01 { ms(40) } else { Duration::ZERO };
@@ -228,7 +228,7 @@ impl World {
         true
     }
 
-    /// How many connections each server got from `from` on.
+    /// How many connections each server got since `from`.
     pub(crate) fn counts(&self, from: Duration) -> BTreeMap<u32, usize> {
         let mut counts: BTreeMap<u32, usize> = self.servers.keys().map(|key| (*key, 0)).collect();
         for served in self.log.iter().filter(|served| served.at >= from) {

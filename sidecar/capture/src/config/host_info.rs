@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_in_the_third_field() {
+    fn ids_are_read_from_the_third_field() {
         let passwd =
             "root:x:0:0:root:/root:/bin/sh\ncauseway:x:991:990::/:/sbin/nologin\nbad:x:y:\nshort";
         assert_eq!(find_id(passwd, "root"), Some(0));
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_gateway_is_that_of_the_route_to_everywhere() {
+    fn the_default_gateway_comes_from_the_default_route() {
         let head =
             "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\tWindow\tIRTT\n";
         let number = |ip: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(ip));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_to_everywhere_may_be_of_ipv6() {
+    fn the_ipv6_default_gateway_is_found() {
         let none = "0".repeat(32);
         let route = |network: &str, length: &str, gateway: &str| {
             format!(
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn root_is_everywhere() {
+    fn root_is_resolved_on_the_local_host() {
         assert_eq!((LocalHost.uid("root"), LocalHost.gid("root")), (Some(0), Some(0)));
         assert_eq!(LocalHost.uid("nobody-has-this-name"), None);
     }

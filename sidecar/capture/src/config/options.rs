@@ -348,7 +348,7 @@ impl CaptureFlagParser<'_> {
 mod tests {
     use super::*;
 
-    /// A host with a few names.
+    /// A fake host with a few users.
     struct Host {
         users: &'static [(&'static str, u32)],
         ipv6: bool,
@@ -406,7 +406,7 @@ mod tests {
         assert_eq!((redirect.outbound_port, redirect.dns_port), (15001, 15053));
         assert!(redirect.include_ports.is_empty() && redirect.include.is_empty());
         assert_eq!(redirect.inbound, InboundMode::Pass);
-        // a host without IPv6 is not asked to route it
+        // IPv6 is not configured on a host that lacks it.
         let options = CaptureOptions { uid: strings(&["7"]), ..CaptureOptions::default() };
         assert!(!options.build(CaptureMode::Redirect, &BARE).unwrap().ipv6);
     }
@@ -468,7 +468,7 @@ mod tests {
 
     #[test]
     fn a_sidecar_that_would_capture_itself_is_refused() {
-        // the user of gateways is nobody whom a sidecar runs as
+        // The gateway's user is not a fallback for the sidecar's.
         let gateway = Host { users: &[("causeway", 991)], ipv6: false };
         for host in [BARE, gateway] {
             let errors = CaptureOptions::default().build(CaptureMode::Redirect, &host).unwrap_err();
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn health_checks_may_come_from_a_gateway_of_ipv6() {
+    fn health_checks_may_come_from_an_ipv6_gateway() {
         let options = CaptureOptions {
             uid: strings(&["1337"]),
             inbound: Some(InboundMode::Refuse),
@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn resolv_conf_and_its_address_belong_together() {
+    fn resolv_conf_and_dns_address_require_each_other() {
         let options = |path: Option<&str>, dns: Option<&str>| CaptureOptions {
             resolv_conf: path.map(PathBuf::from),
             dns: dns.map(str::to_owned),

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_belongs_to_the_namespace_that_has_remembered_it() {
+    fn a_file_belongs_to_the_namespace_that_recorded_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = Path::new("/etc/resolv.conf");
         let records = dir.path().join("records");

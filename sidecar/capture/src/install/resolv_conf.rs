@@ -188,7 +188,7 @@ mod tests {
             let servers: Vec<_> =
                 text.lines().filter(|line| line.starts_with("nameserver")).collect();
             assert_eq!(servers, [format!("nameserver {dns}")]);
-            // as causeway-dns reads it
+            // causeway-dns parses this format.
             assert!(
                 text.contains("\n# before: nameserver 10.0.0.2\n# before: nameserver 10.0.0.3\n"),
                 "{text}"
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_boot_a_changed_file_is_known_again() {
+    fn a_changed_file_is_recognized_after_a_reboot() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("resolv.conf");
         fs::write(&path, ORIGINAL).unwrap();
@@ -225,7 +225,7 @@ mod tests {
         let conf = conf(&path, "127.0.0.1");
         install(&conf, &mut record(dir.path())).unwrap();
         fs::remove_file(dir.path().join("record")).unwrap();
-        // as `cleanup` finds it, and as `init` does
+        // Both `cleanup` and `init` must find it.
         assert_eq!(changed(&record(dir.path()), &path).unwrap(), std::slice::from_ref(&path));
         let mut record = record(dir.path());
         install(&conf, &mut record).unwrap();
@@ -257,13 +257,13 @@ mod tests {
         assert!(!is_installed(&conf).unwrap());
         assert!(!restore(&path).unwrap());
         assert_eq!(fs::read_to_string(&path).unwrap(), "nameserver 10.9.9.9\n");
-        // and it is what is kept the next time
+        // The next install backs up the changed file.
         install(&conf, &mut record(dir.path())).unwrap();
         assert_eq!(fs::read_to_string(backup_path(&path)).unwrap(), "nameserver 10.9.9.9\n");
     }
 
     #[test]
-    fn a_file_that_is_not_there_is_named() {
+    fn a_missing_file_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("resolv.conf");
         let error = install(&conf(&path, "127.0.0.1"), &mut record(dir.path())).unwrap_err();

@@ -136,13 +136,13 @@ mod tests {
     }
 
     #[test]
-    fn a_program_gets_its_input_and_gives_its_answer() {
+    fn a_program_gets_its_input_and_its_output_is_captured() {
         let output = run(&line("cat"), Some("hello")).unwrap();
         assert!(output.ok && output.stdout == "hello", "{output:?}");
         let failed = run(&line("cat /nowhere/at/all"), None).unwrap();
         let error = failed.or_failed(&line("cat /nowhere/at/all")).unwrap_err();
         assert!(error.to_string().starts_with("`cat /nowhere/at/all` failed: "), "{error}");
-        // one that does not read: the pipe breaks, or not, and neither is an error
+        // A program that ignores its input may break the pipe, which is not an error.
         assert!(run(&line("true"), Some(&"x".repeat(1 << 20))).unwrap().ok);
     }
 

@@ -1,4 +1,5 @@
-//! Plans against golden files: `UPDATE_GOLDEN=1 cargo test -p causeway-capture` rewrites them.
+//! Compares plans with golden files. `UPDATE_GOLDEN=1 cargo test -p causeway-capture` rewrites
+//! them.
 
 use super::*;
 use crate::config::{InboundMode, IpNetworks, PortRanges, RedirectConfig};
@@ -33,7 +34,7 @@ fn ports(text: &str) -> PortRanges {
     text.split(',').map(|range| PortRanges::parse_range(range).unwrap()).collect()
 }
 
-/// Every rule that there can be.
+/// A configuration that produces every possible rule.
 fn everything() -> RedirectConfig {
     RedirectConfig {
         uids: vec![991, 992],
@@ -104,7 +105,7 @@ fn the_removal_plan_covers_every_installation() {
 }
 
 #[test]
-fn rules_are_found_again_by_comments_that_fit() {
+fn rule_comments_are_unique_and_within_the_length_limit() {
     let plan = CapturePlan::new(&config(CaptureMethod::Redirect(Box::new(everything()))));
     let mut marks = plan.rule_comments.clone();
     marks.sort_unstable();
@@ -127,8 +128,8 @@ fn rules_are_found_again_by_comments_that_fit() {
 }
 
 proptest! {
-    /// Whatever is excluded: the sidecar's own traffic is let go first, and virtual addresses are
-    /// captured before anything is.
+    /// For any exclusions, the sidecar's own traffic is exempted first, and VIPs are captured
+    /// before exclusions apply.
     #[test]
     fn the_order_of_rules_holds(
         uids in prop::collection::vec(any::<u32>(), 1..4),
@@ -148,8 +149,8 @@ proptest! {
         prop_assert!(at("TCP to 240.0.0.0/8").unwrap() < at("ports excluded").unwrap());
         prop_assert_eq!(at("DNS over udp").is_some(), port != 53);
         prop_assert!(at("DNS over udp").is_none_or(|dns| dns < at("this host").unwrap()));
-        // a resolver in an excluded network is asked through the sidecar, too, but not by excluded
-        // users
+        // Queries to a resolver in an excluded network are captured too, except those from excluded
+        // users.
         prop_assert!(
             at("DNS over tcp").is_none_or(|dns| dns < at("ipv4 networks excluded").unwrap())
         );

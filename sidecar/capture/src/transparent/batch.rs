@@ -247,12 +247,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_to_an_end(
+        fn parsing_arbitrary_bytes_terminates(
             control in prop::collection::vec(any::<u8>(), 0..CONTROL_LEN), small in 0usize..80
         ) {
             let _ = destination(&control);
             let _ = address(&control);
-            // a length that fits is the interesting case
+            // Also try a plausible length, which gets further into the parser.
             let mut control = control;
             let word = size_of::<usize>();
             if control.len() >= word {

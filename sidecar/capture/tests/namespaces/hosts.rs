@@ -7,7 +7,8 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// What each has to be before it is used: `HOST` and `PEER` stand for the names.
+/// The `ip` commands that set up the namespaces. `HOST` and `PEER` are placeholders for their
+/// names.
 const SETUP: &str = "\
 -n HOST link set lo up
 -n PEER link set lo up
@@ -26,7 +27,7 @@ const SETUP: &str = "\
 -n PEER route add 240.0.0.0/8 via 10.77.0.1
 -n PEER -6 route add fd9c:43a6:77c1::/48 via fd77::1";
 
-/// The namespaces of one test. The thread that made them is in `host` until this is dropped.
+/// The namespaces of one test. The creating thread stays in `host` until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Hosts {
     home: OwnedFd,
@@ -74,12 +75,12 @@ impl Drop for Hosts {
     }
 }
 
-/// Whether a program is there.
+/// Whether `tool` is installed.
 pub(crate) fn has(tool: &str) -> bool {
     Command::new(tool).arg("-V").output().is_ok()
 }
 
-/// What a program that must succeed prints.
+/// Runs a command that must succeed and returns its standard output.
 #[track_caller]
 pub(crate) fn said(line: &str) -> String {
     let mut words = line.split_whitespace();

@@ -17,10 +17,10 @@ fn options(inbound: InboundMode) -> CaptureOptions {
 }
 
 #[test]
-fn plain_traffic_is_refused_if_asked_for_and_passed_otherwise() {
+fn plain_traffic_is_refused_or_passed_as_configured() {
     let Some(hosts) = hosts("inbound") else { return };
     for port in [8080, 8081] {
-        // takes IPv4, too
+        // Accepts IPv4 too.
         serve(&format!("[::]:{port}"), "application");
     }
     serve_udp("[::]:9000", "application");
@@ -42,25 +42,25 @@ fn plain_traffic_is_refused_if_asked_for_and_passed_otherwise() {
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused, "{served}");
         let other = format!("{addr}:8081");
         assert_eq!(hosts.at_peer(|| ask(&other)).unwrap(), "application");
-        // what the sidecar delivers comes from this host
+        // Traffic delivered by the sidecar comes from this host.
         assert_eq!(ask(&format!("{addr}:8080")).unwrap(), "application");
         assert_eq!(ask_udp(&format!("{addr}:9000")).unwrap(), "application");
     }
     assert_eq!(ask("127.0.0.1:8080").unwrap(), "application");
     open_connection.works();
-    // how the sidecar, which may not read the rules, sees that they are there
+    // The sidecar cannot read the rules, so it detects them this way.
     assert_eq!(
         ask(&format!("{INBOUND_CHECK}:8080")).unwrap_err().kind(),
         ErrorKind::HostUnreachable
     );
     assert_eq!(ask(&format!("{INBOUND_CHECK}:8081")).unwrap(), "application");
-    // an answer to a question of the workload's own
+    // A reply to the workload's own request passes.
     let socket = UdpSocket::bind("10.77.0.1:9100").unwrap();
     socket.set_read_timeout(Some(crate::programs::DEADLINE)).unwrap();
     socket.send_to(b"ping", "10.77.0.2:9200").unwrap();
     assert_eq!(socket.recv(&mut [0; 8]).unwrap(), 4);
 
-    // a node's kubelet, for its probes
+    // Allow a source, such as the kubelet for its probes.
     let from = vec!["10.77.0.2".into()];
     let probed = CaptureOptions { inbound_from: from, ..options(InboundMode::Refuse) };
     install(&config(CaptureMode::Redirect, probed)).unwrap();

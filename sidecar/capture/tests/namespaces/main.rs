@@ -1,5 +1,5 @@
-//! Capture in real network namespaces. These tests need root, `ip` and `nft`; where one is missing
-//! they say that they are skipped.
+//! Capture in real network namespaces. These tests need root, `ip` and `nft`, and report a skip if
+//! one is missing.
 
 #![expect(
     clippy::unwrap_used,
@@ -24,7 +24,7 @@ const SIDECAR: u32 = 64_999;
 const EXCLUDED: u32 = 64_998;
 /// The user of the host's resolver.
 const RESOLVER: u32 = 64_997;
-/// The ordinary user of an application.
+/// The user that applications run as.
 const APP: u32 = 64_996;
 
 /// A host that runs systemd-resolved.
@@ -48,7 +48,7 @@ fn config(mode: CaptureMode, options: CaptureOptions) -> CaptureConfig {
     options.build(mode, &Resolved).unwrap()
 }
 
-/// Two hosts that reach each other; `None`, and a line that says so, if this machine can have none.
+/// Two connected hosts. Reports a skip and returns `None` if this machine cannot create them.
 fn hosts(test: &str) -> Option<Hosts> {
     let missing = ["nft", "ip"].into_iter().find(|tool| !hosts::has(tool));
     let made = match missing {
@@ -64,8 +64,8 @@ fn hosts(test: &str) -> Option<Hosts> {
     }
 }
 
-/// Says that a test was not run, past the capture of the test runner, and in the file that the
-/// summary is made of.
+/// Reports a skipped test on stderr, bypassing the test runner's output capture, and in the file
+/// used for the summary.
 fn skip(test: &str, why: &str) {
     let line = format!("SKIPPED {test}: {why}\n");
     std::io::stderr().lock().write_all(line.as_bytes()).unwrap();
@@ -75,11 +75,11 @@ fn skip(test: &str, why: &str) {
     }
 }
 
-/// Runs `work` as `uid`, without any capability, in the namespace of the caller.
+/// Runs `work` as `uid`, without capabilities, in the caller's namespace.
 fn as_user<T: Send>(uid: u32, work: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| {
-            // of this thread only, and for good
+            // Affects only this thread and cannot be undone.
             rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(uid)).unwrap();
             work()
         });

@@ -8,10 +8,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, U
 use std::thread;
 use std::time::Duration;
 
-/// How long anything may take.
+/// Timeout for every operation.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Answers every connection to `addr` with `name`.
+/// Replies to every connection to `addr` with `name`.
 pub(crate) fn serve(addr: &str, name: &'static str) {
     let listener = TcpListener::bind(addr).unwrap_or_else(|error| panic!("{addr}: {error}"));
     thread::spawn(move || {
@@ -21,7 +21,7 @@ pub(crate) fn serve(addr: &str, name: &'static str) {
     });
 }
 
-/// Answers every connection to `addr` with where it was meant to go.
+/// Replies to every connection to `addr` with its original destination.
 pub(crate) fn serve_captured(addr: &str) {
     let listener = TcpListener::bind(addr).unwrap_or_else(|error| panic!("{addr}: {error}"));
     thread::spawn(move || {
@@ -36,13 +36,13 @@ pub(crate) fn serve_captured(addr: &str) {
     });
 }
 
-/// Answers every datagram to `addr` with `name`.
+/// Replies to every datagram to `addr` with `name`.
 pub(crate) fn serve_udp(addr: &str, name: &'static str) {
     let socket = UdpSocket::bind(addr).unwrap_or_else(|error| panic!("{addr}: {error}"));
     thread::spawn(move || {
         let mut buffer = [0; 2048];
         loop {
-            // what a closed port sends back is an error of the next call
+            // An ICMP error from a closed port surfaces as an error on the next call.
             if let Ok((_, from)) = socket.recv_from(&mut buffer) {
                 let _ = socket.send_to(name.as_bytes(), from);
             }
@@ -59,12 +59,12 @@ pub(crate) fn ask(addr: &str) -> io::Result<String> {
     Ok(text)
 }
 
-/// Sends a datagram and waits for the answer, which the kernel takes from that address only.
+/// Sends a datagram and waits for the reply, which the kernel accepts only from `addr`.
 pub(crate) fn ask_udp(addr: &str) -> io::Result<String> {
     ask_udp_from(0, addr)
 }
 
-/// The same from a port of the caller's choice.
+/// Like `ask_udp`, from the given source port.
 pub(crate) fn ask_udp_from(port: u16, addr: &str) -> io::Result<String> {
     let socket = application_udp_from(port, addr);
     socket.send(b"ping")?;
@@ -83,7 +83,7 @@ fn application_udp_from(port: u16, addr: &str) -> UdpSocket {
     let any: IpAddr =
         if addr.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, None).unwrap();
-    // a program that another test starts has a copy of the socket before for a moment
+    // A process spawned by another test may briefly hold a copy of the previous socket.
     socket.set_reuse_address(true).unwrap();
     socket.bind(&SocketAddr::from((any, port)).into()).unwrap();
     let socket = UdpSocket::from(socket);

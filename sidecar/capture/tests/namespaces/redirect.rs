@@ -1,4 +1,4 @@
-//! `redirect`: what is captured, what is not, and that the rules come and go.
+//! `redirect` mode: which traffic is captured, and installing and removing the rules.
 
 use crate::hosts::said;
 use crate::programs::{
@@ -24,7 +24,7 @@ fn redirect() -> CaptureConfig {
 }
 
 #[test]
-fn tcp_goes_to_the_sidecar_but_for_what_is_excluded() {
+fn tcp_goes_to_the_sidecar_unless_excluded() {
     let Some(hosts) = hosts("redirect, tcp") else { return };
     hosts.at_peer(|| {
         for port in [80, 2222] {
@@ -39,7 +39,7 @@ fn tcp_goes_to_the_sidecar_but_for_what_is_excluded() {
     serve("[fd77::1]:7000", "here");
     install(&redirect()).unwrap();
     open_connection.works();
-    // nobody listens yet
+    // Nothing listens on the capture port yet.
     assert_eq!(ask("192.0.2.1:80").unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
     serve_captured("127.0.0.1:15001");
     serve_captured("[::1]:15001");
@@ -73,7 +73,7 @@ fn tcp_goes_to_the_sidecar_but_for_what_is_excluded() {
         assert_eq!(ask(to).unwrap(), "here");
     }
     assert_eq!(as_user(EXCLUDED, || ask("240.0.0.7:80")).unwrap(), "captured 240.0.0.7:80");
-    // the sidecar cannot reach itself by mistake
+    // The sidecar cannot connect to itself by mistake.
     assert!(as_user(SIDECAR, || ask("240.0.0.7:80")).is_err());
     assert_eq!(ask("127.0.0.1:15001").unwrap(), "not captured: NotConnected");
     open_connection.works();
@@ -85,7 +85,7 @@ fn tcp_goes_to_the_sidecar_but_for_what_is_excluded() {
 fn dns_goes_to_the_sidecar_wherever_it_is_sent() {
     let Some(hosts) = hosts("redirect, dns") else { return };
     hosts.at_peer(|| {
-        // the last is in a network that is excluded, as a resolver often is
+        // The last address is in an excluded network, as resolvers often are.
         for addr in ["192.0.2.1", "[2001:db8::1]", "198.51.100.1"] {
             serve(&format!("{addr}:53"), "peer");
             serve_udp(&format!("{addr}:53"), "peer");
@@ -107,14 +107,14 @@ fn dns_goes_to_the_sidecar_wherever_it_is_sent() {
             assert_eq!(asked, ("peer".to_owned(), "peer".to_owned()), "{to} by {uid}");
         }
     }
-    // other UDP is not the mesh's
+    // Other UDP traffic is not captured.
     assert_eq!(ask_udp("192.0.2.1:123").unwrap(), "peer");
     remove().unwrap();
     assert_eq!(ask_udp("192.0.2.1:53").unwrap(), "peer");
 }
 
-/// Whoever sends from a port, and whoever did before: an application's questions go to the sidecar,
-/// its own to the name server.
+/// An application's queries go to the sidecar and the sidecar's go to the name server, whoever used
+/// the source port before.
 #[test]
 fn the_source_port_does_not_identify_the_sender() {
     let Some(hosts) = hosts("redirect, source ports") else { return };
@@ -142,7 +142,7 @@ fn the_source_port_does_not_identify_the_sender() {
 }
 
 #[test]
-fn udp_to_virtual_addresses_comes_as_it_was_sent_and_is_answered_from_there() {
+fn udp_to_a_vip_arrives_unchanged_and_replies_come_from_the_vip() {
     let Some(_hosts) = hosts("redirect, udp") else { return };
     install(&redirect()).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -156,8 +156,8 @@ fn udp_to_virtual_addresses_comes_as_it_was_sent_and_is_answered_from_there() {
             let mut batch = RedirectedBatch::new();
             let application = application_udp(to);
             let original: SocketAddr = to.parse().unwrap();
-            // one that listens on the same port of all addresses, before and after there are
-            // answers
+            // Another socket can bind the same port on the wildcard address, both before and after
+            // replies are sent.
             let all = (if original.is_ipv4() { "0.0.0.0" } else { "::" }, original.port());
             let listening = UdpSocket::bind(all).unwrap();
             let replies = ReplySocket::new(original).unwrap();
@@ -170,7 +170,7 @@ fn udp_to_virtual_addresses_comes_as_it_was_sent_and_is_answered_from_there() {
     });
 }
 
-/// A burst from the application, each datagram answered.
+/// Sends a burst from the application and replies to each datagram.
 async fn exchange(
     captured: &TransparentUdp,
     batch: &mut RedirectedBatch,
@@ -235,9 +235,9 @@ fn rules_are_installed_reported_and_removed_idempotently() {
     );
     assert!(inspect(&config).unwrap().iter().all(|finding| finding.installed));
 
-    // another's table is not touched
+    // Unrelated tables must be left alone.
     said("nft add table inet other");
-    // other settings are told apart, and so is a rule that somebody took out
+    // Different settings and deleted rules are both detected.
     let mut other = redirect();
     other.ipv6 = false;
     assert!(inspect(&other).unwrap().iter().any(|finding| !finding.installed));
@@ -255,7 +255,7 @@ fn rules_are_installed_reported_and_removed_idempotently() {
 }
 
 #[test]
-fn every_rule_that_there_can_be_is_taken_by_the_kernel() {
+fn the_kernel_accepts_every_possible_rule() {
     let Some(_hosts) = hosts("redirect, every rule") else { return };
     let words = |words: &[&str]| words.iter().map(ToString::to_string).collect::<Vec<_>>();
     let options = CaptureOptions {

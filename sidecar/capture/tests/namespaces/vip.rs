@@ -1,4 +1,4 @@
-//! `vip`: a sidecar without privilege listens on virtual addresses, and nobody else reaches them.
+//! `vip` mode: an unprivileged sidecar listens on VIPs, which other hosts cannot reach.
 
 use crate::hosts::said;
 use crate::programs::{DEADLINE, application_udp, ask};
@@ -20,7 +20,7 @@ fn vip() -> CaptureConfig {
     )
 }
 
-/// As the sidecar does: without privilege.
+/// Listens without privileges, as the sidecar does.
 fn listen(addr: &str) -> TcpListener {
     let listener = as_user(SIDECAR, || any_ip::bind_tcp(addr.parse().unwrap())).unwrap();
     listener.set_nonblocking(false).unwrap();
@@ -28,7 +28,7 @@ fn listen(addr: &str) -> TcpListener {
 }
 
 #[test]
-fn a_sidecar_without_privilege_serves_virtual_addresses_to_this_host_only() {
+fn an_unprivileged_sidecar_serves_vips_to_this_host_only() {
     let Some(hosts) = hosts("vip") else { return };
     let addr = |text: &str| text.parse::<SocketAddr>().unwrap();
     let denied = as_user(SIDECAR, || any_ip::bind_tcp(addr("127.0.0.1:80"))).unwrap_err();
@@ -54,11 +54,11 @@ fn a_sidecar_without_privilege_serves_virtual_addresses_to_this_host_only() {
         let mut text = String::new();
         client.read_to_string(&mut text).unwrap();
         assert_eq!(text, "sidecar");
-        // a neighbour that routes virtual addresses to this host
+        // A neighbor that routes VIPs to this host must not reach them.
         let reached =
             hosts.at_peer(|| TcpStream::connect_timeout(&addr(vip), Duration::from_millis(500)));
         assert!(reached.is_err(), "{vip} is open to the network");
-        // another service has the same port
+        // Another service can use the same port.
         drop(listen(other));
     }
     let removed = remove().unwrap();
@@ -91,14 +91,14 @@ fn applications_that_bind_an_address_of_their_own_are_served() {
 }
 
 #[test]
-fn datagrams_are_received_and_answered_without_privilege_to_this_host_only() {
+fn an_unprivileged_sidecar_serves_udp_to_this_host_only() {
     let Some(hosts) = hosts("vip, udp") else { return };
     install(&vip()).unwrap();
     for (vip, own) in VIPS.into_iter().zip(["10.77.0.1:0", "[fd77::1]:0"]) {
         let socket = as_user(SIDECAR, || any_ip::bind_udp(vip.parse().unwrap())).unwrap();
         socket.set_nonblocking(false).unwrap();
         socket.set_read_timeout(Some(DEADLINE)).unwrap();
-        // what a neighbour sends is dropped, and so the first that comes is not his
+        // The neighbor's datagram is dropped, so the first one received is the application's.
         hosts.at_peer(|| application_udp(vip).send(b"spoofed")).unwrap();
         let bound = UdpSocket::bind(own).unwrap();
         bound.connect(vip).unwrap();
@@ -119,10 +119,10 @@ fn datagrams_are_received_and_answered_without_privilege_to_this_host_only() {
 }
 
 #[test]
-fn a_setting_that_was_there_before_stays() {
+fn the_previous_sysctl_value_is_restored() {
     let Some(_hosts) = hosts("vip, setting") else { return };
     let file = "/proc/sys/net/ipv4/ip_unprivileged_port_start";
-    // as Docker has it
+    // Docker's default.
     std::fs::write(file, "0").unwrap();
     install(&vip()).unwrap();
     remove().unwrap();
@@ -136,7 +136,7 @@ fn a_setting_that_was_there_before_stays() {
 }
 
 #[test]
-fn another_mode_takes_away_what_it_does_not_need() {
+fn switching_modes_removes_unneeded_changes() {
     let Some(_hosts) = hosts("vip, after redirect") else { return };
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("resolv.conf");
@@ -169,7 +169,7 @@ fn another_mode_takes_away_what_it_does_not_need() {
     assert_eq!(install(&listen).unwrap().removed.len(), 3);
     assert!(inspect(&listen).unwrap().is_empty());
     assert_eq!(remove().unwrap(), Vec::<String>::new());
-    // who may not install anything is not refused what needs nothing
+    // A mode that installs nothing needs no privileges.
     assert_eq!(
         as_user(APP, || install(&listen)).unwrap(),
         causeway_capture::CaptureChanges::default()

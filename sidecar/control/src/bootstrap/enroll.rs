@@ -394,7 +394,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_may_differ_by_the_slack_of_certificates() {
+    fn clocks_may_differ_by_the_certificate_skew_allowance() {
         assert!(clocks_agree(1_000, 1_300) && clocks_agree(1_300, 1_000));
         assert!(!clocks_agree(1_000, 1_301) && !clocks_agree(0, u64::MAX));
     }

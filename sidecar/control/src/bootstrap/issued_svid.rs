@@ -74,7 +74,7 @@ mod tests {
             verify_issued(issued, key.clone(), own.trust_domain(), None, SystemTime::now())
         };
         assert!(judge(u64::MAX).unwrap_err().contains("was revoked"));
-        // what was issued before is, and the bundle says so to whoever believes it
+        // Only earlier certificates are revoked, and the returned bundle keeps that revocation.
         assert_eq!(judge(7).unwrap().1.revoked.len(), 1);
     }
 

@@ -82,7 +82,7 @@ mod tests {
         let (a, b) = (NodeId(1), NodeId(2));
         let assignment = AssignmentCache::new(Some(Arc::new(assigned(90, &["old.shop"]))));
         let services = || assignment.current().unwrap().services.len();
-        // what was saved may be of a platform that was restored from a backup since
+        // The platform may have been restored from a backup since the assignment was saved.
         assert!(assignment.update(a, assigned(10, &["web.shop", "pay.shop"])));
         assert!(!assignment.update(b, assigned(9, &[])));
         assert_eq!(services(), 2);

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_that_is_not_named_keeps_its_exports_and_one_without_domains_loses_them() {
+    fn omitted_services_keep_their_exports_and_empty_lists_clear_them() {
         let name = |text: &str| text.parse::<ServiceName>().unwrap();
         let domain = |text: &str| text.parse::<TrustDomain>().unwrap();
         let mut known = ExportedDomains::default();
@@ -48,7 +48,7 @@ mod tests {
         ];
         assert!(merge_exports(&mut known, first.clone()));
         assert!(!merge_exports(&mut known, first));
-        // a gateway that has just been started knows nothing yet
+        // A gateway that has just started has no exports yet.
         assert!(!merge_exports(&mut known, Vec::new()));
         assert!(merge_exports(&mut known, vec![(name("web.shop"), Vec::new())]));
         assert!(known[&name("web.shop")].is_empty());

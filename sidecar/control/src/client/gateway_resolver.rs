@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_resolves_no_more_keeps_its_addresses() {
+    fn a_name_that_stops_resolving_keeps_its_addresses() {
         let mut cache = GatewayAddressCache::default();
         let (host, facts) = ("gw.example.org:7443", [gateway(1, &["gw.example.org:7443"])]);
         assert!(cache.targets(&facts, &[]).is_empty(), "nothing is known yet");
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_answers_stays_until_it_is_another_gateways() {
+    fn a_responsive_address_stays_until_another_gateway_has_it() {
         let cache = GatewayAddressCache::default();
         let statuses = [
             answers(1, "10.0.0.1:7443", true),
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_addresses_of_one_name_crowd_out_neither_another_host_nor_what_answers() {
+    fn one_name_does_not_displace_other_hosts_or_responsive_addresses() {
         let mut cache = GatewayAddressCache::default();
         let many = addrs(&["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1", "10.0.0.4:1", "10.0.0.5:1"]);
         assert!(cache.record("gw.example.org:1".parse().unwrap(), Ok(many)));

@@ -219,7 +219,7 @@ mod tests {
     const SLACK: Duration = Duration::from_millis(50);
     const LONG: Duration = Duration::from_secs(60);
 
-    /// The time of the test's clock, which stands still while the test works.
+    /// The current time on the paused test clock.
     fn now() -> Instant {
         TokioInstant::now().into_std()
     }
@@ -233,7 +233,7 @@ mod tests {
         };
         let latest = || 0.999_999;
         assert!(timeout(LONG, timer.wait(latest)).await.is_err(), "it was never alone");
-        // a gateway that only restarts is back in time
+        // A gateway that merely restarts is back before the first attempt.
         set(true);
         assert!(timeout(INITIAL_DELAY.0 - SLACK, timer.wait(|| 0.0)).await.is_err());
         set(false);
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn ten_thousand_sidecars_do_not_come_at_one_instant() {
+    async fn reattach_attempts_of_ten_thousand_sidecars_are_spread_out() {
         let (mut tries, began) =
             (std::collections::BTreeMap::<u128, u32>::new(), TokioInstant::now());
         let state = watch::Sender::new(ControlStatus {
@@ -278,7 +278,7 @@ mod tests {
                 for _ in 0..5 {
                     timer.wait(rand::random).await;
                     at.push(began.elapsed());
-                    // nobody answers
+                    // The attempt times out.
                     tokio::time::sleep(Duration::from_secs(4)).await;
                 }
                 at

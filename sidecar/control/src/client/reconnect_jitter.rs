@@ -106,8 +106,7 @@ mod tests {
         (pace, start + Duration::from_secs(60))
     }
 
-    /// How long it takes from `now` until a session begins, looked at as often as the supervisor
-    /// does.
+    /// The delay from `now` until a session starts, polled at the supervisor's interval.
     fn wait(
         pace: &mut ReconnectJitter,
         now: Instant,
@@ -145,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn after_the_first_wait_only_the_back_off_counts_and_a_second_session_waits_again() {
+    fn jitter_applies_to_each_new_session_but_not_to_retries() {
         let (mut pace, now) = running(Instant::now());
         let tried = now + wait(&mut pace, now, NONE, 0.9);
         pace.on_satisfied(0);
@@ -162,21 +161,21 @@ mod tests {
     }
 
     #[test]
-    fn leaving_a_gateway_that_stops_was_spread_before() {
+    fn leaving_a_draining_gateway_adds_no_second_jitter() {
         let (mut pace, now) = running(Instant::now());
         assert!(pace.may_start(now, SessionDemand { working: 1, leaving: true }, 0.9));
         assert_eq!(leave_at(now, 0.0), now);
         assert!(leave_at(now, 0.999) < now + DRAIN_JITTER);
     }
 
-    /// A gateway dies that 50,000 sidecars have their second session with: how many turn to its
-    /// neighbours in any 50 ms.
+    /// Bounds the reconnects per 50 ms after 50,000 sidecars lose the gateway of their second
+    /// session.
     #[test]
     fn a_gateway_with_fifty_thousand_sidecars_dies_without_a_storm() {
         let (start, sidecars) = (Instant::now(), 50_000u64);
         let mut begun = vec![0usize; 64];
         for sidecar in 0..sidecars {
-            // evenly spread, as random draws are
+            // Evenly distributed, like random draws.
             let random = f64::from(u32::try_from(sidecar).unwrap()) / 50_000.0;
             let (mut pace, now) = running(start);
             begun[usize::try_from(wait(&mut pace, now, ONE, random).as_millis() / 50).unwrap()] +=
@@ -186,9 +185,9 @@ mod tests {
         assert!(begun.iter().all(|count| *count <= 1_000), "{begun:?}");
     }
 
-    /// It comes back: how many return to it in any second.
+    /// Bounds the failbacks per second after a gateway recovers.
     #[test]
-    fn sidecars_return_over_half_a_minute() {
+    fn failback_is_spread_over_thirty_seconds() {
         let mut returned = [0usize; 30];
         for workload in 0..30_000u64 {
             let after =

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn other_services_or_ports_are_registered() {
+    fn changed_services_or_ports_trigger_registration() {
         let before = registration();
         let mut now = before.clone();
         let mut services = now.services();
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn draining_registers_anew_and_hides_later_changes_of_health() {
+    fn draining_registers_again_and_hides_later_health_changes() {
         let before = registration();
         let mut now = before.clone();
         assert!(now.drain() && !now.drain());

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_is_seen_once_by_the_address_in_use() {
+    fn a_restart_is_detected_once_on_the_address_in_use() {
         let mut session = RestartDetector::default();
         let mut grown =
             |statuses: &[GatewayPathStatus]| session.detect_restart(NodeId(1), statuses);
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_at_another_address_is_one() {
+    fn a_restart_at_another_address_is_detected() {
         let mut session = RestartDetector::default();
         let mut grown =
             |statuses: &[GatewayPathStatus]| session.detect_restart(NodeId(1), statuses);

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_two_are_chosen_and_only_among_equals_the_hash_decides() {
+    fn the_nearest_two_are_chosen_and_the_hash_breaks_ties() {
         let far_first = [alive(1, 2, LONG), alive(2, 0, LONG), alive(3, 1, LONG)];
         assert_eq!(plan_sessions(WORKLOAD, 2, &far_first, &[]).start, nodes(&[2, 3]));
         let equals: Vec<SessionCandidate> = (1..=9).map(|n| alive(n, 0, LONG)).collect();
@@ -190,7 +190,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_plan_never_leaves_a_sidecar_with_less_than_it_had(
+        fn a_plan_starts_usable_sessions_and_keeps_a_ready_one(
             candidates in proptest::collection::vec(candidate(), 0..8),
             existing in proptest::collection::vec((1u64..8, any::<bool>()), 0..4),
         ) {

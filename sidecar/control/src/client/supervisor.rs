@@ -458,7 +458,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gateway_that_is_overloaded_is_left_alone_for_longer() {
+    fn an_overloaded_gateway_gets_a_longer_backoff() {
         let now = Instant::now();
         let lost = |overloaded| SessionLoss { cause: "x".into(), overloaded };
         for random in [0.0, 0.5, 0.999] {

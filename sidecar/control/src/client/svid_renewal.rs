@@ -152,7 +152,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn an_identity_is_renewed_in_time_or_when_it_is_asked_for() {
+    fn an_identity_is_renewed_on_schedule_or_on_request() {
         let now = SystemTime::now();
         let ca = ClusterCa::create(&"iad.mesh".parse().unwrap(), now).unwrap();
         let key = KeyPair::generate().unwrap();
@@ -160,7 +160,7 @@ mod tests {
         let chain = ca.sign_svid(&key.csr().unwrap(), &id, now, 24 * HOUR).unwrap();
         let svid = Svid::new(chain, key).unwrap();
         let left = |after| time_left(&svid, None, now + after);
-        // after two thirds of its life, give or take a twentieth
+        // Due after two thirds of the lifetime, with 5% jitter.
         assert!(left(Duration::ZERO).is_some_and(|left| left > 14 * HOUR && left < 18 * HOUR));
         assert_eq!(left(18 * HOUR), None);
         assert_eq!(left(48 * HOUR), None, "an expired one is due");

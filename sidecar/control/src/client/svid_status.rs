@@ -196,14 +196,14 @@ mod tests {
         own.on_renewed(&world.svid(&world.old), &world.bundles);
         assert!(report.has_changed().unwrap(), "every renewal is told");
         report.mark_unchanged();
-        // its root was dropped
+        // The SVID's root is dropped.
         world.bundles.set(world.bundle(&[&world.new])).unwrap();
         own.on_bundles_changed(Revision(5), &svid, &world.bundles);
         assert_eq!(*report.borrow(), TrustReport { bundles: Revision(5), root: [0; 8] });
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_renewal_is_asked_for_once_and_done_within_the_time() {
+    async fn a_requested_renewal_is_scheduled_once_within_its_window() {
         let world = world();
         world.bundles.set(world.bundle(&[&world.new, &world.old])).unwrap();
         let own = SvidStatus::new(&world.svid(&world.old), &world.bundles, Revision(1));
@@ -215,12 +215,12 @@ mod tests {
         assert!(first.at <= Instant::now() + MAX_RENEWAL_WINDOW);
         own.schedule_renewal(id(&world.new), Duration::ZERO);
         assert_eq!(*requested.borrow(), Some(first), "another gateway asks for the same");
-        // a gateway that lags signs with the old root yet
+        // A lagging gateway still signs with the old root.
         own.on_renewed(&world.svid(&world.old), &world.bundles);
         assert_eq!(requested.borrow().unwrap().at, Instant::now() + RETRY_INTERVAL);
         own.on_renewed(&world.svid(&world.new), &world.bundles);
         assert_eq!(*requested.borrow(), None);
-        // a gateway that lags asks for what signs no more
+        // A lagging gateway requests a root that no longer signs.
         own.schedule_renewal(id(&world.old), Duration::ZERO);
         own.on_renewed(&world.svid(&world.new), &world.bundles);
         assert_eq!(*requested.borrow(), None);

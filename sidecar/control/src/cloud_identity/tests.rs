@@ -2,7 +2,7 @@ use super::*;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-/// A service on loopback that says `answer` to everybody.
+/// A loopback server that sends `answer` to every client.
 fn service(answer: String) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let addr = listener.local_addr().unwrap();
@@ -10,7 +10,7 @@ fn service(answer: String) -> SocketAddr {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
             let _ = stream.read(&mut [0; 4096]);
-            // who has heard enough goes away
+            // The client may close before reading everything.
             let _ = stream.write_all(answer.as_bytes());
         }
     });
@@ -26,7 +26,7 @@ fn azure() -> CloudProvider {
 }
 
 #[tokio::test]
-async fn the_token_is_taken_out_of_the_answer() {
+async fn the_token_is_extracted_from_the_response() {
     let answer = r#"{ "access_token": "a.b.c", "expires_in": "86399", "token_type": "Bearer" }"#;
     let evidence = azure().evidence(service(http("200 OK", answer)), b"").await.unwrap();
     assert_eq!(evidence, Evidence("a.b.c".to_owned()));
@@ -70,7 +70,7 @@ async fn an_unusable_response_reports_its_url_and_a_remedy() {
 }
 
 #[tokio::test]
-async fn a_busy_service_is_asked_again() {
+async fn a_busy_service_is_retried() {
     for status in ["429 Too Many Requests", "503 Service Unavailable"] {
         let answer = azure().evidence(service(http(status, "")), b"").await;
         assert!(

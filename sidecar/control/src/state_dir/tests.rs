@@ -188,7 +188,7 @@ fn a_damaged_file_is_reported_with_a_remedy() {
 }
 
 #[test]
-fn the_state_of_another_release_is_not_called_damaged() {
+fn the_state_of_another_release_is_not_reported_as_damaged() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join(STATE_FILE), r#"{"format":2,"known":{"new":true}}"#).unwrap();
     let error = StateDir::open(dir.path(), None).unwrap_err();
@@ -196,7 +196,7 @@ fn the_state_of_another_release_is_not_called_damaged() {
     assert!(error.to_string().contains("format 2"), "{error}");
 }
 
-/// The state of `known` after `change`, as a sidecar finds it that starts.
+/// Saves `known` with `change` applied, and loads it as a starting sidecar does.
 fn read_after(
     known: &StateSnapshot,
     change: impl FnOnce(&mut Value),
@@ -235,7 +235,7 @@ fn unknown_parts_of_another_releases_state_are_skipped() {
 }
 
 #[test]
-fn a_key_location_saved_as_keys_is_read_as_a_location() {
+fn a_uri_saved_as_jwks_is_read_as_jwks_uri() {
     let mut known = known(&ca());
     let issuer = |keys: &str| {
         let jwt =

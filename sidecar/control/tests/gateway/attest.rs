@@ -6,7 +6,7 @@ use causeway_wire::control::{ATTESTATION, INSTANCE_IDENTITIES};
 use causeway_wire::join_token::ClusterPin;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn evidence_is_read_each_time_and_shown_only_to_gateways_that_know_what_it_is() {
+async fn evidence_is_reread_and_sent_only_to_gateways_that_support_it() {
     let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     let path = dir.path().join("token");
@@ -46,7 +46,7 @@ async fn evidence_is_read_each_time_and_shown_only_to_gateways_that_know_what_it
     };
     assert!(world.has_heard(|_, message| asks(message)));
 
-    // a gateway of another root sees nothing of it
+    // A gateway with a different root never receives the evidence.
     std::fs::write(&path, "third").unwrap();
     let error = join(with(ClusterPin { roots: vec![[7; 32]], ..pin.clone() })).await.unwrap_err();
     assert_eq!(error.reason(), "wrong-fingerprint");
@@ -60,12 +60,12 @@ async fn evidence_is_read_each_time_and_shown_only_to_gateways_that_know_what_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_metadata_service_is_asked_once_a_gateway_knows_the_identities_of_instances() {
+async fn metadata_is_queried_once_a_gateway_supports_instance_identities() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     world.version.lock().unwrap().protocol = INSTANCE_IDENTITIES - 1;
     let pin = ClusterPin::from(&world.token(&[gateway.addr], &[]).core);
-    // nobody is there
+    // Nothing listens on this address.
     let metadata = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let platform =
         PlatformCredential { pin, source: EvidenceSource::Instance(CloudProvider::Aws, metadata) };

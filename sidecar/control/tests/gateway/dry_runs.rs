@@ -4,7 +4,7 @@ use super::*;
 use causeway_model::DryRunRefusal;
 use causeway_wire::control::own_version;
 
-/// One that `count` requests of the same caller make.
+/// A denial of `count` requests from the same client.
 fn refusal(count: u64) -> DryRunRefusal {
     DryRunRefusal {
         service: name("web.shop"),
@@ -16,7 +16,7 @@ fn refusal(count: u64) -> DryRunRefusal {
     }
 }
 
-/// The counts that gateways were told, in their order.
+/// The counts that the gateways received, in order.
 fn told(world: &World) -> Vec<u64> {
     let heard = world.heard.lock().unwrap();
     let reports = heard.iter().filter_map(|(_, message)| match message {
@@ -36,7 +36,7 @@ async fn dry_run_denials_are_reported_once_including_at_shutdown() {
     let joined =
         join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
     let dry_runs = DryRunBuffer::default();
-    // before there is a connection
+    // Recorded before any connection exists.
     dry_runs.add(refusal(2));
     let sidecar = Sidecar::with(joined, dry_runs.clone());
     sidecar.connected(2).await;

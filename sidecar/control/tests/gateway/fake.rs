@@ -36,14 +36,14 @@ const HOUR: Duration = Duration::from_secs(3600);
 const PROBE_KEY: [u8; 32] = [9; 32];
 const TOKEN: ([u8; 8], [u8; 32]) = ([1; 8], [2; 32]);
 
-/// What the gateways of one cluster share, and what they do.
+/// The state and scripted behavior shared by the gateways of one cluster.
 pub(crate) struct World {
     pub(crate) ca: ClusterCa,
     /// The CA that signs after a rotation.
     pub(crate) next: ClusterCa,
-    /// Whom the gateways believe, and tell to believe.
+    /// The bundles that the gateways trust and send to sidecars.
     bundles: BundleStore,
-    /// The bundle that comes with SVIDs, if it is not what is told.
+    /// Overrides the bundle sent with issued SVIDs.
     pub(crate) issues: Mutex<Option<BundleView>>,
     /// Whether the next CA signs.
     pub(crate) rotated: AtomicBool,
@@ -51,25 +51,25 @@ pub(crate) struct World {
     pub(crate) gateways: Mutex<Vec<GatewayFacts>>,
     pub(crate) heard: Mutex<Vec<(NodeId, ToGateway)>>,
     pub(crate) services: Mutex<BTreeMap<ServiceName, ServiceView>>,
-    /// The release that the gateways say they are of.
+    /// The version that the gateways report.
     pub(crate) version: Mutex<VersionInfo>,
-    /// How often the token may still be used.
+    /// The remaining uses of the token.
     pub(crate) uses: AtomicU64,
     /// How far the gateways' clocks are ahead, in seconds.
     pub(crate) ahead: AtomicU64,
     pub(crate) ttl: Mutex<Duration>,
     pub(crate) refuse: Mutex<Option<Refusal>>,
-    /// The gateways that have no room for another session, as they say after the handshake.
+    /// The gateways that close connections as overloaded after the handshake.
     pub(crate) full: Mutex<Vec<NodeId>>,
-    /// The virtual addresses that the gateways know.
+    /// The VIPs allocated at the gateways.
     pub(crate) vips: Mutex<BTreeMap<VipName, Vip>>,
-    /// With what they refuse names that they do not know.
+    /// Overrides the refusal reason for unknown names.
     pub(crate) vip_refusal: Mutex<Option<String>>,
-    /// What they answer to every question for one.
+    /// Overrides the reply to every VIP query.
     pub(crate) vip_lie: Mutex<Option<(VipName, Vip)>>,
-    /// The gateways that answer no such question.
+    /// The gateways that ignore VIP queries.
     pub(crate) silent: Mutex<Vec<NodeId>>,
-    /// Whether the gateways keep their answer to a join to themselves.
+    /// Whether the gateways withhold their reply to a join.
     pub(crate) mute: AtomicBool,
     /// The keys that the token was used with.
     pub(crate) joined: Mutex<Vec<u64>>,
@@ -159,19 +159,19 @@ impl World {
         BundleView { trust_domain, roots, revoked }
     }
 
-    /// The cluster's own bundle as a gateway tells it.
+    /// The cluster's own bundle, as a gateway sends it.
     pub(crate) fn told(&self, revision: u64) -> Trust {
         Trust { revision, bundles: vec![self.bundle()] }
     }
 
-    /// Lets one gateway, or all, tell their sidecars whom to trust.
+    /// Sends `trust` to the sidecars of one gateway, or of all gateways.
     pub(crate) fn tell_trust(&self, node: Option<NodeId>, trust: Trust) {
         let domains = trust.bundles.iter().map(|bundle| bundle.trust_domain.clone()).collect();
         trust.bundles.into_iter().for_each(|bundle| self.tell(node, Bundle { bundle }));
         self.tell(node, Bundles { revision: Revision(trust.revision), domains });
     }
 
-    /// From now on the gateways believe both roots, the next one first.
+    /// Makes the gateways trust both roots, the next one first.
     pub(crate) fn stage(&self) {
         let roots = vec![self.next.root_der().to_vec(), self.ca.root_der().to_vec()];
         let known = self.bundles.get(&self.facts.trust_domain).unwrap();
@@ -179,7 +179,7 @@ impl World {
         self.bundles.set(bundle.with_revoked(known.revoked.clone()).unwrap()).unwrap();
     }
 
-    /// From now on the gateways refuse `id` with every certificate that it has, and end its
+    /// Revokes the certificates of `id` issued before `issued_before`, which closes their
     /// connections.
     pub(crate) fn revoke(&self, id: &SpiffeId, issued_before: u64) {
         let revocation = Revocation { subject: id.to_string().parse().unwrap(), issued_before };
@@ -202,18 +202,18 @@ impl World {
         }
     }
 
-    /// Lets one gateway, or all, tell their sidecars something without being asked.
+    /// Pushes an unsolicited message to the sidecars of one gateway, or of all gateways.
     pub(crate) fn tell(&self, node: Option<NodeId>, message: impl Into<ToSidecar>) {
         self.push.send((node, message.into())).unwrap();
     }
 
-    /// Whether a gateway has heard a message that `wanted` accepts.
+    /// Whether any gateway has received a message that matches `wanted`.
     pub(crate) fn has_heard(&self, wanted: impl Fn(NodeId, &ToGateway) -> bool) -> bool {
         self.heard.lock().unwrap().iter().any(|(node, message)| wanted(*node, message))
     }
 }
 
-/// Whom a gateway says to trust.
+/// The trust bundles that a gateway sends, and their revision.
 pub(crate) struct Trust {
     pub(crate) revision: u64,
     pub(crate) bundles: Vec<BundleView>,
@@ -223,7 +223,7 @@ pub(crate) fn unix_now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// A running gateway; dropping it stops it in good order.
+/// A running gateway. Dropping it closes its connections gracefully.
 pub(crate) struct FakeGateway {
     pub(crate) node: NodeId,
     pub(crate) addr: SocketAddr,
@@ -231,11 +231,11 @@ pub(crate) struct FakeGateway {
     socket: ForwardSocket,
     dead: Arc<AtomicBool>,
     process: Arc<Process>,
-    /// Of the process that runs, and of those before it.
+    /// The endpoints of the current process and of all earlier ones.
     endpoints: Mutex<Vec<GatewayEndpoint>>,
 }
 
-/// What another process of the same gateway has anew.
+/// The state that a restart of the gateway replaces.
 struct Process {
     cookie: AtomicU8,
     packets: Mutex<LocalPacketQueue>,
@@ -267,7 +267,7 @@ impl FakeGateway {
         gateway
     }
 
-    /// Takes control connections whose packets are in `packets`.
+    /// Accepts control connections from the packets in `packets`.
     fn listen(&self, packets: &LocalPacketQueue) {
         let (world, node) = (&self.world, self.node);
         let key = KeyPair::generate().unwrap();
@@ -291,8 +291,8 @@ impl FakeGateway {
         self.endpoints.lock().unwrap().push(endpoint);
     }
 
-    /// As if it had been killed and started again at once: it knows of no connection, and admits
-    /// nobody until its new cookie is echoed.
+    /// Simulates a kill and an immediate restart. The gateway loses all connections and admits no
+    /// client until its new cookie is echoed.
     pub(crate) fn restart(&self) {
         let packets = LocalPacketQueue::new();
         self.listen(&packets);
@@ -300,7 +300,7 @@ impl FakeGateway {
         self.process.cookie.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// From now on it answers to nothing, as if it had been killed.
+    /// Stops responding, as if the gateway had been killed.
     pub(crate) fn crash(&self) {
         self.dead.store(true, Ordering::Relaxed);
     }
@@ -315,7 +315,7 @@ impl Drop for FakeGateway {
     }
 }
 
-/// Answers probes and hands over the gateway's own packets, until it is dead.
+/// Replies to probes and queues the packets addressed to this gateway, until `dead` is set.
 fn pump(socket: &ForwardSocket, process: &Process, node: NodeId, dead: &AtomicBool) {
     let mut batch = ReceiveBatch::new();
     while !dead.load(Ordering::Relaxed) {
@@ -379,7 +379,7 @@ async fn serve(world: Arc<World>, endpoint: GatewayEndpoint, node: NodeId) {
     }
 }
 
-/// Speaks until the connection ends.
+/// Runs the control protocol until the connection ends.
 async fn talk(world: &World, node: NodeId, connection: &Connection) -> Option<()> {
     let (send, recv) = connection.accept_bi().await.ok()?;
     let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(recv));

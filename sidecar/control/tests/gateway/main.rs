@@ -71,7 +71,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
     );
 }
 
-/// A sidecar that runs.
+/// A running sidecar.
 struct Sidecar {
     control: ControlClient,
     metrics: ClientMetrics,
@@ -147,7 +147,7 @@ async fn a_sidecar_joins_registers_and_receives_its_subscriptions() {
     assert_eq!(joined.svid().current().id().to_string(), "spiffe://iad.mesh/ns/shop/sa/web");
     let sidecar = Sidecar::start(joined);
     sidecar.connected(2).await;
-    // wherever that is said: in the zone of the gateway that it joined through
+    // Every registration uses the zone of the gateway that the sidecar joined through.
     let near = Locality { region: "us-ashburn-1".to_owned(), zone: "AD-1".to_owned() };
     let place = |(_, message): &(NodeId, ToGateway)| match message {
         ToGateway::Register(register) => Some(register.locality.clone()),
@@ -258,7 +258,7 @@ async fn a_sidecar_waits_for_its_gateway_and_starts_again_without_a_token() {
     tokio::time::timeout(DEADLINE, silent.recv_from(&mut [0; 2048])).await.unwrap().unwrap();
     assert!(!joining.is_finished(), "there is no gateway yet");
     drop(silent);
-    // so short a life that it is due for renewal soon
+    // A lifetime short enough that renewal is due soon.
     *world.ttl.lock().unwrap() = Duration::from_secs(4);
     let gateway = FakeGateway::start(&world, 1, &free.to_string());
     let sidecar = Sidecar::start(joining.await.unwrap().unwrap());
@@ -299,13 +299,13 @@ async fn an_overloaded_gateway_is_not_retried_forever() {
     world.uses.store(1, Ordering::Relaxed);
     let dir = tempfile::tempdir().unwrap();
     join(config(Some(token), Some(dir.path()))).await.unwrap();
-    // with the saved identity as with the token
+    // The same holds with a saved identity instead of the token.
     *world.full.lock().unwrap() = vec![NodeId(1)];
     join(config(None, Some(dir.path()))).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_start_after_a_lost_answer_is_the_same_use_of_the_token() {
+async fn a_restart_after_a_lost_join_reply_uses_the_token_only_once() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     let (token, dir) = (world.token(&[gateway.addr], &["web.shop"]), tempfile::tempdir().unwrap());
@@ -390,7 +390,7 @@ async fn a_refused_registration_is_reported_and_retried_if_transient() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_that_lags_takes_no_trust_and_no_export_back() {
+async fn a_lagging_gateway_does_not_roll_back_trust_or_exports() {
     let world = World::new("iad.mesh");
     let (phx, lhr) = (World::new("phx.mesh"), World::new("lhr.mesh"));
     let gateways = [
@@ -432,14 +432,14 @@ async fn a_gateway_that_lags_takes_no_trust_and_no_export_back() {
     let believed = sidecar.control.bundles().generation();
     world.tell_trust(Some(NodeId(2)), bundles(6, &old));
     world.tell(Some(NodeId(2)), exported(6, &old));
-    // what follows on the same stream has been refused, so what came before it has been taken
+    // Once this later message on the same stream is refused, the earlier ones have been processed.
     world.tell_trust(Some(NodeId(2)), bundles(8, &[&phx]));
     until("all is taken", || sidecar.metrics.refused_messages.get() == 1).await;
     assert_eq!(sidecar.control.bundles().domains().len(), new.len());
     assert_eq!(told.borrow()[&name("web.shop")].len(), new.len());
     assert_eq!(sidecar.control.bundles().generation(), believed);
-    // a link that is removed is not believed from then on, whoever says so first, though it was so
-    // once before
+    // A removed link loses trust as soon as any gateway reports it, even though the bundles match
+    // an earlier revision.
     world.tell_trust(Some(NodeId(2)), bundles(8, &old));
     until("the link's bundle is gone", || sidecar.control.bundles().domains().len() == old.len())
         .await;
@@ -447,7 +447,7 @@ async fn a_gateway_that_lags_takes_no_trust_and_no_export_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_may_not_be_served_is_a_mistake_soon() {
+async fn a_persistent_may_not_serve_refusal_soon_becomes_an_error() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     world.uses.store(2, Ordering::Relaxed);
@@ -461,8 +461,7 @@ async fn a_service_that_may_not_be_served_is_a_mistake_soon() {
     assert_eq!(sidecar.state().registration_error, None, "the registry may lag");
     until("the mistake is known", || sidecar.state().registration_error.is_some()).await;
     let took = refused.elapsed();
-    // 500 ms, and more on a machine that is busy; how many refusals it takes is tested in virtual
-    // time
+    // Nominally 500 ms, longer on a busy machine. The number of refusals is tested in virtual time.
     assert!(took < Duration::from_secs(4), "{took:?}");
     let asked = {
         let heard = world.heard.lock().unwrap();
@@ -472,7 +471,7 @@ async fn a_service_that_may_not_be_served_is_a_mistake_soon() {
     assert_eq!(sidecar.state().registration_error.unwrap().reason, "may-not-serve");
     sidecar.stop().await;
 
-    // a registry that lags a little is no mistake
+    // Brief registry lag is not a configuration error.
     let sidecar = Sidecar::start(
         join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap(),
     );
@@ -484,7 +483,7 @@ async fn a_service_that_may_not_be_served_is_a_mistake_soon() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_that_was_started_again_is_connected_to_at_once_and_wipes_nothing() {
+async fn a_gateway_restart_reconnects_at_once_and_keeps_cached_state() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     let joined =
@@ -508,7 +507,7 @@ async fn a_gateway_that_was_started_again_is_connected_to_at_once_and_wipes_noth
     gateway.restart();
     until("the workload is registered anew", || registrations() == 2).await;
     let took = restarted.elapsed();
-    // silence alone is noticed after 4 s
+    // An idle timeout alone would take 4 s.
     assert!(took < Duration::from_secs(3), "{took:?}");
     sidecar.connected(1).await;
     assert_eq!(sidecar.metrics.reconnects.get(), 1);
@@ -518,10 +517,10 @@ async fn a_gateway_that_was_started_again_is_connected_to_at_once_and_wipes_noth
     sidecar.stop().await;
 }
 
-/// The registry was lost with its gateways, and a backup of it was restored: at an address that the
-/// sidecar knows there is a gateway with a number of which nobody has told.
+/// All gateways were lost and the registry was restored from a backup. A gateway with an unknown
+/// node ID appears at an address that the sidecar knows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_in_the_place_of_those_that_were_lost_is_found_soon() {
+async fn a_replacement_gateway_at_a_known_address_is_found_soon() {
     let world = World::new("iad.mesh");
     let gateways = three(&world);
     let reserved = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();

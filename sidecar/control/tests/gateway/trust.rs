@@ -1,4 +1,4 @@
-//! Trust that changes while a sidecar runs: bundles, roots that rotate, revocations.
+//! Trust changes at run time: bundles, root rotation and revocations.
 
 use super::fake::{FakeGateway, World, unix_now};
 use super::{DEADLINE, Sidecar, config, join, until};
@@ -20,7 +20,7 @@ fn root(ca: &ClusterCa) -> [u8; 8] {
     ca.root_fingerprint()[..8].try_into().unwrap()
 }
 
-/// What both gateways were told of trust, in order.
+/// The trust reports that gateway `node` received, in order.
 fn reports(world: &World, node: u64) -> Vec<TrustReport> {
     let heard = world.heard.lock().unwrap();
     let of_node = heard.iter().filter(|(from, _)| *from == NodeId(node));
@@ -58,7 +58,7 @@ fn refuses(sidecar: &Sidecar, world: &World, id: &SpiffeId) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trust_is_reported_to_every_gateway_and_a_requested_renewal_happens_once() {
+async fn trust_is_reported_to_all_gateways_and_renewal_happens_once() {
     let world = World::new("iad.mesh");
     let gateways = two(&world);
     let sidecar = start(&world, &gateways, None).await;
@@ -86,7 +86,8 @@ async fn trust_is_reported_to_every_gateway_and_a_requested_renewal_happens_once
         .await;
     }
     assert_ne!(sidecar.control.svid().current().key_hash(), old.key_hash());
-    // it is of that root now; what follows on the same stream shows that it was heard
+    // The SVID already has that root. The next message on the same stream shows that the request
+    // was processed.
     world.tell(None, RenewNow { root: root(&world.next), within_ms: 0 });
     world.tell_trust(None, world.told(7));
     for node in [1, 2] {
@@ -96,13 +97,13 @@ async fn trust_is_reported_to_every_gateway_and_a_requested_renewal_happens_once
         .await;
     }
     assert_eq!((renewals(&world), sidecar.metrics.renewals.get()), (1, 1));
-    // the control connections stand
+    // The control connections stayed up.
     assert_eq!(sidecar.metrics.reconnects.get(), 0);
     sidecar.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewal_takes_neither_revocations_nor_roots_back() {
+async fn a_renewal_does_not_roll_back_revocations_or_roots() {
     let world = World::new("iad.mesh");
     let gateways = two(&world);
     let sidecar = start(&world, &gateways, None).await;
@@ -112,7 +113,7 @@ async fn a_renewal_takes_neither_revocations_nor_roots_back() {
     world.revoke(&other, 5);
     world.tell_trust(None, world.told(6));
     until("the revocation is known", || refuses(&sidecar, &world, &other)).await;
-    // the gateway that issues lags
+    // The issuing gateway lags.
     *world.issues.lock().unwrap() = Some(behind);
     world.tell(None, RenewNow { root: root(&world.next), within_ms: 0 });
     until("the identity is renewed", || sidecar.metrics.renewals.get() == 1).await;
@@ -122,7 +123,7 @@ async fn a_renewal_takes_neither_revocations_nor_roots_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_gateway_brings_no_older_trust_after_a_restart() {
+async fn a_lagging_gateway_does_not_roll_back_trust_after_a_restart() {
     let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
     let gateways = two(&world);
     let other = other_id(&world);
@@ -142,7 +143,7 @@ async fn an_older_gateway_brings_no_older_trust_after_a_restart() {
     .await;
     let generation = sidecar.control.bundles().generation();
     world.tell_trust(None, before);
-    // what follows on the same stream is refused, so what came before it has been taken
+    // Once this later message on the same stream is refused, the earlier ones have been processed.
     world.tell(None, Bundles { revision: Revision(9), domains: Vec::new() });
     until("all is heard", || sidecar.metrics.refused_messages.get() == 2).await;
     assert_eq!(sidecar.control.bundles().generation(), generation);
@@ -169,11 +170,11 @@ async fn a_revoked_sidecar_without_a_token_exits_with_the_cause() {
     }
     sidecar.tasks.shutdown(DEADLINE).await.unwrap();
     drop(sidecar);
-    // nor does it start again with what it saved
+    // It cannot restart with the saved identity either.
     let error = join(config(None, Some(dir.path()))).await.unwrap_err();
     assert!(matches!(error, BootstrapError::Revoked { .. }), "{error}");
     assert_eq!(error.reason(), "revoked");
-    // until it is given a token
+    // With a token it joins again.
     world.uses.store(1, Ordering::Relaxed);
     wait_a_second().await;
     let token = world.token(&[gateways[0].addr], &["web.shop"]);
@@ -184,20 +185,20 @@ async fn a_revoked_sidecar_without_a_token_exits_with_the_cause() {
     join(config(None, Some(dir.path()))).await.unwrap();
 }
 
-/// Until certificates are issued in another second than before: revocations count whole seconds.
+/// Waits for the next second, because revocations have one-second resolution.
 async fn wait_a_second() {
     let now = unix_now();
     until("the next second", || unix_now() > now).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revoked_sidecar_joins_again_with_a_token_that_still_works_once() {
+async fn a_revoked_sidecar_rejoins_only_once_with_a_valid_token() {
     let world = World::new("iad.mesh");
     let gateways = two(&world);
     world.uses.store(10, Ordering::Relaxed);
     let sidecar = start(&world, &gateways, None).await;
     let first = sidecar.control.svid().current();
-    // of the second before, so that what is issued now is good
+    // Revoke up to the previous second, so that a certificate issued now is valid.
     wait_a_second().await;
     let issued = first.issued_at().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     world.revoke(&own_id(&world), issued);
@@ -228,7 +229,7 @@ async fn an_exhausted_token_cannot_rejoin() {
     let world = World::new("iad.mesh");
     let gateways = two(&world);
     let sidecar = start(&world, &gateways, None).await;
-    // the gateways keep it to themselves: the bundle alone tells
+    // The gateways do not close the connections, so only the bundle signals the revocation.
     let subject = own_id(&world).to_string().parse().unwrap();
     let revoked = vec![causeway_model::Revocation { subject, issued_before: unix_now() }];
     let mut told = world.told(3);
@@ -241,7 +242,7 @@ async fn an_exhausted_token_cannot_rejoin() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operators_root_that_names_no_trust_domain_is_joined() {
+async fn joining_works_with_an_operator_root_without_a_trust_domain() {
     let make = || {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -13,7 +13,7 @@ fn vip(number: u32) -> Vip {
     Vip::new(number).unwrap()
 }
 
-/// How many questions the gateways have heard.
+/// The number of VIP queries that the gateways received.
 fn asked(world: &World) -> usize {
     let question = |(_, message): &&(NodeId, ToGateway)| {
         matches!(message, ToGateway::AskVip(_) | ToGateway::FindVip(_))
@@ -21,7 +21,7 @@ fn asked(world: &World) -> usize {
     world.heard.lock().unwrap().iter().filter(question).count()
 }
 
-/// A sidecar with two sessions, and its three gateways, which know the address of one name.
+/// Starts three gateways with one VIP, and a sidecar with two sessions.
 async fn start(world: &Arc<World>, state_dir: Option<&Path>) -> (Vec<FakeGateway>, Sidecar) {
     let gateways = three(world);
     world.vips.lock().unwrap().insert(vip_name("pay.shop"), vip(7));
@@ -32,7 +32,7 @@ async fn start(world: &Arc<World>, state_dir: Option<&Path>) -> (Vec<FakeGateway
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_is_asked_for_once_and_known_after_a_restart() {
+async fn a_name_is_queried_once_and_cached_across_a_restart() {
     let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
     let (gateways, sidecar) = start(&world, Some(dir.path())).await;
     let control = &sidecar.control;
@@ -56,7 +56,7 @@ async fn a_name_is_asked_for_once_and_known_after_a_restart() {
     assert_eq!(sidecar.metrics.vips.get(), 2);
     sidecar.stop().await;
 
-    // nobody knows it any more
+    // The gateways no longer have the VIPs.
     world.vips.lock().unwrap().clear();
     let sidecar = Sidecar::start(join(config(None, Some(dir.path()))).await.unwrap());
     assert_eq!(sidecar.control.cached_vip(&vip_name("pay.shop")), Some(vip(7)));
@@ -85,12 +85,12 @@ async fn a_failed_lookup_reports_its_reason() {
         "{refused}"
     );
     assert_eq!(sidecar.metrics.vip_failures.get(), 3);
-    // all silent
+    // No gateway replies.
     world.silent.lock().unwrap().extend(gateways.iter().map(|gateway| gateway.node));
     let began = Instant::now();
     assert_eq!(control.vip(vip_name("pay.shop")).await, Err(VipQueryError::Timeout));
     assert!((Duration::from_secs(2)..Duration::from_secs(4)).contains(&began.elapsed()));
-    // all gone
+    // All gateways are down.
     gateways.iter().for_each(FakeGateway::crash);
     until("the sidecar is alone", || sidecar.state().isolated_since.is_some()).await;
     let began = Instant::now();
@@ -110,7 +110,7 @@ async fn another_gateway_answers_when_one_is_unresponsive_or_lost() {
         world.vips.lock().unwrap().insert(name.clone(), vip(n));
         assert_eq!(sidecar.control.vip(name).await, Ok(vip(n)));
     }
-    // a question that is under way when its gateway goes
+    // A query is in flight when its gateway stops.
     world.silent.lock().unwrap().extend(gateways.iter().map(|gateway| gateway.node));
     let before = asked(&world);
     let control = sidecar.control.clone();

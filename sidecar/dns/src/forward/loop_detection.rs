@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_is_known_when_it_comes_back_in_any_case() {
+    fn a_returning_probe_is_matched_case_insensitively() {
         let probes = DnsLoopDetector::default();
         let (one, other) = (question().unwrap(), question().unwrap());
         assert_ne!(one.raw_name(), other.raw_name());

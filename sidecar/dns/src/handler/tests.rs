@@ -6,7 +6,7 @@ use hickory_proto::rr::{Name, RecordType};
 use proptest::prelude::*;
 use std::pin::Pin;
 
-/// Knows every service but one, whatever its name.
+/// Has every service cached except `nobody`.
 struct All;
 
 impl MeshNames for All {
@@ -42,7 +42,7 @@ fn asked(name: &Name, kind: RecordType) -> Vec<u8> {
     message.to_vec().unwrap()
 }
 
-/// Takes a message; what is sent must be a response that can be read and is not too long.
+/// Handles a packet and asserts that any immediate reply is a valid response within the size limit.
 fn take(handler: &DnsHandler, packet: &[u8], transport: DnsTransport) -> Option<Message> {
     let mut out = Vec::new();
     match handler.begin(packet, transport, &mut out) {
@@ -70,14 +70,14 @@ fn local_answers_are_immediate() {
 
 proptest! {
     #[test]
-    fn no_bytes_panic(packet in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_never_panic(packet in proptest::collection::vec(any::<u8>(), 0..200)) {
         let handler = handler(&["192.0.2.1:53".parse().unwrap()]);
         take(&handler, &packet, DnsTransport::Udp);
         take(&handler, &packet, DnsTransport::Tcp);
     }
 
     #[test]
-    fn no_name_or_type_panics(
+    fn arbitrary_names_and_types_never_panic(
         labels in proptest::collection::vec("(_?[a-zA-Z0-9-]{1,9}|at|svc|_tcp|_http|pay)", 0..6),
         zone in prop::sample::select(
             vec!["mesh.", "svc.clusterset.local.", "240.in-addr.arpa.", "example."]
@@ -99,7 +99,7 @@ proptest! {
     }
 }
 
-/// Prints what one answer costs without the system calls; only worth anything in a release build.
+/// Prints the time per answer, excluding system calls. Only meaningful in a release build.
 #[test]
 #[ignore = "a measurement: cargo test --release -p causeway-dns -- --ignored --nocapture costs"]
 fn what_an_answer_costs() {

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reverse_name_of_an_address_means_it() {
+    fn a_reverse_name_maps_to_its_vip() {
         for number in [1, 0x0001_0203, Vip::MAX] {
             let vip = Vip::new(number).unwrap();
             for ip in [IpAddr::from(vip.v4()), vip.v6().into()] {

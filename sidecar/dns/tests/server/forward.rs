@@ -27,7 +27,7 @@ fn quick(upstreams: &[SocketAddr]) -> DnsConfig {
 }
 
 #[tokio::test]
-async fn an_answer_is_passed_on_as_the_upstream_gave_it() {
+async fn an_upstream_answer_is_relayed_unchanged() {
     let upstream = Upstream::start(|question, _| {
         let mut message = answer(question, ResponseCode::NXDomain);
         let own = question.queries[0].name().clone();
@@ -85,7 +85,7 @@ async fn names_that_only_look_like_ours_are_forwarded() {
 }
 
 #[tokio::test]
-async fn names_of_the_kubernetes_cluster_are_ours_where_it_has_the_service() {
+async fn kubernetes_names_of_local_mesh_services_are_not_forwarded() {
     let upstream = Upstream::start(|question, _| Some(address(question, 60, 1))).await;
     let world = World::start(&DnsConfig {
         kubernetes: Some(name("cluster.local.")),
@@ -104,7 +104,7 @@ async fn names_of_the_kubernetes_cluster_are_ours_where_it_has_the_service() {
 }
 
 #[tokio::test]
-async fn names_of_the_kubernetes_cluster_keep_their_addresses_where_those_are_captured() {
+async fn kubernetes_names_keep_their_addresses_when_those_are_captured() {
     let upstream = Upstream::start(|question, _| Some(address(question, 0, 1))).await;
     let kubernetes = DnsConfig {
         kubernetes: Some(name("cluster.local.")),
@@ -121,7 +121,7 @@ async fn names_of_the_kubernetes_cluster_keep_their_addresses_where_those_are_ca
     };
     let expected = [("pay.shop", false), ("pay.shop", true), ("nobody.shop", false)].map(learned);
     assert_eq!(*world.table.addresses.lock().unwrap(), expected);
-    // without it the mesh says where its services are
+    // If the upstream fails, mesh services resolve to their VIPs.
     let failing =
         Upstream::start(|question, _| Some(answer(question, ResponseCode::ServFail))).await;
     let upstream = DnsUpstreams::List(vec![failing.address]);
@@ -157,7 +157,7 @@ async fn uncacheable_answers_are_queried_again() {
 }
 
 #[tokio::test]
-async fn equal_questions_at_the_same_time_are_one_to_the_upstream() {
+async fn identical_concurrent_queries_are_coalesced() {
     let upstream = Upstream::start(|question, _| Some(address(question, 60, 1))).await;
     upstream.close();
     let world = World::start(&config(&[upstream.address]));
@@ -181,7 +181,7 @@ async fn equal_questions_at_the_same_time_are_one_to_the_upstream() {
 }
 
 #[tokio::test]
-async fn an_upstream_that_does_not_answer_is_passed_over() {
+async fn an_unresponsive_upstream_is_skipped() {
     let silent = Upstream::start(|_, _| None).await;
     let closed = UdpSocket::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let good = Upstream::start(|question, _| Some(address(question, 60, 1))).await;
@@ -194,7 +194,7 @@ async fn an_upstream_that_does_not_answer_is_passed_over() {
 }
 
 #[tokio::test]
-async fn a_refusal_of_one_upstream_is_not_the_answer_if_another_one_knows() {
+async fn a_refused_query_is_retried_on_the_next_upstream() {
     let refuses =
         Upstream::start(|question, _| Some(answer(question, ResponseCode::Refused))).await;
     let good = Upstream::start(|question, _| Some(address(question, 60, 1))).await;
@@ -218,7 +218,7 @@ async fn the_failure_names_the_unresponsive_upstream() {
 }
 
 #[tokio::test]
-async fn answers_that_are_forged_are_not_taken() {
+async fn forged_answers_are_rejected() {
     let upstream = Upstream::start(|question, _| {
         let mut message = address(question, 60, 1);
         match question.queries[0].name().to_ascii().as_str() {
@@ -239,7 +239,7 @@ async fn answers_that_are_forged_are_not_taken() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_cut_is_fetched_over_tcp() {
+async fn a_truncated_answer_is_fetched_over_tcp() {
     let upstream = Upstream::start(|question, tcp| {
         let mut message = answer(question, ResponseCode::NoError);
         message.metadata.truncation = !tcp;
@@ -258,7 +258,7 @@ async fn an_answer_that_is_cut_is_fetched_over_tcp() {
     .await;
     let world = World::start(&config(&[upstream.address]));
     let cut = world.ask("long.example.", RecordType::A).await;
-    // as many as fit into 1232 bytes, or 512 without EDNS
+    // The limit is 1232 bytes, or 512 without EDNS.
     assert!(cut.truncation && cut.answers.len() > 60, "{}", cut.answers.len());
     let plain = ask_udp(world.address, &plain("long.example.", RecordType::A)).await;
     assert!(plain.truncation && plain.answers.len() > 20, "{}", plain.answers.len());
@@ -284,7 +284,8 @@ async fn a_query_without_edns_is_forwarded_without_it() {
     assert_eq!(world.ask("old.example.", RecordType::A).await.response_code, ResponseCode::FormErr);
 }
 
-/// A resolver that sends the first `most` questions back, and answers the others.
+/// A resolver that forwards the first `most` queries back to the server and answers the rest
+/// itself.
 async fn mirror(
     to: impl Future<Output = SocketAddr> + Send + 'static,
     socket: UdpSocket,
@@ -309,7 +310,7 @@ async fn mirror(
 }
 
 #[tokio::test]
-async fn an_upstream_that_sends_questions_back_is_found_and_left_out() {
+async fn a_looping_upstream_is_detected_and_excluded() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let upstream = socket.local_addr().unwrap();
     let (tell, told) = tokio::sync::oneshot::channel();
@@ -324,7 +325,7 @@ async fn an_upstream_that_sends_questions_back_is_found_and_left_out() {
 }
 
 #[tokio::test]
-async fn one_question_that_comes_back_is_no_loop() {
+async fn a_single_returned_probe_is_not_a_loop() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let upstream = socket.local_addr().unwrap();
     let ((tell, told), asked) = (tokio::sync::oneshot::channel(), Arc::new(AtomicUsize::new(0)));
@@ -333,7 +334,7 @@ async fn one_question_that_comes_back_is_no_loop() {
     let began = Instant::now();
     tell.send(world.address).unwrap();
     until("another question is sent", || asked.load(Relaxed) > 1).await;
-    // an upstream that is taken for a loop gets the next question after 10 s
+    // An upstream marked as looping would not get the next probe for 10 s.
     assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     assert_eq!(world.ask("one.example.", RecordType::A).await.response_code, ResponseCode::NoError);
 }
@@ -354,8 +355,8 @@ impl MeshNames for NoNames {
 }
 
 #[tokio::test]
-async fn a_server_that_is_its_own_upstream_does_not_begin() {
-    // an address that no other test uses, so that the port stays free
+async fn a_server_that_is_its_own_upstream_does_not_start() {
+    // No other test uses this address, so the port stays free.
     let taken = UdpSocket::bind("127.0.53.1:0").await.unwrap();
     let address = taken.local_addr().unwrap();
     let mut config = config(&[address]);

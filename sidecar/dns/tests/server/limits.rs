@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 #[tokio::test]
-async fn questions_beyond_the_bound_are_refused_and_known_names_are_not() {
+async fn the_pending_limit_refuses_only_uncached_names() {
     let mut config = config(&[]);
     config.limits.pending = 2;
     config.limits.question_timeout = Duration::from_secs(2);
@@ -66,7 +66,7 @@ async fn excess_and_idle_connections_are_closed() {
 }
 
 #[tokio::test]
-async fn a_slow_question_does_not_hold_up_those_behind_it() {
+async fn a_slow_query_does_not_block_pipelined_ones() {
     let upstream = Upstream::start(|question, _| Some(address(question, 60, 1))).await;
     upstream.close();
     let world = World::start(&config(&[upstream.address]));
@@ -82,7 +82,7 @@ async fn a_slow_question_does_not_hold_up_those_behind_it() {
 }
 
 #[tokio::test]
-async fn a_message_that_is_too_long_or_none_ends_its_connection_only() {
+async fn an_oversized_or_invalid_message_closes_only_its_connection() {
     let world = World::start(&config(&[]));
     for bytes in [&[0xff, 0xff][..], &[0, 3, 1, 2, 3], &[0, 0]] {
         let mut stream = TcpStream::connect(world.address).await.unwrap();
@@ -93,7 +93,7 @@ async fn a_message_that_is_too_long_or_none_ends_its_connection_only() {
 }
 
 #[tokio::test]
-async fn sockets_are_handed_over_and_the_questions_that_wait_are_answered() {
+async fn pending_queries_are_answered_across_a_socket_handover() {
     let upstream = Upstream::start(|question, _| Some(address(question, 60, 1))).await;
     upstream.close();
     let config = config(&[upstream.address]);
@@ -136,7 +136,7 @@ async fn sockets_are_handed_over_and_the_questions_that_wait_are_answered() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
     #[test]
-    fn no_datagrams_end_the_server(
+    fn arbitrary_datagrams_do_not_stop_the_server(
         packets in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..80), 1..40)
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

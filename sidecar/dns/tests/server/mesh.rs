@@ -1,4 +1,4 @@
-//! The zones of the mesh.
+//! Queries for the mesh zones.
 
 use crate::world::{
     World, ask_tcp, ask_udp, config, data, exchange, extended_error, plain, question,
@@ -70,7 +70,7 @@ async fn a_service_has_an_address_of_each_family() {
 }
 
 #[tokio::test]
-async fn the_case_of_a_question_comes_back_in_its_answer() {
+async fn an_answer_preserves_the_case_of_the_query() {
     let world = World::start(&config(&[]));
     let answer = world.ask("pAY.sHop.MeSh.", RecordType::A).await;
     assert_eq!(answer.queries[0].name().to_ascii(), "pAY.sHop.MeSh.");
@@ -81,8 +81,8 @@ async fn the_case_of_a_question_comes_back_in_its_answer() {
 #[tokio::test]
 async fn a_search_list_with_the_zone_finds_the_service() {
     let world = World::start(&config(&[]));
-    // what a resolver with `search svc.example mesh` asks for `pay.shop`, one after the other, and
-    // for `pay.shop.mesh`
+    // The queries that a resolver with `search svc.example mesh` sends for `pay.shop`, in order,
+    // and then for `pay.shop.mesh`.
     let refused = world.ask("pay.shop.svc.example.", RecordType::A).await;
     assert_eq!(refused.response_code, ResponseCode::Refused, "not ours, and no upstream is there");
     assert_eq!(data(&world.ask("pay.shop.mesh.", RecordType::A).await.answers), [v4(0x1_0203)]);
@@ -178,7 +178,7 @@ async fn nonexistent_names_are_cached_briefly() {
 }
 
 #[tokio::test]
-async fn a_family_that_is_off_has_no_records() {
+async fn a_disabled_address_family_has_no_records() {
     let mut only_v6 = config(&[]);
     (only_v6.ipv4, only_v6.zone) = (false, Name::from_ascii("mesh.internal.").unwrap());
     (only_v6.ttl, only_v6.clusterset) = (Duration::from_secs(3), false);
@@ -214,7 +214,7 @@ async fn zones_have_their_apex_records() {
 }
 
 #[tokio::test]
-async fn an_address_has_its_name() {
+async fn a_vip_has_a_ptr_record() {
     let world = World::start(&config(&[]));
     for (number, name) in [(0x1_0203, "pay.shop.mesh."), (7, "pay.shop.at.phx.mesh.")] {
         for ip in [IpAddr::from(vip(number).v4()), vip(number).v6().into()] {
@@ -243,7 +243,7 @@ async fn a_failed_lookup_is_a_server_failure_with_its_reason() {
 }
 
 #[tokio::test]
-async fn a_long_answer_is_cut_over_udp_and_whole_over_tcp() {
+async fn a_long_answer_is_truncated_over_udp_and_complete_over_tcp() {
     let world = World::start(&config(&[]));
     for (question, at_most) in [
         (question("many.shop.mesh.", RecordType::SRV), 1232),

@@ -12,16 +12,16 @@ use tokio::sync::watch;
 
 type Script = dyn Fn(&Message, bool) -> Option<Message> + Send + Sync;
 
-/// A resolver that answers as its script says, over UDP and TCP.
+/// A scripted resolver for UDP and TCP.
 pub(crate) struct Upstream {
     pub(crate) address: SocketAddr,
-    /// Questions that came, but for those that look for loops.
+    /// The number of UDP queries received, excluding loop probes.
     pub(crate) asked: Arc<AtomicUsize>,
     gate: watch::Sender<bool>,
 }
 
 impl Upstream {
-    /// One whose script gets each question, and whether it came over TCP.
+    /// Starts a resolver. `script` gets each query and whether it arrived over TCP.
     pub(crate) async fn start(
         script: impl Fn(&Message, bool) -> Option<Message> + Send + Sync + 'static,
     ) -> Self {
@@ -40,7 +40,7 @@ impl Upstream {
         this
     }
 
-    /// Answers only after `open`.
+    /// Holds back UDP answers until `open` is called.
     pub(crate) fn close(&self) {
         self.gate.send_replace(false);
     }

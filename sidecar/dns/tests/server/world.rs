@@ -18,17 +18,16 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// How long anything may take before the test fails.
+/// Timeout after which a test fails.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Names that are known, and names that must be found out about: `late` comes, `gone` cannot be
-/// told, `never` does not end.
+/// A fake name table. Three names need a lookup: `late` resolves, `gone` fails and `never` hangs.
 #[derive(Default)]
 pub(crate) struct Table {
     known: HashMap<VipName, ResolvedVip>,
     pub(crate) known_asked: AtomicUsize,
     pub(crate) resolve_asked: AtomicUsize,
-    /// What it was told of services of the Kubernetes cluster.
+    /// The addresses observed for Kubernetes services.
     pub(crate) addresses: Mutex<Vec<(VipName, Vec<IpAddr>, bool)>>,
 }
 
@@ -103,7 +102,7 @@ pub(crate) fn config(upstreams: &[SocketAddr]) -> DnsConfig {
 }
 
 impl World {
-    /// A server with this configuration.
+    /// Starts a server with this configuration.
     pub(crate) fn start(config: &DnsConfig) -> Self {
         let many: Vec<String> = (1..=64).map(|port| format!("{port}/tcp")).collect();
         let table = Table::default()
@@ -126,13 +125,13 @@ impl World {
         Self { address, table, metrics, stop, running }
     }
 
-    /// The answer to a question for `name` over UDP, with EDNS.
+    /// Queries `name` over UDP with EDNS.
     pub(crate) async fn ask(&self, name: &str, kind: RecordType) -> Message {
         ask_udp(self.address, &question(name, kind)).await
     }
 }
 
-/// A question with EDNS.
+/// A query with EDNS.
 pub(crate) fn question(name: &str, kind: RecordType) -> Message {
     let mut message = plain(name, kind);
     let mut edns = Edns::new();
@@ -141,7 +140,7 @@ pub(crate) fn question(name: &str, kind: RecordType) -> Message {
     message
 }
 
-/// A question without EDNS.
+/// A query without EDNS.
 pub(crate) fn plain(name: &str, kind: RecordType) -> Message {
     let mut message = Message::new(0x1234, MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
@@ -161,7 +160,7 @@ pub(crate) async fn exchange(to: SocketAddr, packet: &[u8]) -> Vec<u8> {
     answer
 }
 
-/// Asks over UDP.
+/// Sends a query over UDP and returns the answer.
 pub(crate) async fn ask_udp(to: SocketAddr, question: &Message) -> Message {
     let answer = exchange(to, &question.to_vec().unwrap()).await;
     assert!(answer.len() <= 1232, "{}", answer.len());
@@ -170,20 +169,20 @@ pub(crate) async fn ask_udp(to: SocketAddr, question: &Message) -> Message {
     answer
 }
 
-/// Asks over a TCP connection.
+/// Sends a query over TCP and returns the answer.
 pub(crate) async fn ask_tcp(stream: &mut TcpStream, question: &Message) -> Message {
     send_tcp(stream, question).await;
     read_tcp(stream).await.unwrap()
 }
 
-/// Sends a question over TCP.
+/// Sends a query over TCP.
 pub(crate) async fn send_tcp(stream: &mut TcpStream, question: &Message) {
     let bytes = question.to_vec().unwrap();
     stream.write_u16(bytes.len().try_into().unwrap()).await.unwrap();
     stream.write_all(&bytes).await.unwrap();
 }
 
-/// The next answer over TCP; none at the end.
+/// The next answer over TCP, or `None` at the end of the stream.
 pub(crate) async fn read_tcp(stream: &mut TcpStream) -> Option<Message> {
     let read = async {
         let mut bytes = vec![0; usize::from(stream.read_u16().await.ok()?)];
@@ -193,7 +192,7 @@ pub(crate) async fn read_tcp(stream: &mut TcpStream) -> Option<Message> {
     tokio::time::timeout(DEADLINE, read).await.unwrap()
 }
 
-/// Waits until `holds`.
+/// Waits until `holds` returns true.
 pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
     let wait = async {
         while !holds() {
@@ -203,12 +202,12 @@ pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
     assert!(tokio::time::timeout(DEADLINE, wait).await.is_ok(), "{what}");
 }
 
-/// What records are of.
+/// The data of each record.
 pub(crate) fn data(records: &[Record]) -> Vec<RData> {
     records.iter().map(|record| record.data.clone()).collect()
 }
 
-/// The text of an answer's extended error.
+/// The code and text of an answer's extended DNS error.
 pub(crate) fn extended_error(answer: &Message) -> Option<(u16, String)> {
     match answer.edns.as_ref()?.option(EdnsCode::Unknown(15))? {
         EdnsOption::Unknown(_, bytes) => {

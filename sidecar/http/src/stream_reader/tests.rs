@@ -46,7 +46,7 @@ async fn a_body_is_read_through_its_trailers() {
 }
 
 #[tokio::test]
-async fn the_end_is_known_with_the_last_bytes() {
+async fn end_of_stream_is_signaled_with_the_last_bytes() {
     let mut body =
         script(data(b"hello".to_vec().into()).into_iter().map(Ok)).body(&HeaderMap::new(), false);
     assert!(!body.is_end_stream());
@@ -97,7 +97,7 @@ fn read(
 
 proptest! {
     #[test]
-    fn frames_are_read_however_they_are_cut(
+    fn frames_are_decoded_across_any_chunk_boundaries(
         head in prop::collection::vec(any::<u8>(), 0..300),
         body in prop::collection::vec(any::<u8>(), 1..300),
         trailers in prop::collection::vec(any::<u8>(), 0..50),
@@ -135,7 +135,7 @@ proptest! {
 }
 
 #[test]
-fn a_head_has_a_limit_and_an_end() {
+fn oversized_and_incomplete_heads_are_detected() {
     let long = HttpFrameError::Length { length: MAX_HEAD + 1, max: MAX_HEAD };
     assert_eq!(header(HttpFrameKind::Head, MAX_HEAD + 1), Err(long));
     let [_, a, b, c] = u32::try_from(MAX_HEAD + 1).unwrap().to_be_bytes();

@@ -47,7 +47,7 @@ fn fields(authorizations: &[&str]) -> HeaderMap {
     authorizations.iter().map(|value| (AUTHORIZATION, value.parse().unwrap())).collect()
 }
 
-/// Which policies believe the token, or why none does.
+/// The policies that trust the token, or the reason it is refused.
 fn believers(
     policy: &Arc<InboundPolicy>,
     authorization: &str,
@@ -96,7 +96,7 @@ async fn no_token_means_no_user_and_an_invalid_one_is_refused() {
         (&[&other], Err("other-issuer")),
         (&["Bearer"], Err("no-token")),
         (&["Bearer x"], Err("no-token")),
-        // the application might look at either
+        // The application might read either header.
         (&[&good, &good], Err("no-token")),
         (&[&good, "Basic YTpi"], Err("no-token")),
     ];
@@ -122,7 +122,7 @@ async fn only_policies_that_name_the_issuer_trust_its_token() {
         (vec![("enforce", both), ("enforce", own.clone())], Ok(vec!["p0.shop", "p1.shop"])),
         (vec![("enforce", json!([for_others])), ("enforce", own.clone())], Ok(vec!["p1.shop"])),
         (vec![("enforce", json!([for_others])), ("enforce", other.clone())], Err("other-audience")),
-        // a dry run changes nothing
+        // A dry-run policy never refuses a token.
         (vec![("dry-run", own.clone())], Ok(vec!["p0.shop"])),
         (vec![("dry-run", other.clone())], Ok(vec![])),
         (vec![("dry-run", own), ("enforce", other)], Err("other-issuer")),
@@ -159,7 +159,7 @@ async fn cached_tokens_are_dropped_on_expiry_and_policy_change() {
     assert!(!Arc::ptr_eq(&once, &ask(&first, NOW).unwrap()), "it was checked again");
 }
 
-/// How often an issuer may be asked in tests.
+/// JWKS refresh intervals for tests.
 const PACE: JwksRefreshConfig = JwksRefreshConfig {
     min_interval: Duration::from_millis(50),
     interval: Duration::from_secs(60),
@@ -167,7 +167,7 @@ const PACE: JwksRefreshConfig = JwksRefreshConfig {
     max_staleness: Duration::from_secs(3600),
 };
 
-/// Whom a request with the token speaks for, if it comes now.
+/// Authenticates a request with `token` and returns its `sub` claim.
 async fn arrives(
     users: &EndUserVerifier,
     policy: &Arc<InboundPolicy>,
@@ -179,7 +179,7 @@ async fn arrives(
     found.map(|user| user.unwrap().claims["sub"].clone()).map_err(|why| why.reason)
 }
 
-/// Waits until issuers may be asked again.
+/// Waits until no issuer is in its fetch cooldown.
 async fn rested(users: &EndUserVerifier) {
     let resting = || users.lock().published.values().any(|keys| keys.current().in_cooldown);
     let rested = async {
@@ -218,7 +218,7 @@ async fn requests_pass_while_an_issuer_changes_its_keys() {
     assert!(arrives(&users, &policy, &tokens[0]).await.is_ok());
     for (pair, tokens) in signers.windows(2).zip(tokens.windows(2)) {
         login.publish(&[&pair[0], &pair[1]]);
-        // until then nothing is signed with the new key
+        // The issuer signs nothing with the new key until the cooldown ends.
         rested(&users).await;
         let requests: Vec<_> = (0..20)
             .map(|number| {
@@ -308,7 +308,7 @@ async fn tokens_need_fetched_keys_which_outlive_the_issuer() {
 }
 
 #[tokio::test]
-async fn a_token_waits_for_a_pending_fetch_despite_other_keys_of_its_issuer() {
+async fn a_token_waits_for_a_pending_fetch_despite_inline_keys() {
     let (old, new) = (Signer::called("old"), Signer::called("new"));
     let login = Login::start(&[&new]).await;
     let token = new.token(NOW + 60, &json!({ "sub": "ann" }));
@@ -325,7 +325,7 @@ async fn a_token_waits_for_a_pending_fetch_despite_other_keys_of_its_issuer() {
         login.say("500 No", "");
         let users = asking(Some(login.ca_file()), PACE);
         assert_eq!(arrives(&users, &policy(&policies), &token).await, Err(NO_KEYS));
-        // it is not for want of keys that this one does not count
+        // This token is refused for its expiry, not for missing keys.
         let over = old.token(NOW - 600, &json!({ "sub": "ann" }));
         assert_eq!(arrives(&users, &policy(&policies), &over).await, Err("expired"));
         login.publish(&[&new]);
@@ -342,14 +342,14 @@ async fn no_token_is_valid_after_the_last_key_is_withdrawn() {
     assert!(arrives(&users, &policy, &token).await.is_ok());
     login.publish(&[]);
     rested(&users).await;
-    // asks for a key that is not known, so that they are fetched
+    // An unknown key ID triggers a fetch.
     let other = Signer::called("b").token(NOW + 60, &json!({}));
     assert_eq!(arrives(&users, &policy, &other).await, Err("unknown-key"));
     assert_eq!(arrives(&users, &policy, &token).await, Err("unknown-key"));
 }
 
 #[tokio::test]
-async fn keys_are_fetched_before_a_request_comes_and_stay_when_a_policy_changes() {
+async fn keys_are_prefetched_and_kept_across_policy_changes() {
     let ann = Signer::called("a");
     let login = Login::start(&[&ann]).await;
     let users = Arc::new(asking(Some(login.ca_file()), PACE));

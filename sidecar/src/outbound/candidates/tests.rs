@@ -56,12 +56,12 @@ fn number(target: PeerTarget) -> u64 {
     }
 }
 
-/// No path is known.
+/// Reports every path as unknown.
 fn unknown(_: ClusterId) -> u8 {
     causeway_balance::UNKNOWN_PATH
 }
 
-/// The instances (or handles) of the nearest tier that take connections, sorted.
+/// The healthy instances (or handles) of the nearest tier, sorted.
 fn chosen(view: &ServiceView, without: &[u64]) -> Vec<u64> {
     let mut found = chooser(9).candidates(view, PortKey::tcp(80), unknown);
     found.retain(|candidate| candidate.healthy && !without.contains(&number(candidate.target)));
@@ -103,7 +103,7 @@ fn unavailable_endpoints_are_left_out() {
 }
 
 #[test]
-fn unhealthy_ones_are_candidates_and_those_that_drain_are_not() {
+fn unhealthy_endpoints_are_candidates_and_draining_ones_are_not() {
     let port = PortKey::tcp(80);
     let of = |health| view(vec![offer(1, "east/1", vec![endpoint(1, "east/1", 1, health)])]);
     for (health, well, ill) in
@@ -164,7 +164,7 @@ fn sidecars_use_different_subsets() {
             "the order is its own"
         );
     }
-    // 400 x 4 over 16: 100 each, and a binomial deviation of 9
+    // 400 sidecars pick 4 of 16: a mean of 100 each, with a binomial standard deviation of 9.
     assert!(uses.len() == 16 && uses.values().all(|n| (55..=145).contains(n)), "{uses:?}");
 }
 

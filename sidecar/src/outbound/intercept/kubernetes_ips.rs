@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_services_are_near_that_of_the_api_server() {
+    fn service_ranges_are_derived_from_the_api_server_address() {
         let is_near = |api_server: &str, ip: &str| {
             let ranges = ranges(api_server.parse().unwrap(), "");
             ranges.iter().any(|range| range.contains(&ip.parse::<IpAddr>().unwrap()))
@@ -174,7 +174,7 @@ mod tests {
         );
         for owner in [AddressOwner::Other, AddressOwner::Unknown] {
             assert_eq!(of(owner.clone(), Some(true)), Some(("db.shop".into(), AddressKind::Pod)));
-            // not every DNS server has reverse names for Services
+            // Not every DNS server has PTR records for Services.
             assert_eq!(of(owner, Some(false)), Some(("db.shop".into(), AddressKind::Unknown)));
         }
         assert_eq!((of(AddressOwner::Other, None), of(AddressOwner::Unknown, None)), (None, None));

@@ -130,14 +130,14 @@ mod tests {
 
     type Answer<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-    /// A cluster with one service, of which `DB_0` has the instance in `at`.
+    /// A cluster with one service. `at` is the instance at address `DB_0`.
     struct Cluster {
         endpoints: watch::Sender<Option<Arc<ServiceView>>>,
         at: Mutex<Option<u64>>,
     }
 
     impl Cluster {
-        /// The service has these endpoints now.
+        /// Sets the instance at `DB_0` and publishes `others` as the service's endpoints.
         fn sender(&self, at: Option<u64>, others: &[u64]) {
             *self.at.lock().unwrap() = at;
             let locality = Locality { region: "east".into(), zone: "1".into() };
@@ -198,7 +198,7 @@ mod tests {
         }
     }
 
-    /// The instances that `view` leads to, all of which must take connections.
+    /// The instances in `view`, with 0 for any that is not healthy.
     fn leads_to(view: &ServiceWatch) -> Vec<u64> {
         let view = view.borrow().clone().unwrap();
         let endpoints = view.offers.iter().flat_map(|offer| &offer.endpoints);

@@ -35,7 +35,7 @@ impl World {
         }
     }
 
-    /// The application's end of a connection that was captured on its way to `original`.
+    /// Returns the application's end of a captured connection to `original`.
     async fn connect(&self, original: SocketAddr) -> TcpStream {
         let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (client, accepted) =
@@ -47,7 +47,7 @@ impl World {
         client.unwrap()
     }
 
-    /// Both ends of a connection to the server, over which each has said something.
+    /// Connects to the server, sends data both ways and returns both ends.
     async fn talk(&self) -> (TcpStream, TcpStream) {
         let mut client = self.connect(self.server.local_addr().unwrap()).await;
         let (mut server, _) = timeout(SOON, self.server.accept()).await.unwrap().unwrap();
@@ -69,7 +69,7 @@ impl World {
         timeout(SOON, wait).await.unwrap_or_else(|_| panic!("{line}:\n{}", self.text.encode()));
     }
 
-    /// The bytes into the mesh's side and out of it.
+    /// The byte counters `(to_mesh, from_mesh)`.
     fn bytes(&self) -> (u64, u64) {
         let all = self.captured.admission.metrics.direction(TrafficDirection::Outbound);
         (all.bytes_to_mesh.get(), all.bytes_from_mesh.get())
@@ -82,7 +82,7 @@ async fn is_reset(stream: &mut TcpStream) {
 }
 
 #[tokio::test]
-async fn passthrough_needs_no_gateway_and_mesh_traffic_waits_with_a_timeout() {
+async fn without_a_gateway_passthrough_works_and_mesh_traffic_times_out() {
     let limits = SidecarLimits {
         connect_timeout: ConfigDuration(Duration::from_millis(300)),
         ..SidecarLimits::default()
@@ -118,7 +118,7 @@ async fn passthrough_delivers_data_before_a_reset() {
         to.write_all(b"unread").await.unwrap();
         timeout(SOON, from.peek(&mut [0])).await.unwrap().unwrap();
         from.write_all(b"last words").await.unwrap();
-        // with something to read left, closing is a reset
+        // Closing with unread data sends a reset.
         drop(from);
         let mut said = Vec::new();
         let error = timeout(SOON, to.read_to_end(&mut said)).await.unwrap().unwrap_err();

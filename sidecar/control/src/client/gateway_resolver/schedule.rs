@@ -79,7 +79,7 @@ impl ResolveSchedule {
 mod tests {
     use super::*;
 
-    /// When names are resolved during `seconds`, in milliseconds after their start.
+    /// The times at which names are resolved, in milliseconds from the start of `seconds`.
     fn times(
         schedule: &mut ResolveSchedule,
         start: Instant,
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_resolved_soon_after_a_gateway_fell_silent_and_ever_more_rarely() {
+    fn an_unresponsive_gateway_triggers_resolution_with_backoff() {
         let (mut schedule, start) = (ResolveSchedule::default(), Instant::now());
         assert_eq!(times(&mut schedule, start, 0..60, &[1, 2], &[]), [0, 30_000]);
         let one = times(&mut schedule, start, 60..100, &[1], &[2]);

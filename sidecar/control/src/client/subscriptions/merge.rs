@@ -148,14 +148,14 @@ mod tests {
         assert_eq!(healthy(&all), Some(3));
         all.insert(B, report(0), now);
         assert_eq!(healthy(&all), Some(3));
-        // between equals the latest counts
+        // Among equally good reports, the latest wins.
         all.insert(B, report(2), now);
         assert_eq!(healthy(&all), Some(2));
         let mut stale = view("pay.shop", 9);
         stale.offers[0].stale_for = Some(4);
         all.insert(A, Arc::new(stale), now);
         assert_eq!(healthy(&all), Some(2));
-        // what all say is so
+        // An empty report applies once all gateways agree.
         all.insert(A, nothing(), now);
         all.insert(B, nothing(), now);
         assert_eq!(healthy(&all), None);
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!((healthy(&all), all.reports.len()), (Some(2), 1));
         all.remove_gateway(B);
         assert_eq!(healthy(&all), Some(2), "there is nothing better");
-        // the only gateway is back, and has to learn first
+        // The only gateway is back, but its state is still incomplete.
         all.insert(B, report(0), now);
         assert_eq!(healthy(&all), Some(2));
         assert!(!all.expire(now + LOST_GATEWAY_GRACE / 2) && all.has_pending_expiry());

@@ -40,7 +40,7 @@ async fn the_latest_view_wins_and_a_repeat_is_no_change() {
     assert_eq!(views.publish(A, view("pay.shop", 1), Instant::now()), PublishOutcome::Changed);
     subscription.changed().await;
     assert_eq!(subscription.current().unwrap().offers[0].healthy, 1);
-    // the second gateway says the same, then the first one something else
+    // The second gateway sends the same view, then the first sends a different one.
     assert_eq!(views.publish(B, view("pay.shop", 1), Instant::now()), PublishOutcome::Ignored);
     assert!(!subscription.receiver.has_changed().unwrap());
     assert_eq!(views.publish(A, view("pay.shop", 2), Instant::now()), PublishOutcome::Changed);
@@ -127,7 +127,7 @@ fn a_view_beyond_the_limits_is_refused() {
 }
 
 #[test]
-fn a_gateway_that_is_lost_and_comes_back_empty_wipes_nothing_for_a_while() {
+fn offers_outlive_an_empty_gateway_restart_for_a_grace_period() {
     let (views, _) = views(Vec::new());
     let subscription = views.subscribe(&name("pay.shop"));
     let healthy = || subscription.current().unwrap().offers.first().map(|offer| offer.healthy);

@@ -127,7 +127,7 @@ mod tests {
         let mut memory = VipCache::default();
         for n in 0..4 * CAPACITY {
             assert!(memory.insert(name(n), vip(n)) && !memory.insert(name(n), vip(n)));
-            // by name, or by address: it is all the same
+            // Lookups by name and by address both count as use.
             assert_eq!(memory.vip(&name(0)), Some(vip(0)), "{n}");
             if n > 0 {
                 assert_eq!(memory.name(vip(1)), Some(name(1)), "{n}");

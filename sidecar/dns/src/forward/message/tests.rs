@@ -95,7 +95,7 @@ fn an_answer_is_relayed_with_only_client_fields_rewritten() {
 }
 
 #[test]
-fn the_code_of_edns_is_kept() {
+fn the_extended_response_code_is_kept() {
     let question = asked("a.example.", Some(1232), DnsTransport::Udp);
     let mut message = answer("a.example.", ResponseCode::BADCOOKIE);
     message.set_edns(Edns::new());
@@ -105,7 +105,7 @@ fn the_code_of_edns_is_kept() {
 }
 
 #[test]
-fn an_answer_that_is_too_long_is_cut_to_what_fits() {
+fn an_oversized_answer_is_truncated_to_fit() {
     let mut message = answer("a.example.", ResponseCode::NoError);
     message.add_answers((0..100).map(|n| address("a.example.", 60, n)));
     for (edns, udp) in [(None, true), (Some(4096), true), (Some(4096), false)] {

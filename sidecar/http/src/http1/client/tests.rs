@@ -30,7 +30,7 @@ async fn only_an_undelivered_request_may_be_resent() {
 }
 
 #[tokio::test]
-async fn the_body_of_a_post_that_came_after_the_end_is_given_back() {
+async fn a_post_sent_after_the_close_is_returned_as_unprocessed() {
     let (tcp, mut application) = connected().await;
     let mut connection = Http1Connection::new(tcp, ());
     let early = InterimResponses::default();
@@ -65,7 +65,7 @@ async fn a_post_without_a_body_has_content_length_zero() {
 }
 
 #[tokio::test]
-async fn a_connection_whose_half_was_closed_takes_no_other_request() {
+async fn a_half_closed_connection_is_not_reused() {
     for closes in [false, true] {
         let (tcp, mut application) = connected().await;
         let mut connection = Http1Connection::new(tcp, ());

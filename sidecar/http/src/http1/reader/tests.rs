@@ -23,7 +23,8 @@ fn request_framing_follows_the_headers() {
         ("content-length: 5\r\ncontent-length: 5\r\n", Ok((Length(5), true))),
         ("transfer-encoding: chunked\r\n", Ok((Chunked, true))),
         ("transfer-encoding: gzip, chunked\r\n", Ok((Chunked, true))),
-        // nobody may take the one for the other
+        // With both headers, chunked wins and the connection is not reused, to prevent request
+        // smuggling.
         ("content-length: 5\r\ntransfer-encoding: chunked\r\n", Ok((Chunked, false))),
         ("transfer-encoding: unheard-of, chunked\r\n", Err("unknown-coding")),
         ("transfer-encoding: chunked, gzip\r\n", Err("bad-request")),
@@ -46,14 +47,14 @@ fn request_framing_follows_the_headers() {
 }
 
 #[test]
-fn codings_beside_chunks_are_passed_on() {
+fn transfer_codings_other_than_chunked_are_forwarded() {
     let head = read(&format!("{GET}transfer-encoding: gzip, chunked\r\ncontent-length: 5\r\n\r\n"));
     let fields = head.unwrap().unwrap().message.into_parts().0.headers;
     assert_eq!((fields.len(), &fields[TRANSFER_ENCODING]), (2, &HeaderValue::from_static("gzip")));
 }
 
 #[test]
-fn a_target_is_passed_on_as_it_is_written() {
+fn the_raw_request_target_is_preserved() {
     for (target, seen, written) in [
         ("/a?b=c", "/a?b=c", None),
         ("/a?b>0", "/a?b%3E0", Some("/a?b>0")),
@@ -71,7 +72,7 @@ fn a_target_is_passed_on_as_it_is_written() {
 }
 
 #[test]
-fn a_message_is_read_when_it_is_whole() {
+fn a_head_is_parsed_only_when_complete() {
     let text = format!("\r\n\r\n{GET}x: y\r\n\r\nrest");
     for end in 0..text.len() - 4 {
         assert!(read(&text[..end]).unwrap().is_none(), "{end}");
@@ -82,7 +83,7 @@ fn a_message_is_read_when_it_is_whole() {
 }
 
 #[test]
-fn a_header_has_bounds() {
+fn header_count_and_head_size_are_limited() {
     let fields = |count: usize| format!("{GET}{}\r\n", "x: y\r\n".repeat(count - 1));
     assert_eq!(
         read(&fields(MAX_HEADER_COUNT)).unwrap().unwrap().message.headers().len(),
@@ -144,7 +145,7 @@ proptest! {
 }
 
 #[test]
-fn a_chunk_begins_with_its_length() {
+fn chunk_size_lines_are_parsed_strictly() {
     for (line, expected) in [
         ("5\r\nhello", Ok(Some(5))),
         ("0A ;a=\"b\"\r\n", Ok(Some(10))),

@@ -1,4 +1,4 @@
-//! Clients that are slow, or do not send all that they announced.
+//! Clients that are slow or send less than they announced.
 
 use super::*;
 use bytes::Bytes;
@@ -8,8 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 
-/// A client that is answered with the path of its request. That of `/read` is read first, and its
-/// client told to go on.
+/// Connects to a server that responds with the request path. For `/read`, it first sends 100
+/// Continue and reads the body.
 async fn client() -> TcpStream {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -26,7 +26,7 @@ async fn client() -> TcpStream {
     client
 }
 
-/// What comes until it ends in `end`, or is over.
+/// Reads until the text ends with `end` or the stream closes.
 async fn read(tcp: &mut TcpStream, end: &str) -> String {
     let mut text = Vec::new();
     while !text.ends_with(end.as_bytes()) || end.is_empty() {
@@ -66,7 +66,7 @@ async fn a_connection_is_kept_unless_a_body_may_be_missing() {
     tcp.write_all(b"body").await.unwrap();
     assert!(!read(&mut tcp, "/read").await.contains("connection: close"));
     tcp.write_all(&post("/refused")).await.unwrap();
-    // the next request would be taken for the body
+    // This request would be mistaken for the missing body.
     tcp.write_all(b"GET /next HTTP/1.1\r\n\r\n").await.unwrap();
     let refused = read(&mut tcp, "").await;
     assert!(refused.contains("connection: close") && refused.ends_with("/refused"), "{refused}");

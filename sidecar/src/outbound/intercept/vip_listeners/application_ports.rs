@@ -103,7 +103,7 @@ mod tests {
         let error = ports.check((vip, Transport::Tcp), false, now).unwrap_err().to_string();
         assert!(error.contains(&addr.to_string()) && error.contains("redirect"), "{error}");
         assert!(ports.check((vip, Transport::Udp), false, now).is_ok());
-        // it may need the service before it can listen
+        // The application may need the service before it can listen.
         assert!(ports.check((vip, Transport::Tcp), true, now).is_ok());
     }
 

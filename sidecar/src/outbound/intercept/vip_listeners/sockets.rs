@@ -183,7 +183,7 @@ mod tests {
         let (addr, other) =
             (of_before.local_addr().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         let unused = other.local_addr().unwrap();
-        // as if another process still had it
+        // Simulates the old process still holding the socket.
         let still = of_before.try_clone().unwrap();
         let inherited = InheritedVipSockets::new(vec![(addr, HandoverSocket::Tcp(of_before))]);
         let sockets = VipSockets::new(
@@ -191,7 +191,7 @@ mod tests {
             Some(handover_set.clone()),
             ApplicationPorts::default(),
         );
-        // it came last, with one of something else
+        // This socket arrives at the end of the handover, together with a non-VIP socket.
         let dns = HandoverSocket::Tcp(TcpListener::bind("127.0.0.1:0").unwrap());
         inherited.complete(vec![
             (format!("{VIP_SOCKET_PREFIX}{unused}"), HandoverSocket::Tcp(other)),
@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(inherited.unclaimed(), [unused]);
         inherited.close();
         assert!(TcpStream::connect(unused).is_err());
-        // it is bound, so another one cannot be had, and the error says so
+        // The address is in use, so a second bind fails and the error names it.
         assert!(sockets.tcp(addr, true).unwrap_err().to_string().contains(&addr.to_string()));
         drop((still, listener));
         assert!(TcpStream::connect(addr).is_ok(), "the next process has it");
