@@ -67,7 +67,7 @@ mod tests {
                 cluster_id: cluster.id,
                 trust_domain: cluster.trust_domain.clone(),
                 root_fingerprint: [3; 32],
-                gateways: vec!["192.0.2.1:7443".parse().unwrap()],
+                gateways: vec!["127.9.0.2:7443".parse().unwrap()],
                 expires_at: 1000,
             },
             for_cluster: None,

@@ -17,7 +17,7 @@ fn token_and_answer() -> (TokenCore, Paired) {
         cluster_id: cluster.id,
         trust_domain: cluster.trust_domain.clone(),
         root_fingerprint: fingerprint(&root),
-        gateways: vec!["192.0.2.1:7443".parse().unwrap()],
+        gateways: vec!["127.9.0.2:7443".parse().unwrap()],
         expires_at: 1000,
     };
     let bundle = BundleView {

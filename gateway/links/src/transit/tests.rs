@@ -17,7 +17,7 @@ async fn a_direct_connection_supersedes_a_relayed_one() {
     let fixture = Fixture::start().await;
     let state = &fixture.state;
     let peer = cluster(2);
-    let direct: SocketAddr = "192.0.2.1:7443".parse().unwrap();
+    let direct: SocketAddr = "127.9.0.2:7443".parse().unwrap();
     assert!(RelayedSession::new(state, peer, NodeId(7), direct).is_none());
     let round = RelayedSession::new(state, peer, NodeId(7), transit_addr(peer)).unwrap();
     let again = RelayedSession::new(state, peer, NodeId(7), transit_addr(peer)).unwrap();
@@ -114,7 +114,7 @@ async fn the_plan_includes_only_transit_links_even_if_paused() {
         ],
     };
     let direct =
-        DirectSession::new(state, peer.id, NodeId(7), "192.0.2.1:7443".parse().unwrap()).unwrap();
+        DirectSession::new(state, peer.id, NodeId(7), "127.9.0.2:7443".parse().unwrap()).unwrap();
     assert!(DirectSession::new(state, peer.id, NodeId(7), transit_addr(peer.id)).is_none());
     direct.handle_routes(&routes);
     assert_eq!(state.transit.counts(), (0, 1), "transit is off, and one path made no sense");

@@ -184,8 +184,8 @@ pub(crate) fn gateway_facts(node: u64) -> GatewayFacts {
         node: NodeId(node),
         role: GatewayRole::Gateway,
         locality: Locality { region: "phx".into(), zone: "a".into() },
-        cluster_addrs: vec!["10.0.0.1:7443".parse().unwrap()],
-        link_addrs: vec!["192.0.2.1:7443".parse().unwrap()],
+        cluster_addrs: vec!["127.9.0.1:7443".parse().unwrap()],
+        link_addrs: vec!["127.9.0.2:7443".parse().unwrap()],
     }
 }
 
