@@ -30,16 +30,12 @@ pub(super) fn add_to_checks(state: &GatewayState, checks: &mut [CheckResult]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{Fixture, SOON};
-    use causeway_catalog::NameGateway;
+    use crate::fixture::Fixture;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn gateway_names_are_added_except_in_fixes() {
         let fixture = Fixture::start().await;
         let node = fixture.state.node.id();
-        let name = NameGateway { node, name: "iad-1".parse().unwrap() };
-        let committed = fixture.state.propose("test", name).await.unwrap();
-        fixture.state.registry.wait_applied(committed.revision, SOON).await.unwrap();
         let mut checks = [CheckResult {
             name: format!("gateway {node}"),
             state: "failed".into(),

@@ -39,6 +39,7 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let options = GatewayOptions {
             cluster: Some("iad".into()),
+            name: Some("iad-1".into()),
             region: Some("us-ashburn-1".into()),
             zone: Some("AD-1".into()),
             data_dir: Some(dir.path().join("data").display().to_string()),
