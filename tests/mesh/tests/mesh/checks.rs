@@ -56,13 +56,8 @@ fn each_fault_is_named_by_check() {
     // Conflicting service definitions.
     mesh.ok(&["link", "set", "phx", "--merge", "shop", "--context", "iad"]);
     mesh.ok(&["export", "orders.shop", "--context", "phx"]);
-    let collision = wait_finding(
-        &mesh,
-        &["iad"],
-        "service definitions",
-        "warning",
-        "its port 80 speaks opaque",
-    );
+    let collision =
+        wait_finding(&mesh, &["iad"], "service definitions", "warning", "its port 80 uses opaque");
     assert!(
         collision["seen"].as_str().unwrap().contains("orders.shop of phx conflicts with iad"),
         "{collision}"

@@ -48,6 +48,9 @@ fn add_command(mesh: &Mesh, command: &[&str], interface: &mut Interface) {
             }
         } else if let Some((value, _)) = text.strip_prefix("- ").and_then(|it| it.split_once(':')) {
             interface.insert(format!("flag {name} {flag} = {value}"));
+        } else if let Some(values) = text.strip_prefix("[possible values: ") {
+            let values = values.trim_end_matches(']').split(", ");
+            interface.extend(values.map(|value| format!("flag {name} {flag} = {value}")));
         }
     }
 }
