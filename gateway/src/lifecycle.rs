@@ -2,7 +2,7 @@
 
 use crate::error::GatewayError;
 use crate::{cluster_peers, membership, operator_access, server, svid_renewal};
-use causeway_catalog::{Command, InitCluster, UpdateGateway};
+use causeway_catalog::{Command, InitCluster, NameGateway, UpdateGateway};
 use causeway_forwarder::{BoundForwarder, ForwarderCollector, ForwarderConfig, SourceLimits};
 use causeway_gateway_links as links;
 use causeway_gateway_state::config::GatewayConfig;
@@ -161,6 +161,9 @@ impl Gateway {
         wait_for_registry(state).await?;
         tasks.spawn("own facts", publish_facts(state.clone(), peers.clone()));
         tasks.spawn("own name", publish_name(state.clone(), peers.clone()));
+        if config.name_is_configured && state.node.role() == GatewayRole::Gateway {
+            tasks.spawn("record name", record_name(state.clone()));
+        }
         if let Some(addr) = config.admin {
             self.admin = operator_access::serve(state, peers, config, addr)?;
         }
@@ -355,6 +358,26 @@ async fn publish_name(state: GatewayState, peers: ClusterPeers) {
         }
     };
     state.tasks.token().run_until_cancelled(publish).await;
+}
+
+/// Records this gateway's name in the registry, so that it is known while the gateway is down.
+/// Succeeds once every gateway runs a release that supports names.
+async fn record_name(state: GatewayState) {
+    let Some(name) = state.node.name() else { return };
+    let node = state.node.id();
+    let record = async {
+        while state.catalog().gateway_name(node) != Some(name) {
+            let command = NameGateway { node, name: name.clone() };
+            if let Err(error) = state.propose(&format!("gateway {node}"), command).await {
+                tracing::debug!(
+                    target: LOG_TARGET, cause = error.to_string(),
+                    "the registry does not have this gateway's name yet"
+                );
+            }
+            tokio::time::sleep(NAME_RETRY_INTERVAL).await;
+        }
+    };
+    state.tasks.token().run_until_cancelled(record).await;
 }
 
 /// Stops the process if the registry fails (full disk, corruption), so that it never serves wrong

@@ -113,6 +113,8 @@ pub struct GatewayConfig {
     pub cluster: ClusterName,
     /// Display name. `None` if none was given and the host name is not a valid one.
     pub name: Option<GatewayName>,
+    /// Whether `name` was configured, and is not the host name by default.
+    pub name_is_configured: bool,
     /// Where this gateway runs.
     pub locality: Locality,
     /// Directory for persistent state.
@@ -181,7 +183,7 @@ where
 fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig> {
     let top = reader.root();
     let cluster = value(top, "cluster", options.cluster);
-    let name = value(top, "name", options.name).or_else(host_name);
+    let name = value(top, "name", options.name);
     let region = value::<String>(top, "region", options.region);
     let zone = value::<String>(top, "zone", options.zone);
     let data_dir = value::<PathBuf>(top, "data-dir", options.data_dir);
@@ -232,7 +234,8 @@ fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig>
     }
     Some(GatewayConfig {
         cluster: cluster?,
-        name,
+        name_is_configured: name.is_some(),
+        name: name.or_else(host_name),
         locality: Locality { region: region?, zone: zone? },
         data_dir: data_dir?,
         listen,

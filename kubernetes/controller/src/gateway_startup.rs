@@ -127,6 +127,8 @@ pub(crate) async fn run(
     advertise.extend(link.iter().map(|address| format!("link={address}")));
     let mut table = toml::Table::new();
     let mut put = |key: &str, value: toml::Value| drop(table.insert(key.to_owned(), value));
+    // Only a configured name is stored in the registry, where `gateway_removal` needs it.
+    put("name", install.pod.as_str().into());
     put("region", region.into());
     put("zone", zone.into());
     put("listen", listen.into());

@@ -1,7 +1,8 @@
 //! The display names of this cluster's gateways.
 //!
-//! Each gateway sends its name to its siblings. Names are not written to the registry, because the
-//! first release could not read that log entry: it could then neither join nor be rolled back to.
+//! Each gateway sends its name to its siblings. Only a configured name is also written to the
+//! registry: the first release cannot read that log entry, so writing the default would prevent it
+//! from joining, and prevent a rollback.
 
 use super::GatewayState;
 use causeway_model::{GatewayName, NodeId};

@@ -182,16 +182,22 @@ fn live_hung_and_dead_gateways_are_removed_permanently() {
 
 /// The first release cannot read a name in the log, so storing one would prevent a rollback.
 #[test]
-fn gateways_learn_each_others_names_without_a_registry_change() {
+fn only_configured_gateway_names_are_written_to_the_registry() {
     let mesh = Mesh::new("gateway-names");
-    let mut iad = mesh.cluster("iad").flag("--name", "first").start();
-    iad.add_at(causeway_test_mesh::loopback(), &["--name", "second"]);
-    for context in ["iad", "iad-2"] {
-        wait_until(SOON, &format!("{context} shows both names"), || {
-            let rows = mesh.gateways(context);
-            ["first", "second"].iter().all(|name| rows.iter().any(|row| row["name"] == *name))
-        });
-    }
-    let audit = mesh.json(&["audit", "--context", "iad"]).to_string();
-    assert!(audit.contains("add-gateway") && !audit.contains("name-gateway"), "{audit}");
+    let mut iad = mesh.cluster("iad").start();
+    iad.add_at(causeway_test_mesh::loopback(), &[]);
+    let audit = || mesh.json(&["audit", "--context", "iad"]).to_string();
+    let names = |context: &str| -> Vec<_> {
+        mesh.gateways(context).iter().map(|row| row["name"].clone()).collect()
+    };
+    // Both have the host name, or none if that is not a valid name.
+    wait_until(SOON, "each gateway shows the default name of the other", || {
+        let all = [names("iad"), names("iad-2")].concat();
+        all.len() == 4 && all.iter().all(|name| *name == all[0])
+    });
+    assert!(audit().contains("add-gateway") && !audit().contains("name-gateway"), "{}", audit());
+
+    iad.add_at(causeway_test_mesh::loopback(), &["--name", "third"]);
+    wait_until(SOON, "the configured name is recorded", || audit().contains("name-gateway"));
+    assert!(names("iad").contains(&"third".into()));
 }
