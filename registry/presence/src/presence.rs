@@ -136,7 +136,12 @@ impl PresenceTracker {
         self.leases.end(workload);
         self.withdraw(workload);
         // deregistration overrides older rows from dead siblings
-        self.peers.values_mut().for_each(|peer| peer.drop_orphan(workload, &mut self.view));
+        for peer in self.peers.values_mut() {
+            if self.isolated {
+                peer.hold_rows_early(now, &self.config, &mut self.view);
+            }
+            peer.drop_orphan(workload, &mut self.view);
+        }
     }
 
     /// Records that a local workload lost its last control connection. Its row stays while probes
@@ -280,6 +285,9 @@ impl PresenceTracker {
             self.withdraw(workload);
             self.peers.values_mut().for_each(|peer| {
                 if peer.died_before_lease(now, &self.config) {
+                    if self.isolated {
+                        peer.hold_rows_early(now, &self.config, &mut self.view);
+                    }
                     peer.drop_orphan(workload, &mut self.view);
                 }
             });

@@ -287,6 +287,27 @@ impl PresenceSibling {
         self.replica.drop_orphan(workload, view);
     }
 
+    /// Starts holding a dead member's rows before its grace period ends. That makes them orphans,
+    /// which newer information can drop; otherwise they would be held for the whole isolation.
+    pub(crate) fn hold_rows_early(
+        &mut self,
+        now: Instant,
+        config: &PresenceConfig,
+        view: &mut PresenceView,
+    ) {
+        let is_dead = matches!(self.liveness, SiblingLiveness::Dead { .. });
+        if is_dead && self.member && self.held_until.is_none() {
+            self.hold_rows(now, config, view);
+        }
+    }
+
+    fn hold_rows(&mut self, now: Instant, config: &PresenceConfig, view: &mut PresenceView) {
+        let until = now + config.dead_gateway_grace;
+        self.held_until = Some(until);
+        // hold past the next check, so that the rows do not expire in between
+        self.replica.hold(until + config.dead_gateway_grace, view);
+    }
+
     /// Handles timers. `isolated` means that this gateway sees so few siblings that it is the one
     /// cut off.
     pub(crate) fn handle_timeout(
@@ -315,10 +336,7 @@ impl PresenceSibling {
             && self.rows_expire_at(since, config) <= now
         {
             if isolated && self.member {
-                let until = now + config.dead_gateway_grace;
-                self.held_until = Some(until);
-                // hold past the next check, so that the rows do not expire in between
-                self.replica.hold(until + config.dead_gateway_grace, view);
+                self.hold_rows(now, config, view);
             } else {
                 self.replica.clear(view);
                 self.held_until = None;

@@ -236,6 +236,30 @@ fn a_workload_lost_together_with_all_siblings_may_still_be_alive() {
 }
 
 #[test]
+fn an_isolated_gateway_drops_a_workload_that_ends_within_its_siblings_grace_period() {
+    for deregisters in [false, true] {
+        let start = Instant::now();
+        let mut core = core(A, start);
+        for node in [B, C] {
+            core.handle_peer_up(start, node);
+            core.handle_message(start, node, hello(1)).unwrap();
+            let rows = vec![row(1, &["a.b"]), row(2, &["a.b"])];
+            core.handle_message(start, node, deltas(1, 0, rows)).unwrap();
+        }
+        // The siblings count as dead after 1.5 s, and their grace period ends after 6.5 s.
+        let attached = start + ms(3_000);
+        advance(&mut core, attached);
+        core.handle_attach(attached, row(1, &["a.b"])).unwrap();
+        if deregisters {
+            core.handle_deregister(attached, WorkloadId(1));
+        }
+        advance(&mut core, start + ms(60_000));
+        assert!(!core.is_alive(WorkloadId(1)), "deregisters: {deregisters}");
+        assert!(core.is_alive(WorkloadId(2)));
+    }
+}
+
+#[test]
 fn an_isolated_gateway_declares_no_workload_gone() {
     let start = Instant::now();
     let at = |millis: u64| start + ms(millis);
