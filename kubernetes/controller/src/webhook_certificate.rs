@@ -43,6 +43,8 @@ pub(crate) type WebhookTls = watch::Receiver<Arc<rustls::ServerConfig>>;
 /// Why the webhook's certificate cannot be loaded, issued or published.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WebhookCertificateError {
+    #[error("cannot load the webhook's certificate authority")]
+    Load(#[source] Box<Self>),
     #[error("{0} is missing")]
     MissingKey(&'static str),
     #[error(transparent)]
@@ -163,7 +165,9 @@ impl CertificateManager {
         let secrets = SecretStore::new(client, install);
         let service = format!("{}.{}.svc", install.object_name("controller"), install.namespace);
         let names = vec![service];
-        let authority = authority(&secrets).await?;
+        let authority = authority(&secrets)
+            .await
+            .map_err(|error| WebhookCertificateError::Load(error.into()))?;
         let (tls, server) = watch::channel(authority.server_config(&names)?);
         let webhook = format!("{}-{}", install.prefix, install.namespace);
         let signed_at = SystemTime::now();

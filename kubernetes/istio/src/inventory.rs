@@ -284,8 +284,8 @@ mod tests {
             ("", None),
         ];
         for (host, expected) in rows {
-            let resolve_host = inventory.resolve_host(host, "shop").map(|name| name.to_string());
-            assert_eq!(resolve_host.as_deref(), expected, "{host}");
+            let service = inventory.resolve_host(host, "shop").map(|name| name.to_string());
+            assert_eq!(service.as_deref(), expected, "{host}");
         }
     }
 

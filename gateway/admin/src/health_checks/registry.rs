@@ -251,9 +251,9 @@ mod tests {
             check(&disk, &up_to_date, &voter_health(&none)).cause.as_deref(),
             Some("the disk is full")
         );
-        let describe_lagging = LearnerLag { node: NodeId(3), behind: None };
+        let lagging = LearnerLag { node: NodeId(3), behind: None };
         assert_eq!(
-            state(&RegistryStatus { lag: vec![describe_lagging], ..follower() }, &up_to_date),
+            state(&RegistryStatus { lag: vec![lagging], ..follower() }, &up_to_date),
             "warning"
         );
         let near = LearnerLag { node: NodeId(3), behind: Some(2) };
