@@ -7,6 +7,7 @@ use causeway_runtime::files::{
     check_owner, create_private_dir, lock_dir, read_limited, reject_symlink, write_private,
 };
 use causeway_runtime::{DirLock, DiskError};
+use rustix::fs::{FlockOperation, flock};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -33,7 +34,14 @@ const OWNED_ENTRIES: [&str; 8] = [
 /// An open data directory, locked for this process.
 pub(crate) struct GatewayDataDir {
     dir: PathBuf,
-    _lock: DirLock,
+    lock: DirLock,
+}
+
+impl Drop for GatewayDataDir {
+    /// Closing the file is not enough while a child process that is being started has a copy of it.
+    fn drop(&mut self) {
+        let _ = flock(&self.lock, FlockOperation::Unlock);
+    }
 }
 
 impl GatewayDataDir {
@@ -43,7 +51,7 @@ impl GatewayDataDir {
         let lock = lock_dir(dir)?;
         // The directory itself may be a symlink, since the operator chose it.
         OWNED_ENTRIES.iter().try_for_each(|name| reject_symlink(dir.join(name)))?;
-        Ok(Self { dir: dir.to_owned(), _lock: lock })
+        Ok(Self { dir: dir.to_owned(), lock })
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -260,6 +268,15 @@ mod tests {
             std::fs::remove_file(link).unwrap();
         }
         drop(GatewayDataDir::open(&linked).unwrap());
+    }
+
+    #[test]
+    fn the_lock_is_released_while_a_copy_of_its_descriptor_is_open() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = GatewayDataDir::open(folder.path()).unwrap();
+        let _inherited = rustix::io::dup(&files.lock).unwrap();
+        drop(files);
+        GatewayDataDir::open(folder.path()).unwrap();
     }
 
     #[test]
