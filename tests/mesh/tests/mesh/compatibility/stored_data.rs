@@ -169,6 +169,8 @@ fn data_and_state_directories_open_completely() {
 
     // neither sidecar can join again: the token is used up, and the service account is gone
     for sidecar in [&mut stored.client, &mut stored.server] {
+        // a sidecar saves at most every 10 s, and when it stops
+        assert_eq!(sidecar.process.terminate(SOON).code(), Some(0));
         sidecar.set_binary(&new.binary);
         sidecar.restart();
         sidecar.wait_ready();
