@@ -119,15 +119,13 @@ mod tests {
     #[test]
     fn groff_renders_every_page_without_warnings() {
         let dir = pages();
-        for page in std::fs::read_dir(dir.path()).unwrap() {
-            let page = page.unwrap().path();
-            let mut groff = std::process::Command::new("groff");
-            let Ok(output) = groff.args(["-man", "-Tutf8", "-ww", "-z"]).arg(&page).output() else {
-                return eprintln!("skipped: groff is not installed");
-            };
-            let warnings = String::from_utf8_lossy(&output.stderr);
-            assert!(output.status.success() && warnings.is_empty(), "{page:?}: {warnings}");
-        }
+        let pages = std::fs::read_dir(dir.path()).unwrap().map(|page| page.unwrap().path());
+        let mut groff = std::process::Command::new("groff");
+        let Ok(output) = groff.args(["-man", "-Tutf8", "-ww", "-z"]).args(pages).output() else {
+            return eprintln!("skipped: groff is not installed");
+        };
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && warnings.is_empty(), "{warnings}");
     }
 
     #[test]
