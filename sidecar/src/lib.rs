@@ -37,7 +37,7 @@ pub use config::{
 };
 
 pub use metrics::{DirectionMetrics, SidecarMetricHandles, SidecarMetrics};
-pub use startup::{RunningSidecar, Sidecar, SidecarError, check_files, run};
+pub use startup::{SidecarError, check_files, run};
 
 #[cfg(test)]
 mod tests;

@@ -16,6 +16,7 @@ pub(crate) use target::PeerTarget;
 pub(crate) use trust::{LocalClose, TrustGuard, TrustMonitor};
 
 use crate::udp::FlowTable;
+use causeway_http::StallTracker;
 use causeway_identity::{MAX_CLOCK_SKEW, not_after};
 use causeway_model::{ClusterId, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
@@ -296,6 +297,12 @@ impl PeerConnection {
                 return;
             }
         }
+    }
+}
+
+impl StallTracker for PeerConnection {
+    fn track_stall(&self) -> impl Future<Output = Infallible> + Send {
+        self.readers.track_stall()
     }
 }
 

@@ -4,11 +4,10 @@
 use crate::wake_filter::WakeFilter;
 use bytes::Bytes;
 use causeway_transport::{
-    ConnectionError, FrameError, ReadError, ReadExactError, RecvStream, ResetError, SendStream,
-    VarInt, WriteError, close_reason,
+    ConnectionError, ReadError, RecvStream, ResetError, SendStream, VarInt, WriteError,
+    close_reason,
 };
-use causeway_wire::codec::FRAME_HEADER;
-use causeway_wire::{CloseCode, CodecError, Frame, Message};
+use causeway_wire::CloseCode;
 use futures_util::FutureExt;
 use std::cell::RefCell;
 use std::future::{pending, poll_fn};
@@ -20,8 +19,6 @@ use std::task::{Context, Poll};
 pub(crate) const MAX_IO_SLICES: usize = 64;
 /// Maximum reads when discarding data to see whether a stream has ended.
 const MAX_DISCARD_READS: usize = 256;
-/// Maximum number of unknown frames skipped before giving up.
-const MAX_SKIPPED_FRAMES: usize = 8;
 
 /// Both halves of a stream. Dropping it before [`done`](Self::done) resets both; quinn would finish
 /// the stream, making truncated data look complete.
@@ -215,35 +212,6 @@ pub(crate) async fn is_reset(send: &mut SendStream) -> bool {
         _ => None,
     };
     code == Some(VarInt::from_u32(CloseCode::TcpReset.code()))
-}
-
-/// Reads exactly one message of at most `most` bytes, including its header. Not cancel safe.
-pub(crate) async fn read_frame<M: Message>(
-    recv: &mut RecvStream,
-    most: usize,
-) -> Result<M, FrameError> {
-    for _ in 0..MAX_SKIPPED_FRAMES {
-        let mut head = [0; 4];
-        read_exact(recv, &mut head).await?;
-        let rest = u32::from_be_bytes(head);
-        let length = usize::try_from(rest)
-            .ok()
-            .filter(|rest| (FRAME_HEADER - 4..=most.saturating_sub(4)).contains(rest));
-        let length = length.ok_or(CodecError::Length(u64::from(rest) + 4))?;
-        let mut body = vec![0; length];
-        read_exact(recv, &mut body).await?;
-        if let Some(message) = M::from_frame(&Frame::parse(body.into())?)? {
-            return Ok(message);
-        }
-    }
-    Err(FrameError::Truncated)
-}
-
-async fn read_exact(recv: &mut RecvStream, buffer: &mut [u8]) -> Result<(), FrameError> {
-    recv.read_exact(buffer).await.map_err(|error| match error {
-        ReadExactError::FinishedEarly(_) => FrameError::Truncated,
-        ReadExactError::ReadError(error) => error.into(),
-    })
 }
 
 /// How a relay ended.

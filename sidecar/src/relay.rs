@@ -5,14 +5,12 @@
 //! becomes a TCP reset. Back-pressure applies in both directions. An idle relay holds no buffer: it
 //! waits for readiness, then reads into a thread-local one.
 
-mod body;
 mod capsules;
 mod first_bytes;
 mod plain;
 mod reset;
 mod tunnel;
 
-pub(crate) use body::{MeshBody, TunnelSource};
 pub(crate) use capsules::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
 pub(crate) use first_bytes::{FirstSender, wait_first_sender};
 pub(crate) use plain::{RelaySide, relay_plain};

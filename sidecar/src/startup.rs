@@ -20,7 +20,6 @@ mod sockets;
 
 pub use error::SidecarError;
 pub use file_check::check_files;
-pub use running::RunningSidecar;
 
 use crate::config::SidecarConfig;
 use crate::health::{self, RefusingPorts};
@@ -51,6 +50,7 @@ use error::system_error;
 use futures_util::FutureExt;
 use hot_restart::SidecarHotRestart;
 use listeners::bind_listeners;
+use running::RunningSidecar;
 use sockets::StartupSockets;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -60,21 +60,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_sidecar::start";
-
-/// Starts sidecars.
-#[derive(Clone, Copy, Debug)]
-pub struct Sidecar;
-
-impl Sidecar {
-    /// Starts a sidecar and returns once it has joined its cluster. Waits while no gateway is
-    /// reachable; drop the future to give up. Call it on the control runtime.
-    ///
-    /// # Errors
-    /// An address cannot be bound, or the join is refused.
-    pub async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
-        Box::pin(start(config)).await
-    }
-}
 
 /// Runs a sidecar until SIGTERM or SIGINT, then drains it. Initializes logging if needed.
 ///
@@ -98,7 +83,7 @@ pub fn run(config: SidecarConfig) -> Result<(), SidecarError> {
         let mut signal =
             std::pin::pin!(shutdown_signal().map_err(system_error("cannot handle signals"))?);
         let sidecar = tokio::select! {
-            sidecar = Sidecar::start(config) => sidecar?,
+            sidecar = Box::pin(start(config)) => sidecar?,
             _ = &mut signal => return Ok(()),
         };
         tokio::select! {
@@ -112,6 +97,8 @@ pub fn run(config: SidecarConfig) -> Result<(), SidecarError> {
     })
 }
 
+/// Starts a sidecar and returns once it has joined its cluster. Waits while no gateway is
+/// reachable; drop the future to give up.
 async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     let tasks = Tasks::new();
     let end = tasks.token().drop_guard();
@@ -120,11 +107,9 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     let registered = readiness.block("registered with a gateway");
     let mut sockets = StartupSockets::open(&config).await?;
     let ownership = SocketOwnership::new(!sockets.is_successor());
-    let mut listeners = bind_listeners(&config, &mut sockets)?;
-    let listen = std::mem::take(&mut listeners.addrs);
+    let listeners = bind_listeners(&config, &mut sockets)?;
     let capture = CaptureSockets::open(&config, &mut sockets)?;
-    let dns = capture.dns_addrs();
-    let telemetry = telemetry(&config, &metrics, &readiness, &tasks, &mut sockets, &ownership)?;
+    serve_telemetry(&config, &metrics, &readiness, &tasks, &mut sockets, &ownership)?;
     let data = DataThread::start().map_err(system_error("cannot start the data thread"))?;
     // drain outbound traffic last: the application may need it to serve inbound requests
     let (incoming, drain) = Drain::new();
@@ -157,7 +142,6 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     let endpoint = data.run(move || OverlayEndpoint::new(&over, Some(tls), &settings)).await??;
     let prober = overlay.run_prober(tasks.token());
     tasks.spawn_critical_on(data.handle(), "prober", prober);
-    let identity = svid.current().id().clone();
     let client_metrics = ClientMetrics::default();
     metrics.registry(|registry| client_metrics.register(registry));
     let control_config = ControlConfig {
@@ -196,14 +180,6 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     tasks.spawn("succession", tasks.token().run_until_cancelled_owned(hot_restart).map(drop));
     tasks.spawn("readiness", log_when_ready(readiness.clone(), control.workload(), tasks.token()));
     Ok(RunningSidecar {
-        overlay: overlay.local_addr(),
-        listen,
-        dns,
-        telemetry,
-        workload: control.workload(),
-        cluster: control.cluster(),
-        identity,
-        metrics,
         readiness,
         control,
         endpoint,
@@ -229,18 +205,17 @@ async fn log_when_ready(readiness: Readiness, workload: WorkloadId, end: Cancell
     }
 }
 
-fn telemetry(
+fn serve_telemetry(
     config: &SidecarConfig,
     metrics: &Metrics,
     readiness: &Readiness,
     tasks: &Tasks,
     sockets: &mut StartupSockets,
     ownership: &SocketOwnership,
-) -> Result<Option<SocketAddr>, SidecarError> {
-    let Some(addr) = config.telemetry else { return Ok(None) };
+) -> Result<(), SidecarError> {
+    let Some(addr) = config.telemetry else { return Ok(()) };
     let listener = sockets.tcp("telemetry", "--telemetry", "telemetry".to_owned(), addr)?;
     let server = TelemetryServer::from_listener(listener, metrics.clone(), readiness.clone())?;
-    let bound = server.local_addr();
     let (ownership, end) = (ownership.clone(), tasks.token());
     tasks.spawn_critical("telemetry", async move {
         // only the owner of the socket serves, or either process could answer a request
@@ -253,7 +228,7 @@ fn telemetry(
         }
         io::Result::Ok(())
     });
-    Ok(Some(bound))
+    Ok(())
 }
 
 /// Binds the overlay socket. In a hot restart, falls back to a free port, because the previous
@@ -344,7 +319,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let options =
             SidecarOptions { listen: vec![listen.parse().unwrap()], ..SidecarOptions::default() };
-        let error = Sidecar::start(config(dir.path(), options)).await.unwrap_err().to_string();
+        let error = start(config(dir.path(), options)).await.unwrap_err().to_string();
         assert!(error.contains("--listen"), "{error}");
     }
 
@@ -354,7 +329,7 @@ mod tests {
         let overlay = taken.local_addr().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let options = SidecarOptions { overlay: Some(overlay), ..SidecarOptions::default() };
-        let error = Sidecar::start(config(dir.path(), options)).await.unwrap_err().to_string();
+        let error = start(config(dir.path(), options)).await.unwrap_err().to_string();
         assert!(error.contains("--overlay"), "{error}");
         assert_eq!(error.matches(&overlay.to_string()).count(), 1, "{error}");
     }
@@ -364,7 +339,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let gone = dir.path().join("token");
         let options = SidecarOptions { token_file: Some(gone), ..SidecarOptions::default() };
-        let error = Sidecar::start(config(dir.path(), options)).await.unwrap_err().to_string();
+        let error = start(config(dir.path(), options)).await.unwrap_err().to_string();
         assert!(error.contains("cannot join the cluster: no token was given"), "{error}");
     }
 
@@ -401,7 +376,7 @@ mod tests {
         (config.capture.capture_udp, config.capture.ipv6) = (false, false);
         config.capture.dns_listen = vec!["127.0.0.1:0".parse().unwrap()];
         config.capture.dns_upstream = vec!["127.0.0.1:9".parse().unwrap()];
-        let said = async {
+        let read = async {
             let mut connection = loop {
                 match TcpStream::connect(port).await {
                     Ok(connection) => break connection,
@@ -411,10 +386,12 @@ mod tests {
             connection.read(&mut [0]).await
         };
         // No capture rule redirected this connection, so the sidecar resets it.
-        let said = tokio::select! {
-            started = Sidecar::start(config) => panic!("{started:?}"),
-            said = timeout(Duration::from_secs(20), said) => said.expect("nobody takes it"),
+        let read = tokio::select! {
+            started = start(config) => panic!("{started:?}"),
+            read = timeout(Duration::from_secs(20), read) => read.expect(
+                "the connection was not reset"
+            ),
         };
-        assert_eq!(said.unwrap_err().kind(), ErrorKind::ConnectionReset);
+        assert_eq!(read.unwrap_err().kind(), ErrorKind::ConnectionReset);
     }
 }

@@ -22,9 +22,4 @@ impl ExportSet {
     pub fn allows(&self, service: &ServiceName, domain: &TrustDomain) -> bool {
         self.allowed.get(service).is_some_and(|domains| domains.contains(domain))
     }
-
-    /// Whether nothing is exported.
-    pub fn is_empty(&self) -> bool {
-        self.allowed.is_empty()
-    }
 }

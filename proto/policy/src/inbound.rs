@@ -160,6 +160,11 @@ impl InboundPolicy {
         self.access.get(service).is_some_and(AccessRules::reads_paths)
     }
 
+    /// Whether an access policy of `service` trusts token issuers.
+    pub fn reads_tokens(&self, service: &ServiceName) -> bool {
+        self.jwt_policies(service).next().is_some()
+    }
+
     /// The access policies of `service` that have token issuers.
     pub fn jwt_policies(
         &self,
@@ -202,6 +207,10 @@ impl InboundPolicy {
                 service: service.clone(),
             });
         };
+        if rules.is_empty() {
+            let open = AccessDecision { outcome: AccessOutcome::Open, dry_run: None };
+            return InboundDecision { refused: None, access: Some(open) };
+        }
         if opaque && self.requires_jwt_inspection(service, port) {
             let ruling =
                 AccessOutcome::NotAllowed(self.enforced_jwt_policies(service).cloned().collect());

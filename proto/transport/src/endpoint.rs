@@ -83,7 +83,6 @@ pub struct OverlayEndpoint {
     endpoint: quinn::Endpoint,
     overlay: Overlay,
     data_client: Arc<TransportConfig>,
-    data_server: Arc<TransportConfig>,
     control: Arc<TransportConfig>,
 }
 
@@ -120,7 +119,6 @@ impl OverlayEndpoint {
             endpoint,
             overlay: overlay.clone(),
             data_client: Arc::new(settings.data_client()),
-            data_server,
             control: Arc::new(settings.control()),
         })
     }
@@ -153,19 +151,6 @@ impl OverlayEndpoint {
     /// The next incoming handshake; `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<Incoming> {
         self.endpoint.accept().await
-    }
-
-    /// Replaces the server configuration for new connections. `None` stops accepting.
-    ///
-    /// # Errors
-    /// [`ConnectError::Tls`] if it is unsuitable for QUIC. The old configuration is kept.
-    pub fn set_server_config(
-        &self,
-        server: Option<Arc<rustls::ServerConfig>>,
-    ) -> Result<(), ConnectError> {
-        let server = server.map(|tls| data_server_config(tls, &self.data_server)).transpose()?;
-        self.endpoint.set_server_config(server);
-        Ok(())
     }
 
     /// Makes every connection send an ack-eliciting packet. After an outage, both sides then detect

@@ -51,16 +51,6 @@ pub enum PeerError {
     Identity(#[from] VerifyError),
 }
 
-impl PeerError {
-    /// The stable reason code for logs and metrics.
-    pub fn reason(&self) -> &'static str {
-        match self {
-            Self::NoCertificate => "no-certificate",
-            Self::Identity(error) => error.reason(),
-        }
-    }
-}
-
 /// A failure to read or write a message on a stream.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {

@@ -4,12 +4,44 @@
 
 use crate::error::FrameError;
 use bytes::{Bytes, BytesMut};
-use causeway_wire::codec::MAX_FRAME;
+use causeway_wire::codec::{FRAME_HEADER, MAX_FRAME};
 use causeway_wire::{CodecError, Frame, FrameDecoder, Message};
-use quinn::{RecvStream, SendStream};
+use quinn::{ReadExactError, RecvStream, SendStream};
 
 /// Maximum bytes read from quinn at once.
 const READ_SIZE: usize = 64 << 10;
+/// Maximum number of unknown frames skipped before giving up.
+const MAX_SKIPPED_FRAMES: usize = 8;
+
+/// Reads exactly one message of at most `most` bytes, including its header, and leaves the rest of
+/// the stream unread. Not cancel safe.
+///
+/// # Errors
+/// The stream ended or failed, or the frame is invalid.
+pub async fn read_frame<M: Message>(recv: &mut RecvStream, most: usize) -> Result<M, FrameError> {
+    for _ in 0..MAX_SKIPPED_FRAMES {
+        let mut head = [0; 4];
+        read_exact(recv, &mut head).await?;
+        let rest = u32::from_be_bytes(head);
+        let length = usize::try_from(rest)
+            .ok()
+            .filter(|rest| (FRAME_HEADER - 4..=most.saturating_sub(4)).contains(rest));
+        let length = length.ok_or(CodecError::Length(u64::from(rest) + 4))?;
+        let mut body = vec![0; length];
+        read_exact(recv, &mut body).await?;
+        if let Some(message) = M::from_frame(&Frame::parse(body.into())?)? {
+            return Ok(message);
+        }
+    }
+    Err(FrameError::Truncated)
+}
+
+async fn read_exact(recv: &mut RecvStream, buffer: &mut [u8]) -> Result<(), FrameError> {
+    recv.read_exact(buffer).await.map_err(|error| match error {
+        ReadExactError::FinishedEarly(_) => FrameError::Truncated,
+        ReadExactError::ReadError(error) => error.into(),
+    })
+}
 
 /// Reads messages from a stream. Buffers at most one frame plus 64 KiB.
 #[derive(Debug)]

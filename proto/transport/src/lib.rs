@@ -28,12 +28,12 @@ pub use close_reason::{close_reason, close_reason_text, is_revoked_close};
 pub use connection::{alpn, close, exporter, peer_chain, peer_identity};
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
-pub use frames::{FrameReader, FrameWriter};
+pub use frames::{FrameReader, FrameWriter, read_frame};
 pub use happy_eyeballs::{race_connect, race_targets, resolve};
 pub use metrics::OverlayMetrics;
 pub use overlay::{
-    BufferSizes, GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, OverlayAttachment,
-    OverlayGateway, virtual_addr,
+    GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, OverlayAttachment, OverlayGateway,
+    virtual_addr,
 };
 pub use path_liveness::{PathState, PathTransition, ProbeTiming};
 pub use settings::{HELLO_WINDOW, TransportSettings};

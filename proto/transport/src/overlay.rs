@@ -32,8 +32,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-pub use bind::BufferSizes;
-
 /// Maximum number of gateways. Further ones are ignored.
 pub const MAX_GATEWAYS: usize = 64;
 /// Maximum number of addresses per gateway. Further ones are ignored.
@@ -115,7 +113,6 @@ struct Inner {
     io: PolledSocket,
     state: UdpSocketState,
     local: SocketAddr,
-    buffers: BufferSizes,
     /// Number of maximum-size datagrams per send call.
     max_segments: usize,
     /// Number of buffers for the next receive call: about twice what the last one filled.
@@ -162,7 +159,7 @@ impl Overlay {
     /// # Errors
     /// The OS error, to which the caller adds context.
     pub fn bind(addr: SocketAddr, settings: &TransportSettings) -> io::Result<Self> {
-        let (socket, buffers) = bind::socket(addr)?;
+        let socket = bind::socket(addr)?;
         let state = UdpSocketState::new((&socket).into())?;
         let local = socket.local_addr()?;
         let datagram = usize::from(settings.clamped().datagram_size);
@@ -170,7 +167,6 @@ impl Overlay {
             io: PolledSocket::new(socket)?,
             state,
             local,
-            buffers,
             max_segments: socket::datagrams_per_call(datagram),
             slots: AtomicUsize::new(quinn_udp::BATCH_SIZE),
             table: ArcSwap::default(),
@@ -187,11 +183,6 @@ impl Overlay {
     /// The bound address.
     pub fn local_addr(&self) -> SocketAddr {
         self.inner.local
-    }
-
-    /// The socket buffer sizes that the kernel granted.
-    pub fn buffer_sizes(&self) -> BufferSizes {
-        self.inner.buffers
     }
 
     /// Installs or replaces the keys. Probing starts after the first call.

@@ -240,11 +240,6 @@ impl<K: Copy + Ord> Balancer<K> {
         self.endpoints.is_empty()
     }
 
-    /// Whether `key` is tracked.
-    pub fn contains(&self, key: K) -> bool {
-        self.endpoints.contains_key(&key)
-    }
-
     /// Number of open connections to `key`.
     pub fn in_flight(&self, key: K) -> u32 {
         self.endpoints.get(&key).map_or(0, |endpoint| endpoint.in_flight)

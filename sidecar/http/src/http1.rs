@@ -10,9 +10,7 @@ mod server;
 mod tunnel;
 mod writer;
 
-pub use client::HalfCloseHandle;
-pub(crate) use client::Http1Connection;
-pub use reader::Http1Body;
+pub use client::{HalfCloseHandle, Http1Connection};
 pub use server::{Http1Requester, serve};
 pub use tunnel::{Http1Tunnel, PendingUpgrade, TunnelReader, TunnelWriter};
 

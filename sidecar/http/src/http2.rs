@@ -9,8 +9,8 @@ mod connection;
 mod server;
 mod writer;
 
-pub use body::Http2Body;
-pub(crate) use connection::{Http2ConnectError, Http2Connection, Http2StreamPermit};
+pub use connection::Http2StreamPermit;
+pub(crate) use connection::{Http2ConnectError, Http2Connection};
 pub use server::{ResetStream, serve};
 
 /// The flow control window per stream. It does not limit throughput on the same host, and it bounds

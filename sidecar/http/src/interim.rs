@@ -1,8 +1,7 @@
 //! Collects and forwards interim (1xx) responses (RFC 9110 section 15.2).
 
-use crate::head::ResponseHead;
-use crate::headers::{sanitize_from_app, sanitize_from_peer};
-use crate::stream_writer::frame;
+use crate::frame::frame;
+use crate::head::{ResponseHead, sanitize_from_app, sanitize_from_peer};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::{HeaderMap, Response, StatusCode};
@@ -120,8 +119,7 @@ impl ResponseHead {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frame::HEADER;
-    use crate::head::HeadCodec;
+    use crate::frame::{HEADER, HeadCodec};
 
     fn headers(list: &[(&'static str, &str)]) -> HeaderMap {
         let pair = |(name, value): &(&'static str, &str)| {

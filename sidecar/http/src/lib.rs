@@ -4,7 +4,6 @@
 //! This crate owns the framing, header filtering, the responses that the mesh generates, and
 //! HTTP/1.1 and HTTP/2 toward applications. It does not select endpoints or authorize requests.
 
-mod app_body;
 mod app_error;
 mod connection_auth;
 mod frame;
@@ -17,27 +16,31 @@ mod pool;
 mod refusal;
 mod replay;
 mod request_target;
-mod stream_reader;
-mod stream_writer;
+mod stream;
+mod stream_error;
 mod unacknowledged;
 
 /// Timeout for a request head, from its first byte.
 pub const HEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-pub use app_body::AppBody;
 pub use app_error::{AppError, Http1ParseError, ResetCode, SendRequestError};
 pub use connection_auth::binds_connection;
-pub use frame::HttpFrameError;
-pub use head::{HeadCodec, HeadError, ReasonPhrase, RequestHead, ResponseHead};
-pub use headers::{HOP, IDENTITY, REASON, is_grpc, sanitize_from_peer};
+pub use frame::{HeadCodec, data, encode_reset, frame, part};
+pub use head::{ReasonPhrase, RequestHead, ResponseHead, sanitize_from_peer};
+pub use headers::{HOP, IDENTITY, REASON, is_grpc};
 pub use http1::{
-    HalfCloseHandle, Http1Body, Http1Requester, Http1Tunnel, PendingUpgrade, TunnelReader,
+    HalfCloseHandle, Http1Connection, Http1Requester, Http1Tunnel, PendingUpgrade, TunnelReader,
     TunnelWriter, serve as serve_http1,
 };
-pub use http2::{Http2Body, ResetStream, serve as serve_http2};
+pub use http2::{Http2StreamPermit, ResetStream, serve as serve_http2};
 pub use interim::{InterimResponses, MAX_INTERIM};
 pub use pool::{AppConnectionPool, AppHttpVersion, AppPoolError, AppSender};
 pub use refusal::{HttpRefusal, RATE_LIMITED, RefusingHop, is_denied, is_rate_limited};
 pub use replay::ReplayBody;
-pub use stream_reader::{BodyError, ChunkSource, MessageReader, PeerBody};
-pub use stream_writer::{MessageWriteError, MessageWriter, data, encode_reset, frame, part};
+pub use stream::{
+    ChunkSource, MeshBody, MessageReader, MessageWriter, PeerBody, StallTracker, TunnelSource,
+};
+pub use stream_error::{BodyError, HeadError, HttpFrameError, MessageWriteError};
+
+/// The body of a message that an application sends, over either HTTP version.
+pub type AppBody = http_body_util::combinators::BoxBody<bytes::Bytes, AppError>;

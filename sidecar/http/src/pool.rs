@@ -1,14 +1,8 @@
 //! Pools plain connections to applications. HTTP/1.1 connections serve one request at a time;
 //! HTTP/2 connections are shared up to their stream limit.
 
-use crate::app_body::AppBody;
-use crate::app_error::SendRequestError;
-use crate::http1::{self, HalfCloseHandle, Http1Tunnel};
+use crate::http1::{HalfCloseHandle, Http1Connection, Http1Tunnel};
 use crate::http2::{Http2ConnectError, Http2Connection, Http2StreamPermit};
-use crate::interim::InterimResponses;
-use bytes::Bytes;
-use http::{Request, Response};
-use hyper::body::Body;
 use std::collections::HashMap;
 use std::error::Error;
 use std::hash::Hash;
@@ -46,69 +40,45 @@ pub enum AppPoolError {
     Closed(Box<dyn Error + Send + Sync>),
 }
 
-#[derive(Debug)]
-enum PooledConnection {
-    Http1(Box<http1::Http1Connection>),
-    Http2(Arc<Http2StreamPermit>),
-}
-
 /// An HTTP/1.1 connection to an application, or a permit for one request on an HTTP/2 connection.
 #[derive(Debug)]
-pub struct AppSender(PooledConnection);
+pub enum AppSender {
+    /// A connection for one request at a time.
+    Http1(Box<Http1Connection>),
+    /// A stream of a shared connection.
+    Http2(Arc<Http2StreamPermit>),
+}
 
 impl AppSender {
     /// The HTTP version of the connection.
     pub fn version(&self) -> AppHttpVersion {
-        match self.0 {
-            PooledConnection::Http1(_) => AppHttpVersion::Http1,
-            PooledConnection::Http2(_) => AppHttpVersion::Http2,
+        match self {
+            Self::Http1(_) => AppHttpVersion::Http1,
+            Self::Http2(_) => AppHttpVersion::Http2,
         }
     }
 
     /// Returns a handle that half-closes the connection after the request; `None` for shared
     /// connections.
     pub fn half_close(&self) -> Option<HalfCloseHandle> {
-        match &self.0 {
-            PooledConnection::Http1(connection) => Some(connection.half_close()),
-            PooledConnection::Http2(_) => None,
+        match self {
+            Self::Http1(connection) => Some(connection.half_close()),
+            Self::Http2(_) => None,
         }
     }
 
     /// Converts the connection into a tunnel after the application accepted an upgrade.
     pub async fn into_tunnel(self) -> Option<Http1Tunnel> {
-        match self.0 {
-            PooledConnection::Http1(connection) => connection.into_tunnel().await,
-            PooledConnection::Http2(_) => None,
-        }
-    }
-
-    /// Sends a request and waits for the response head. Interim responses go to `interim`.
-    ///
-    /// # Errors
-    /// The connection closed first, or the application refused the request.
-    pub async fn send<B>(
-        &mut self,
-        request: Request<B>,
-        interim: &InterimResponses,
-    ) -> Result<Response<AppBody>, SendRequestError<B>>
-    where
-        B: Body<Data = Bytes> + Send + Unpin + 'static,
-        B::Error: Send,
-    {
-        match &mut self.0 {
-            PooledConnection::Http1(connection) => {
-                Ok(connection.send(request, interim).await?.map(AppBody::Http1))
-            }
-            PooledConnection::Http2(permit) => {
-                Ok(permit.send(request, interim).await?.map(AppBody::Http2))
-            }
+        match self {
+            Self::Http1(connection) => connection.into_tunnel().await,
+            Self::Http2(_) => None,
         }
     }
 }
 
 #[derive(Debug, Default)]
 struct PoolEntry {
-    http1: Vec<http1::Http1Connection>,
+    http1: Vec<Http1Connection>,
     /// Whether a task is removing closed idle connections.
     has_reaper: bool,
     http2: Vec<Http2Connection>,
@@ -157,14 +127,14 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
             AppHttpVersion::Http1 => {
                 while let Some(connection) = entry.http1.pop() {
                     if connection.is_idle() {
-                        return Some(AppSender(PooledConnection::Http1(Box::new(connection))));
+                        return Some(AppSender::Http1(Box::new(connection)));
                     }
                 }
                 None
             }
-            AppHttpVersion::Http2 => entry
-                .reserve_http2()
-                .map(|permit| AppSender(PooledConnection::Http2(Arc::new(permit)))),
+            AppHttpVersion::Http2 => {
+                entry.reserve_http2().map(|permit| AppSender::Http2(Arc::new(permit)))
+            }
         }
     }
 
@@ -186,7 +156,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
 
     /// Uses `tcp` for HTTP/1.1. `guard` is dropped when the connection closes.
     pub fn add_http1(&self, tcp: TcpStream, guard: impl Send + Sync + 'static) -> AppSender {
-        AppSender(PooledConnection::Http1(Box::new(http1::Http1Connection::new(tcp, guard))))
+        AppSender::Http1(Box::new(Http1Connection::new(tcp, guard)))
     }
 
     /// Starts HTTP/2 on `tcp` and shares it under `key`. `guard` is dropped when the connection
@@ -219,19 +189,19 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
             .try_reserve()
             .ok_or_else(|| AppPoolError::Closed("its stream limit is zero".into()))?;
         entry.http2.push(connection);
-        Ok(AppSender(PooledConnection::Http2(Arc::new(permit))))
+        Ok(AppSender::Http2(Arc::new(permit)))
     }
 
     /// Returns a connection after its response was read. It is pooled if it can be reused.
-    pub async fn release(&self, key: &K, AppSender(pooled): AppSender) {
-        let PooledConnection::Http1(mut connection) = pooled else { return };
+    pub async fn release(&self, key: &K, sender: AppSender) {
+        let AppSender::Http1(mut connection) = sender else { return };
         if !connection.wait_until_reusable().await {
             return;
         }
         let mut all = self.lock();
         let entry = all.entry(key.clone()).or_default();
         if entry.http1.len() >= MAX_IDLE {
-            entry.http1.retain(http1::Http1Connection::is_idle);
+            entry.http1.retain(Http1Connection::is_idle);
         }
         if entry.http1.len() < MAX_IDLE {
             entry.http1.push(*connection);
@@ -247,7 +217,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
             sleep(REAP_INTERVAL).await;
             let mut all = self.lock();
             let Some(entry) = all.get_mut(&key) else { return };
-            entry.http1.retain(http1::Http1Connection::is_idle);
+            entry.http1.retain(Http1Connection::is_idle);
             if entry.http1.is_empty() {
                 entry.has_reaper = false;
                 return;

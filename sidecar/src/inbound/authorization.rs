@@ -159,19 +159,17 @@ impl AdmittedRequest {
         header: &StreamHeader,
     ) -> StreamRefusal {
         let (service, port) = (&header.service, PortKey::tcp(header.port));
-
-        let refuses = |policy: &Arc<InboundPolicy>| match inbound.end_users.reverify(
-            policy,
-            service,
-            &self.head.headers,
-            self.user.as_deref(),
-            self.began,
-        ) {
-            Ok(user) => {
-                let operation = self.operation(port, user.as_ref());
-                policy.authorize(&peer.caller, service, &operation).refused.map(StreamRefusal::from)
+        let refuses = |policy: &Arc<InboundPolicy>| {
+            let mut user = None;
+            if policy.reads_tokens(service) {
+                let (headers, first) = (&self.head.headers, self.user.as_deref());
+                match inbound.end_users.reverify(policy, service, headers, first, self.began) {
+                    Ok(verified) => user = verified,
+                    Err(why) => return Some(StreamRefusal::new(CloseCode::Denied, &why.detail)),
+                }
             }
-            Err(why) => Some(StreamRefusal::new(CloseCode::Denied, &why.detail)),
+            let operation = self.operation(port, user.as_ref());
+            policy.authorize(&peer.caller, service, &operation).refused.map(StreamRefusal::from)
         };
         wait_policy_refusal(inbound, refuses).await
     }
@@ -206,11 +204,14 @@ pub(super) async fn authorize_request(
     let deadline = caller_timeout.and_then(|left| propagate_deadline(&mut head, left, now));
     let target = head.target().map_err(|error| violation(&error))?;
     let began = unix_now();
-    let user = inbound.end_users.authenticate(&inbound.policy, service, &head.headers, began).await;
-    let user = user.map_err(|why| RequestRejection::BadToken {
-        why,
-        format: ErrorFormat::for_request(&head.headers),
-    })?;
+    let mut user = None;
+    if inbound.policy.borrow().reads_tokens(service) {
+        let found = inbound.end_users.authenticate(&inbound.policy, service, &head.headers, began);
+        user = found.await.map_err(|why| RequestRejection::BadToken {
+            why,
+            format: ErrorFormat::for_request(&head.headers),
+        })?;
+    }
     let mut admitted = AdmittedRequest { head, target, user, began, deadline };
     let operation = admitted.operation(port, admitted.user.as_deref());
     let path = authorize_path(inbound, peer, service, &operation, access)?;

@@ -261,7 +261,7 @@ fn token_for<'a>(
     service: &ServiceName,
     headers: &'a HeaderMap,
 ) -> Result<Option<&'a str>, RejectedToken> {
-    if policy.jwt_policies(service).next().is_none() { Ok(None) } else { bearer(headers) }
+    if policy.reads_tokens(service) { bearer(headers) } else { Ok(None) }
 }
 
 /// The request's bearer token, if any.

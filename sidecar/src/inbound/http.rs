@@ -10,11 +10,11 @@ use crate::access_log::AccessLogEntry;
 use crate::local_response::ErrorFormat;
 use crate::peer::PeerConnection;
 use crate::quic_stream::StreamHalves;
-use crate::relay::{MeshBody, TunnelSource, relay_tunnel};
+use crate::relay::relay_tunnel;
 use causeway_http::{
     AppBody, AppError, AppHttpVersion, AppPoolError, AppSender, HalfCloseHandle, InterimResponses,
-    MessageReader, MessageWriteError, ReplayBody, RequestHead, ResponseHead, SendRequestError,
-    binds_connection, frame, is_grpc,
+    MeshBody, MessageReader, MessageWriteError, ReplayBody, RequestHead, ResponseHead,
+    SendRequestError, TunnelSource, binds_connection, frame, is_grpc,
 };
 use causeway_transport::{RecvStream, VarInt};
 use causeway_wire::CloseCode;
@@ -58,7 +58,7 @@ pub(super) async fn serve_request(
             let client_gone = responder.writer.peer_stopped();
             tokio::select! {
                 () = forward_request(
-                    inbound, peer,  &mut responder, reader ,  header, &admitted.head, &half , access
+                    inbound, peer, &mut responder, reader, header, &admitted.head, &half, access
                 ) => None,
                 never = forward_half_close(peer, stream, &half) => match never {},
                 refused = admitted.revoked(inbound, peer, header) => Some(refused),
@@ -270,7 +270,7 @@ impl UpstreamRequest<'_> {
     /// refused it unprocessed, or had closed the idle connection.
     async fn send(
         &self,
-        body: MeshBody,
+        body: MeshBody<PeerConnection>,
         responder: &mut PeerResponder,
         access: &mut AccessLogEntry,
     ) -> Result<(Response<AppBody>, AppSender), UpstreamRequestError> {
@@ -291,8 +291,14 @@ impl UpstreamRequest<'_> {
                 ))
             })?;
             sent += 1;
+            let response = async {
+                match &mut sender {
+                    AppSender::Http1(connection) => connection.send(request, &interim).await,
+                    AppSender::Http2(stream) => stream.send(request, &interim).await,
+                }
+            };
             let SendRequestError { error, unprocessed } =
-                match await_response(sender.send(request, &interim), &interim, responder).await {
+                match await_response(response, &interim, responder).await {
                     Ok(response) => return Ok((response, sender)),
                     Err(error) => error,
                 };

@@ -9,7 +9,7 @@ use super::refusal::{
 use crate::access_log::AccessLogEntry;
 use crate::metrics::{FlowCounters, TrafficDirection};
 use crate::peer::PeerConnection;
-use crate::quic_stream::{RelayStream, read_frame};
+use crate::quic_stream::RelayStream;
 use crate::relay::{CapsuleWriter, FlowContext, record_flow_end, relay_capsules};
 use crate::udp::{
     DATAGRAMS_PER_YIELD, FlowOutbox, FlowSink, FlowSlot, FlowSocket, FlowUplink, SentPayloads,
@@ -17,6 +17,7 @@ use crate::udp::{
 };
 use causeway_model::PortKey;
 use causeway_policy::Operation;
+use causeway_transport::read_frame;
 use causeway_wire::CloseCode;
 use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
 use causeway_wire::datagram::FLOW_PREFIX;

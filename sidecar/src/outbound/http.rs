@@ -1,54 +1,50 @@
 //! The pipeline of an outbound HTTP request. Each request gets its own endpoint pick and stream.
 //!
-//! `connection` reads requests from the application, `request` writes them to a stream, and
-//! `response` reads the reply. `route_filters`, `retry`, `hedge` and `mirror` apply only to
-//! requests that match a route. HTTP codecs and framing are in `causeway-http`.
+//! `exchange` sends a request and receives its response. `route_filters`, `retry`, `hedge` and
+//! `mirror` apply only to requests that match a route. HTTP codecs are in `causeway-http`.
 
-mod connection;
+mod error_response;
+mod exchange;
 mod half_close;
 mod hedge;
 mod idle;
 mod interim;
 mod mirror;
-mod request;
-mod response;
+mod response_error;
 mod retry;
 mod route_filters;
+mod upgrade;
 
-pub(crate) use connection::serve_http;
-
-use super::error::OutboundError;
+use super::protocol_detection::is_http2;
 use super::{OutboundAdmission, OutboundProxy};
 use crate::access_log::{AccessLogEntry, HttpLogFields};
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::metrics::TrafficDirection;
-use crate::relay::relay_tunnel;
 use crate::routing::{OutboundRoute, RoutedRequest};
-use bytes::Bytes;
-use causeway_http::{AppBody, PendingUpgrade, RefusingHop, RequestHead, ResponseHead, is_denied};
+use causeway_http::{
+    AppBody, HttpRefusal, PendingUpgrade, RefusingHop, RequestHead, is_denied, serve_http1,
+    serve_http2,
+};
 use causeway_policy::route::{Deadline, time_left};
 use causeway_runtime::clock::since_epoch;
 use causeway_wire::CloseCode;
+use error_response::{failure_response, read_denial_text, refuse_request};
+use exchange::{DeadlineHead, ProxyResponseBody, RequestOpener, relay_response};
 use half_close::HalfCloseNotifier;
-use http::header::{CONNECTION, TRANSFER_ENCODING, UPGRADE};
+use http::header::TRANSFER_ENCODING;
 use http::uri::Authority;
-use http::{HeaderValue, Method, Request, Response, Version};
-use http_body_util::Full;
+use http::{Method, Request, Response, Version};
+use idle::RequestTracker;
 use interim::InterimForwarder;
-use request::{AcceptedRequest, DeadlineHead, RequestOpener};
-use response::{
-    ProxyResponseBody, ReceivedResponse, RequestRemainder, failure_response, read_denial_text,
-    read_final_head, record_response_failure, refuse_request, relay_end_of, relay_response,
-    response_error, undelivered_code, upload,
-};
 use retry::with_deadline;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 /// Client connection details for one request.
-#[derive(Default)]
 struct HttpClientContext {
     /// The connection's source address.
     from: Option<SocketAddr>,
@@ -67,6 +63,54 @@ struct PreparedRequest {
     version: Version,
     /// Its deadline.
     until: Option<std::time::Instant>,
+}
+
+/// Serves requests on `tcp` until it closes, the drain begins or it is idle for too long. Returns
+/// the parse error of an invalid last request, which has no log entry of its own.
+pub(super) async fn serve_http(
+    outbound: &Arc<OutboundProxy>,
+    tcp: TcpStream,
+    route: &OutboundRoute,
+    from: Option<SocketAddr>,
+) -> Option<HttpRefusal> {
+    let OutboundAdmission { limits, drain, force_close, .. } = &outbound.admission;
+    let requests = RequestTracker::default();
+    let idle = requests.idle(limits.idle_timeout.get());
+    let mut stop = pin!(async {
+        tokio::select! { () = drain.started() => {}, () = idle => {} }
+    });
+    let handle = |request, interim, half_close: Option<HalfCloseNotifier>, upgrade| {
+        let open = requests.begin(half_close.as_ref());
+        let interim = InterimForwarder::new(interim);
+        let client = HttpClientContext { from, interim, half_close, upgrade };
+        let (outbound, route) = (Arc::clone(outbound), route.clone());
+        async move {
+            let mut response = outbound.proxy_request(request, route, client).await;
+            response.body_mut().open = Some(open);
+            response
+        }
+    };
+    let served = async {
+        let http2 = tokio::select! {
+            // read pending data before stopping, or a first request would be lost
+            biased;
+            http2 = is_http2(&tcp) => http2,
+            () = &mut stop => return None,
+        };
+        if http2 {
+            let served =
+                serve_http2(tcp, stop, |request, interim| handle(request, interim, None, None));
+            let error = served.await.err().filter(|error| error.is_library())?;
+            let text = format!("cannot parse a request: {error}");
+            return Some(HttpRefusal { reason: "bad-request", text });
+        }
+        let (tcp, half_close) = (Arc::new(tcp), HalfCloseNotifier::default());
+        let served = serve_http1(Arc::clone(&tcp), stop, |request, client| {
+            handle(request, client.interim, Some(half_close.clone()), client.upgrade)
+        });
+        tokio::select! { biased; refusal = served => refusal, () = half_close.watch(&tcp) => None }
+    };
+    tokio::select! { biased; refusal = served => refusal, () = force_close.cancelled() => None }
 }
 
 impl OutboundProxy {
@@ -212,102 +256,5 @@ impl OutboundProxy {
         let (method, version) = (head.method.clone(), head.version);
         opener.set_deadline_head(DeadlineHead::new(head, deadline));
         Ok(PreparedRequest { opener, method, version, until: deadline.at() })
-    }
-
-    /// Sends the request and awaits the response. If the endpoint fails first and a resend is safe,
-    /// tries another.
-    async fn exchange(
-        &self,
-        mut opener: RequestOpener,
-        route: &mut OutboundRoute,
-        access: &mut AccessLogEntry,
-    ) -> Result<ReceivedResponse, OutboundError> {
-        let mut left = self.balancers.config.attempts;
-        loop {
-            left = left.saturating_sub(1);
-            let mut accepted = Box::pin(self.open_with_retries(&mut opener, route, access)).await?;
-            access.mark_connected();
-            if opener.may_tunnel() && !opener.is_fully_sent() {
-                if let Some(head) = send_before_tunnel(&mut opener, &mut accepted, access).await? {
-                    return Ok(ReceivedResponse::new(opener, accepted, head));
-                }
-            } else if !opener.is_fully_sent() || !accepted.rest.is_empty() {
-                return upload(opener, accepted)
-                    .await
-                    .map_err(|error| response_error(&error, access));
-            }
-            match read_final_head(&mut accepted.reader, &opener.interim).await {
-                Ok(head) => return Ok(ReceivedResponse::new(opener, accepted, head)),
-                Err(error) => {
-                    record_response_failure(&error, access);
-                    let again = if error.is_unprocessed() || undelivered_code(&error).is_some() {
-                        opener.avoid(access.endpoint());
-                        opener.is_replayable()
-                    } else {
-                        opener.may_repeat() && relay_end_of(&error).is_some()
-                    };
-                    if left == 0 || !again {
-                        return Err(response_error(&error, access));
-                    }
-                    self.admission.metrics.retries.inc();
-                }
-            }
-        }
-    }
-
-    /// Returns the upgrade response and then relays the tunnel.
-    fn tunnel(
-        &self,
-        received: ReceivedResponse,
-        upgrade: Option<PendingUpgrade>,
-        mut access: AccessLogEntry,
-    ) -> Response<ProxyResponseBody> {
-        let ReceivedResponse { head, reader, lease, rest, guards } = received;
-        let mut response = Response::new(ProxyResponseBody::Local(Full::new(Bytes::new())));
-        *response.status_mut() = head.status;
-        let body = reader.body(&head.headers, false);
-        *response.headers_mut() = head.headers;
-        if let Some(protocol) = head.upgrade {
-            response.headers_mut().insert(UPGRADE, protocol);
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
-        }
-        access.record_response(head.status);
-        let force_close = self.admission.force_close.clone();
-        tokio::spawn(async move {
-            let relayed = async {
-                let RequestRemainder::Writer(mut writer) = rest else { return None };
-                let tunnel = upgrade?.wait().await?;
-                Some(relay_tunnel(tunnel, &mut writer, body, &access.meter).await)
-            };
-            let relayed = tokio::select! {
-                relayed = relayed => relayed, () = force_close.cancelled() => None
-            };
-            match relayed {
-                Some(Ok(())) => access.set_reason(CloseCode::Done.reason()),
-                Some(Err(error)) => access.record_failure(error.reason(), &error),
-                None => {}
-            }
-            drop((lease, guards));
-        });
-        response
-    }
-}
-
-/// Sends the rest of a request that may start a tunnel. Returns the response if it arrives first.
-async fn send_before_tunnel(
-    opener: &mut RequestOpener,
-    accepted: &mut AcceptedRequest,
-    access: &AccessLogEntry,
-) -> Result<Option<ResponseHead>, OutboundError> {
-    let (AcceptedRequest { writer, reader, rest, .. }, interim) =
-        (accepted, opener.interim.clone());
-    tokio::select! {
-        biased;
-        head = read_final_head(reader, &interim) => head.map(Some).map_err(
-            |error| response_error(&error, access)
-        ),
-        sent = opener.send_body(
-            writer, rest, &access.meter
-        ) => sent.map(|_| None).map_err(|attempt| attempt.failure),
     }
 }

@@ -14,14 +14,14 @@ use super::error::{
 use super::protocol_detection::{DetectedProtocol, ProtocolCell};
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::peer::{PeerConnection, PeerTarget, StreamLease};
-use crate::quic_stream::{RelayStream, StreamHalves, read_frame};
+use crate::quic_stream::{RelayStream, StreamHalves};
 use crate::relay::read_tcp_up_to;
 use crate::routing::OutboundRoute;
 use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
 use causeway_balance::EndpointFault;
 use causeway_model::Protocol;
-use causeway_transport::{FrameError, SendStream, close_reason, close_reason_text};
+use causeway_transport::{FrameError, SendStream, close_reason, close_reason_text, read_frame};
 use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
 use causeway_wire::{CloseCode, Message};
 use std::future::pending;

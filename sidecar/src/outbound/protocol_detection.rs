@@ -33,6 +33,10 @@ pub(crate) const LATE_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 const PEEK_INTERVAL: Duration = Duration::from_millis(2);
 /// After this many peeks without new data (about half a second), the connection is opaque.
 const MAX_PEEKS: u32 = 200;
+/// Enough of the HTTP/2 preface (RFC 9113 section 3.4) to distinguish it from any method.
+const PREFACE: &[u8] = b"PRI ";
+/// After this many peeks at a partial preface, the HTTP/1.1 server applies its header timeout.
+const MAX_PREFACE_PEEKS: u32 = 500;
 
 /// The protocol detected on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -226,6 +230,23 @@ fn is_path(target: &[u8]) -> bool {
 fn is_path_prefix(peeked: &[u8]) -> bool {
     let whole = peeked.iter().rposition(u8::is_ascii).map_or(0, |last| last + 1);
     peeked.is_empty() || is_path(&peeked[..whole])
+}
+
+/// Peeks at whether the application uses HTTP/2.
+pub(super) async fn is_http2(tcp: &TcpStream) -> bool {
+    let mut peeked = [0; PREFACE.len()];
+    for _ in 0..MAX_PREFACE_PEEKS {
+        match tcp.peek(&mut peeked).await {
+            // the next reader sees the EOF or the error
+            Ok(0) | Err(_) => return false,
+            Ok(count) if count == PREFACE.len() || peeked[..count] != PREFACE[..count] => {
+                return peeked == PREFACE;
+            }
+            // while unread data is pending, no event signals that more has arrived
+            Ok(_) => sleep(PEEK_INTERVAL).await,
+        }
+    }
+    false
 }
 
 /// The connection's protocol, once detected.

@@ -3,11 +3,10 @@
 
 use super::direct_paths::MAX_DIRECT_ADDRS;
 use super::membership::MeshMembership;
-use crate::quic_stream::read_frame;
 use causeway_model::TrustDomain;
 use causeway_transport::{
     Connection, ConnectionError, FrameError, RecvStream, SendStream, TransportSettings, close,
-    close_reason, close_reason_text,
+    close_reason, close_reason_text, read_frame,
 };
 use causeway_wire::data::{DataHello, DataMessage, MAX_STREAM_HEADER};
 use causeway_wire::{CloseCode, Message};

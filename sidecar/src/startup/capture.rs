@@ -17,7 +17,7 @@ use causeway_runtime::{Metrics, bind_error};
 use causeway_wire::control::MAX_SUBSCRIPTIONS;
 use futures_util::FutureExt;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{TcpListener, UdpSocket};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -96,11 +96,6 @@ impl CaptureSockets {
             CaptureMode::Redirect | CaptureMode::Listen => VipSockets::default(),
         };
         Ok(Self { tcp, udp: transparent, dns, vips })
-    }
-
-    /// The DNS server's addresses.
-    pub(super) fn dns_addrs(&self) -> Vec<SocketAddr> {
-        self.dns.udp.iter().filter_map(|socket| socket.local_addr().ok()).collect()
     }
 
     /// Starts serving DNS and accepting connections on the data thread.

@@ -2,15 +2,12 @@
 
 use super::data_thread::DataThread;
 use super::quiescence::InboundQuiescence;
-use crate::config::ListenSpec;
 use crate::served_services::ServedPorts;
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
-use causeway_model::{ClusterFacts, SpiffeId, WorkloadId};
-use causeway_runtime::{DrainTrigger, Metrics, Readiness, TaskFailure, Tasks};
+use causeway_runtime::{DrainTrigger, Readiness, TaskFailure, Tasks};
 use causeway_transport::OverlayEndpoint;
 use causeway_wire::CloseCode;
-use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -27,15 +24,7 @@ const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running sidecar. Dropping it aborts everything; [`RunningSidecar::shutdown`] is graceful.
 #[derive(Debug)]
-pub struct RunningSidecar {
-    pub(super) overlay: SocketAddr,
-    pub(super) listen: Vec<(ListenSpec, SocketAddr)>,
-    pub(super) dns: Vec<SocketAddr>,
-    pub(super) telemetry: Option<SocketAddr>,
-    pub(super) workload: WorkloadId,
-    pub(super) cluster: ClusterFacts,
-    pub(super) identity: SpiffeId,
-    pub(super) metrics: Metrics,
+pub(super) struct RunningSidecar {
     pub(super) readiness: Readiness,
     pub(super) control: ControlClient,
     pub(super) endpoint: OverlayEndpoint,
@@ -56,69 +45,19 @@ pub struct RunningSidecar {
 }
 
 impl RunningSidecar {
-    /// The address of the overlay socket.
-    pub fn overlay_addr(&self) -> SocketAddr {
-        self.overlay
-    }
-
-    /// The `listen` entries in configuration order, with their bound addresses.
-    pub fn listen_addrs(&self) -> &[(ListenSpec, SocketAddr)] {
-        &self.listen
-    }
-
-    /// The DNS server's addresses.
-    pub fn dns_addrs(&self) -> &[SocketAddr] {
-        &self.dns
-    }
-
-    /// The address of the telemetry server, if there is one.
-    pub fn telemetry_addr(&self) -> Option<SocketAddr> {
-        self.telemetry
-    }
-
-    /// The instance id of this process.
-    pub fn workload(&self) -> WorkloadId {
-        self.workload
-    }
-
-    /// The cluster.
-    pub fn cluster(&self) -> &ClusterFacts {
-        &self.cluster
-    }
-
-    /// The workload's identity at startup.
-    pub fn identity(&self) -> &SpiffeId {
-        &self.identity
-    }
-
-    /// The metrics that the telemetry server exposes.
-    pub fn metrics(&self) -> &Metrics {
-        &self.metrics
-    }
-
-    /// The readiness conditions.
-    pub fn readiness(&self) -> &Readiness {
-        &self.readiness
-    }
-
-    /// Resolves once the sidecar is registered and accepts traffic.
-    pub async fn wait_ready(&self) {
-        self.readiness.wait().await;
-    }
-
     /// Resolves when a component fails permanently; see [`RunningSidecar::failure`].
-    pub async fn failed(&self) {
+    pub(super) async fn failed(&self) {
         self.tasks.cancelled().await;
     }
 
     /// The component that failed permanently, if any.
-    pub fn failure(&self) -> Option<TaskFailure> {
+    pub(super) fn failure(&self) -> Option<TaskFailure> {
         self.tasks.failure()
     }
 
     /// Resolves when another process has taken over the listeners. Call
     /// [`shutdown`](Self::shutdown) then.
-    pub async fn taken_over(&self) {
+    pub(super) async fn taken_over(&self) {
         self.ownership.released().await;
     }
 
@@ -127,7 +66,7 @@ impl RunningSidecar {
     /// Stops accepting streams once clients know of the drain, and gives open ones `grace` to
     /// finish. Meanwhile outbound traffic continues, unless another process has taken over. Then
     /// deregisters.
-    pub async fn shutdown(self, grace: Duration) {
+    pub(super) async fn shutdown(self, grace: Duration) {
         self.readiness.fail("draining", "the sidecar is shutting down");
         self.control.drain();
         self.incoming.begin();

@@ -22,8 +22,8 @@ fn data_paths_name_existing_files_and_do_not_grow() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let packet = files("## A packet");
     for (name, path, limit) in [
-        ("a connection", &files("## A TCP connection") | &packet, 16),
-        ("a request", &files("## An HTTP request") | &packet, 33),
+        ("a connection with its packets", &files("## A TCP connection") | &packet, 15),
+        ("a request", files("## An HTTP request"), 18),
         ("a service update", files("## A service update"), 18),
     ] {
         println!("{name} passes through {} files", path.len());

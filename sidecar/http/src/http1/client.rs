@@ -3,6 +3,7 @@
 use super::reader::{Http1Body, Http1Head, Http1Reader, parse_response};
 use super::writer::{self, Http1WriteError, Http1Writer};
 use super::{BodyFraming, Http1Tunnel, LINGER};
+use crate::AppBody;
 use crate::app_error::{AppError, Http1ParseError, SendRequestError};
 use crate::head::is_tunnel;
 use crate::headers::content_length;
@@ -12,6 +13,7 @@ use crate::unacknowledged;
 use bytes::{Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, TE, TRANSFER_ENCODING};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, request};
+use http_body_util::BodyExt;
 use hyper::body::Body;
 use socket2::SockRef;
 use std::any::Any;
@@ -27,7 +29,7 @@ use tokio::time::sleep;
 
 /// A connection to an application, for one request at a time.
 #[derive(Debug)]
-pub(crate) struct Http1Connection {
+pub struct Http1Connection {
     tcp: Arc<TcpStream>,
     reader: Option<Http1Reader>,
     /// Receives the reader back at the end of a response.
@@ -127,11 +129,14 @@ impl Http1Connection {
     }
 
     /// Sends a request and waits for the response. Interim responses go to `interim`.
-    pub(crate) async fn send<B>(
+    ///
+    /// # Errors
+    /// The connection closed first.
+    pub async fn send<B>(
         &mut self,
         request: Request<B>,
         interim: &InterimResponses,
-    ) -> Result<Response<Http1Body>, SendRequestError<B>>
+    ) -> Result<Response<AppBody>, SendRequestError<B>>
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Send,
@@ -163,11 +168,11 @@ impl Http1Connection {
         }
         if is_tunnel(message.status(), &method) {
             self.reader = Some(reader);
-            return Ok(message.map(|()| Http1Body::empty()));
+            return Ok(message.map(|()| AppBody::default()));
         }
         let (return_reader, returned_reader) = oneshot::channel();
         self.returned_reader = Some(returned_reader);
-        Ok(message.map(|()| Http1Body::new(reader, framing, return_reader)))
+        Ok(message.map(|()| Http1Body::new(reader, framing, return_reader).boxed()))
     }
 
     /// Keeps sending the request during the response, and for up to [`LINGER`] after it.

@@ -1,7 +1,7 @@
 //! Reads HTTP/1.1 messages from a connection: buffering, then the head, then the body.
 
 use super::BodyFraming;
-use crate::app_error::Http1ParseError;
+use crate::app_error::{AppError, Http1ParseError};
 use crate::head::{MAX_HEADER_COUNT, ReasonPhrase, is_bodyless};
 use crate::headers::{has_token, is_coding, parse_length, tokens};
 use crate::request_target::{RawTarget, forwarded_target, normalize_target};
@@ -354,7 +354,7 @@ enum Http1BodyState {
 
 /// The body of a message that an application sends over HTTP/1.1.
 #[derive(Debug)]
-pub struct Http1Body {
+pub(super) struct Http1Body {
     reader: Option<Http1Reader>,
     state: Http1BodyState,
     length: Option<u64>,
@@ -379,11 +379,6 @@ impl Http1Body {
             Self { reader: Some(reader), state, length, return_reader: Some(return_reader) };
         this.release_if_done();
         this
-    }
-
-    /// An empty body.
-    pub(crate) fn empty() -> Self {
-        Self { reader: None, state: Http1BodyState::Done, length: Some(0), return_reader: None }
     }
 
     /// Parses the next frame from the buffered data, if possible.
@@ -471,18 +466,18 @@ impl Http1Body {
 
 impl Body for Http1Body {
     type Data = Bytes;
-    type Error = io::Error;
+    type Error = AppError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, AppError>>> {
         let polled = ready!(self.poll(cx));
         if polled.is_err() {
             // The connection is unusable after an error.
             self.reader = None;
         }
-        Poll::Ready(polled.transpose())
+        Poll::Ready(polled.map_err(AppError::Http1).transpose())
     }
 
     fn is_end_stream(&self) -> bool {

@@ -3,16 +3,16 @@
 use super::reader::{Http1Body, Http1Head, Http1Reader, parse_request};
 use super::writer::{self, Http1WriteError, Http1Writer};
 use super::{BodyFraming, Http1Tunnel, LINGER, PendingUpgrade};
-use crate::HEADER_TIMEOUT;
 use crate::app_error::Http1ParseError;
 use crate::head::{ReasonPhrase, ResponseHead, is_bodyless, is_tunnel};
 use crate::headers::{content_length, has_token};
 use crate::interim::MAX_INTERIM;
 use crate::refusal::{HttpRefusal, RefusingHop};
+use crate::{AppBody, HEADER_TIMEOUT};
 use bytes::{Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 use hyper::body::Body;
 use socket2::SockRef;
 use std::net::Shutdown;
@@ -54,7 +54,7 @@ struct Http1Exchange {
 pub async fn serve<F, B>(
     tcp: Arc<TcpStream>,
     stop: impl Future<Output = ()>,
-    handler: impl Fn(Request<Http1Body>, Http1Requester) -> F,
+    handler: impl Fn(Request<AppBody>, Http1Requester) -> F,
 ) -> Option<HttpRefusal>
 where
     F: Future<Output = Response<B>>,
@@ -148,7 +148,7 @@ async fn sleep_until_deadline(at: Option<Instant>) {
 fn begin_exchange(
     reader: Http1Reader,
     Http1Head { message, framing, keep_alive }: Http1Head<Request<()>>,
-) -> ((Request<Http1Body>, Http1Requester), Http1Exchange, mpsc::Receiver<ResponseHead>) {
+) -> ((Request<AppBody>, Http1Requester), Http1Exchange, mpsc::Receiver<ResponseHead>) {
     let (interim, interim_rx) = mpsc::channel(MAX_INTERIM);
     let (return_reader, returned_reader) = oneshot::channel();
     let headers = message.headers();
@@ -165,7 +165,7 @@ fn begin_exchange(
     let expects_continue = headers.contains_key(EXPECT) && framing != BodyFraming::Empty;
     let exchange =
         Http1Exchange { method, version, keep_alive, expects_continue, returned_reader, tunnel };
-    let request = message.map(|()| Http1Body::new(reader, framing, return_reader));
+    let request = message.map(|()| Http1Body::new(reader, framing, return_reader).boxed());
     ((request, Http1Requester { interim, upgrade }), exchange, interim_rx)
 }
 

@@ -1,6 +1,7 @@
 //! Reads a message body over HTTP/2.
 
 use super::connection::Http2StreamPermit;
+use crate::app_error::AppError;
 use crate::headers::content_length;
 use bytes::Bytes;
 use h2::{Reason, RecvStream};
@@ -20,7 +21,7 @@ enum Http2BodyState {
 
 /// The body of a message that an application sends over HTTP/2.
 #[derive(Debug)]
-pub struct Http2Body {
+pub(super) struct Http2Body {
     stream: RecvStream,
     /// The Content-Length of the message.
     length: Option<u64>,
@@ -68,17 +69,17 @@ fn end_on_no_error(error: h2::Error) -> Result<Option<Frame<Bytes>>, h2::Error> 
 
 impl Body for Http2Body {
     type Data = Bytes;
-    type Error = h2::Error;
+    type Error = AppError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, AppError>>> {
         let frame = ready!(self.poll(cx));
         if !matches!(&frame, Ok(Some(frame)) if frame.is_data()) {
             self.next = Http2BodyState::Nothing;
         }
-        Poll::Ready(frame.transpose())
+        Poll::Ready(frame.map_err(AppError::Http2).transpose())
     }
 
     fn is_end_stream(&self) -> bool {

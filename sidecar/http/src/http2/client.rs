@@ -3,12 +3,14 @@
 use super::body::Http2Body;
 use super::connection::Http2StreamPermit;
 use super::writer::{Http2WriteError, Http2Writer};
+use crate::AppBody;
 use crate::app_error::{AppError, SendRequestError};
 use crate::interim::InterimResponses;
 use bytes::Bytes;
 use h2::client::ResponseFuture;
 use h2::{Reason, RecvStream};
 use http::{Method, Request, Response};
+use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -16,11 +18,14 @@ use std::sync::Arc;
 
 impl Http2StreamPermit {
     /// Sends a request and waits for the response. Interim responses go to `interim`.
-    pub(crate) async fn send<B>(
+    ///
+    /// # Errors
+    /// The connection closed first, or the application refused the request.
+    pub async fn send<B>(
         self: &Arc<Self>,
         request: Request<B>,
         interim: &InterimResponses,
-    ) -> Result<Response<Http2Body>, SendRequestError<B>>
+    ) -> Result<Response<AppBody>, SendRequestError<B>>
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Send,
@@ -56,7 +61,7 @@ impl Http2StreamPermit {
                 }
                 let permit = Some(Arc::clone(self));
                 let (head, stream) = response.into_parts();
-                let body = Http2Body::new(stream, &head.headers, permit);
+                let body = Http2Body::new(stream, &head.headers, permit).boxed();
                 Ok(Response::from_parts(head, body))
             }
             Err(error) => {

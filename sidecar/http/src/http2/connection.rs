@@ -67,7 +67,7 @@ pub(crate) enum Http2ConnectError {
 
 /// A permit for one request on a connection, released on drop.
 #[derive(Debug)]
-pub(crate) struct Http2StreamPermit(Http2Connection);
+pub struct Http2StreamPermit(Http2Connection);
 
 impl Http2Connection {
     /// Starts HTTP/2 on `tcp`. `guard` is dropped when the connection closes.

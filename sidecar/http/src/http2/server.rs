@@ -3,6 +3,7 @@
 use super::body::Http2Body;
 use super::writer::{Http2WriteError, Http2Writer};
 use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE, STREAM_WINDOW};
+use crate::AppBody;
 use crate::HEADER_TIMEOUT;
 use crate::app_error::ResetCode;
 use crate::head::ResponseHead;
@@ -10,6 +11,7 @@ use crate::interim::MAX_INTERIM;
 use bytes::Bytes;
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
+use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -32,7 +34,7 @@ pub struct ResetStream(pub u32);
 pub async fn serve<F, B>(
     io: impl AsyncRead + AsyncWrite + Unpin,
     stop: impl Future<Output = ()>,
-    answer: impl Fn(Request<Http2Body>, mpsc::Sender<ResponseHead>) -> F,
+    answer: impl Fn(Request<AppBody>, mpsc::Sender<ResponseHead>) -> F,
 ) -> Result<(), h2::Error>
 where
     F: Future<Output = Response<B>> + Send + 'static,
@@ -66,7 +68,7 @@ where
         let Some(accepted) = accepted else { return Ok(()) };
         let (request, response) = accepted?;
         let (head, stream) = request.into_parts();
-        let body = Http2Body::new(stream, &head.headers, None);
+        let body = Http2Body::new(stream, &head.headers, None).boxed();
         let (interim, interim_rx) = mpsc::channel(MAX_INTERIM);
         tokio::spawn(respond(
             response,

@@ -1,8 +1,8 @@
 //! Request hedging: sends a slow request to a second endpoint, if its rule allows.
 
+use super::exchange::{AcceptedRequest, BufferedRequest, RequestOpener, read_final_head};
 use super::interim::InterimForwarder;
-use super::request::{AcceptedRequest, BufferedRequest, RequestOpener};
-use super::response::{read_final_head, record_response_failure};
+use super::response_error::record_response_failure;
 use crate::access_log::AccessLogEntry;
 use crate::load_balancing::EndpointPick;
 use crate::outbound::OutboundProxy;

@@ -1,17 +1,11 @@
 //! Idle detection for HTTP connections. A connection is idle only while no request is open, however
 //! slow the response.
 
-use super::half_close::HalfCloseGuard;
-use super::response::ProxyResponseBody;
+use super::half_close::{HalfCloseGuard, HalfCloseNotifier};
 use crate::access_log::wait_unchanged;
-use bytes::Bytes;
-use causeway_http::BodyError;
-use hyper::body::{Body, Frame, SizeHint};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 #[derive(Debug, Default)]
@@ -26,19 +20,17 @@ pub(super) struct RequestTracker(Arc<RequestCounts>);
 
 /// Counts a request as open until dropped.
 #[derive(Debug)]
-pub(super) struct OpenRequestGuard(Arc<RequestCounts>);
-
-/// A response body that keeps its request open until dropped.
-pub(super) struct TrackedBody {
-    body: ProxyResponseBody,
-    _open: (OpenRequestGuard, Option<HalfCloseGuard>),
+pub(super) struct OpenRequestGuard {
+    counts: Arc<RequestCounts>,
+    _half_close: Option<HalfCloseGuard>,
 }
 
 impl RequestTracker {
     /// Starts a request.
-    pub(super) fn begin(&self) -> OpenRequestGuard {
+    pub(super) fn begin(&self, half_close: Option<&HalfCloseNotifier>) -> OpenRequestGuard {
         self.0.begun.fetch_add(1, Relaxed);
-        OpenRequestGuard(Arc::clone(&self.0))
+        let _half_close = half_close.map(HalfCloseNotifier::request);
+        OpenRequestGuard { counts: Arc::clone(&self.0), _half_close }
     }
 
     /// Resolves once no request has been open for `limit`, up to an eighth of it late. Zero
@@ -55,40 +47,9 @@ impl RequestTracker {
     }
 }
 
-impl OpenRequestGuard {
-    /// Keeps this guard and `request` alive as long as `body`.
-    pub(super) fn attach_to(
-        self,
-        body: ProxyResponseBody,
-        request: Option<HalfCloseGuard>,
-    ) -> TrackedBody {
-        TrackedBody { body, _open: (self, request) }
-    }
-}
-
 impl Drop for OpenRequestGuard {
     fn drop(&mut self) {
-        self.0.ended.fetch_add(1, Relaxed);
-    }
-}
-
-impl Body for TrackedBody {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        self.counts.ended.fetch_add(1, Relaxed);
     }
 }
 
@@ -100,8 +61,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_time_without_an_open_request_counts() {
         let (requests, limit) = (RequestTracker::default(), Duration::from_secs(8));
-        let open = requests.begin();
-        drop(requests.begin());
+        let open = requests.begin(None);
+        drop(requests.begin(None));
         assert!(timeout(10 * limit, requests.idle(limit)).await.is_err());
         let mut idle = std::pin::pin!(requests.idle(limit));
         assert!(timeout(limit / 2, &mut idle).await.is_err());

@@ -1,8 +1,7 @@
 //! Request mirroring (`requestMirror`).
 
+use super::exchange::{AcceptedRequest, BufferedRequest, read_final_head};
 use super::interim::InterimForwarder;
-use super::request::{AcceptedRequest, BufferedRequest};
-use super::response::read_final_head;
 use crate::outbound::OutboundProxy;
 use crate::routing::OutboundRoute;
 use causeway_wire::CloseCode;

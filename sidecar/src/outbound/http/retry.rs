@@ -1,10 +1,10 @@
 //! Retries and per-attempt timeouts of routed requests.
 
-use super::hedge::HedgeWinner;
-use super::request::{AcceptedRequest, RequestOpener};
-use super::response::{
-    ReceivedResponse, RouteGuards, read_final_head, record_response_failure, response_error, upload,
+use super::exchange::{
+    AcceptedRequest, ReceivedResponse, RequestOpener, RouteGuards, read_final_head, upload,
 };
+use super::hedge::HedgeWinner;
+use super::response_error::{record_response_failure, response_error};
 use crate::access_log::AccessLogEntry;
 use crate::outbound::OutboundProxy;
 use crate::outbound::error::{OutboundError, is_retryable_refusal};

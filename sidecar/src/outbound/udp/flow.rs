@@ -7,7 +7,7 @@ use crate::outbound::OutboundProxy;
 use crate::outbound::error::{OpenAttemptError, OutboundError, is_retryable_refusal};
 use crate::outbound::open_stream::{StreamOpener, check_reply, wait_suspect};
 use crate::peer::StreamLease;
-use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves, read_frame};
+use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
 use crate::relay::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
 use crate::udp::{
     FlowKey, FlowOutbox, FlowSink, FlowSlot, FlowSocket, FlowUplink, OutboxBudget, SentPayloads,
@@ -15,6 +15,7 @@ use crate::udp::{
 };
 use bytes::BytesMut;
 use causeway_balance::EndpointFault;
+use causeway_transport::read_frame;
 use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamHeader};
 use causeway_wire::datagram::{FLOW_PREFIX, FlowId};
 use causeway_wire::{CloseCode, CodecError, Message};

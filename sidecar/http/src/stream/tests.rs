@@ -1,8 +1,8 @@
 //! Tests of frame decoding and of reading messages from a stream.
 
 use super::*;
+use crate::frame::{HttpFrameKind, MAX_HEAD, data, frame, header, trailers};
 use crate::head::ResponseHead;
-use crate::stream_writer::{data, frame, header, trailers};
 use http::StatusCode;
 use http_body_util::BodyExt;
 use proptest::prelude::*;

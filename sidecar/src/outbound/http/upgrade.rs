@@ -1,0 +1,50 @@
+//! Relays a connection after a protocol upgrade or `CONNECT`.
+
+use super::exchange::{ProxyResponseBody, ReceivedResponse, RequestRemainder};
+use crate::access_log::AccessLogEntry;
+use crate::outbound::OutboundProxy;
+use crate::relay::relay_tunnel;
+use bytes::Bytes;
+use causeway_http::PendingUpgrade;
+use causeway_wire::CloseCode;
+use http::header::{CONNECTION, UPGRADE};
+use http::{HeaderValue, Response};
+
+impl OutboundProxy {
+    /// Returns the upgrade response and then relays the tunnel.
+    pub(super) fn tunnel(
+        &self,
+        received: ReceivedResponse,
+        upgrade: Option<PendingUpgrade>,
+        mut access: AccessLogEntry,
+    ) -> Response<ProxyResponseBody> {
+        let ReceivedResponse { head, reader, lease, rest, guards } = received;
+        let mut response = Response::new(ProxyResponseBody::local(Bytes::new()));
+        *response.status_mut() = head.status;
+        let body = reader.body(&head.headers, false);
+        *response.headers_mut() = head.headers;
+        if let Some(protocol) = head.upgrade {
+            response.headers_mut().insert(UPGRADE, protocol);
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
+        }
+        access.record_response(head.status);
+        let force_close = self.admission.force_close.clone();
+        tokio::spawn(async move {
+            let relayed = async {
+                let RequestRemainder::Writer(mut writer) = rest else { return None };
+                let tunnel = upgrade?.wait().await?;
+                Some(relay_tunnel(tunnel, &mut writer, body, &access.meter).await)
+            };
+            let relayed = tokio::select! {
+                relayed = relayed => relayed, () = force_close.cancelled() => None
+            };
+            match relayed {
+                Some(Ok(())) => access.set_reason(CloseCode::Done.reason()),
+                Some(Err(error)) => access.record_failure(error.reason(), &error),
+                None => {}
+            }
+            drop((lease, guards));
+        });
+        response
+    }
+}
