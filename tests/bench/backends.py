@@ -1,16 +1,17 @@
-"""The servers behind every path: nginx answering 1 KiB from memory, and iperf3."""
+"""The servers behind every path: nginx, which serves 1 KiB from memory, and iperf3."""
 
 import http.client
 from pathlib import Path
 
-from processes import BenchError, Fleet, listening, require_free
+from processes import BenchError, ProcessSet, listening, require_free
 
 HOST = "127.0.0.1"
 WEB_PORT = 18090
 IPERF_PORT = 15290
 BODY_BYTES = 1024
 
-# One process without a master: its CPU time is one line of /proc. `return` answers from the configuration in memory.
+# A single process without a master, so that /proc has its CPU time in one place. `return` serves
+# the body from memory.
 NGINX = """
 daemon off;
 master_process off;
@@ -36,8 +37,8 @@ http {{
 """
 
 
-class Web(Fleet):
-    """nginx, up for the whole run."""
+class Web(ProcessSet):
+    """nginx, which runs for the whole benchmark."""
 
     def __init__(self, workdir):
         super().__init__()
@@ -46,24 +47,33 @@ class Web(Fleet):
     def up(self):
         require_free([(HOST, WEB_PORT), (HOST, IPERF_PORT)])
         config = self.workdir / "nginx.conf"
-        config.write_text(NGINX.format(dir=self.workdir, host=HOST, port=WEB_PORT, body="x" * BODY_BYTES))
-        self.start("nginx", ["nginx", "-p", self.workdir, "-c", config, "-e", "stderr"], self.workdir)
-        self.wait_until(lambda: answers(HOST, WEB_PORT), f"nginx on {HOST}:{WEB_PORT}", deadline=10)
+        config.write_text(
+            NGINX.format(dir=self.workdir, host=HOST, port=WEB_PORT, body="x" * BODY_BYTES)
+        )
+        self.start(
+            "nginx", ["nginx", "-p", self.workdir, "-c", config, "-e", "stderr"], self.workdir
+        )
+        self.wait_until(
+            lambda: responds(HOST, WEB_PORT), f"nginx on {HOST}:{WEB_PORT}", deadline=10
+        )
         return self
 
 
-class IperfServer(Fleet):
-    """iperf3 for exactly one client; a fresh one for each measurement, so that none is still busy with the last."""
+class IperfServer(ProcessSet):
+    """An iperf3 server for one client. Each measurement starts its own, because the previous one
+    may still be busy."""
 
     def __init__(self, workdir):
         super().__init__()
         argv = ["iperf3", "-s", "-1", "-B", HOST, "-p", IPERF_PORT]
         self.server = self.start("iperf3-server", argv, workdir)
-        self.wait_until(lambda: listening((HOST, IPERF_PORT)), f"iperf3 on {HOST}:{IPERF_PORT}", deadline=10)
+        self.wait_until(
+            lambda: listening((HOST, IPERF_PORT)), f"iperf3 on {HOST}:{IPERF_PORT}", deadline=10
+        )
 
 
-def answers(host, port, timeout=2.0):
-    """Whether the web server answers there: the whole body, not only a connection."""
+def responds(host, port, timeout=2.0):
+    """Whether a request to this address returns the web server's complete response."""
     try:
         connection = http.client.HTTPConnection(host, port, timeout=timeout)
         connection.request("GET", "/")
@@ -73,5 +83,8 @@ def answers(host, port, timeout=2.0):
     except (OSError, http.client.HTTPException):
         return False
     if response.status == 200 and len(body) != BODY_BYTES:
-        raise BenchError(f"{host}:{port} answered {len(body)} bytes instead of {BODY_BYTES}: another server is behind that port")
+        raise BenchError(
+            f"{host}:{port} returned {len(body)} bytes instead of {BODY_BYTES}: "
+            "another server is using that port"
+        )
     return response.status == 200

@@ -1,7 +1,7 @@
-"""The measurements: each takes a contestant that is up and returns a flat dictionary of figures.
+"""The measurements. Each takes a running setup and returns a flat dictionary of results.
 
-Keys are `group.metric`; CPU keys end in the process's name. Units are in the key: `_s`, `_ms`, `_us`, `_kib`, `gbps` (10^9 bits),
-`_gb` (10^9 bytes).
+Keys are `group.metric`; CPU keys end in the process name. Units are part of the key: `_s`, `_ms`,
+`_us`, `_kib`, `gbps` (10^9 bits per second), `_gb` (10^9 bytes).
 """
 
 import json
@@ -19,14 +19,16 @@ IDLE_CONNECTIONS = 1000
 
 
 def bulk(path, web, streams, seconds, workdir):
-    """iperf3 from the client to the server: what the server received, and CPU seconds for each 10^9 bytes."""
+    """iperf3 from client to server: received throughput, and CPU seconds per 10^9 bytes."""
     _warm_up_iperf(path, workdir)
     before, others = path.cpu(), children_cpu()
     received, took = _iperf(path, streams, seconds, workdir)
     spent = _spent(path.cpu(), before)
     spent["ends"] = children_cpu() - others
     key = f"bulk{streams}"
-    return {f"{key}.gbps": received * 8 / took / 1e9} | _per(f"{key}.cpu_s_per_gb", spent, received / 1e9)
+    return {f"{key}.gbps": received * 8 / took / 1e9} | _per(
+        f"{key}.cpu_s_per_gb", spent, received / 1e9
+    )
 
 
 def requests(path, web, connections, seconds, workdir):
@@ -35,12 +37,13 @@ def requests(path, web, connections, seconds, workdir):
 
 
 def new_connections(path, web, seconds, workdir):
-    """A connection for each request: 64 clients that open, ask once and are closed by the server."""
+    """One connection per request: 64 clients connect, send a request, and the server closes."""
     return _wrk(path, web, "newconn", 64, seconds, ["-H", "Connection: close"])
 
 
 def memory(path, web, seconds, workdir):
-    """Resident memory after the first request, and with 1,000 open connections that have each carried one."""
+    """Resident memory after the first request, and with 1,000 idle connections that have each
+    served one request."""
     idle = _settled(path)
     with IdleConnections(path, IDLE_CONNECTIONS):
         loaded = _settled(path)
@@ -55,7 +58,7 @@ def memory(path, web, seconds, workdir):
 
 
 class IdleConnections:
-    """Open connections through the path, each proved by one answered request."""
+    """Idle connections through the path, each verified by one request."""
 
     def __init__(self, path, count):
         self.path, self.count, self.sockets = path, count, []
@@ -67,11 +70,12 @@ class IdleConnections:
                 peer = socket.create_connection(self.path.web, timeout=10)
                 self.sockets.append(peer)
                 peer.sendall(request)
-                _read_answer(peer, number)
+                _read_response(peer, number)
         except OSError as error:
             self.__exit__()
             raise BenchError(
-                f"{self.path.name}: idle connection {len(self.sockets)} of {self.count} failed: {error}\n{self.path.logs()}"
+                f"{self.path.name}: idle connection {len(self.sockets)} of {self.count} failed: "
+                f"{error}\n{self.path.logs()}"
             ) from error
         return self
 
@@ -80,34 +84,39 @@ class IdleConnections:
             peer.close()
 
 
-def _read_answer(peer, number):
+def _read_response(peer, number):
     data = b""
     while True:
         head, blank, body = data.partition(b"\r\n\r\n")
         if blank and len(body) >= backends.BODY_BYTES:
             if not head.startswith(b"HTTP/1.1 200"):
-                raise BenchError(f"idle connection {number}: answered {head.splitlines()[0]!r}")
+                raise BenchError(
+                    f"idle connection {number}: unexpected status {head.splitlines()[0]!r}"
+                )
             return
         part = peer.recv(65536)
         if not part:
-            raise OSError(f"closed after {len(data)} bytes of the answer")
+            raise OSError(f"closed after {len(data)} bytes of the response")
         data += part
 
 
 def _settled(path, limit=6.0):
-    """Memory once two looks half a second apart differ by less than 1 %; at the latest after `limit` seconds."""
+    """Memory usage once two samples 0.5 s apart differ by under 1%, or after `limit` seconds."""
     end = time.monotonic() + limit
     last = path.memory()
     while True:
         time.sleep(0.5)
         now = path.memory()
-        if time.monotonic() > end or all(abs(now[n]["rss"] - last[n]["rss"]) <= last[n]["rss"] // 100 for n in now):
+        if time.monotonic() > end or all(
+            abs(now[n]["rss"] - last[n]["rss"]) <= last[n]["rss"] // 100 for n in now
+        ):
             return now
         last = now
 
 
 def _warm_up_iperf(path, workdir, deadline=30.0):
-    """A second of traffic, so that connections, windows and worker threads exist; waits for a mesh to learn the service."""
+    """Sends traffic for a second to set up connections, windows and worker threads. Retries until
+    the mesh has discovered the service."""
     end = time.monotonic() + deadline
     while True:
         try:
@@ -120,10 +129,23 @@ def _warm_up_iperf(path, workdir, deadline=30.0):
 
 
 def _iperf(path, streams, seconds, workdir):
-    """(bytes received by the server, seconds). The server's own end of test is what is counted."""
+    """Returns (bytes, seconds) as measured by the server."""
     host, port = path.iperf
     with backends.IperfServer(workdir) as server:
-        argv = ["iperf3", "-c", host, "-p", str(port), "-P", str(streams), "-t", str(seconds), "-J", "--connect-timeout", "5000"]
+        argv = [
+            "iperf3",
+            "-c",
+            host,
+            "-p",
+            str(port),
+            "-P",
+            str(streams),
+            "-t",
+            str(seconds),
+            "-J",
+            "--connect-timeout",
+            "5000",
+        ]
         out = _output(argv, seconds + 30)
         try:
             result = json.loads(out)
@@ -142,7 +164,10 @@ def _wrk(path, web, key, connections, seconds, extra):
     result = _wrk_once(path, connections, seconds, extra)
     spent = _spent(path.cpu(), before)
     spent["ends"] = children_cpu() - others + web["nginx"].cpu() - server
-    figures = {f"{key}.per_s": result["requests"] * 1e6 / result["duration_us"], f"{key}.errors": sum(result["errors"].values())}
+    figures = {
+        f"{key}.per_s": result["requests"] * 1e6 / result["duration_us"],
+        f"{key}.errors": sum(result["errors"].values()),
+    }
     figures |= {f"{key}.{p}_us": result[f"{p}_us"] for p in ("p50", "p90", "p99", "p999", "max")}
     in_ms = {name: cpu * 1000 for name, cpu in spent.items()}
     return figures | _per(f"{key}.cpu_ms_per_1000", in_ms, result["requests"] / 1000)
@@ -150,20 +175,34 @@ def _wrk(path, web, key, connections, seconds, extra):
 
 def _wrk_once(path, connections, seconds, extra):
     host, port = path.web
-    argv = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", "--latency", "--timeout", "10s", "-s", str(HERE / "report.lua")]
+    argv = [
+        "wrk",
+        "-t1",
+        f"-c{connections}",
+        f"-d{seconds}s",
+        "--latency",
+        "--timeout",
+        "10s",
+        "-s",
+        str(HERE / "report.lua"),
+    ]
     out = _output([*argv, *extra, f"http://{host}:{port}/"], seconds + 30)
     line = next((line for line in out.splitlines() if line.startswith("RESULT ")), None)
     if line is None:
         raise BenchError(f"{path.name}: wrk gave no result: {out[:300]!r}\n{path.logs()}")
     result = json.loads(line.removeprefix("RESULT "))
     if result["requests"] == 0:
-        raise BenchError(f"{path.name}: wrk got no answer at all, errors {result['errors']}\n{path.logs()}")
+        raise BenchError(
+            f"{path.name}: wrk received no response, errors {result['errors']}\n{path.logs()}"
+        )
     return result
 
 
 def _output(argv, limit):
     try:
-        return subprocess.run(argv, capture_output=True, text=True, timeout=limit, check=False).stdout
+        return subprocess.run(
+            argv, capture_output=True, text=True, timeout=limit, check=False
+        ).stdout
     except subprocess.TimeoutExpired as error:
         raise BenchError(f"{argv[0]} hung: killed after {limit} s ({' '.join(argv)})") from error
 
@@ -173,7 +212,7 @@ def _spent(after, before):
 
 
 def _per(key, spent, units):
-    """CPU per unit of work for each process, summed over the proxies, and as the mean of the gateways."""
+    """CPU per unit of work for each process, plus the proxies' sum and the gateways' mean."""
     each = {name: cpu / units for name, cpu in spent.items()}
     proxies = [cpu for name, cpu in each.items() if name != "ends"]
     if proxies:

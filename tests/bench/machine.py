@@ -1,4 +1,4 @@
-"""The machine: the tools that the benchmark needs, and what must be said beside its figures."""
+"""Checks for the required tools, and describes the machine for the report."""
 
 import os
 import platform
@@ -10,22 +10,30 @@ from pathlib import Path
 
 from processes import BenchError
 
-# Program and the Debian package that brings it.
+# Maps each program to its Debian package.
 TOOLS = {"iperf3": "iperf3", "wrk": "wrk", "nginx": "nginx-light", "openssl": "openssl"}
 
 
 def require_tools(install):
-    """Names what is missing with the command that brings it, or, as asked and as root, brings it."""
+    """Fails if a tool is missing. With `install`, first tries to install it, which needs root."""
     missing = _missing()
     if missing and install:
         apt = ["apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing]
         print(f"installing {', '.join(missing)}", file=sys.stderr)
         subprocess.run(["apt-get", "update", "-qq"], stdout=sys.stderr, check=False)
-        subprocess.run(apt, stdout=sys.stderr, env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"}, check=False)
+        subprocess.run(
+            apt,
+            stdout=sys.stderr,
+            env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"},
+            check=False,
+        )
         missing = _missing()
     if missing:
         packages = " ".join(missing)
-        raise BenchError(f"missing programs; install them with `apt-get install {packages}`, or run with --install as root")
+        raise BenchError(
+            f"missing programs; install them with `apt-get install {packages}`, "
+            "or run with --install as root"
+        )
 
 
 def _missing():
@@ -35,12 +43,14 @@ def _missing():
     return [package for program, package in TOOLS.items() if shutil.which(program) is None]
 
 
-def undisturbed(measure, stolen, tries):
-    """What `measure()` returns, and the share of the CPU time that the host of this virtual machine took meanwhile. A measurement in
-    which that was above `stolen` is made again, `tries` times in all; the least disturbed one counts. Which one that is does not depend
-    on the figures."""
+def undisturbed(measure, stolen, attempts):
+    """Returns the result of `measure()` and the share of CPU time that the hypervisor stole.
+
+    Repeats the measurement while that share exceeds `stolen`, up to `attempts` in total, and
+    returns the attempt with the lowest share. The measured values do not affect the choice.
+    """
     best = None
-    for _ in range(tries):
+    for _ in range(attempts):
         before = _cpu_times()
         figures = measure()
         total, taken = (now - then for now, then in zip(_cpu_times(), before))
@@ -53,24 +63,29 @@ def undisturbed(measure, stolen, tries):
 
 
 def _cpu_times():
-    """(all, stolen) in ticks since the start, see proc_stat(5)."""
+    """Returns (total, stolen) in ticks since boot; see proc_stat(5)."""
     times = [int(field) for field in Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:9]]
     return sum(times), times[7]
 
 
 def describe(arguments, versions):
-    """What a reader needs to judge the figures."""
+    """Describes the conditions of the run, for interpreting the results."""
     load = os.getloadavg()[0]
     facts = {
         "date": datetime.now(timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
-        "machine": f"{_cpu_model()}, {os.cpu_count()} cores, {_memory_gib():.0f} GiB, Linux {platform.release()}",
+        "machine": (
+            f"{_cpu_model()}, {os.cpu_count()} cores, {_memory_gib():.0f} GiB, "
+            f"Linux {platform.release()}"
+        ),
         "kernel": ", ".join(f"{key.rpartition('.')[2]} {_sysctl(key)}" for key in _SYSCTLS),
         "versions": ", ".join(f"{name} {version}" for name, version in versions.items()),
         "run": arguments,
         "load before the run": f"{load:.2f}",
     }
     if load > 0.5:
-        facts["caution"] = "other work was running on this machine: compare nothing but the ratios, and those with care"
+        facts["caution"] = (
+            "the machine was busy: only the ratios are meaningful, and they may be inaccurate"
+        )
     return facts
 
 
@@ -86,7 +101,10 @@ def _sysctl(key):
 
 def _cpu_model():
     lines = Path("/proc/cpuinfo").read_text().splitlines()
-    return next((line.split(":", 1)[1].strip() for line in lines if line.startswith("model name")), platform.machine())
+    return next(
+        (line.split(":", 1)[1].strip() for line in lines if line.startswith("model name")),
+        platform.machine(),
+    )
 
 
 def _memory_gib():

@@ -1,25 +1,28 @@
-"""What a contestant is: a way from a client address to the web server and to iperf3, and the proxies on it."""
+"""Defines a setup: a path from the client to the web and iperf3 servers, with its proxies."""
 
 import backends
-from processes import Fleet
+from processes import ProcessSet
 
-# The four processes between two clusters, in the order of a request.
+# The four processes between two clusters, in the order that a request passes them.
 PROXIES = ("sidecar-iad", "gateway-iad", "gateway-phx", "sidecar-phx")
 GATEWAYS = ("gateway-iad", "gateway-phx")
 SIDECARS = ("sidecar-iad", "sidecar-phx")
-# Within one cluster: nothing between the two sidecars. Causeway has a gateway beside them, which is no part of the path.
+# Within one cluster, the sidecars connect directly. Causeway's gateway is not on the path.
 SAME_CLUSTER = ("sidecar-iad", "sidecar-iad-1")
-# The kinds of path: between clusters, within one, and within one with each HTTP request routed on its own.
+# The kinds of path: between clusters, within one, and within one with per-request HTTP routing.
 CROSS, SAME, HTTP = KINDS = ("cross", "same", "http")
 
 
 def suffix(kind):
-    """What the names of contestants end in on paths of that kind."""
+    """The suffix of setup names for this kind of path."""
     return "" if kind == CROSS else f"-{kind}"
 
 
-class Path(Fleet):
-    """A contestant for one turn. `up` starts it and returns when a request came through; leaving the context ends it."""
+class Path(ProcessSet):
+    """A setup for one run.
+
+    `up` starts it and returns once a request succeeds. Leaving the context stops it.
+    """
 
     name = "?"
     web = (backends.HOST, backends.WEB_PORT)
@@ -28,19 +31,23 @@ class Path(Fleet):
     def up(self):
         raise NotImplementedError
 
-    def checked(self):
-        """What only the end of a turn tells: further figures; an error if the traffic did not go the way that it should."""
+    def verify(self):
+        """Called after a run. Returns extra results, and fails if traffic took the wrong path."""
         return {}
 
-    def await_answer(self, deadline=30.0):
-        self.wait_until(lambda: backends.answers(*self.web), f"{self.name}: a request through {self.web}", deadline)
+    def wait_for_response(self, deadline=30.0):
+        self.wait_until(
+            lambda: backends.responds(*self.web),
+            f"{self.name}: a request through {self.web}",
+            deadline,
+        )
 
 
 class Direct(Path):
-    """No proxy: the ceiling of the machine and the load generators."""
+    """No proxy: the upper limit set by the machine and the load generators."""
 
     name = "direct"
 
     def up(self):
-        self.await_answer(5)
+        self.wait_for_response(5)
         return self

@@ -1,11 +1,11 @@
-"""From the figures of all turns to medians, ratios, a verdict against the goals, Markdown and JSON."""
+"""Computes medians and ratios, compares them with the goals, and writes Markdown and JSON."""
 
 import json
 import statistics
 
 from paths import CROSS, HTTP, KINDS, PROXIES, SAME, SAME_CLUSTER, SIDECARS, suffix
 
-# (what, key, datagram size, path, comparison with Envoy on that path, bound); the goals of the project for this benchmark.
+# The project's goals relative to Envoy: (label, key, datagram size, path, comparison, bound).
 RATIO_GOALS = [
     ("requests/s, 64 connections", "rps64.per_s", 1452, CROSS, ">=", 1.8),
     ("new connections/s", "newconn.per_s", 1452, CROSS, ">=", 6.0),
@@ -19,77 +19,128 @@ RATIO_GOALS = [
     ("new connections/s", "newconn.per_s", 1452, SAME, ">=", 3.0),
     ("requests/s, 64 connections", "rps64.per_s", 1452, HTTP, ">=", 1.2),
     ("p50, 1 connection", "rps1.p50_us", 1452, HTTP, "<=", 1.2),
-    ("CPU per 1,000 requests, 64 connections", "rps64.cpu_ms_per_1000.proxies", 1452, HTTP, "<=", 0.9),
+    (
+        "CPU per 1,000 requests, 64 connections",
+        "rps64.cpu_ms_per_1000.proxies",
+        1452,
+        HTTP,
+        "<=",
+        0.9,
+    ),
 ]
-# (what, keys of which the largest counts, datagram size, bound in KiB); 1 MB is 10^6 bytes.
+# Memory goals: (label, keys, datagram size, bound in KiB). The largest value of the keys counts. 1
+# MB is 10^6 bytes.
 SIZE_GOALS = [
-    ("a gateway with 1,024 connections", [f"connections.gateway_kib.gateway-{c}" for c in ("iad", "phx")], 1452, 24e6 / 1024),
+    (
+        "a gateway with 1,024 connections",
+        [f"connections.gateway_kib.gateway-{c}" for c in ("iad", "phx")],
+        1452,
+        24e6 / 1024,
+    ),
     ("a sidecar, idle", [f"memory.idle_kib.{s}" for s in SIDECARS], 1452, 24e6 / 1024),
     ("an idle stream at a sidecar", [f"memory.per_conn_kib.{s}" for s in SIDECARS], 1452, 8),
-    ("an idle connection at a side", [f"connections.per_connection_kib.{s}" for s in ("client", "server")], 1452, 64),
+    (
+        "an idle connection at a side",
+        [f"connections.per_connection_kib.{s}" for s in ("client", "server")],
+        1452,
+        64,
+    ),
 ]
 
 
-def medians(turns):
-    """{contestant: {key: median}} of {contestant: [figures of a turn]}; a key that a turn lacks counts where it is."""
+def medians(results):
+    """Reduces {setup: [results of a run]} to {setup: {key: median}}, skipping missing keys."""
     result = {}
-    for name, figures in turns.items():
-        keys = {key for turn in figures for key in turn}
-        result[name] = {key: statistics.median([t[key] for t in figures if key in t]) for key in sorted(keys)}
+    for name, figures in results.items():
+        keys = {key for run in figures for key in run}
+        result[name] = {
+            key: statistics.median([t[key] for t in figures if key in t]) for key in sorted(keys)
+        }
     return result
 
 
-def ratios(medians_of):
-    """{contestant: {key: Causeway / Envoy}} for every figure that both have and that is not 0 at Envoy."""
+def ratios(by_setup):
+    """{setup: {key: Causeway / Envoy}} for each key that both have, unless Envoy's value is 0."""
     result = {}
-    for name, of in medians_of.items():
+    for name, figures in by_setup.items():
         if name.startswith("causeway-"):
-            envoy = medians_of.get("envoy" + suffix(kind(name)), {})
-            result[name] = {k: v / envoy[k] for k, v in of.items() if envoy.get(k)}
+            envoy = by_setup.get("envoy" + suffix(kind(name)), {})
+            result[name] = {k: v / envoy[k] for k, v in figures.items() if envoy.get(k)}
     return result
 
 
 def kind(name):
-    """The kind of path that the contestant `name` is on; the client's way to the server without proxies is of the first."""
+    """The kind of path of the setup `name`. The direct path counts as CROSS."""
     return next((kind for kind in KINDS if kind != CROSS and name.endswith(suffix(kind))), CROSS)
 
 
-def goals(medians_of):
-    """Each goal with our figure, Envoy's, the ratio and whether it is met; None where a figure is missing."""
+def goals(by_setup):
+    """Each goal with both values, their ratio and whether it is met. Missing values are None."""
     rows = []
     for what, key, size, path, comparison, bound in RATIO_GOALS:
-        ours = medians_of.get(f"causeway-{size}{suffix(path)}", {}).get(key)
-        envoy = medians_of.get(f"envoy{suffix(path)}", {}).get(key)
+        ours = by_setup.get(f"causeway-{size}{suffix(path)}", {}).get(key)
+        envoy = by_setup.get(f"envoy{suffix(path)}", {}).get(key)
         ratio = ours / envoy if ours is not None and envoy else None
         met = None if ratio is None else (ratio >= bound if comparison == ">=" else ratio <= bound)
-        row = {"what": what, "path": path, "size": size, "ours": ours, "envoy": envoy, "ratio": ratio}
+        row = {
+            "what": what,
+            "path": path,
+            "size": size,
+            "ours": ours,
+            "envoy": envoy,
+            "ratio": ratio,
+        }
         rows.append(row | {"goal": f"{comparison} {bound:g}x", "met": met})
     for what, keys, size, bound in SIZE_GOALS:
-        found = [medians_of.get(f"causeway-{size}", {}).get(key) for key in keys]
+        found = [by_setup.get(f"causeway-{size}", {}).get(key) for key in keys]
         ours = max((v for v in found if v is not None), default=None)
-        row = {"what": f"{what}, KiB", "path": CROSS, "size": size, "ours": ours, "envoy": None, "ratio": None}
-        rows.append(row | {"goal": f"< {bound:.0f} KiB", "met": None if ours is None else ours < bound})
+        row = {
+            "what": f"{what}, KiB",
+            "path": CROSS,
+            "size": size,
+            "ours": ours,
+            "envoy": None,
+            "ratio": None,
+        }
+        rows.append(
+            row | {"goal": f"< {bound:.0f} KiB", "met": None if ours is None else ours < bound}
+        )
     return rows
 
 
-def write_json(file, machine, turns, failures):
-    """Everything, raw figures of every turn included."""
-    of = medians(turns)
-    document = {"machine": machine, "medians": of, "ratios": ratios(of), "goals": goals(of), "turns": turns, "failures": failures}
+def write_json(file, machine, results, failures):
+    """Writes all results, including the raw values of each run."""
+    by_setup = medians(results)
+    document = {
+        "machine": machine,
+        "medians": by_setup,
+        "ratios": ratios(by_setup),
+        "goals": goals(by_setup),
+        "turns": results,
+        "failures": failures,
+    }
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(json.dumps(document, indent=1) + "\n")
 
 
-def markdown(machine, turns, failures):
-    of = medians(turns)
+def markdown(machine, results, failures):
+    by_setup = medians(results)
     parts = [_machine(machine)]
-    for k, where, proxies in ((CROSS, "", PROXIES), (SAME, " within a cluster", SAME_CLUSTER), (HTTP, " by HTTP request", SAME_CLUSTER)):
-        figures = {name: figures for name, figures in of.items() if kind(name) == k}
-        if figures and "direct" in of:
-            figures = {"direct": of["direct"], **figures}
+    for k, where, proxies in (
+        (CROSS, "", PROXIES),
+        (SAME, " within a cluster", SAME_CLUSTER),
+        (HTTP, " by HTTP request", SAME_CLUSTER),
+    ):
+        figures = {name: figures for name, figures in by_setup.items() if kind(name) == k}
+        if figures and "direct" in by_setup:
+            figures = {"direct": by_setup["direct"], **figures}
         cpu = proxies if k == CROSS else (*proxies, "gateway-iad")
-        parts += [_traffic(f"Traffic{where}", figures), _cpu(f"CPU time{where}", figures, cpu), _memory(f"Memory{where}", figures, proxies)]
-    parts += [_connections(of), _goals(of), _failures(failures)]
+        parts += [
+            _traffic(f"Traffic{where}", figures),
+            _cpu(f"CPU time{where}", figures, cpu),
+            _memory(f"Memory{where}", figures, proxies),
+        ]
+    parts += [_connections(by_setup), _goals(by_setup), _failures(failures)]
     return "\n\n".join(part for part in parts if part)
 
 
@@ -97,7 +148,7 @@ def _machine(machine):
     return "\n".join(f"- {key}: {value}" for key, value in machine.items())
 
 
-def _traffic(title, of):
+def _traffic(title, by_setup):
     columns = [
         ("bulk 1, Gbit/s", "bulk1.gbps", 1, 2),
         ("bulk 8, Gbit/s", "bulk8.gbps", 1, 2),
@@ -112,20 +163,33 @@ def _traffic(title, of):
         ("p99, ms", "newconn.p99_us", 1e-3, 2),
         ("stolen, %", "stolen", 100, 1),
     ]
-    columns = [column for column in columns if any(column[1] in figures for figures in of.values())]
+    columns = [
+        column for column in columns if any(column[1] in figures for figures in by_setup.values())
+    ]
     if not columns:
         return ""
     rows = []
-    for name, figures in of.items():
+    for name, figures in by_setup.items():
         cells = [_number(figures.get(key), scale, digits) for _, key, scale, digits in columns]
         errors = sum(int(figures.get(f"{key}.errors", 0)) for key in ("rps64", "rps1", "newconn"))
         rows.append([name, *cells, str(errors)])
     return _table(title, ["path", *(c[0] for c in columns), "errors"], rows)
 
 
-def _cpu(title, of, processes):
-    who = [*processes, "proxies", *(["gateway"] if processes == PROXIES else []), "ends"]
-    head = ["path", "of", *("all proxies" if w == "proxies" else "mean gateway" if w == "gateway" else w for w in who)]
+def _cpu(title, by_setup, processes):
+    columns = [*processes, "proxies", *(["gateway"] if processes == PROXIES else []), "ends"]
+    head = [
+        "path",
+        "of",
+        *(
+            "all proxies"
+            if column == "proxies"
+            else "mean gateway"
+            if column == "gateway"
+            else column
+            for column in columns
+        ),
+    ]
     kinds = [
         ("bulk 1, s/GB", "bulk1.cpu_s_per_gb", 3),
         ("bulk 8, s/GB", "bulk8.cpu_s_per_gb", 3),
@@ -135,13 +199,19 @@ def _cpu(title, of, processes):
     ]
     rows = []
     for label, key, digits in kinds:
-        for name, figures in of.items():
-            if any(f"{key}.{w}" in figures for w in who):
-                rows.append([name, label, *(_number(figures.get(f"{key}.{w}"), 1, digits) for w in who)])
+        for name, figures in by_setup.items():
+            if any(f"{key}.{column}" in figures for column in columns):
+                rows.append(
+                    [
+                        name,
+                        label,
+                        *(_number(figures.get(f"{key}.{column}"), 1, digits) for column in columns),
+                    ]
+                )
     return _table(title, head, rows)
 
 
-def _memory(title, of, processes):
+def _memory(title, by_setup, processes):
     kinds = [
         ("idle, MiB", "memory.idle_kib", 1 / 1024, 1),
         ("1,000 idle connections, MiB", "memory.conns1000_kib", 1 / 1024, 1),
@@ -149,18 +219,30 @@ def _memory(title, of, processes):
     ]
     rows = []
     for label, key, scale, digits in kinds:
-        for name, figures in of.items():
+        for name, figures in by_setup.items():
             if any(f"{key}.{p}" in figures for p in processes):
-                rows.append([name, label, *(_number(figures.get(f"{key}.{p}"), scale, digits) for p in processes)])
+                rows.append(
+                    [
+                        name,
+                        label,
+                        *(_number(figures.get(f"{key}.{p}"), scale, digits) for p in processes),
+                    ]
+                )
     return _table(title, ["path", "of", *processes], rows)
 
 
-def _connections(of):
+def _connections(by_setup):
     rows = []
-    for name, f in of.items():
+    for name, f in by_setup.items():
         if "connections.count" in f:
-            gateways = [_number(f[f"connections.gateway_kib.gateway-{c}"], 1 / 1024, 1) for c in ("iad", "phx")]
-            sides = [_number(f[f"connections.per_connection_kib.{s}"], 1, 1) for s in ("client", "server")]
+            gateways = [
+                _number(f[f"connections.gateway_kib.gateway-{c}"], 1 / 1024, 1)
+                for c in ("iad", "phx")
+            ]
+            sides = [
+                _number(f[f"connections.per_connection_kib.{s}"], 1, 1)
+                for s in ("client", "server")
+            ]
             rows.append([name, _number(f["connections.count"], 1, 0), *gateways, *sides])
     head = [
         "path",
@@ -173,15 +255,19 @@ def _connections(of):
     return _table("Many end-to-end connections", head, rows)
 
 
-def _goals(of):
-    if not any(name.startswith("causeway-") for name in of):
+def _goals(by_setup):
+    if not any(name.startswith("causeway-") for name in by_setup):
         return ""
     rows = []
-    for g in goals(of):
+    for g in goals(by_setup):
         met = {True: "yes", False: "**no**", None: "not measured"}[g["met"]]
         figures = [_significant(g[k]) for k in ("ours", "envoy", "ratio")]
         rows.append([g["what"], g["path"], str(g["size"]), *figures, g["goal"], met])
-    return _table("Ours against Envoy", ["", "path", "datagrams", "ours", "Envoy", "ratio", "goal", "met"], rows)
+    return _table(
+        "Ours against Envoy",
+        ["", "path", "datagrams", "ours", "Envoy", "ratio", "goal", "met"],
+        rows,
+    )
 
 
 def _failures(failures):
@@ -201,5 +287,9 @@ def _significant(value):
 def _table(title, head, rows):
     if not rows:
         return ""
-    lines = [f"| {' | '.join(head)} |", f"|{'---|' * len(head)}", *(f"| {' | '.join(row)} |" for row in rows)]
+    lines = [
+        f"| {' | '.join(head)} |",
+        f"|{'---|' * len(head)}",
+        *(f"| {' | '.join(row)} |" for row in rows),
+    ]
     return f"## {title}\n\n" + "\n".join(lines)
