@@ -6,18 +6,19 @@ import java.net.http.HttpResponse;
 import java.util.List;
 import java.util.Map;
 
-/** The HTTP clients of the JDK: the new one asks for HTTP/2 by Upgrade, unless it is told not to. */
+/** The JDK's HTTP clients. HttpClient requests HTTP/2 by Upgrade, unless set to HTTP/1.1. */
 class Get {
     static void show(int status, Map<String, List<String>> fields) {
         System.out.println(status);
-        fields.forEach((name, values) -> values.forEach(value -> System.out.println(name + ": " + value)));
+        fields.forEach((name, values) ->
+            values.forEach(value -> System.out.println(name + ": " + value)));
     }
 
     public static void main(String[] args) {
         try {
             get(args);
         } catch (Exception failure) {
-            // without its stack trace, which is of threads that run in another order each time
+            // No stack trace, because it depends on thread scheduling.
             System.out.println(failure);
             System.exit(1);
         }
@@ -34,7 +35,8 @@ class Get {
         var version = args[0].equals("2") ? HttpClient.Version.HTTP_2 : HttpClient.Version.HTTP_1_1;
         var client = HttpClient.newBuilder().version(version).build();
         var request = HttpRequest.newBuilder(uri);
-        if (args[0].equals("post")) request.POST(HttpRequest.BodyPublishers.ofString("said".repeat(10000)));
+        if (args[0].equals("post"))
+            request.POST(HttpRequest.BodyPublishers.ofString("said".repeat(10000)));
         for (int round = 0; round < 3; round++) {
             var response = client.send(request.build(), HttpResponse.BodyHandlers.ofString());
             System.out.println(response.version());

@@ -9,7 +9,10 @@ const get = (options) => new Promise((resolve, reject) => {
   const request = require('http').request(url, options, (response) => {
     let body = '';
     response.on('data', (part) => { body += part; });
-    response.on('end', () => { show(response.statusCode, response.headers, body + JSON.stringify(response.trailers)); resolve(); });
+    response.on('end', () => {
+      show(response.statusCode, response.headers, body + JSON.stringify(response.trailers));
+      resolve();
+    });
   });
   request.on('information', (info) => console.log(`information ${info.statusCode}`));
   request.on('error', reject);
@@ -17,7 +20,10 @@ const get = (options) => new Promise((resolve, reject) => {
 });
 const kinds = {
   http: () => get({}),
-  post: () => get({ method: 'POST', headers: { 'Content-Type': 'text/plain', Expect: '100-continue' } }),
+  post: () => get({
+    method: 'POST',
+    headers: { 'Content-Type': 'text/plain', Expect: '100-continue' },
+  }),
   agent: async () => {
     const agent = new (require('http').Agent)({ keepAlive: true, maxSockets: 1 });
     for (let left = 20; left > 0; left -= 1) await get({ agent });

@@ -6,9 +6,9 @@ import sys
 kind, url = sys.argv[1:]
 
 
-def show(status, fields, body):
+def show(status, headers, body):
     print(status)
-    for name, value in fields:
+    for name, value in headers:
         print(f"{name}: {value}")
     print(body.decode() if len(body) < 4000 else len(body))
 
@@ -17,34 +17,46 @@ if kind == "urllib":
     import urllib.request
 
     for data in (None, b"said" * 10000):
-        with urllib.request.urlopen(url, data) as answer:
-            show(answer.status, answer.getheaders(), answer.read())
+        with urllib.request.urlopen(url, data) as response:
+            show(response.status, response.getheaders(), response.read())
 elif kind == "requests":
     import requests
 
     with requests.Session() as session:
         for _ in range(3):
-            answer = session.get(url, timeout=20)
-            show(answer.status_code, answer.headers.items(), answer.content)
-        # of unknown length, in chunks
-        answer = session.post(url, data=iter([b"one", b"two"]), timeout=20)
-        show(answer.status_code, answer.headers.items(), answer.content)
+            response = session.get(url, timeout=20)
+            show(response.status_code, response.headers.items(), response.content)
+        # Unknown length, so the body is chunked.
+        response = session.post(url, data=iter([b"one", b"two"]), timeout=20)
+        show(response.status_code, response.headers.items(), response.content)
 elif kind in ("httpx", "httpx2"):
     import httpx
 
     with httpx.Client(http1=kind == "httpx", http2=kind == "httpx2") as client:
         for _ in range(3):
-            answer = client.get(url, headers=[("x-twice", "1"), ("x-twice", "2")])
-            show((answer.http_version, answer.status_code), answer.headers.multi_items(), answer.content)
-        answer = client.post(url, json={"a": 1})
-        show((answer.http_version, answer.status_code), answer.headers.multi_items(), answer.content)
+            response = client.get(url, headers=[("x-twice", "1"), ("x-twice", "2")])
+            show(
+                (response.http_version, response.status_code),
+                response.headers.multi_items(),
+                response.content,
+            )
+        response = client.post(url, json={"a": 1})
+        show(
+            (response.http_version, response.status_code),
+            response.headers.multi_items(),
+            response.content,
+        )
 elif kind == "aiohttp":
     import aiohttp
 
     async def main():
         async with aiohttp.ClientSession() as session:
             for method in ("GET", "PUT", "DELETE", "OPTIONS"):
-                async with session.request(method, url) as answer:
-                    show(answer.status, [(name.decode(), value.decode()) for name, value in answer.raw_headers], await answer.read())
+                async with session.request(method, url) as response:
+                    show(
+                        response.status,
+                        [(name.decode(), value.decode()) for name, value in response.raw_headers],
+                        await response.read(),
+                    )
 
     asyncio.run(main())

@@ -5,7 +5,9 @@ const server = http2.createServer((request, response) => {
   request.on('data', (part) => { length += part.length; });
   request.on('end', () => {
     const fields = Object.entries(request.headers).map(([name, value]) => `${name}: ${value}`);
-    if (request.url.startsWith('/early')) response.writeEarlyHints({ link: '</style.css>; rel=preload' });
+    if (request.url.startsWith('/early')) {
+      response.writeEarlyHints({ link: '</style.css>; rel=preload' });
+    }
     response.writeHead(200, { 'x-made-by': 'Node', 'set-cookie': ['a=1', 'b=2'] });
     response.end([...fields, `${length} bytes`, ''].join('\n'));
   });

@@ -13,16 +13,22 @@ def metadata(pairs):
 
 
 class Words(grpc.GenericRpcHandler):
-    """One method of each kind, one that fails, and one that takes longer than it may."""
+    """One method of each kind, one that fails, and one that exceeds its deadline."""
 
     def service(self, call):
         return {
             "/words/say": grpc.unary_unary_rpc_method_handler(self.say),
-            "/words/count": grpc.unary_stream_rpc_method_handler(lambda request, _: (b"%d" % number for number in range(int(request)))),
-            "/words/join": grpc.stream_unary_rpc_method_handler(lambda requests, _: b" ".join(requests)),
+            "/words/count": grpc.unary_stream_rpc_method_handler(
+                lambda request, _: (b"%d" % number for number in range(int(request)))
+            ),
+            "/words/join": grpc.stream_unary_rpc_method_handler(
+                lambda requests, _: b" ".join(requests)
+            ),
             "/words/echo": grpc.stream_stream_rpc_method_handler(lambda requests, _: requests),
             "/words/fail": grpc.unary_unary_rpc_method_handler(self.fail),
-            "/words/sleep": grpc.unary_unary_rpc_method_handler(lambda _, context: time.sleep(context.time_remaining() + 1)),
+            "/words/sleep": grpc.unary_unary_rpc_method_handler(
+                lambda _, context: time.sleep(context.time_remaining() + 1)
+            ),
         }.get(call.method)
 
     @staticmethod
@@ -45,11 +51,13 @@ def serve():
 
 
 def call(at):
-    # what the name leads to has both families; the server has one
+    # The name resolves to IPv4 and IPv6 addresses, but the server listens on only one family.
     with grpc.insecure_channel(at) as channel:
         say = channel.unary_unary("/words/say")
-        answer, said = say.with_call(b"yes", timeout=20, metadata=(("my-a", "b"), ("my-raw-bin", b"\xff")))
-        print(answer, metadata(said.initial_metadata()), metadata(said.trailing_metadata()))
+        reply, rpc = say.with_call(
+            b"yes", timeout=20, metadata=(("my-a", "b"), ("my-raw-bin", b"\xff"))
+        )
+        print(reply, metadata(rpc.initial_metadata()), metadata(rpc.trailing_metadata()))
         print(len(say(b"x" * 3_000_000, timeout=20)))
         print(len(list(channel.unary_stream("/words/count")(b"1000", timeout=20))))
         print(channel.stream_unary("/words/join")(iter([b"a", b"b"]), timeout=20))

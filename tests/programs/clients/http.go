@@ -1,4 +1,5 @@
-// Go's net/http: `http serve` is a server of HTTP/1.1 and of HTTP/2 without TLS, `http get|post|h2 URL` a client.
+// Go's net/http. `http serve` serves HTTP/1.1 and HTTP/2 without TLS, and `http get|post|h2 URL` is
+// a client.
 package main
 
 import (
@@ -48,19 +49,24 @@ func serve() {
 		w.Header().Set("X-Made-By", "Go")
 		fmt.Fprintf(w, "%s %s %s %s\n", r.Method, r.RequestURI, r.Proto, r.Host)
 		write(w, r.Header)
-		fmt.Fprintf(w, "length %d, encoding %v, %d bytes %x, %v\n", r.ContentLength, r.TransferEncoding, length, hash.Sum(nil), err)
+		fmt.Fprintf(w, "length %d, encoding %v, %d bytes %x, %v\n",
+			r.ContentLength, r.TransferEncoding, length, hash.Sum(nil), err)
 		write(w, r.Trailer)
 		w.(http.Flusher).Flush()
 		w.Header().Set("X-Sum", "42")
 	}
-	server := http.Server{Addr: "127.0.0.1:" + os.Getenv("port"), Handler: http.HandlerFunc(handler), Protocols: protocols(true, true)}
+	server := http.Server{
+		Addr:      "127.0.0.1:" + os.Getenv("port"),
+		Handler:   http.HandlerFunc(handler),
+		Protocols: protocols(true, true),
+	}
 	panic(server.ListenAndServe())
 }
 
 func call(kind, url string) error {
 	method, body := "GET", io.Reader(nil)
 	if kind == "post" {
-		// of unknown length
+		// MultiReader hides the length, so the body is chunked.
 		method, body = "POST", io.MultiReader(strings.NewReader(strings.Repeat("said", 100000)))
 	}
 	request, err := http.NewRequest(method, url, body)
@@ -70,7 +76,10 @@ func call(kind, url string) error {
 	if kind == "post" {
 		request.Trailer = http.Header{"X-End": {"yes"}}
 	}
-	transport := &http.Transport{Protocols: protocols(kind != "h2", kind == "h2"), ExpectContinueTimeout: time.Second}
+	transport := &http.Transport{
+		Protocols:             protocols(kind != "h2", kind == "h2"),
+		ExpectContinueTimeout: time.Second,
+	}
 	client := http.Client{Transport: transport}
 	for round := 0; round < 3; round++ {
 		if round > 0 && kind == "post" {
@@ -84,7 +93,8 @@ func call(kind, url string) error {
 		if err != nil {
 			return err
 		}
-		fmt.Println(response.Proto, response.Status, response.ContentLength, response.TransferEncoding, response.Uncompressed)
+		fmt.Println(response.Proto, response.Status, response.ContentLength,
+			response.TransferEncoding, response.Uncompressed)
 		write(os.Stdout, response.Header)
 		if len(text) < 4000 {
 			fmt.Print(string(text))

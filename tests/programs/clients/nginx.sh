@@ -1,4 +1,4 @@
-# Starts nginx with the listener that the file "listen" has.
+# Starts nginx with the listen directive from the file "listen".
 . "$files/tls.sh"
 ln -s "$www" www
 mkdir -p up/upload

@@ -1,4 +1,4 @@
-# Starts systemd-resolved with the rights that its unit gives it. It leaves the machine's own /run alone.
+# Starts systemd-resolved with the capabilities of its unit, without changing the host's /run.
 mkdir -p /run/systemd
 mount -t tmpfs none /run/systemd
 mkdir /run/systemd/resolve
@@ -11,4 +11,5 @@ rights=-all,+setpcap,+net_bind_service,+net_raw
 program=/lib/systemd/systemd-resolved
 [ -x $program ] || program=$tools/resolved$program
 LD_LIBRARY_PATH=$tools/resolved/usr/lib/x86_64-linux-gnu/systemd exec \
-    setpriv --reuid=65534 --regid=65534 --clear-groups --inh-caps=$rights --ambient-caps=$rights -- "$program"
+    setpriv --reuid=65534 --regid=65534 --clear-groups \
+    --inh-caps=$rights --ambient-caps=$rights -- "$program"

@@ -20,7 +20,7 @@ async def serve():
 async def call(url):
     async with websockets.connect(url) as socket:
         for name, value in socket.response_headers.raw_items():
-            if name.lower() != "sec-websocket-accept":  # follows from a random key
+            if name.lower() != "sec-websocket-accept":  # derived from a random key
                 print(f"{name}: {value}")
         for size in (0, 10, 100_000):
             await socket.send("x" * size)

@@ -1,4 +1,4 @@
-"""Calls every method of the service causeway.test.Words, which a test serves. Messages are text."""
+"""Calls every method of the test service causeway.test.Words. Messages are plain text."""
 
 import sys
 
@@ -8,18 +8,24 @@ channel = grpc.insecure_channel(sys.argv[1])
 
 
 def method(kind, name):
-    return getattr(channel, kind)(f"/causeway.test.Words/{name}", request_serializer=str.encode, response_deserializer=bytes.decode)
+    return getattr(channel, kind)(
+        f"/causeway.test.Words/{name}",
+        request_serializer=str.encode,
+        response_deserializer=bytes.decode,
+    )
 
 
 say = method("unary_unary", "Say")
 assert say("yes", timeout=20) == "said yes"
 try:
     say("", timeout=20)
-    sys.exit("a call that should be refused was not")
+    sys.exit("the call with an empty message should have failed")
 except grpc.RpcError as refused:
     assert refused.code() == grpc.StatusCode.INVALID_ARGUMENT, refused
     assert refused.details() == "nothing was said", refused
-assert list(method("unary_stream", "Count")("1000", timeout=20)) == [str(number) for number in range(1, 1001)]
+assert list(method("unary_stream", "Count")("1000", timeout=20)) == [
+    str(number) for number in range(1, 1001)
+]
 assert method("stream_unary", "Join")(iter("abc"), timeout=20) == "a b c"
 assert list(method("stream_stream", "Echo")(iter("abc"), timeout=20)) == ["a", "b", "c"]
 print("all four kinds")
