@@ -1,4 +1,4 @@
-# Faults for requests that ask for them.
+# Injects faults into the requests that opt in.
 apiVersion: networking.istio.io/v1
 kind: VirtualService
 metadata: { name: orders-faults, namespace: shop }

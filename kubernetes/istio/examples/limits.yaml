@@ -1,4 +1,4 @@
-# Limits: of time, of tries, and of requests at once.
+# Timeouts, retries, and limits on concurrent requests.
 apiVersion: networking.istio.io/v1
 kind: VirtualService
 metadata: { name: orders-limits, namespace: shop }
@@ -25,4 +25,8 @@ spec:
     connectionPool:
       tcp: { maxConnections: 1 }
       http: { http1MaxPendingRequests: 1, maxRequestsPerConnection: 1 }
-    outlierDetection: { consecutive5xxErrors: 1, interval: 1s, baseEjectionTime: 3m, maxEjectionPercent: 100 }
+    outlierDetection:
+      consecutive5xxErrors: 1
+      interval: 1s
+      baseEjectionTime: 3m
+      maxEjectionPercent: 100

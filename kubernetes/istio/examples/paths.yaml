@@ -1,4 +1,5 @@
-# The first rule that matches counts: testers get the new version for each path, also for those that later rules name more exactly.
+# The first matching rule wins: testers get the new version for every path, even where a later rule
+# is more specific.
 apiVersion: networking.istio.io/v1
 kind: VirtualService
 metadata: { name: orders-paths, namespace: shop }
@@ -46,9 +47,13 @@ spec: { selector: { app: orders }, ports: [{ name: http, port: 80, targetPort: 8
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v1, namespace: shop }
-spec: { selector: { app: orders, version: v1 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v1 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]
 ---
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v2, namespace: shop }
-spec: { selector: { app: orders, version: v2 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v2 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]

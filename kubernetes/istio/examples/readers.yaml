@@ -1,4 +1,4 @@
-# Nobody may call the services of the namespace, but web may read orders.
+# Denies all access to the namespace, except that web may read orders.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: { name: allow-nothing, namespace: shop }
@@ -24,9 +24,13 @@ spec: { selector: { app: orders }, ports: [{ name: http, port: 80, targetPort: 8
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v1, namespace: shop }
-spec: { selector: { app: orders, version: v1 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v1 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]
 ---
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v2, namespace: shop }
-spec: { selector: { app: orders, version: v2 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v2 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]

@@ -1,4 +1,4 @@
-# Requests without a session may not check out. Every response says which rule it had.
+# Rejects checkouts without a session. Every response names the rule that matched.
 apiVersion: networking.istio.io/v1alpha3
 kind: VirtualService
 metadata: { name: orders-sessions, namespace: shop }

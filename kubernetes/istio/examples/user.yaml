@@ -29,9 +29,13 @@ spec: { selector: { app: orders }, ports: [{ name: http, port: 80, targetPort: 8
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v1, namespace: shop }
-spec: { selector: { app: orders, version: v1 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v1 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]
 ---
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v2, namespace: shop }
-spec: { selector: { app: orders, version: v2 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v2 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]

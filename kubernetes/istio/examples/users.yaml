@@ -1,4 +1,4 @@
-# Whoever has signed in may call, and everybody may see whether the service lives.
+# Allows signed-in users. The health check is open to everyone.
 apiVersion: security.istio.io/v1
 kind: RequestAuthentication
 metadata: { name: orders-users, namespace: shop }

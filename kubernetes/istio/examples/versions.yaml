@@ -1,4 +1,5 @@
-# The whole namespace "test" may call the port 8080 of the pods, which is port 80 of their Service; others may not call at all.
+# Allows the namespace "test" to reach port 8080 of the pods, which is port 80 of their Service.
+# Denies all other clients.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: { name: orders-port, namespace: shop }
@@ -10,7 +11,7 @@ spec:
       to:
         - operation: { ports: ["8080"] }
 ---
-# All but web are denied, for the new version.
+# The new version denies every client except web.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: { name: orders-new, namespace: shop }
@@ -37,9 +38,13 @@ spec: { selector: { app: orders }, ports: [{ name: http, port: 80, targetPort: 8
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v1, namespace: shop }
-spec: { selector: { app: orders, version: v1 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v1 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]
 ---
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v2, namespace: shop }
-spec: { selector: { app: orders, version: v2 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v2 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]

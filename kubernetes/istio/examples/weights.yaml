@@ -1,4 +1,4 @@
-# A fifth of the requests goes to the new version. Its host has each form of a name.
+# Sends a fifth of the requests to the new version. The host appears in every form of its name.
 apiVersion: networking.istio.io/v1beta1
 kind: VirtualService
 metadata: { name: orders-canary, namespace: shop }
@@ -29,9 +29,13 @@ spec: { selector: { app: orders }, ports: [{ name: http, port: 80, targetPort: 8
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v1, namespace: shop }
-spec: { selector: { app: orders, version: v1 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v1 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]
 ---
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v2, namespace: shop }
-spec: { selector: { app: orders, version: v2 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v2 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]

@@ -1,4 +1,4 @@
-# Everybody may call, but only web may change something, and nobody with a header of attackers.
+# Allows all clients, but only web may write. Denies requests with a header that marks attackers.
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy
 metadata: { name: orders-writers, namespace: shop }
@@ -21,9 +21,13 @@ spec: { selector: { app: orders }, ports: [{ name: http, port: 80, targetPort: 8
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v1, namespace: shop }
-spec: { selector: { app: orders, version: v1 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v1 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]
 ---
 apiVersion: v1
 kind: Service
 metadata: { name: orders-v2, namespace: shop }
-spec: { selector: { app: orders, version: v2 }, ports: [{ name: http, port: 80, targetPort: 8080 }] }
+spec:
+  selector: { app: orders, version: v2 }
+  ports: [{ name: http, port: 80, targetPort: 8080 }]

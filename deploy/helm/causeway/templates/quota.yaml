@@ -5,7 +5,9 @@ ResourceQuota names them. */}}
 {{- if .Values.agent.enabled }}{{ $values = append $values .Values.agent }}{{ end }}
 {{- $classes := list }}
 {{- range $values }}
-{{- if hasPrefix "system-" (.priorityClassName | default "") }}{{ $classes = append $classes .priorityClassName }}{{ end }}
+{{- if hasPrefix "system-" (.priorityClassName | default "") }}
+{{- $classes = append $classes .priorityClassName }}
+{{- end }}
 {{- end }}
 {{- with $classes | uniq | sortAlpha }}
 apiVersion: v1

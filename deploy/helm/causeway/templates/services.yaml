@@ -62,7 +62,8 @@ metadata:
 spec:
   type: {{ $exposure.type }}
   externalTrafficPolicy: {{ $exposure.externalTrafficPolicy }}
-  {{- with $exposure.ipFamilyPolicy | default (ternary "PreferDualStack" "" (eq $exposure.type "NodePort")) }}
+  {{- $defaultPolicy := ternary "PreferDualStack" "" (eq $exposure.type "NodePort") }}
+  {{- with $exposure.ipFamilyPolicy | default $defaultPolicy }}
   ipFamilyPolicy: {{ . }}
   {{- end }}
   {{- if and (eq $exposure.type "LoadBalancer") $exposure.loadBalancerClass }}
