@@ -1,4 +1,4 @@
-# What OCI would answer.
+# Mock responses of the OCI API.
 
 mock_data "oci_identity_availability_domains" {
   defaults = {
@@ -12,7 +12,12 @@ mock_data "oci_identity_availability_domains" {
 
 mock_data "oci_core_services" {
   defaults = {
-    services = [{ cidr_block = "all-test-services-in-oracle-services-network", description = "", id = "ocid1.service.test", name = "" }]
+    services = [{
+      cidr_block  = "all-test-services-in-oracle-services-network"
+      description = ""
+      id          = "ocid1.service.test"
+      name        = ""
+    }]
   }
 }
 
@@ -43,10 +48,26 @@ mock_resource "oci_core_vcn" {
 mock_data "oci_containerengine_node_pool_option" {
   defaults = {
     sources = [
-      { image_id = "arm", source_name = "Oracle-Linux-8.10-aarch64-2025.05.19-0-OKE-1.34.1-904", source_type = "IMAGE" },
-      { image_id = "old", source_name = "Oracle-Linux-8.10-2025.02.28-0-OKE-1.34.1-800", source_type = "IMAGE" },
-      { image_id = "new", source_name = "Oracle-Linux-8.10-2025.05.19-0-OKE-1.34.1-904", source_type = "IMAGE" },
-      { image_id = "other", source_name = "Oracle-Linux-8.10-2025.05.19-0-OKE-1.33.1-904", source_type = "IMAGE" },
+      {
+        image_id    = "arm"
+        source_name = "Oracle-Linux-8.10-aarch64-2025.05.19-0-OKE-1.34.1-904"
+        source_type = "IMAGE"
+      },
+      {
+        image_id    = "old"
+        source_name = "Oracle-Linux-8.10-2025.02.28-0-OKE-1.34.1-800"
+        source_type = "IMAGE"
+      },
+      {
+        image_id    = "new"
+        source_name = "Oracle-Linux-8.10-2025.05.19-0-OKE-1.34.1-904"
+        source_type = "IMAGE"
+      },
+      {
+        image_id    = "other"
+        source_name = "Oracle-Linux-8.10-2025.05.19-0-OKE-1.33.1-904"
+        source_type = "IMAGE"
+      },
     ]
   }
 }

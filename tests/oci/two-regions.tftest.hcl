@@ -34,14 +34,18 @@ run "instances_over_the_internet" {
   state_key = "instances_over_the_internet"
 
   assert {
-    condition     = output.gateways.iad == tomap({ iad-1 = "203.0.113.7", iad-2 = "203.0.113.7", iad-3 = "203.0.113.7" })
+    condition = output.gateways.iad == tomap({
+      iad-1 = "203.0.113.7", iad-2 = "203.0.113.7", iad-3 = "203.0.113.7"
+    })
     error_message = "Gateways need public addresses."
   }
 
   assert {
     condition = output.link == join(" ", [
-      "ssh -o StrictHostKeyChecking=accept-new ubuntu@203.0.113.7 sudo -Hu causeway causeway link invite --for phx |",
-      "ssh -o StrictHostKeyChecking=accept-new ubuntu@203.0.113.7 sudo -Hu causeway causeway link accept -",
+      "ssh -o StrictHostKeyChecking=accept-new ubuntu@203.0.113.7",
+      "sudo -Hu causeway causeway link invite --for phx |",
+      "ssh -o StrictHostKeyChecking=accept-new ubuntu@203.0.113.7",
+      "sudo -Hu causeway causeway link accept -",
     ])
     error_message = "Wrong command: ${output.link}"
   }
@@ -55,7 +59,9 @@ run "instances_over_a_drg" {
   }
 
   assert {
-    condition     = output.gateways.phx == tomap({ phx-1 = "10.2.0.10", phx-2 = "10.2.16.10", phx-3 = "10.2.32.10" })
+    condition = output.gateways.phx == tomap({
+      phx-1 = "10.2.0.10", phx-2 = "10.2.16.10", phx-3 = "10.2.32.10"
+    })
     error_message = "Wrong addresses: ${jsonencode(output.gateways.phx)}"
   }
 }
@@ -67,11 +73,17 @@ run "kubernetes" {
     platform  = "oke"
     instances = null
     package   = null
-    oke       = { kubernetes_version = "v1.34.1", chart = { repository = "oci://registry.example/mesh" } }
+    oke = {
+      kubernetes_version = "v1.34.1"
+      chart              = { repository = "oci://registry.example/mesh" }
+    }
   }
 
   assert {
-    condition     = yamldecode(output.kubeconfig).clusters[0] == { name = "iad", cluster = { server = "https://203.0.113.8:6443", certificate-authority-data = "Y2E=" } }
+    condition = yamldecode(output.kubeconfig).clusters[0] == {
+      name    = "iad"
+      cluster = { server = "https://203.0.113.8:6443", certificate-authority-data = "Y2E=" }
+    }
     error_message = "Wrong kubeconfig: ${output.kubeconfig}"
   }
 }
@@ -84,6 +96,9 @@ run "kubernetes_over_a_drg" {
     interconnect = "drg"
     instances    = null
     package      = null
-    oke          = { kubernetes_version = "v1.34.1", chart = { repository = "oci://registry.example/mesh" } }
+    oke = {
+      kubernetes_version = "v1.34.1"
+      chart              = { repository = "oci://registry.example/mesh" }
+    }
   }
 }

@@ -57,5 +57,9 @@ module "peering" {
 
   compartment_id = var.compartment_id
   requestor      = { name = var.first.cluster, drg_id = module.first.drg_id }
-  acceptor       = { name = var.second.cluster, drg_id = module.second.drg_id, region = var.second.region }
+  acceptor = {
+    name   = var.second.cluster
+    drg_id = module.second.drg_id
+    region = var.second.region
+  }
 }

@@ -1,14 +1,26 @@
 locals {
   clusters = { (var.first.cluster) = module.first, (var.second.cluster) = module.second }
-  ssh      = { for name, region in local.clusters : name => "ssh -o StrictHostKeyChecking=accept-new ubuntu@${try(region.addresses["${name}-1"], "")} sudo -Hu causeway causeway" }
+  ssh = {
+    for name, region in local.clusters : name => join(" ", [
+      "ssh -o StrictHostKeyChecking=accept-new ubuntu@${try(region.addresses["${name}-1"], "")}",
+      "sudo -Hu causeway causeway",
+    ])
+  }
 }
 
 output "link" {
   description = "The command that links the two clusters."
   value = (
     var.platform == "instances"
-    ? "${local.ssh[var.first.cluster]} link invite --for ${var.second.cluster} | ${local.ssh[var.second.cluster]} link accept -"
-    : "terraform output -raw kubeconfig >kubeconfig && KUBECONFIG=kubeconfig causeway link create --kube-context ${var.first.cluster} --peer-kube-context ${var.second.cluster}"
+    ? join(" ", [
+      "${local.ssh[var.first.cluster]} link invite --for ${var.second.cluster} |",
+      "${local.ssh[var.second.cluster]} link accept -",
+    ])
+    : join(" ", [
+      "terraform output -raw kubeconfig >kubeconfig &&",
+      "KUBECONFIG=kubeconfig causeway link create",
+      "--kube-context ${var.first.cluster} --peer-kube-context ${var.second.cluster}",
+    ])
   )
 }
 
@@ -28,15 +40,28 @@ output "kubeconfig" {
     current-context = var.first.cluster
     clusters = [
       for name, region in local.clusters : {
-        name    = name
-        cluster = { server = region.kubernetes_api.host, certificate-authority-data = region.kubernetes_api.ca }
+        name = name
+        cluster = {
+          server                     = region.kubernetes_api.host
+          certificate-authority-data = region.kubernetes_api.ca
+        }
       }
     ]
-    contexts = [for name, region in local.clusters : { name = name, context = { cluster = name, user = name } }]
+    contexts = [
+      for name, region in local.clusters : {
+        name    = name
+        context = { cluster = name, user = name }
+      }
+    ]
     users = [
       for name, region in local.clusters : {
         name = name
-        user = { exec = merge({ apiVersion = "client.authentication.k8s.io/v1beta1", interactiveMode = "Never" }, region.kubernetes_api.exec) }
+        user = {
+          exec = merge(
+            { apiVersion = "client.authentication.k8s.io/v1beta1", interactiveMode = "Never" },
+            region.kubernetes_api.exec,
+          )
+        }
       }
     ]
   })

@@ -29,6 +29,10 @@ provider "oci" {
   region = var.second.region
 }
 
+locals {
+  exec_version = { api_version = "client.authentication.k8s.io/v1beta1" }
+}
+
 # Only used with platform = "oke".
 provider "helm" {
   alias = "first"
@@ -36,7 +40,7 @@ provider "helm" {
   kubernetes = {
     host                   = try(module.first.kubernetes_api.host, null)
     cluster_ca_certificate = try(base64decode(module.first.kubernetes_api.ca), null)
-    exec                   = try(merge({ api_version = "client.authentication.k8s.io/v1beta1" }, module.first.kubernetes_api.exec), null)
+    exec                   = try(merge(local.exec_version, module.first.kubernetes_api.exec), null)
   }
 }
 
@@ -46,6 +50,6 @@ provider "helm" {
   kubernetes = {
     host                   = try(module.second.kubernetes_api.host, null)
     cluster_ca_certificate = try(base64decode(module.second.kubernetes_api.ca), null)
-    exec                   = try(merge({ api_version = "client.authentication.k8s.io/v1beta1" }, module.second.kubernetes_api.exec), null)
+    exec                   = try(merge(local.exec_version, module.second.kubernetes_api.exec), null)
   }
 }

@@ -49,9 +49,13 @@ variable "package" {
   description = <<-EOT
     For platform = "instances": where the Debian package comes from. See the instances module.
   EOT
-  type        = object({ url = optional(string, ""), sha256 = optional(string, ""), repository = optional(string, "") })
-  default     = null
-  sensitive   = true
+  type = object({
+    url        = optional(string, "")
+    sha256     = optional(string, "")
+    repository = optional(string, "")
+  })
+  default   = null
+  sensitive = true
 }
 
 variable "instances" {

@@ -20,6 +20,8 @@ locals {
     }
   }
 
+  units = ["causeway-setup.service", "causeway-maintain.service", "causeway-maintain.timer"]
+
   cloud_config = {
     for name, settings in local.settings : name => {
       write_files = concat(
@@ -36,7 +38,7 @@ locals {
           },
         ],
         [
-          for unit in ["causeway-setup.service", "causeway-maintain.service", "causeway-maintain.timer"] : {
+          for unit in local.units : {
             path        = "/etc/systemd/system/${unit}"
             permissions = "0644"
             content     = file("${path.module}/files/${unit}")
@@ -45,7 +47,10 @@ locals {
       )
       runcmd = [
         ["systemctl", "daemon-reload"],
-        ["systemctl", "enable", "--now", "--no-block", "causeway-setup.service", "causeway-maintain.timer"],
+        [
+          "systemctl", "enable", "--now", "--no-block",
+          "causeway-setup.service", "causeway-maintain.timer",
+        ],
       ]
     }
   }

@@ -6,7 +6,9 @@ resource "oci_identity_dynamic_group" "gateways" {
   compartment_id = var.tenancy_id
   name           = "causeway-${var.name}-gateways"
   description    = "Gateways of Causeway cluster ${var.name}"
-  matching_rule  = "ANY {${join(", ", [for name in sort(keys(local.gateways)) : "instance.id = '${oci_core_instance.gateway[name].id}'"])}}"
+  matching_rule = format("ANY {%s}", join(", ", [
+    for name in sort(keys(local.gateways)) : "instance.id = '${oci_core_instance.gateway[name].id}'"
+  ]))
 }
 
 locals {
@@ -22,10 +24,22 @@ resource "oci_identity_policy" "gateways" {
   description    = "What gateways of Causeway cluster ${var.name} need"
 
   statements = [
-    "${local.subject} read secret-bundles ${local.scope} any {target.secret.id = '${local.seal_key_secret_id}', target.secret.id = '${oci_vault_secret.credential.id}'}",
-    "${local.subject} use secrets ${local.scope} target.secret.id = '${oci_vault_secret.credential.id}'",
+    join(" ", [
+      "${local.subject} read secret-bundles ${local.scope}",
+      "any {target.secret.id = '${local.seal_key_secret_id}',",
+      "target.secret.id = '${oci_vault_secret.credential.id}'}",
+    ]),
+    join(" ", [
+      "${local.subject} use secrets ${local.scope}",
+      "target.secret.id = '${oci_vault_secret.credential.id}'",
+    ]),
     # Gateways can neither overwrite nor delete backups.
-    "${local.subject} manage objects ${local.scope} all {target.bucket.name = '${oci_objectstorage_bucket.backups.name}', any {request.permission = 'OBJECT_CREATE', request.permission = 'OBJECT_INSPECT', request.permission = 'OBJECT_READ'}}",
+    join(" ", [
+      "${local.subject} manage objects ${local.scope}",
+      "all {target.bucket.name = '${oci_objectstorage_bucket.backups.name}',",
+      "any {request.permission = 'OBJECT_CREATE', request.permission = 'OBJECT_INSPECT',",
+      "request.permission = 'OBJECT_READ'}}",
+    ]),
     # Lets a gateway look up its public address.
     "${local.subject} read virtual-network-family in compartment id ${var.compartment_id}",
   ]

@@ -8,11 +8,16 @@ locals {
       index        = index
       subnet       = var.subnets[local.zones[index % length(local.zones)]]
       fault_domain = "FAULT-DOMAIN-${floor(index / length(local.zones)) % 3 + 1}"
-      zone         = length(local.zones) > 1 ? local.zones[index % length(local.zones)] : "FD-${index % 3 + 1}"
+      zone = (
+        length(local.zones) > 1 ? local.zones[index % length(local.zones)] : "FD-${index % 3 + 1}"
+      )
     }
   }
   # Fixed addresses, so that a replaced gateway keeps its address.
-  addresses = { for name, gateway in local.gateways : name => cidrhost(gateway.subnet.cidr, 10 + floor(gateway.index / length(local.zones))) }
+  addresses = {
+    for name, gateway in local.gateways :
+    name => cidrhost(gateway.subnet.cidr, 10 + floor(gateway.index / length(local.zones)))
+  }
 }
 
 data "oci_core_images" "ubuntu" {

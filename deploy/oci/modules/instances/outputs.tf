@@ -1,6 +1,10 @@
 output "addresses" {
   description = "The address of each gateway for other clusters."
-  value       = tomap(var.public_addresses ? { for name, address in oci_core_public_ip.gateway : name => address.ip_address } : local.addresses)
+  value = tomap(
+    var.public_addresses
+    ? { for name, address in oci_core_public_ip.gateway : name => address.ip_address }
+    : local.addresses
+  )
 }
 
 output "backups_bucket" {

@@ -21,22 +21,30 @@ resource "oci_kms_key" "this" {
 }
 
 locals {
-  vault = var.vault == null ? { id = one(oci_kms_vault.this[*].id), key_id = one(oci_kms_key.this[*].id) } : var.vault
+  vault = (
+    var.vault == null
+    ? { id = one(oci_kms_vault.this[*].id), key_id = one(oci_kms_key.this[*].id) }
+    : var.vault
+  )
 
   # A deleted secret's name stays reserved until OCI purges it.
-  suffix             = substr(var.vcn_id, -8, 8)
-  seal_key_secret_id = var.seal_key_secret_id == null ? one(oci_vault_secret.seal_key[*].id) : var.seal_key_secret_id
+  suffix = substr(var.vcn_id, -8, 8)
+  seal_key_secret_id = (
+    var.seal_key_secret_id == null ? one(oci_vault_secret.seal_key[*].id) : var.seal_key_secret_id
+  )
 }
 
 # Vault generates the content, so it is not in the Terraform state.
 resource "oci_vault_secret" "seal_key" {
   count = var.seal_key_secret_id == null ? 1 : 0
 
-  compartment_id         = var.compartment_id
-  vault_id               = local.vault.id
-  key_id                 = local.vault.key_id
-  secret_name            = "${var.name}-seal-key-${local.suffix}"
-  description            = "Seals the key of the certificate authority of Causeway cluster ${var.name}"
+  compartment_id = var.compartment_id
+  vault_id       = local.vault.id
+  key_id         = local.vault.key_id
+  secret_name    = "${var.name}-seal-key-${local.suffix}"
+  description = (
+    "Seals the key of the certificate authority of Causeway cluster ${var.name}"
+  )
   enable_auto_generation = true
 
   secret_generation_context {
@@ -51,7 +59,9 @@ resource "oci_vault_secret" "credential" {
   vault_id       = local.vault.id
   key_id         = local.vault.key_id
   secret_name    = "${var.name}-credential-${local.suffix}"
-  description    = "Credential for the admin API of Causeway cluster ${var.name}, with which new gateways join"
+  description = (
+    "Credential for the admin API of Causeway cluster ${var.name}, with which new gateways join"
+  )
 
   secret_content {
     content_type = "BASE64"

@@ -92,12 +92,20 @@ variable "package" {
     Storage, for example) and its SHA-256, or an APT repository as a line of sources.list, such as
     "deb [trusted=yes] http://10.0.0.5/apt ./".
   EOT
-  type        = object({ url = optional(string, ""), sha256 = optional(string, ""), repository = optional(string, "") })
-  sensitive   = true
+  type = object({
+    url        = optional(string, "")
+    sha256     = optional(string, "")
+    repository = optional(string, "")
+  })
+  sensitive = true
 
   validation {
     condition = (
-      var.package.repository == "" ? can(regex("^https?://[^'[:space:]]+$", var.package.url)) && can(regex("^[0-9a-f]{64}$", var.package.sha256))
+      var.package.repository == ""
+      ? (
+        can(regex("^https?://[^'[:space:]]+$", var.package.url))
+        && can(regex("^[0-9a-f]{64}$", var.package.sha256))
+      )
       : var.package.url == "" && can(regex("^deb [^'\n]+$", var.package.repository))
     )
     error_message = "Expected url and sha256, or repository alone."

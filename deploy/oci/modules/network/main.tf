@@ -6,8 +6,11 @@ locals {
   is_public = var.interconnect == "internet"
 
   # "Uocm:PHX-AD-1" becomes "AD-1". OCI returns the domains in any order.
-  domains = { for domain in data.oci_identity_availability_domains.this.availability_domains : regex("AD-[0-9]+$", domain.name) => domain.name }
-  zones   = sort(keys(local.domains))
+  domains = {
+    for domain in data.oci_identity_availability_domains.this.availability_domains :
+    regex("AD-[0-9]+$", domain.name) => domain.name
+  }
+  zones = sort(keys(local.domains))
 }
 
 resource "oci_core_vcn" "this" {
@@ -78,9 +81,11 @@ resource "oci_core_route_table" "this" {
   display_name   = var.name
 
   route_rules {
-    destination       = "0.0.0.0/0"
-    destination_type  = "CIDR_BLOCK"
-    network_entity_id = local.is_public ? oci_core_internet_gateway.this[0].id : oci_core_nat_gateway.this[0].id
+    destination      = "0.0.0.0/0"
+    destination_type = "CIDR_BLOCK"
+    network_entity_id = (
+      local.is_public ? oci_core_internet_gateway.this[0].id : oci_core_nat_gateway.this[0].id
+    )
   }
 
   dynamic "route_rules" {

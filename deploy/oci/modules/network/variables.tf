@@ -16,7 +16,10 @@ variable "cidr" {
   type        = string
 
   validation {
-    condition     = can(cidrhost(var.cidr, 0)) && try(tonumber(split("/", var.cidr)[1]) >= 16 && tonumber(split("/", var.cidr)[1]) <= 20, false)
+    condition = can(cidrhost(var.cidr, 0)) && try(
+      tonumber(split("/", var.cidr)[1]) >= 16 && tonumber(split("/", var.cidr)[1]) <= 20,
+      false,
+    )
     error_message = "Expected an IPv4 range of /16 to /20, such as 10.1.0.0/16."
   }
 }
@@ -53,7 +56,10 @@ variable "overlay_protocols" {
   default     = ["udp", "tcp"]
 
   validation {
-    condition     = contains(var.overlay_protocols, "udp") && length(setsubtract(var.overlay_protocols, ["udp", "tcp"])) == 0
+    condition = (
+      contains(var.overlay_protocols, "udp")
+      && length(setsubtract(var.overlay_protocols, ["udp", "tcp"])) == 0
+    )
     error_message = "Expected [\"udp\"] or [\"udp\", \"tcp\"]."
   }
 }

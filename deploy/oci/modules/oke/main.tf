@@ -35,8 +35,12 @@ locals {
   # For example Oracle-Linux-8.10-2025.05.19-0-OKE-1.34.1-904. GPU and Arm images have an extra word
   # in their names.
   images = {
-    for source in data.oci_containerengine_node_pool_option.this.sources : source.source_name => source.image_id
-    if can(regex("^Oracle-Linux-8[.0-9]*-[0-9.]+-[0-9]+-OKE-${trimprefix(var.kubernetes_version, "v")}-", source.source_name))
+    for source in data.oci_containerengine_node_pool_option.this.sources :
+    source.source_name => source.image_id
+    if can(regex(
+      "^Oracle-Linux-8[.0-9]*-[0-9.]+-[0-9]+-OKE-${trimprefix(var.kubernetes_version, "v")}-",
+      source.source_name,
+    ))
   }
 }
 

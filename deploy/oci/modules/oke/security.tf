@@ -12,7 +12,14 @@ resource "oci_core_network_security_group" "nodes" {
 
 resource "oci_core_network_security_group_security_rule" "endpoint" {
   for_each = merge(
-    { for range in var.operators : range => { source = range, type = "CIDR_BLOCK", port = 6443, description = "Operators" } },
+    {
+      for range in var.operators : range => {
+        source      = range
+        type        = "CIDR_BLOCK"
+        port        = 6443
+        description = "Operators"
+      }
+    },
     {
       for port in [6443, 12250] : "nodes-${port}" => {
         source      = oci_core_network_security_group.nodes.id

@@ -26,7 +26,12 @@ variable "vcn" {
     The VCN, an unused IPv4 range in it for the API server, and the route table and the security
     list of its subnets.
   EOT
-  type        = object({ id = string, endpoint_cidr = string, route_table_id = string, security_list_id = string })
+  type = object({
+    id               = string
+    endpoint_cidr    = string
+    route_table_id   = string
+    security_list_id = string
+  })
 }
 
 variable "subnets" {
@@ -114,5 +119,9 @@ variable "chart" {
     "oci://iad.ocir.io/NAMESPACE/mesh" }; its version, by default the newest one; and more values as
     YAML documents.
   EOT
-  type        = object({ repository = string, version = optional(string), values = optional(list(string), []) })
+  type = object({
+    repository = string
+    version    = optional(string)
+    values     = optional(list(string), [])
+  })
 }

@@ -5,7 +5,8 @@ output "gateways" {
     0.0.0.0/0.
   EOT
   value = (
-    var.platform == "instances" ? { for name, address in module.instances[0].addresses : name => "${address}/32" }
+    var.platform == "instances"
+    ? { for name, address in module.instances[0].addresses : name => "${address}/32" }
     : local.is_public ? { (var.cluster) = "0.0.0.0/0" }
     : { for zone, subnet in module.network.subnets : "${var.cluster}-${zone}" => subnet.cidr }
   )

@@ -14,7 +14,10 @@ variable "cluster" {
 
   validation {
     condition     = can(regex("^[a-z]([-a-z0-9]{0,30}[a-z0-9])?$", var.cluster))
-    error_message = "Expected a name of at most 32 lower-case letters, digits and hyphens that begins with a letter, such as iad."
+    error_message = <<-EOT
+      Expected a name of at most 32 lower-case letters, digits and hyphens that begins with a
+      letter, such as iad.
+    EOT
   }
 }
 
@@ -26,7 +29,9 @@ variable "trust_domain" {
   default     = null
 
   validation {
-    condition     = var.trust_domain == null ? true : can(regex("^[a-z0-9._-]{1,255}$", var.trust_domain))
+    condition = (
+      var.trust_domain == null ? true : can(regex("^[a-z0-9._-]{1,255}$", var.trust_domain))
+    )
     error_message = "Expected a name such as iad.example.org."
   }
 }
@@ -104,9 +109,13 @@ variable "package" {
   description = <<-EOT
     For platform = "instances": where the Debian package comes from. See the instances module.
   EOT
-  type        = object({ url = optional(string, ""), sha256 = optional(string, ""), repository = optional(string, "") })
-  default     = null
-  sensitive   = true
+  type = object({
+    url        = optional(string, "")
+    sha256     = optional(string, "")
+    repository = optional(string, "")
+  })
+  default   = null
+  sensitive = true
 }
 
 variable "instances" {
@@ -138,11 +147,15 @@ variable "oke" {
   EOT
   type = object({
     kubernetes_version = string
-    chart              = object({ repository = string, version = optional(string), values = optional(list(string), []) })
-    nodes              = optional(number, 3)
-    shape              = optional(string, "VM.Standard.E5.Flex")
-    ocpus              = optional(number, 2)
-    memory_in_gbs      = optional(number, 16)
+    chart = object({
+      repository = string
+      version    = optional(string)
+      values     = optional(list(string), [])
+    })
+    nodes         = optional(number, 3)
+    shape         = optional(string, "VM.Standard.E5.Flex")
+    ocpus         = optional(number, 2)
+    memory_in_gbs = optional(number, 16)
   })
   default = null
 
