@@ -8,8 +8,26 @@ use causeway_test_layers::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const MAX_COLUMNS: usize = 100;
+/// Files whose lines cannot be wrapped, each given by a part of its path.
+const WIDTH_EXEMPTIONS: &[&str] = &[
+    // Generated.
+    "Cargo.lock",
+    "deploy/helm/causeway/definitions.yaml",
+    "deploy/kubernetes/install.yaml",
+    "docs/conformance/",
+    // Expected output.
+    "/golden/",
+    "kubernetes/istio/examples/expected/",
+    "tests/layers/log-targets.txt",
+    // Tables with one row per line.
+    "tests/oci/mistakes",
+    "tests/programs/clients/pairs.txt",
+    "tests/programs/clients/servers.txt",
+    "tests/programs/clients/tools.txt",
+];
 const MAX_FILE_LINES: usize = 800;
 /// Names that mean the same in every module, and are read together with the module's name.
 const GENERIC_TYPE_NAMES: &[&str] =
@@ -56,6 +74,24 @@ fn all_sources(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
+/// The regular files that Git tracks, relative to the root.
+#[cfg(test)]
+fn tracked_files() -> BTreeSet<String> {
+    let output = Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "git ls-files: {}", String::from_utf8_lossy(&output.stderr));
+    let is_regular = |file: &&str| root().join(file).symlink_metadata().is_ok_and(|m| m.is_file());
+    let names = String::from_utf8(output.stdout).unwrap();
+    names.split_terminator('\0').filter(is_regular).map(str::to_owned).collect()
+}
+
+/// Markdown table rows and lines with only a URL cannot be wrapped, so they may be wider.
+fn is_too_wide(file: &str, line: &str) -> bool {
+    let is_table_row = file.ends_with(".md") && line.trim_start().starts_with('|');
+    let text = line.trim_start_matches([' ', '#', '/']);
+    let is_url = text.starts_with("https://") && !text.contains(' ');
+    line.chars().count() > MAX_COLUMNS && !is_table_row && !is_url
+}
+
 #[track_caller]
 fn assert_none(found: &[String], remedy: &str) {
     assert!(found.is_empty(), "{remedy}:\n{}\n", found.join("\n"));
@@ -94,12 +130,18 @@ fn only_generic_type_names_are_repeated() {
 #[test]
 fn lines_and_files_are_short() {
     let mut found = Vec::new();
-    for file in all_sources(&root()) {
-        let text = fs::read_to_string(&file).unwrap();
-        let wide = (1..).zip(text.lines()).filter(|(_, line)| line.chars().count() > MAX_COLUMNS);
-        found.extend(wide.map(|(number, _)| format!("{}:{number}: too wide", relative(&file))));
-        if text.lines().count() > MAX_FILE_LINES {
-            found.push(format!("{}: more than {MAX_FILE_LINES} lines", relative(&file)));
+    let mut files = tracked_files();
+    assert!(files.contains("README.md"), "Git does not track this directory");
+    files.extend(all_sources(&root()).iter().map(|file| relative(file)));
+    files.retain(|file| !WIDTH_EXEMPTIONS.iter().any(|part| file.contains(part)));
+    for file in files {
+        let bytes = fs::read(root().join(&file)).unwrap();
+        // Binary files have no lines.
+        let Ok(text) = String::from_utf8(bytes) else { continue };
+        let wide = (1..).zip(text.lines()).filter(|(_, line)| is_too_wide(&file, line));
+        found.extend(wide.map(|(number, _)| format!("{file}:{number}: too wide")));
+        if file.ends_with(".rs") && text.lines().count() > MAX_FILE_LINES {
+            found.push(format!("{file}: more than {MAX_FILE_LINES} lines"));
         }
     }
     assert_none(&found, "wrap lines at 100 columns and split long files");
