@@ -9,8 +9,6 @@ const LOOPBACK: &str = "tests/mesh/tests/mesh/docs/loopback.rs";
 /// Commands that no test runs: the page, the start of the command, and the reason. The tests of
 /// the CLI still parse the `causeway` commands among them.
 const NOT_RUN: &[[&str; 3]] = &[
-    ["README.md", "cargo test", "it is the command that runs this test"],
-    ["docs/benchmarks.md", "cargo build", "it needs an idle machine for 15 minutes"],
     ["docs/firewall.md", "firewall-cmd", "it needs a host that firewalld manages"],
     ["docs/firewall.md", "ufw", "it needs a host that ufw manages"],
     ["docs/firewall.md", "iptables", "it needs Oracle's Ubuntu image"],
