@@ -4,11 +4,12 @@ use crate::attestation::now;
 use crate::clouds::{self, Aws, Oci, TENANT, document, units};
 use crate::kubernetes::Kubernetes;
 use crate::traffic::echoes;
-use causeway_test_mesh::{Mesh, SOON, Service, loopback, wait_until};
+use causeway_test_mesh::{Cluster, Mesh, Process, SOON, Service, loopback, wait_until};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
 use std::time::SystemTime;
 
 /// The routes of a metadata service: the request line without the version, a required header, and
@@ -42,10 +43,8 @@ fn answer(mut stream: TcpStream, answers: &Answers) -> std::io::Result<()> {
     write!(stream, "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
 }
 
-/// Two instances of `cloud` join and one connects to the other. A third is refused. `instance`
-/// returns the metadata for an instance name, and `spec` allows `pay` and `web` to join.
-fn joins(cloud: &str, spec: &Value, instance: impl Fn(&str) -> Answers, refused: &[&str]) {
-    let mesh = Mesh::new(&format!("instances-{cloud}"));
+/// Starts the cluster `iad` with an attestor that has `spec`.
+fn cluster_with_attestor(mesh: &Mesh, spec: &Value) -> Cluster {
     let iad = mesh.cluster("iad").start();
     let attestor = json!({
         "apiVersion": "causeway/v1", "kind": "Attestor", "metadata": { "name": "cloud" },
@@ -54,6 +53,14 @@ fn joins(cloud: &str, spec: &Value, instance: impl Fn(&str) -> Answers, refused:
     let file = mesh.path("attestor.json");
     std::fs::write(&file, attestor.to_string()).unwrap();
     mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
+    iad
+}
+
+/// Two instances of `cloud` join and one connects to the other. A third is refused. `instance`
+/// returns the metadata for an instance name, and `spec` allows `pay` and `web` to join.
+fn joins(cloud: &str, spec: &Value, instance: impl Fn(&str) -> Answers, refused: &[&str]) {
+    let mesh = Mesh::new(&format!("instances-{cloud}"));
+    let iad = cluster_with_attestor(&mesh, spec);
     let service = Service::echo();
     let pay = mesh.sidecar(&iad, "pay").instance(cloud, metadata(instance("pay")));
     let _server = pay.serve("payments.shop:80", service.addr()).start();
@@ -114,6 +121,38 @@ fn instances_of_oci_join_by_their_certificates() {
         ]
     };
     joins("oci", &spec, instance, &["not-admitted", "instance: other", "spec.allow"]);
+    documented_command_joins(&spec, instance("pay"));
+}
+
+/// The sidecar command of the documentation, without its `&`.
+fn documented_command() -> String {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../doc-commands");
+    let output = Command::new(script).args(["docs/virtual-machines.md", "join"]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(text.lines().count(), 1, "expected one command: {text}");
+    text.strip_suffix(" &\n").expect("a background command").to_owned()
+}
+
+/// The documented command joins as the instance of `answers`, and serves `payments.shop`.
+fn documented_command_joins(spec: &Value, answers: Answers) {
+    let mesh = Mesh::new("instances-docs");
+    let iad = cluster_with_attestor(&mesh, spec);
+    std::fs::write(mesh.path("pin"), mesh.ok(&["ca", "pin", "--context", "iad"])).unwrap();
+    let service = Service::echo();
+    let command = format!(
+        "exec {} --metadata-service {} --overlay {}:0",
+        documented_command().replace("127.0.0.1:9000", &service.addr().to_string()),
+        metadata(answers),
+        loopback(),
+    );
+    let server = Process::shell(mesh.dir(), "pay", &command);
+    server.wait_log("the sidecar is ready");
+
+    let client = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
+    let addr = client.addr("payments.shop:80");
+    wait_until(SOON, "the service responds", || echoes(addr));
+    let workloads = mesh.json(&["workloads", "--context", "iad"]).to_string();
+    assert!(workloads.contains("/ns/shop/sa/pay"), "{workloads}");
 }
 
 #[test]
