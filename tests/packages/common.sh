@@ -55,6 +55,7 @@ After=multi-user.target
 Type=oneshot
 ExecStart=/usr/local/bin/${*:2}
 ExecStartPost=touch /passed
+ExecStopPost=-systemctl stop causeway-*
 ExecStopPost=systemctl --force poweroff
 # without this, systemd waits 90 s for the servers that the script has started
 KillMode=process
