@@ -3,7 +3,7 @@
 //! `serve` accepts a connection. A sidecar without a certificate proves its identity
 //! (`attestation`, `join_token`) and gets an SVID and a workload id (`issuance`). It then keeps a
 //! `session`, in which it registers what it serves (`registration`) and receives updates about what
-//! it uses (`session/updates.rs`).
+//! it uses.
 
 mod attached_sidecar;
 mod attestation;

@@ -1,8 +1,9 @@
-//! The session with an attached sidecar.
+//! The session with an attached sidecar: handles its messages, and sends it the services that it
+//! subscribes to whenever they change.
 
 mod assignments;
+mod configuration;
 mod endpoint_lookup;
-mod updates;
 mod vips;
 
 use crate::attached_sidecar::AttachedSidecar;
@@ -13,7 +14,7 @@ use crate::stream::{MeteredReader, SidecarSessionError, SidecarWriter};
 use assignments::SessionAssignment;
 use causeway_gateway_state::instance_watch::WatchedInstances;
 use causeway_gateway_state::{
-    AttachmentGuard, GatewayState, RootId, SessionMeter, StateChange, ca_rotation,
+    AttachmentGuard, GatewayState, RootId, SessionMeter, StateChange, ViewRequester, ca_rotation,
 };
 use causeway_identity::{CertificateDer, PeerTrust};
 use causeway_model::{ClusterId, Locality, ServiceName, WorkloadId};
@@ -23,22 +24,26 @@ use causeway_wire::control::{
     Draining, InstancesGone, Issued, MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS, MAX_WATCHED,
     Register, Registered, RenewNow, ToGateway,
 };
-use std::collections::BTreeSet;
+use causeway_wire::view::ServiceView;
+use configuration::SentConfiguration;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast::error::RecvError;
-use updates::SentState;
 use vips::PendingVipRequests;
 
 const LOG_TARGET: &str = "causeway_gateway::control::session";
+const VIEW_LOG_TARGET: &str = "causeway_gateway::control::tell";
 
 struct SidecarSession<'h> {
     state: &'h GatewayState,
     sidecar: AttachedSidecar,
     out: SidecarWriter,
-    sent: SentState,
+    sent: SentConfiguration,
     limits: SidecarRateLimits,
     subscribed: BTreeSet<ServiceName>,
+    /// The last view sent of each subscribed service.
+    sent_services: BTreeMap<ServiceName, ServiceView>,
     serves: BTreeSet<ServiceName>,
     registered: bool,
     /// The locality it registered, or the cluster's by default.
@@ -71,9 +76,10 @@ pub(crate) async fn run(
         state,
         sidecar,
         out,
-        sent: SentState::default(),
+        sent: SentConfiguration::default(),
         limits: SidecarRateLimits::new(),
         subscribed: BTreeSet::new(),
+        sent_services: BTreeMap::new(),
         serves: BTreeSet::new(),
         registered: false,
         locality: state.cluster().locality,
@@ -186,8 +192,11 @@ impl SidecarSession<'_> {
             ToGateway::Subscribe(subscribe) => {
                 check_limit("subscriptions", subscribe.services.len(), MAX_SUBSCRIPTIONS)?;
                 self.subscribed = subscribe.services.into_iter().collect();
-                self.sent.retain_services(&self.subscribed, &self.serves);
-                self.send_new_services().await
+                self.forget_unused_services();
+                // The others are sent when they change.
+                let new =
+                    self.subscribed.iter().filter(|name| !self.sent_services.contains_key(name));
+                self.send_services(new.cloned().collect()).await
             }
             ToGateway::WatchInstances(watch) => {
                 check_limit("watched instances", watch.instances.len(), MAX_WATCHED)?;
@@ -260,7 +269,7 @@ impl SidecarSession<'_> {
         let advice = registration::advice(self.state, &request);
         self.serves = request.services.into_iter().map(|served| served.name).collect();
         self.registered = true;
-        self.sent.retain_services(&self.subscribed, &self.serves);
+        self.forget_unused_services();
         // Clients may connect as soon as they learn of the endpoint.
         self.send_access_policies().await?;
         self.send_served_routes().await?;
@@ -281,7 +290,7 @@ impl SidecarSession<'_> {
         if std::mem::replace(&mut self.locality, locality) == self.locality {
             return Ok(());
         }
-        self.send_services().await
+        self.send_services(self.subscribed.clone()).await
     }
 
     /// Records a new SVID even if it never arrives, so that revoking the workload covers it.
@@ -309,9 +318,7 @@ impl SidecarSession<'_> {
         match change {
             StateChange::Catalog => self.send_catalog_changes().await,
             StateChange::Service(name) if self.subscribed.contains(&name) => {
-                self.send_service(&name).await?;
-                self.update_demand();
-                Ok(())
+                self.send_services([name].into()).await
             }
             StateChange::WorkloadGone(workload) => {
                 self.local_instances.handle_gone(workload);
@@ -331,9 +338,50 @@ impl SidecarSession<'_> {
                     false => Ok(()),
                 }
             }
-            StateChange::PeerWorkloadGone(..) => Ok(()),
-            StateChange::Service(_) | StateChange::Demand(_) | StateChange::Descriptions => Ok(()),
+            StateChange::PeerWorkloadGone(..)
+            | StateChange::Service(_)
+            | StateChange::Demand(_)
+            | StateChange::Descriptions => Ok(()),
         }
+    }
+
+    /// Sends those of `names` that changed.
+    async fn send_services(
+        &mut self,
+        names: BTreeSet<ServiceName>,
+    ) -> Result<(), SidecarSessionError> {
+        for name in &names {
+            self.send_service(name).await?;
+        }
+        self.update_demand();
+        Ok(())
+    }
+
+    async fn send_service(&mut self, name: &ServiceName) -> Result<(), SidecarSessionError> {
+        // Routes go first, because the sidecar may connect as soon as it has endpoints.
+        self.send_routes(name).await?;
+        let requester = ViewRequester { locality: &self.locality, workload: self.sidecar.workload };
+        let merged = self.state.service(name, requester);
+        for conflict in &merged.conflicts {
+            tracing::debug!(
+                target: VIEW_LOG_TARGET, service = %name, cluster = %conflict.cluster,
+                reason = conflict.reason.reason(),
+                "offer ignored: {}", conflict.reason
+            );
+        }
+        if self.sent_services.get(name) != Some(&merged.view) {
+            self.sent_services.insert(name.clone(), merged.view.clone());
+            self.out.send(merged.view).await?;
+        }
+        Ok(())
+    }
+
+    /// Forgets what was sent about unsubscribed services, so that it is sent again if they are
+    /// resubscribed.
+    fn forget_unused_services(&mut self) {
+        self.sent_services.retain(|name, _| self.subscribed.contains(name));
+        self.sent
+            .retain_routes(|name| self.subscribed.contains(name) || self.serves.contains(name));
     }
 
     /// Sends everything that a new catalog revision may have changed.
@@ -344,7 +392,7 @@ impl SidecarSession<'_> {
         self.send_access_policies().await?;
         self.send_served_routes().await?;
         self.send_exports().await?;
-        self.send_services().await
+        self.send_services(self.subscribed.clone()).await
     }
 
     /// Re-evaluates everything after missed changes.
@@ -388,7 +436,8 @@ impl SidecarSession<'_> {
     /// Records what this sidecar needs from linked clusters: the services it uses and the instances
     /// it is connected to.
     fn update_demand(&self) {
-        let uses = self.sent.handles().collect();
+        let offers = self.sent_services.values().flat_map(|view| &view.offers);
+        let uses = offers.filter_map(|offer| Some((offer.cluster.id, offer.handle?))).collect();
         let instances = self.remote_instances.iter().copied().collect();
         self.state.set_demand(self.sidecar.workload, uses, instances);
     }

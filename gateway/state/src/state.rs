@@ -12,7 +12,6 @@ mod background;
 mod cluster_views;
 mod connection_limits;
 mod descriptions;
-mod endpoint_subset;
 mod exposed;
 mod forwarding_tables;
 mod gateway_names;

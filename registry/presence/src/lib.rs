@@ -13,24 +13,17 @@
 mod config;
 mod counters;
 mod digest;
-mod event;
 mod interner;
 mod lease;
-mod local_table;
 mod message;
-mod outbox;
 mod presence;
-mod replica;
 mod row;
-mod sibling;
 mod view;
 
 pub use config::PresenceConfig;
 pub use counters::PresenceCounters;
 pub use digest::TableDigest;
-pub use event::PresenceEvent;
 pub use message::{Incarnation, PresenceMessage, PresenceMessageError, RowChange};
-pub use presence::PresenceTracker;
+pub use presence::{PresenceTracker, SiblingPresenceStatus};
 pub use row::{RowError, WorkloadRow, WorkloadService};
-pub use sibling::SiblingPresenceStatus;
-pub use view::WorkloadPresence;
+pub use view::{PresenceEvent, WorkloadPresence};

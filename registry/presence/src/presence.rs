@@ -1,22 +1,32 @@
-//! The presence state machine: inputs, outputs and timers.
+//! Tracks the workloads attached to this gateway: validates their rows, records them in the local
+//! table and the merged view, and expires them.
+//!
+//! The submodules exchange tables with siblings (`replication`) and answer queries (`query`).
 
+mod outbox;
 mod query;
+mod replica;
+mod replication;
+mod sibling;
+#[cfg(test)]
+mod table_tests;
 #[cfg(test)]
 mod tests;
 
+pub use sibling::SiblingPresenceStatus;
+
 use crate::lease::LeaseTable;
-use crate::local_table::LocalTable;
-use crate::outbox::RequestedRows;
-use crate::replica::RowBudget;
-use crate::sibling::PresenceSibling;
 use crate::view::PresenceView;
 use crate::{
-    Incarnation, PresenceConfig, PresenceCounters, PresenceEvent, PresenceMessage,
-    PresenceMessageError, RowError, WorkloadRow,
+    Incarnation, PresenceConfig, PresenceCounters, PresenceEvent, PresenceMessage, RowChange,
+    RowError, TableDigest, WorkloadRow,
 };
-use causeway_model::{Health, NodeId, ServiceName, WorkloadId};
-use std::collections::{BTreeMap, HashMap};
+use causeway_model::{Health, Locality, NodeId, ServiceName, WorkloadId};
+use sibling::PresenceSibling;
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::net::SocketAddr;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// The presence state of one gateway.
@@ -197,82 +207,6 @@ impl PresenceTracker {
         }
     }
 
-    /// Records a new or replacement connection to a sibling. A node's messages are accepted only
-    /// after this call.
-    pub fn handle_peer_up(&mut self, now: Instant, node: NodeId) {
-        self.advance_clock(now);
-        if node != self.node {
-            let peer = self.peers.entry(node).or_insert_with(|| PresenceSibling::new(node));
-            peer.connected(now, &self.own, &self.config);
-        }
-    }
-
-    /// Records a lost connection to a sibling. The sibling stays alive until it times out.
-    pub fn handle_peer_down(&mut self, now: Instant, node: NodeId) {
-        self.advance_clock(now);
-        if let Some(peer) = self.peers.get_mut(&node) {
-            peer.disconnected();
-        }
-    }
-
-    /// Records that a sibling was removed from the cluster. Its messages are rejected, and its rows
-    /// stay for the dead-gateway grace period.
-    pub fn handle_peer_removed(&mut self, now: Instant, node: NodeId) {
-        self.advance_clock(now);
-        if let Some(peer) = self.peers.get_mut(&node) {
-            peer.removed(now, &mut self.view);
-        }
-        self.peers.retain(|_, peer| !peer.is_removable());
-    }
-
-    /// Handles a message from the sibling `from`, as authenticated by the transport. It can affect
-    /// only that sibling's rows.
-    ///
-    /// # Errors
-    /// The message was rejected and counted; nothing else changed.
-    pub fn handle_message(
-        &mut self,
-        now: Instant,
-        from: NodeId,
-        message: PresenceMessage,
-    ) -> Result<(), PresenceMessageError> {
-        self.advance_clock(now);
-        let budget = self.row_budget();
-        let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.is_member()) else {
-            self.counters.rejected_messages += 1;
-            return Err(PresenceMessageError::NotASibling { node: from });
-        };
-        message.check().inspect_err(|_| self.counters.rejected_messages += 1)?;
-        let Some(incarnation) = sender_incarnation(&message) else {
-            if let PresenceMessage::SnapshotRequest { incarnation, have, full } = message {
-                let rows = if full { RequestedRows::All } else { RequestedRows::Missing };
-                peer.handle_request(now, incarnation, have, rows, &self.own, &self.config);
-            }
-            return Ok(());
-        };
-        if peer.handle_incarnation(now, incarnation, &self.config, &mut self.view) {
-            let requested = peer.handle_message(now, message, budget, &self.config, &mut self.view);
-            self.counters.requests += u64::from(requested);
-            self.counters.refused_rows += peer.replica.take_refused();
-            self.counters.bad_rows += peer.replica.take_bad();
-        } else {
-            self.counters.fenced_messages += 1;
-        }
-        Ok(())
-    }
-
-    /// Returns, once, the error for the first invalid row from the sibling's incarnation. Other
-    /// rows are still accepted, so invalid ones would otherwise go unnoticed.
-    pub fn take_bad_row(&mut self, node: NodeId) -> Option<RowError> {
-        self.peers.get_mut(&node)?.replica.take_first_bad()
-    }
-
-    fn row_budget(&self) -> RowBudget {
-        let held: usize = self.peers.values().map(|peer| peer.replica.len()).sum();
-        let remaining = self.config.max_rows.saturating_sub(held);
-        RowBudget { per_gateway: self.config.max_rows_per_gateway, remaining }
-    }
-
     /// Handles expired timers.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.compensate_stall(now);
@@ -336,41 +270,162 @@ impl PresenceTracker {
         peers.chain(self.leases.next_deadline()).chain(self.view.events.next_deadline()).min()
     }
 
-    /// The next message and its destination. Messages are built on demand, so poll only when able
-    /// to send; see [`poll_transmit_to`](Self::poll_transmit_to).
-    pub fn poll_transmit(&mut self) -> Option<(NodeId, PresenceMessage)> {
-        let later = (Bound::Excluded(self.last_polled), Bound::Unbounded);
-        for range in [later, (Bound::Unbounded, Bound::Included(self.last_polled))] {
-            for (&node, peer) in self.peers.range_mut(range) {
-                if let Some(message) = peer.poll(self.now, &self.own, &self.config) {
-                    self.last_polled = node;
-                    return Some((node, message));
-                }
-            }
-        }
-        None
-    }
-
-    /// The next message for one sibling, for callers with per-sibling queues. Skip a sibling whose
-    /// queue is full; it later gets only the latest changes.
-    pub fn poll_transmit_to(&mut self, node: NodeId) -> Option<PresenceMessage> {
-        self.peers.get_mut(&node)?.poll(self.now, &self.own, &self.config)
-    }
-
     /// The next change to the merged view. Workload events precede service events.
     pub fn poll_event(&mut self) -> Option<PresenceEvent> {
         self.view.events.poll()
     }
 }
 
-/// The sender's incarnation; `None` for a request, which names the receiver's.
-fn sender_incarnation(message: &PresenceMessage) -> Option<Incarnation> {
-    match message {
-        PresenceMessage::Hello { incarnation, .. }
-        | PresenceMessage::Deltas { incarnation, .. }
-        | PresenceMessage::Digest { incarnation, .. }
-        | PresenceMessage::Snapshot { incarnation, .. }
-        | PresenceMessage::Heartbeat { incarnation, .. } => Some(*incarnation),
-        PresenceMessage::SnapshotRequest { .. } => None,
+impl WorkloadRow {
+    /// Validates the row.
+    ///
+    /// # Errors
+    /// The first violation found.
+    pub fn check(&self) -> Result<(), RowError> {
+        let workload = self.workload;
+        if self.services.len() > Self::MAX_SERVICES {
+            return Err(RowError::TooManyServices { workload, count: self.services.len() });
+        }
+        if self.overlay.len() > Self::MAX_OVERLAY {
+            return Err(RowError::TooManyAddresses { workload, count: self.overlay.len() });
+        }
+        if self.older_keys.len() > Self::MAX_OLDER_KEYS {
+            return Err(RowError::TooManyKeys { workload, count: self.older_keys.len() });
+        }
+        if let Some(&address) = self.overlay.iter().find(|address| !is_valid_destination(address)) {
+            return Err(RowError::BadAddress { workload, address });
+        }
+        self.check_text("release", &self.release, Self::MAX_RELEASE)?;
+        self.check_text("region", &self.locality.region, Locality::MAX_LEN)?;
+        self.check_text("zone", &self.locality.zone, Locality::MAX_LEN)?;
+        let mut names = BTreeSet::new();
+        if let Some(twice) = self.services.iter().find(|service| !names.insert(&service.name)) {
+            return Err(RowError::DuplicateService { workload, name: twice.name.clone() });
+        }
+        match self.encoded_len() {
+            len if len > Self::MAX_ENCODED => Err(RowError::TooLarge { workload, len }),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_text(&self, what: &'static str, text: &str, max: usize) -> Result<(), RowError> {
+        if text.len() > max || text.chars().any(char::is_control) {
+            return Err(RowError::BadText { what, workload: self.workload, len: text.len(), max });
+        }
+        Ok(())
+    }
+}
+
+fn is_valid_destination(address: &SocketAddr) -> bool {
+    address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast()
+}
+
+/// The rows of locally attached sidecars, and their journal. Each change increments the version.
+/// The journal keeps each row's last change and the most recent removals, so it can update any
+/// replica at version `floor` or later.
+#[derive(Debug)]
+struct LocalTable {
+    incarnation: Incarnation,
+    version: u64,
+    digest: TableDigest,
+    rows: BTreeMap<WorkloadId, Arc<WorkloadRow>>,
+    journal: BTreeMap<u64, RowChange>,
+    tombstones: VecDeque<u64>,
+    max_tombstones: usize,
+    floor: u64,
+}
+
+impl LocalTable {
+    fn new(incarnation: Incarnation, config: &PresenceConfig) -> Self {
+        Self {
+            incarnation,
+            version: 0,
+            digest: TableDigest::default(),
+            rows: BTreeMap::new(),
+            journal: BTreeMap::new(),
+            tombstones: VecDeque::new(),
+            // the newest change must be in the journal, or a delta could not end at the current
+            // version
+            max_tombstones: config.max_tombstones.max(1),
+            floor: 0,
+        }
+    }
+
+    fn version(&self) -> u64 {
+        self.version
+    }
+
+    fn digest(&self) -> TableDigest {
+        self.digest
+    }
+
+    fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    fn get(&self, workload: WorkloadId) -> Option<&Arc<WorkloadRow>> {
+        self.rows.get(&workload)
+    }
+
+    fn rows(&self) -> impl Iterator<Item = &Arc<WorkloadRow>> {
+        self.rows.values()
+    }
+
+    /// Whether the journal reaches back to `version`.
+    fn covers(&self, version: u64) -> bool {
+        version >= self.floor
+    }
+
+    /// Adds or replaces a row. Returns the stored row, or `None` if nothing changed.
+    fn put(&mut self, mut row: WorkloadRow) -> Option<Arc<WorkloadRow>> {
+        let workload = row.workload;
+        if let Some(old) = self.rows.get(&workload) {
+            if old.attached == row.attached
+                && old.has_same_endpoint(&row)
+                && old.has_same_keys(&row)
+            {
+                return None;
+            }
+            self.digest.remove(workload, old.seq);
+            self.journal.remove(&old.seq);
+        }
+        self.version += 1;
+        row.seq = self.version;
+        let row = Arc::new(row);
+        self.digest.add(workload, row.seq);
+        self.journal.insert(row.seq, RowChange::Up(row.clone()));
+        self.rows.insert(workload, row.clone());
+        Some(row)
+    }
+
+    /// Removes a row; returns whether it was there.
+    fn remove(&mut self, workload: WorkloadId) -> bool {
+        let Some(old) = self.rows.remove(&workload) else { return false };
+        self.digest.remove(workload, old.seq);
+        self.journal.remove(&old.seq);
+        self.version += 1;
+        self.journal.insert(self.version, RowChange::Gone { workload, seq: self.version });
+        self.tombstones.push_back(self.version);
+        if self.tombstones.len() > self.max_tombstones
+            && let Some(oldest) = self.tombstones.pop_front()
+        {
+            self.journal.remove(&oldest);
+            self.floor = oldest;
+        }
+        true
+    }
+
+    /// One message's worth of changes after `version`, and the resulting version.
+    fn changes_after(&self, version: u64, max_rows: usize) -> (Vec<RowChange>, u64) {
+        let (mut changes, mut bytes, mut to) = (Vec::new(), 0, version);
+        for (&seq, change) in self.journal.range((Bound::Excluded(version), Bound::Unbounded)) {
+            if changes.len() >= max_rows || bytes >= PresenceMessage::MAX_BYTES {
+                break;
+            }
+            bytes += change.encoded_len();
+            changes.push(change.clone());
+            to = seq;
+        }
+        (changes, to)
     }
 }

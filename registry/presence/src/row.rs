@@ -1,8 +1,7 @@
-//! A workload's row and its validation.
+//! A workload's row, its limits and the errors for exceeding them.
 
 use causeway_model::{Health, Locality, PortSet, ServiceName, SpiffeId, WorkloadId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// A service that a workload is an endpoint of.
@@ -174,44 +173,6 @@ impl WorkloadRow {
     /// Maximum row size in bytes, as computed by [`WorkloadRow::encoded_len`].
     pub const MAX_ENCODED: usize = 16 * 1024;
 
-    /// Validates the row.
-    ///
-    /// # Errors
-    /// The first violation found.
-    pub fn check(&self) -> Result<(), RowError> {
-        let workload = self.workload;
-        if self.services.len() > Self::MAX_SERVICES {
-            return Err(RowError::TooManyServices { workload, count: self.services.len() });
-        }
-        if self.overlay.len() > Self::MAX_OVERLAY {
-            return Err(RowError::TooManyAddresses { workload, count: self.overlay.len() });
-        }
-        if self.older_keys.len() > Self::MAX_OLDER_KEYS {
-            return Err(RowError::TooManyKeys { workload, count: self.older_keys.len() });
-        }
-        if let Some(&address) = self.overlay.iter().find(|address| !is_valid_destination(address)) {
-            return Err(RowError::BadAddress { workload, address });
-        }
-        self.check_text("release", &self.release, Self::MAX_RELEASE)?;
-        self.check_text("region", &self.locality.region, Locality::MAX_LEN)?;
-        self.check_text("zone", &self.locality.zone, Locality::MAX_LEN)?;
-        let mut names = BTreeSet::new();
-        if let Some(twice) = self.services.iter().find(|service| !names.insert(&service.name)) {
-            return Err(RowError::DuplicateService { workload, name: twice.name.clone() });
-        }
-        match self.encoded_len() {
-            len if len > Self::MAX_ENCODED => Err(RowError::TooLarge { workload, len }),
-            _ => Ok(()),
-        }
-    }
-
-    fn check_text(&self, what: &'static str, text: &str, max: usize) -> Result<(), RowError> {
-        if text.len() > max || text.chars().any(char::is_control) {
-            return Err(RowError::BadText { what, workload: self.workload, len: text.len(), max });
-        }
-        Ok(())
-    }
-
     /// An upper bound on the row's encoded size in bytes, with 9 bytes per integer and room for
     /// keys added by SVID renewals. The encoding is defined elsewhere; the store's golden tests
     /// keep the two consistent.
@@ -290,10 +251,6 @@ impl WorkloadRow {
             && self.overlay == other.overlay
             && self.release == other.release
     }
-}
-
-fn is_valid_destination(address: &SocketAddr) -> bool {
-    address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast()
 }
 
 #[cfg(test)]

@@ -1,11 +1,17 @@
-//! The merged view of all gateways' tables, indexed by service.
+//! The merged view of all gateways' tables, indexed by service, and the events that report its
+//! changes.
+
+#[cfg(test)]
+mod event_tests;
+#[cfg(test)]
+mod tests;
 
 use crate::WorkloadRow;
-use crate::event::PendingEvents;
 use crate::interner::NameInterner;
 use causeway_model::{Health, NodeId, ServiceName, SpiffeId, WorkloadId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// The merged state of a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -252,85 +258,126 @@ fn is_healthy(row: &WorkloadRow, name: &ServiceName) -> bool {
     row.service(name).is_some_and(|service| service.health == Health::Healthy)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::PresenceEvent;
-    use crate::row::tests::row;
+/// A change to the merged view. Changes to one workload or service between polls are coalesced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PresenceEvent {
+    /// The workload is new in the view.
+    Up(WorkloadId),
+    /// The workload's row, its gateways or their liveness changed. Certificate changes raise no
+    /// event; query them when needed.
+    Changed(WorkloadId),
+    /// No gateway reports the workload, not even a dead one in its grace period.
+    Gone(WorkloadId),
+    /// An endpoint of the service was added, removed or changed. At most one event per service per
+    /// [`service_interval`](crate::PresenceConfig::service_interval).
+    ServiceChanged(ServiceName),
+}
 
-    fn events(view: &mut PresenceView) -> Vec<PresenceEvent> {
-        std::iter::from_fn(|| view.events.poll()).collect()
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WorkloadEventKind {
+    Up,
+    Changed,
+    Gone,
+}
+
+/// Events not yet polled, relative to the last poll.
+#[derive(Debug, Default)]
+pub(crate) struct PendingEvents {
+    workloads: BTreeMap<WorkloadId, WorkloadEventKind>,
+    services: BTreeSet<ServiceName>,
+    throttle: Option<ServiceEventThrottle>,
+}
+
+/// Rate-limits events per service.
+#[derive(Debug)]
+struct ServiceEventThrottle {
+    interval: Duration,
+    now: Instant,
+    /// Services with an event in the last `interval`, and whether each changed since.
+    emitted: BTreeMap<ServiceName, bool>,
+    /// When each of them may have its next event, in order.
+    deadlines: VecDeque<(Instant, ServiceName)>,
+    /// The number of them that changed since.
+    pending: usize,
+}
+
+impl PendingEvents {
+    pub(crate) fn up(&mut self, workload: WorkloadId) {
+        // it left and returned between polls
+        let kind = if self.workloads.contains_key(&workload) {
+            WorkloadEventKind::Changed
+        } else {
+            WorkloadEventKind::Up
+        };
+        self.workloads.insert(workload, kind);
     }
 
-    fn shared(workload: u64, services: &[&str], attached: bool) -> Arc<WorkloadRow> {
-        Arc::new(WorkloadRow { attached, ..row(workload, services) })
+    pub(crate) fn changed(&mut self, workload: WorkloadId) {
+        self.workloads.entry(workload).or_insert(WorkloadEventKind::Changed);
     }
 
-    fn changed(name: &str) -> PresenceEvent {
-        PresenceEvent::ServiceChanged(name.parse().unwrap())
+    pub(crate) fn gone(&mut self, workload: WorkloadId) {
+        if self.workloads.insert(workload, WorkloadEventKind::Gone) == Some(WorkloadEventKind::Up) {
+            // its `Up` event was never polled
+            self.workloads.remove(&workload);
+        }
     }
 
-    #[test]
-    fn a_workload_on_two_gateways_is_one_endpoint_until_both_drop_it() {
-        let (mut view, w) = (PresenceView::new(NodeId(2)), WorkloadId(1));
-        view.put(NodeId(1), shared(1, &["a.b"], true), true);
-        assert_eq!(events(&mut view), [PresenceEvent::Up(w), changed("a.b")]);
-        view.put(NodeId(2), shared(1, &["a.b"], true), true);
-        assert_eq!(events(&mut view), [PresenceEvent::Changed(w)]);
-        assert_eq!(view.counts(&"a.b".parse().unwrap()), (1, 1));
-        view.remove(NodeId(1), w);
-        assert_eq!(events(&mut view), [PresenceEvent::Changed(w)]);
-        view.remove(NodeId(2), w);
-        assert_eq!(events(&mut view), [PresenceEvent::Gone(w), changed("a.b")]);
-        assert!(view.entries.is_empty() && view.services.is_empty());
+    pub(crate) fn service(&mut self, name: &ServiceName) {
+        if let Some(throttle) = &mut self.throttle
+            && let Some(again) = throttle.emitted.get_mut(name)
+        {
+            throttle.pending += usize::from(!std::mem::replace(again, true));
+        } else if !self.services.contains(name) {
+            self.services.insert(name.clone());
+        }
     }
 
-    #[test]
-    fn gateways_are_ranked_by_live_then_attached_then_local() {
-        let (mut view, w) = (PresenceView::new(NodeId(1)), WorkloadId(1));
-        view.put(NodeId(1), shared(1, &[], false), true);
-        view.put(NodeId(2), shared(1, &[], true), false);
-        view.put(NodeId(3), shared(1, &[], true), true);
-        assert_eq!(view.get(w).unwrap().gateways, [NodeId(3), NodeId(1)]);
-        assert_eq!(view.gateway_of(w), Some(NodeId(1)));
-        assert_eq!(view.other_gateway_of(w), Some(NodeId(3)));
-        view.set_live(NodeId(2), w, true);
-        view.set_live(NodeId(1), w, false);
-        assert_eq!(view.gateway_of(w), Some(NodeId(2)));
-        view.set_live(NodeId(2), w, false);
-        view.set_live(NodeId(3), w, false);
-        assert!(!view.is_known_elsewhere(w) && view.other_gateway_of(w).is_some());
-        let grace = view.get(w).unwrap();
-        assert!(!grace.alive && grace.gateways.is_empty());
-        assert_eq!(view.gateway_of(w), None);
+    /// Limits each service to one event per `interval`.
+    pub(crate) fn throttle(&mut self, interval: Duration, now: Instant) {
+        let (emitted, deadlines) = (BTreeMap::new(), VecDeque::new());
+        self.throttle = (!interval.is_zero()).then_some(ServiceEventThrottle {
+            interval,
+            now,
+            emitted,
+            deadlines,
+            pending: 0,
+        });
     }
 
-    #[test]
-    fn the_loss_of_the_only_other_path_is_reported_although_it_is_idle() {
-        let (mut view, w) = (PresenceView::new(NodeId(1)), WorkloadId(1));
-        view.put(NodeId(1), shared(1, &[], true), true);
-        view.put(NodeId(2), shared(1, &[], true), false);
-        events(&mut view);
-        assert_eq!(view.other_gateway_of(w), Some(NodeId(2)));
-        view.remove(NodeId(2), w);
-        assert_eq!(events(&mut view), [PresenceEvent::Changed(w)]);
-        assert_eq!(view.other_gateway_of(w), None);
+    /// Advances the clock and releases the service events that are due.
+    pub(crate) fn advance(&mut self, now: Instant) {
+        let Some(throttle) = &mut self.throttle else { return };
+        throttle.now = now;
+        while let Some((_, name)) = throttle.deadlines.pop_front_if(|(due, _)| *due <= now) {
+            if throttle.emitted.remove(&name) == Some(true) {
+                throttle.pending -= 1;
+                self.services.insert(name);
+            }
+        }
     }
 
-    #[test]
-    fn only_the_service_whose_endpoint_changed_is_reported() {
-        let mut view = PresenceView::new(NodeId(1));
-        view.put(NodeId(1), shared(1, &["a.b", "c.d"], true), true);
-        events(&mut view);
-        let mut sick = row(1, &["a.b", "c.d", "e.f"]);
-        sick.services[1].health = Health::Unhealthy;
-        view.put(NodeId(1), Arc::new(sick), true);
-        assert_eq!(
-            events(&mut view),
-            [PresenceEvent::Changed(WorkloadId(1)), changed("c.d"), changed("e.f")]
-        );
-        let counts = |name: &str| view.counts(&name.parse().unwrap());
-        assert_eq!((counts("a.b"), counts("c.d"), counts("e.f")), ((1, 1), (0, 1), (1, 1)));
-        assert_eq!(view.endpoints(&"c.d".parse().unwrap()).count(), 1);
+    /// When to call [`Self::advance`].
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        let throttle = self.throttle.as_ref().filter(|throttle| throttle.pending > 0)?;
+        throttle.deadlines.front().map(|(due, _)| *due)
+    }
+
+    pub(crate) fn poll(&mut self) -> Option<PresenceEvent> {
+        match self.workloads.pop_first() {
+            Some((workload, WorkloadEventKind::Up)) => Some(PresenceEvent::Up(workload)),
+            Some((workload, WorkloadEventKind::Changed)) => Some(PresenceEvent::Changed(workload)),
+            Some((workload, WorkloadEventKind::Gone)) => Some(PresenceEvent::Gone(workload)),
+            None => self.poll_service().map(PresenceEvent::ServiceChanged),
+        }
+    }
+
+    fn poll_service(&mut self) -> Option<ServiceName> {
+        let name = self.services.pop_first()?;
+        if let Some(throttle) = &mut self.throttle {
+            throttle.emitted.insert(name.clone(), false);
+            throttle.deadlines.push_back((throttle.now + throttle.interval, name.clone()));
+        }
+        Some(name)
     }
 }

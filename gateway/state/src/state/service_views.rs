@@ -1,7 +1,7 @@
 //! Builds the current view of a service: merged offers for sidecars and operators, and export
-//! summaries and endpoint lists for linked clusters.
+//! summaries and endpoint lists for linked clusters. A view of a large service has a subset of its
+//! endpoints.
 
-use super::endpoint_subset::{EndpointAttributes, subset};
 use super::{GatewayState, LinkedCluster, SoftState, offered_ports};
 use causeway_catalog::{Catalog, ExportRecord, LinkRecord, MergeRule};
 use causeway_federation::{MergedOffers, PeerOffer, SkippedExport, merge_by_link_order};
@@ -9,9 +9,11 @@ use causeway_model::{
     ClusterFacts, ClusterId, ClusterName, Health, Locality, ServiceHandle, ServiceName, WorkloadId,
 };
 use causeway_presence::WorkloadRow;
+use causeway_wire::cid::rendezvous;
 use causeway_wire::link::MAX_LINK_ENDPOINTS;
 use causeway_wire::view::{EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, Offer};
 use causeway_wire::{Cid, CidKeys};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,6 +22,8 @@ use std::time::{Duration, Instant};
 /// How long sidecars may take to reconnect after a gateway restart. The rows of a dead gateway are
 /// kept equally long.
 const SIDECAR_RECONNECT_GRACE: Duration = Duration::from_secs(5);
+/// Minimum slots that a locality leaves to farther ones, if they have that many healthy endpoints.
+const MIN_SPILLOVER_SLOTS: usize = 4;
 
 /// Who a view is for. Determines locality and the endpoint subset.
 #[derive(Clone, Copy, Debug)]
@@ -308,3 +312,69 @@ fn summary(
         localities: localities.into_iter().take(MAX_LOCALITIES).collect(),
     }
 }
+
+/// The properties of an endpoint that affect selection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct EndpointAttributes {
+    /// The endpoint's instance.
+    instance: WorkloadId,
+    /// Whether it accepts new requests.
+    health: Health,
+    /// Distance from the requester. 0 is nearest.
+    distance: u8,
+}
+
+/// Up to `limit` of `all`, nearest first and healthy first within each distance. `seed` identifies
+/// the requester.
+///
+/// Requesters get different subsets of equally near endpoints, which spreads the load, and every
+/// gateway computes the same subset for a requester. Each locality keeps its proportion of
+/// unhealthy endpoints so that the sidecar can estimate its health. A few slots are reserved for
+/// spillover to farther localities.
+fn subset<T: Copy>(mut all: Vec<(EndpointAttributes, T)>, seed: u64, limit: usize) -> Vec<T> {
+    all.sort_by_cached_key(|(attributes, _)| {
+        let draining = attributes.health == Health::Draining;
+        (
+            draining,
+            attributes.distance,
+            attributes.health != Health::Healthy,
+            Reverse(rendezvous(seed, attributes.instance.0)),
+        )
+    });
+    if all.len() <= limit {
+        return all.into_iter().map(|(_, endpoint)| endpoint).collect();
+    }
+    let (open, draining) =
+        all.split_at(all.partition_point(|(attributes, _)| attributes.health != Health::Draining));
+    let mut farther = count_healthy(open);
+    let mut kept: Vec<T> = Vec::with_capacity(limit);
+    for tier in open.chunk_by(|(one, _), (next, _)| one.distance == next.distance) {
+        let (count, left) = (tier.len(), limit - kept.len());
+        let healthy = count_healthy(tier);
+        farther -= healthy;
+        let slots = count.min(left - farther.min(spillover_slots(count, healthy, left)));
+        let unhealthy = (count - healthy) * slots / count;
+        let selected =
+            tier.iter().take(slots - unhealthy).chain(tier.iter().skip(healthy).take(unhealthy));
+        kept.extend(selected.map(|(_, endpoint)| endpoint));
+    }
+    kept.extend(draining.iter().map(|(_, endpoint)| endpoint).take(limit - kept.len()));
+    kept
+}
+
+fn count_healthy<T>(of: &[(EndpointAttributes, T)]) -> usize {
+    of.iter().filter(|(of, _)| of.health == Health::Healthy).count()
+}
+
+/// How many of the `left` slots a locality with `healthy` of `count` endpoints leaves to farther
+/// ones. The less healthy it is, the more it leaves. With no healthy endpoint it keeps one slot, to
+/// show that.
+fn spillover_slots(count: usize, healthy: usize, left: usize) -> usize {
+    if healthy == 0 {
+        return left - usize::from(left > 1);
+    }
+    ((count - healthy) * left / count).max(MIN_SPILLOVER_SLOTS).min(left / 2)
+}
+
+#[cfg(test)]
+mod subset_tests;

@@ -1,6 +1,6 @@
 use super::*;
+use crate::PresenceMessageError;
 use crate::row::tests::row;
-use crate::{RowChange, TableDigest};
 use proptest::prelude::*;
 use std::sync::Arc;
 use std::time::Duration;

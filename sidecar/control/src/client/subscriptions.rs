@@ -1,17 +1,12 @@
-//! Service subscriptions and their cached data.
-//!
-//! Each connected gateway reports its view of a service, and subscribers receive the merged result.
+//! Service subscriptions: merges the views that gateways report and passes them to subscribers.
 //!
 //! A service without subscribers stays cached for a while, so it can be used again even if no
 //! gateway is reachable.
 
-mod merge;
-
 use crate::metrics::ClientMetrics;
-use causeway_model::{Locality, NodeId, ServiceName};
+use causeway_model::{ClusterId, Locality, NodeId, ServiceName};
 use causeway_wire::control::MAX_SUBSCRIPTIONS;
 use causeway_wire::view::{MAX_ENDPOINTS, MAX_IDENTITIES, Offer, ServiceView};
-use merge::ServiceReports;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,6 +18,9 @@ const LOG_TARGET: &str = "causeway_client::control::views";
 const IDLE_RETENTION: Duration = Duration::from_secs(3600);
 /// Maximum number of clusters that offer one service.
 const MAX_OFFERS: usize = 1024;
+/// How long a lost gateway's report overrides a report without healthy endpoints. A restarted
+/// gateway relearns endpoints within seconds.
+const LOST_GATEWAY_GRACE: Duration = Duration::from_secs(5);
 
 type CachedService = Option<Arc<ServiceView>>;
 
@@ -256,6 +254,116 @@ impl ServiceCacheEntries {
     }
 }
 
+#[derive(Clone, Debug)]
+struct ServiceReport {
+    /// The sender, or [`NodeId::ANY`] for cached data.
+    gateway: NodeId,
+    /// The sender's session has ended.
+    lost: bool,
+    view: Arc<ServiceView>,
+}
+
+/// The reports about one service, from each connected gateway and from the last lost one.
+///
+/// The latest report is not always the best: a gateway that has just restarted or lost its links
+/// has less data than the others.
+#[derive(Clone, Debug, Default)]
+struct ServiceReports {
+    /// Oldest first.
+    reports: Vec<ServiceReport>,
+    /// When a report newer than the lost gateway's first arrived.
+    replaced_since: Option<Instant>,
+}
+
+impl ServiceReports {
+    /// Starts with cached data, which the first report replaces.
+    fn from_cache(view: Arc<ServiceView>) -> Self {
+        let report = ServiceReport { gateway: NodeId::ANY, lost: true, view };
+        Self { reports: vec![report], replaced_since: None }
+    }
+
+    /// Records a report from a connected gateway.
+    fn insert(&mut self, gateway: NodeId, view: Arc<ServiceView>, now: Instant) {
+        self.reports.retain(|report| {
+            report.gateway != NodeId::ANY && (report.lost || report.gateway != gateway)
+        });
+        if self.has_lost_report() {
+            self.replaced_since.get_or_insert(now);
+        }
+        self.reports.push(ServiceReport { gateway, lost: false, view });
+    }
+
+    /// Handles the end of a session. Its report is dropped if another gateway has sent one.
+    fn remove_gateway(&mut self, gateway: NodeId) {
+        let others = self.reports.iter().any(|report| !report.lost && report.gateway != gateway);
+        if others {
+            self.reports.retain(|report| report.lost || report.gateway != gateway);
+            return;
+        }
+        if self.reports.iter().any(|report| !report.lost) {
+            // reports from gateways lost earlier are older still
+            self.reports.retain(|report| !report.lost);
+            self.replaced_since = None;
+        }
+        self.reports.iter_mut().for_each(|report| report.lost = true);
+    }
+
+    /// Drops a lost gateway's report after the grace period. Returns whether it did.
+    fn expire(&mut self, now: Instant) -> bool {
+        let due = self
+            .replaced_since
+            .is_some_and(|since| now.saturating_duration_since(since) >= LOST_GATEWAY_GRACE);
+        if due {
+            self.reports.retain(|report| !report.lost);
+            self.replaced_since = None;
+        }
+        due
+    }
+
+    /// Whether [`expire`](Self::expire) has something left to drop.
+    fn has_pending_expiry(&self) -> bool {
+        self.replaced_since.is_some()
+    }
+
+    fn has_lost_report(&self) -> bool {
+        self.reports.iter().any(|report| report.lost)
+    }
+
+    /// The best offer of each cluster, in the order of the longest report. `None` without reports.
+    fn merged(&self) -> Option<Arc<ServiceView>> {
+        let longest = self.reports.iter().max_by_key(|report| report.view.offers.len())?;
+        if self.reports.len() == 1 {
+            return Some(Arc::clone(&longest.view));
+        }
+        let mut offers: Vec<Offer> = Vec::with_capacity(longest.view.offers.len());
+        let others = self.reports.iter().flat_map(|report| &report.view.offers);
+        for offer in longest.view.offers.iter().chain(others) {
+            let cluster = offer.cluster.id;
+            if offers.iter().all(|known| known.cluster.id != cluster) {
+                offers.extend(self.best(cluster).cloned());
+            }
+        }
+        Some(Arc::new(ServiceView { name: longest.view.name.clone(), offers }))
+    }
+
+    /// The best offer of `cluster`; the latest wins ties. A lost gateway's offer is used only if no
+    /// live one has a healthy endpoint.
+    fn best(&self, cluster: ClusterId) -> Option<&Offer> {
+        let best = |lost: bool| {
+            let reports = self.reports.iter().filter(|report| report.lost == lost);
+            let offers = reports.flat_map(|report| &report.view.offers);
+            offers.filter(|offer| offer.cluster.id == cluster).max_by_key(|offer| {
+                (offer.stale_for.is_none(), offer.healthy > 0, offer.endpoints.len())
+            })
+        };
+        let (live, lost) = (best(false), best(true));
+        match (live, lost) {
+            (Some(live), Some(lost)) if live.healthy == 0 && lost.healthy > 0 => Some(lost),
+            (live, lost) => live.or(lost),
+        }
+    }
+}
+
 /// Whether a view is within the protocol limits. The 1 MiB frame limit already bounds memory, but
 /// an oversized view would slow down every endpoint selection.
 fn is_within_limits(view: &ServiceView) -> bool {
@@ -326,5 +434,7 @@ impl Drop for ServiceSubscription {
     }
 }
 
+#[cfg(test)]
+mod merge_tests;
 #[cfg(test)]
 mod tests;

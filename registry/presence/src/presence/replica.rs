@@ -20,16 +20,16 @@ const STAGING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limits on accepting a sibling's rows.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RowBudget {
+pub(super) struct RowBudget {
     /// Maximum number of rows per gateway.
-    pub(crate) per_gateway: usize,
+    pub(super) per_gateway: usize,
     /// Remaining capacity for the rows of all siblings.
-    pub(crate) remaining: usize,
+    pub(super) remaining: usize,
 }
 
 /// What a message reveals about the replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplicaSyncStatus {
+pub(super) enum ReplicaSyncStatus {
     /// No missing changes were detected.
     NoGap,
     /// The replica matches the table.
@@ -41,7 +41,7 @@ pub(crate) enum ReplicaSyncStatus {
 }
 
 #[derive(Debug)]
-pub(crate) struct TableReplica {
+pub(super) struct TableReplica {
     node: NodeId,
     alive: bool,
     incarnation: Option<Incarnation>,
@@ -133,15 +133,15 @@ impl StagedSnapshot {
 }
 
 /// A part of a snapshot.
-pub(crate) struct TableSnapshotPart {
-    pub(crate) version: u64,
-    pub(crate) number: u32,
-    pub(crate) last: bool,
-    pub(crate) rows: Vec<Arc<WorkloadRow>>,
+pub(super) struct TableSnapshotPart {
+    pub(super) version: u64,
+    pub(super) number: u32,
+    pub(super) last: bool,
+    pub(super) rows: Vec<Arc<WorkloadRow>>,
 }
 
 impl TableReplica {
-    pub(crate) fn new(node: NodeId) -> Self {
+    pub(super) fn new(node: NodeId) -> Self {
         Self {
             node,
             alive: false,
@@ -156,30 +156,30 @@ impl TableReplica {
         }
     }
 
-    pub(crate) fn incarnation(&self) -> Option<Incarnation> {
+    pub(super) fn incarnation(&self) -> Option<Incarnation> {
         self.incarnation
     }
 
-    pub(crate) fn version(&self) -> u64 {
+    pub(super) fn version(&self) -> u64 {
         self.version
     }
 
     /// The number of rows, including those of older incarnations.
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.rows.len()
     }
 
     /// Whether a snapshot is being received.
-    pub(crate) fn is_staging(&self, now: Instant) -> bool {
+    pub(super) fn is_staging(&self, now: Instant) -> bool {
         self.staging.as_ref().is_some_and(|staging| now < staging.last_part_at + STAGING_TIMEOUT)
     }
 
-    pub(crate) fn abandon_staging(&mut self) {
+    pub(super) fn abandon_staging(&mut self) {
         self.staging = None;
     }
 
     /// Marks the sibling as alive or dead.
-    pub(crate) fn set_alive(&mut self, alive: bool, view: &mut PresenceView) {
+    pub(super) fn set_alive(&mut self, alive: bool, view: &mut PresenceView) {
         if self.alive != alive {
             self.alive = alive;
             let current = self.rows.iter().filter(|(_, held)| held.orphan_until.is_none());
@@ -188,7 +188,7 @@ impl TableReplica {
     }
 
     /// Switches to a new incarnation. The old one's rows become orphans that expire by `until`.
-    pub(crate) fn fence(
+    pub(super) fn fence(
         &mut self,
         incarnation: Incarnation,
         until: Instant,
@@ -210,7 +210,7 @@ impl TableReplica {
 
     /// Keeps a dead sibling's rows until `until`, except those that a live sibling also reports.
     /// The sibling must resend its table when it returns.
-    pub(crate) fn hold(&mut self, until: Instant, view: &mut PresenceView) {
+    pub(super) fn hold(&mut self, until: Instant, view: &mut PresenceView) {
         if let Some(incarnation) = self.incarnation {
             self.fence(incarnation, until, view);
         }
@@ -228,14 +228,14 @@ impl TableReplica {
     }
 
     /// Makes held rows expire by `until`.
-    pub(crate) fn release(&mut self, until: Instant) {
+    pub(super) fn release(&mut self, until: Instant) {
         let held = self.rows.values_mut().filter_map(|held| held.orphan_until.as_mut());
         held.for_each(|orphan_until| *orphan_until = until.min(*orphan_until));
         self.next_orphan = self.first_orphan();
     }
 
     /// When to call [`Self::drop_orphans`].
-    pub(crate) fn next_orphan(&self) -> Option<Instant> {
+    pub(super) fn next_orphan(&self) -> Option<Instant> {
         self.next_orphan
     }
 
@@ -244,21 +244,21 @@ impl TableReplica {
     }
 
     /// The number of rows dropped over a limit since the last call.
-    pub(crate) fn take_refused(&mut self) -> u64 {
+    pub(super) fn take_refused(&mut self) -> u64 {
         std::mem::take(&mut self.refused)
     }
 
     /// The number of invalid rows since the last call.
-    pub(crate) fn take_bad(&mut self) -> u64 {
+    pub(super) fn take_bad(&mut self) -> u64 {
         std::mem::take(&mut self.bad.count)
     }
 
     /// Returns, once, the error for this incarnation's first invalid row.
-    pub(crate) fn take_first_bad(&mut self) -> Option<RowError> {
+    pub(super) fn take_first_bad(&mut self) -> Option<RowError> {
         self.bad.first.take()
     }
 
-    pub(crate) fn drop_orphan(&mut self, workload: WorkloadId, view: &mut PresenceView) {
+    pub(super) fn drop_orphan(&mut self, workload: WorkloadId, view: &mut PresenceView) {
         if self.rows.get(&workload).is_some_and(|held| held.orphan_until.is_some()) {
             self.rows.remove(&workload);
             view.remove(self.node, workload);
@@ -266,7 +266,7 @@ impl TableReplica {
         }
     }
 
-    pub(crate) fn drop_orphans(&mut self, now: Instant, view: &mut PresenceView) {
+    pub(super) fn drop_orphans(&mut self, now: Instant, view: &mut PresenceView) {
         let due = |held: &ReplicatedRow| held.orphan_until.is_some_and(|until| until <= now);
         for (&workload, _) in self.rows.iter().filter(|(_, held)| due(held)) {
             view.remove(self.node, workload);
@@ -276,14 +276,14 @@ impl TableReplica {
     }
 
     /// Clears everything, including the incarnation.
-    pub(crate) fn clear(&mut self, view: &mut PresenceView) {
+    pub(super) fn clear(&mut self, view: &mut PresenceView) {
         self.rows.keys().for_each(|&workload| view.remove(self.node, workload));
         let bad = BadRows { reported: false, ..std::mem::take(&mut self.bad) };
         *self = Self { refused: self.refused, bad, ..Self::new(self.node) };
     }
 
     /// Compares the replica with the sibling's version and digest.
-    pub(crate) fn compare(&self, version: u64, digest: Option<TableDigest>) -> ReplicaSyncStatus {
+    pub(super) fn compare(&self, version: u64, digest: Option<TableDigest>) -> ReplicaSyncStatus {
         match (version.cmp(&self.version), digest) {
             (std::cmp::Ordering::Greater, _) => ReplicaSyncStatus::Behind,
             (std::cmp::Ordering::Equal, Some(digest)) if digest == self.digest => {
@@ -296,7 +296,7 @@ impl TableReplica {
     }
 
     /// Applies deltas. `changes` must be in version order.
-    pub(crate) fn apply(
+    pub(super) fn apply(
         &mut self,
         from: u64,
         to: u64,
@@ -324,7 +324,7 @@ impl TableReplica {
     }
 
     /// Stages a snapshot part. Rows over the per-gateway limit are counted and dropped.
-    pub(crate) fn stage(
+    pub(super) fn stage(
         &mut self,
         now: Instant,
         part: TableSnapshotPart,

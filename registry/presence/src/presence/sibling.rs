@@ -1,8 +1,8 @@
 //! Per-sibling state: liveness, the replica of its table and its outbox.
 
-use crate::local_table::LocalTable;
-use crate::outbox::{PresenceOutbox, RequestedRows};
-use crate::replica::{ReplicaSyncStatus, RowBudget, TableReplica, TableSnapshotPart};
+use super::LocalTable;
+use super::outbox::{PresenceOutbox, RequestedRows};
+use super::replica::{ReplicaSyncStatus, RowBudget, TableReplica, TableSnapshotPart};
 use crate::view::PresenceView;
 use crate::{Incarnation, PresenceConfig, PresenceMessage};
 use causeway_model::{NodeId, WorkloadId};
@@ -47,7 +47,7 @@ struct SendSchedule {
 }
 
 #[derive(Debug)]
-pub(crate) struct PresenceSibling {
+pub(super) struct PresenceSibling {
     node: NodeId,
     /// False once it is removed from the cluster. Its messages are then rejected, and it is dropped
     /// after the grace period.
@@ -55,7 +55,7 @@ pub(crate) struct PresenceSibling {
     liveness: SiblingLiveness,
     schedule: Option<SendSchedule>,
     outbox: PresenceOutbox,
-    pub(crate) replica: TableReplica,
+    pub(super) replica: TableReplica,
     /// Keeps a dead sibling's rows until this time, because this gateway is the isolated one.
     held_until: Option<Instant>,
     requested: Option<Instant>,
@@ -66,7 +66,7 @@ pub(crate) struct PresenceSibling {
 }
 
 impl PresenceSibling {
-    pub(crate) fn new(node: NodeId) -> Self {
+    pub(super) fn new(node: NodeId) -> Self {
         Self {
             node,
             member: true,
@@ -81,16 +81,16 @@ impl PresenceSibling {
         }
     }
 
-    pub(crate) fn is_member(&self) -> bool {
+    pub(super) fn is_member(&self) -> bool {
         self.member
     }
 
     /// Whether this entry can be dropped.
-    pub(crate) fn is_removable(&self) -> bool {
+    pub(super) fn is_removable(&self) -> bool {
         !self.member && matches!(self.liveness, SiblingLiveness::Unknown)
     }
 
-    pub(crate) fn status(&self) -> SiblingPresenceStatus {
+    pub(super) fn status(&self) -> SiblingPresenceStatus {
         SiblingPresenceStatus {
             node: self.node,
             connected: self.outbox.is_up(),
@@ -102,7 +102,7 @@ impl PresenceSibling {
         }
     }
 
-    pub(crate) fn connected(&mut self, now: Instant, own: &LocalTable, config: &PresenceConfig) {
+    pub(super) fn connected(&mut self, now: Instant, own: &LocalTable, config: &PresenceConfig) {
         self.member = true;
         self.outbox.open(own);
         self.replica.abandon_staging();
@@ -113,12 +113,12 @@ impl PresenceSibling {
         });
     }
 
-    pub(crate) fn disconnected(&mut self) {
+    pub(super) fn disconnected(&mut self) {
         self.outbox.close();
         self.schedule = None;
     }
 
-    pub(crate) fn removed(&mut self, now: Instant, view: &mut PresenceView) {
+    pub(super) fn removed(&mut self, now: Instant, view: &mut PresenceView) {
         self.disconnected();
         self.member = false;
         if let SiblingLiveness::Alive { .. } = self.liveness {
@@ -132,12 +132,12 @@ impl PresenceSibling {
     }
 
     /// Whether it was seen recently.
-    pub(crate) fn is_alive(&self) -> bool {
+    pub(super) fn is_alive(&self) -> bool {
         matches!(self.liveness, SiblingLiveness::Alive { .. })
     }
 
     /// Restarts a dead sibling's grace period, after this gateway stops being isolated.
-    pub(crate) fn begin_grace(&mut self, now: Instant, config: &PresenceConfig) {
+    pub(super) fn begin_grace(&mut self, now: Instant, config: &PresenceConfig) {
         if let SiblingLiveness::Dead { .. } = self.liveness {
             self.held_until = Some(now + config.dead_gateway_grace);
         }
@@ -150,14 +150,14 @@ impl PresenceSibling {
     }
 
     /// Resets the idle time after a local stall, which may have caused it.
-    pub(crate) fn reset_last_seen(&mut self, now: Instant) {
+    pub(super) fn reset_last_seen(&mut self, now: Instant) {
         if let SiblingLiveness::Alive { last_seen } = &mut self.liveness {
             *last_seen = now;
         }
     }
 
     /// Records a message from `incarnation`. Returns false if a newer incarnation fences it.
-    pub(crate) fn handle_incarnation(
+    pub(super) fn handle_incarnation(
         &mut self,
         now: Instant,
         incarnation: Incarnation,
@@ -186,7 +186,7 @@ impl PresenceSibling {
     }
 
     /// Applies a message from the current incarnation. Returns whether rows were requested.
-    pub(crate) fn handle_message(
+    pub(super) fn handle_message(
         &mut self,
         now: Instant,
         message: PresenceMessage,
@@ -250,7 +250,7 @@ impl PresenceSibling {
     }
 
     /// Handles the sibling's request for `rows`. It has version `have` of `incarnation`.
-    pub(crate) fn handle_request(
+    pub(super) fn handle_request(
         &mut self,
         now: Instant,
         incarnation: Incarnation,
@@ -266,7 +266,7 @@ impl PresenceSibling {
         }
     }
 
-    pub(crate) fn poll(
+    pub(super) fn poll(
         &mut self,
         now: Instant,
         own: &LocalTable,
@@ -278,18 +278,18 @@ impl PresenceSibling {
     /// Whether the sibling died more than one lease before `now`. If so, its rows are older than a
     /// local lease that expires now. If both went idle together, this gateway may be the isolated
     /// one.
-    pub(crate) fn died_before_lease(&self, now: Instant, config: &PresenceConfig) -> bool {
+    pub(super) fn died_before_lease(&self, now: Instant, config: &PresenceConfig) -> bool {
         matches!(self.liveness, SiblingLiveness::Dead { since } if since + config.lease < now)
     }
 
     /// Drops an orphaned row for `workload`, which newer information shows to be gone.
-    pub(crate) fn drop_orphan(&mut self, workload: WorkloadId, view: &mut PresenceView) {
+    pub(super) fn drop_orphan(&mut self, workload: WorkloadId, view: &mut PresenceView) {
         self.replica.drop_orphan(workload, view);
     }
 
     /// Starts holding a dead member's rows before its grace period ends. That makes them orphans,
     /// which newer information can drop; otherwise they would be held for the whole isolation.
-    pub(crate) fn hold_rows_early(
+    pub(super) fn hold_rows_early(
         &mut self,
         now: Instant,
         config: &PresenceConfig,
@@ -310,7 +310,7 @@ impl PresenceSibling {
 
     /// Handles timers. `isolated` means that this gateway sees so few siblings that it is the one
     /// cut off.
-    pub(crate) fn handle_timeout(
+    pub(super) fn handle_timeout(
         &mut self,
         now: Instant,
         isolated: bool,
@@ -348,7 +348,7 @@ impl PresenceSibling {
         }
     }
 
-    pub(crate) fn next_timeout(
+    pub(super) fn next_timeout(
         &self,
         now: Instant,
         own: &LocalTable,

@@ -3,14 +3,14 @@
 //! Messages are not queued but built from the current table when polled. A slow sibling therefore
 //! uses no extra memory and gets only the last change to each row.
 
-use crate::local_table::LocalTable;
-use crate::replica::TableReplica;
+use super::LocalTable;
+use super::replica::TableReplica;
 use crate::{PresenceConfig, PresenceMessage, WorkloadRow};
 use std::sync::Arc;
 use std::time::Instant;
 
 #[derive(Debug, Default)]
-pub(crate) struct PresenceOutbox {
+pub(super) struct PresenceOutbox {
     up: bool,
     hello: bool,
     digest: bool,
@@ -29,7 +29,7 @@ pub(crate) struct PresenceOutbox {
 
 /// Which rows a sibling requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RequestedRows {
+pub(super) enum RequestedRows {
     /// The rows after the version that it has.
     Missing,
     /// The whole table, because the digests differ.
@@ -48,33 +48,33 @@ struct OutgoingSnapshot {
 impl PresenceOutbox {
     /// Starts a new connection with a hello, at the current version. The sibling requests what it
     /// is missing.
-    pub(crate) fn open(&mut self, own: &LocalTable) {
+    pub(super) fn open(&mut self, own: &LocalTable) {
         *self = Self { up: true, hello: true, sent: own.version(), ..Self::default() };
     }
 
-    pub(crate) fn close(&mut self) {
+    pub(super) fn close(&mut self) {
         *self = Self::default();
     }
 
-    pub(crate) fn is_up(&self) -> bool {
+    pub(super) fn is_up(&self) -> bool {
         self.up
     }
 
-    pub(crate) fn queue_heartbeat(&mut self) {
+    pub(super) fn queue_heartbeat(&mut self) {
         self.heartbeat = true;
     }
 
-    pub(crate) fn queue_digest(&mut self) {
+    pub(super) fn queue_digest(&mut self) {
         self.digest = true;
     }
 
-    pub(crate) fn queue_request(&mut self, rows: RequestedRows) {
+    pub(super) fn queue_request(&mut self, rows: RequestedRows) {
         self.request = Some(rows == RequestedRows::All || self.request == Some(true));
     }
 
     /// Handles a request for `rows`. `have` is the version of the sibling's replica, or 0 if it has
     /// none of this incarnation.
-    pub(crate) fn handle_request(
+    pub(super) fn handle_request(
         &mut self,
         now: Instant,
         have: u64,
@@ -105,7 +105,7 @@ impl PresenceOutbox {
 
     /// When delayed changes become due. `None` if there are none, or if they are already due and
     /// only need polling.
-    pub(crate) fn next_deadline(&self, now: Instant, own: &LocalTable) -> Option<Instant> {
+    pub(super) fn next_deadline(&self, now: Instant, own: &LocalTable) -> Option<Instant> {
         let waits = self.up
             && self.snapshot.is_none()
             && own.version() > self.sent
@@ -115,7 +115,7 @@ impl PresenceOutbox {
 
     /// The next message. Rows precede digests and heartbeats, so those never refer to unsent
     /// changes.
-    pub(crate) fn poll(
+    pub(super) fn poll(
         &mut self,
         now: Instant,
         own: &LocalTable,

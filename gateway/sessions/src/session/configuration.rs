@@ -1,21 +1,18 @@
-//! Sends updates to a sidecar. Tracks what was sent, so that only changes go out.
+//! Sends a sidecar the cluster's configuration: gateways, trust bundles, keys, access policies,
+//! exports and routes. Tracks what was sent, so that only changes go out.
 
 use super::SidecarSession;
 use crate::registration::too_old_message;
 use crate::stream::SidecarSessionError;
 use causeway_catalog::{Catalog, RouteRecord};
-use causeway_gateway_state::{ViewRequester, min_enforcing_version};
-use causeway_model::{
-    ClusterId, GatewayFacts, Revision, RouteName, ServiceHandle, ServiceName, TrustDomain,
-};
+use causeway_gateway_state::min_enforcing_version;
+use causeway_model::{GatewayFacts, Revision, RouteName, ServiceName, TrustDomain};
 use causeway_wire::control::{
     ACCESS_POLICIES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, ExportedTo, Gateways, Keys,
     ServiceAccess,
 };
-use causeway_wire::view::{CidSecret, ProbeSecret, RouteView, ServiceRoutes, ServiceView};
+use causeway_wire::view::{CidSecret, ProbeSecret, RouteView, ServiceRoutes};
 use std::collections::{BTreeMap, BTreeSet};
-
-const LOG_TARGET: &str = "causeway_gateway::control::tell";
 
 /// The trust domains that each of `services` is exported to.
 fn exported(
@@ -26,15 +23,14 @@ fn exported(
     services.iter().map(|service| (service.clone(), domains(service))).collect()
 }
 
-/// What was last sent to a sidecar.
+/// The configuration last sent to a sidecar.
 #[derive(Default)]
-pub(super) struct SentState {
+pub(super) struct SentConfiguration {
     gateways: Vec<GatewayFacts>,
     trust: SentTrust,
     keys: Option<(Vec<CidSecret>, ProbeSecret)>,
     exported: Option<Vec<(ServiceName, Vec<TrustDomain>)>>,
     access: SentAccess,
-    services: BTreeMap<ServiceName, ServiceView>,
     routes: BTreeMap<ServiceName, Vec<(RouteName, RouteRecord)>>,
 }
 
@@ -72,29 +68,10 @@ impl SentTrust {
     }
 }
 
-impl SentState {
-    /// Forgets services not in `kept`, so that they are sent again if resubscribed. Routes of
-    /// services the sidecar `serves` are retained.
-    pub(super) fn retain_services(
-        &mut self,
-        kept: &BTreeSet<ServiceName>,
-        serves: &BTreeSet<ServiceName>,
-    ) {
-        self.services.retain(|name, _| kept.contains(name));
-        self.routes.retain(|name, _| kept.contains(name) || serves.contains(name));
-    }
-
-    /// Whether the service has been sent.
-    fn has_service(&self, name: &ServiceName) -> bool {
-        self.services.contains_key(name)
-    }
-
-    /// Handles of the sent services that linked clusters offer.
-    pub(super) fn handles(&self) -> impl Iterator<Item = (ClusterId, ServiceHandle)> + '_ {
-        self.services
-            .values()
-            .flat_map(|view| &view.offers)
-            .filter_map(|offer| offer.handle.map(|handle| (offer.cluster.id, handle)))
+impl SentConfiguration {
+    /// Forgets the routes of services that are not `kept`, so that they are sent again if needed.
+    pub(super) fn retain_routes(&mut self, kept: impl Fn(&ServiceName) -> bool) {
+        self.routes.retain(|name, _| kept(name));
     }
 }
 
@@ -191,28 +168,11 @@ impl SidecarSession<'_> {
         Ok(())
     }
 
-    /// Sends every subscribed service that changed.
-    pub(super) async fn send_services(&mut self) -> Result<(), SidecarSessionError> {
-        let names: Vec<ServiceName> = self.subscribed.iter().cloned().collect();
-        for name in names {
-            self.send_service(&name).await?;
-        }
-        self.update_demand();
-        Ok(())
-    }
-
-    /// Sends newly subscribed services. The others are sent when they change.
-    pub(super) async fn send_new_services(&mut self) -> Result<(), SidecarSessionError> {
-        let new = self.subscribed.iter().filter(|name| !self.sent.has_service(name));
-        for name in new.cloned().collect::<Vec<ServiceName>>() {
-            self.send_service(&name).await?;
-        }
-        self.update_demand();
-        Ok(())
-    }
-
     /// Sends the routes of `name` that apply to this workload if they changed.
-    async fn send_routes(&mut self, name: &ServiceName) -> Result<(), SidecarSessionError> {
+    pub(super) async fn send_routes(
+        &mut self,
+        name: &ServiceName,
+    ) -> Result<(), SidecarSessionError> {
         let catalog = self.state.catalog();
         let caller = &self.sidecar.identity;
         let concerns = |(_, record): &(&RouteName, &RouteRecord)| {
@@ -248,28 +208,6 @@ impl SidecarSession<'_> {
                 routes: views,
             })
             .await
-    }
-
-    pub(super) async fn send_service(
-        &mut self,
-        name: &ServiceName,
-    ) -> Result<(), SidecarSessionError> {
-        // Routes go first, because the sidecar may connect as soon as it has endpoints.
-        self.send_routes(name).await?;
-        let requester = ViewRequester { locality: &self.locality, workload: self.sidecar.workload };
-        let merged = self.state.service(name, requester);
-        for conflict in &merged.conflicts {
-            tracing::debug!(
-                target: LOG_TARGET, service = %name, cluster = %conflict.cluster,
-                reason = conflict.reason.reason(),
-                "offer ignored: {}", conflict.reason
-            );
-        }
-        if self.sent.services.get(name) != Some(&merged.view) {
-            self.sent.services.insert(name.clone(), merged.view.clone());
-            self.out.send(merged.view).await?;
-        }
-        Ok(())
     }
 }
 
