@@ -84,10 +84,16 @@ impl OverlayKeys {
 type ServiceExportEntry = (ServiceName, Vec<TrustDomain>);
 
 /// The latest revisions of cluster-wide state, used to ignore lagging gateways.
-#[derive(Default)]
 struct RevisionGates {
     bundles: RevisionGate,
     exports: RevisionGate,
+    /// The cluster's own roots as of the last attempt to save them.
+    saved_roots: Vec<Vec<u8>>,
+}
+
+/// The trusted roots of `cluster`.
+fn roots_of(cluster: &ClusterFacts, bundles: &BundleStore) -> Vec<Vec<u8>> {
+    bundles.get(&cluster.trust_domain).map(|bundle| bundle.roots.clone()).unwrap_or_default()
 }
 
 /// A hash for detecting identical updates.
@@ -120,6 +126,8 @@ pub(super) struct ClientState {
     pub(super) leaving: CancellationToken,
     /// Notified when state that is saved to disk changes.
     pub(super) dirty: Notify,
+    /// Notified when the cluster's own roots change, which must be saved without delay.
+    pub(super) roots_changed: Notify,
     pub(super) metrics: ClientMetrics,
     /// Dry-run denials to report to gateways.
     pub(super) dry_runs: DryRunBuffer,
@@ -157,6 +165,8 @@ impl ClientState {
         cluster_names.insert(&cluster.trust_domain, &cluster.name);
         access.clusters().for_each(|(domain, name)| cluster_names.insert(domain, name));
         let keys = OverlayKeys { cids: attached.cid_keys, probe: attached.probe_key };
+        // bootstrap saved these
+        let saved_roots = roots_of(&cluster, &bundles);
         let shared = Self {
             cluster,
             workload: attached.workload,
@@ -176,6 +186,7 @@ impl ClientState {
             status: watch::Sender::default(),
             leaving: CancellationToken::new(),
             dirty: Notify::new(),
+            roots_changed: Notify::new(),
             metrics,
             dry_runs,
             cluster_names,
@@ -187,7 +198,8 @@ impl ClientState {
             keys: Mutex::new(keys),
             gates: Mutex::new(RevisionGates {
                 bundles: RevisionGate::since(trust_revision),
-                ..RevisionGates::default()
+                exports: RevisionGate::default(),
+                saved_roots,
             }),
             route_updates: Mutex::default(),
             sessions: Mutex::default(),
@@ -358,12 +370,29 @@ impl ClientState {
         if gates.bundles.revision() != before.revision() {
             self.dirty.notify_one();
         }
-        self.svid_status.on_bundles_changed(
-            gates.bundles.revision(),
-            &self.svid.current(),
-            &self.bundles,
-        );
+        self.acknowledge_bundles(&gates);
         true
+    }
+
+    /// Reports the revision of the bundles to the gateways, unless the cluster's own roots must be
+    /// saved first. The report lets a root rotation proceed, after which a sidecar that restarts
+    /// without the new root cannot verify its gateways.
+    fn acknowledge_bundles(&self, gates: &RevisionGates) {
+        let mut revision = gates.bundles.revision();
+        if self.state_dir.is_some() && roots_of(&self.cluster, &self.bundles) != gates.saved_roots {
+            revision = revision.min(self.svid_status.report().borrow().bundles);
+            self.roots_changed.notify_one();
+        }
+        self.svid_status.on_bundles_changed(revision, &self.svid.current(), &self.bundles);
+    }
+
+    /// Acknowledges the cluster's own `roots` after an attempt to save them.
+    pub(super) fn on_save_attempted(&self, roots: Vec<Vec<u8>>) {
+        let mut gates = self.gates();
+        if gates.saved_roots != roots {
+            gates.saved_roots = roots;
+            self.acknowledge_bundles(&gates);
+        }
     }
 
     /// Caches a virtual address received from a gateway.
@@ -414,7 +443,7 @@ impl ClientState {
         let mut gates = self.gates();
         let revision = if trusted_before { gates.bundles.revision() } else { Revision::default() };
         gates.bundles = RevisionGate::since(revision);
-        self.svid_status.on_bundles_changed(revision, &self.svid.current(), &self.bundles);
+        self.acknowledge_bundles(&gates);
         self.svid_status.on_renewed(&self.svid.current(), &self.bundles);
         self.dirty.notify_one();
     }

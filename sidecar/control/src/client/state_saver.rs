@@ -1,8 +1,9 @@
-//! Saves the cached state to disk shortly after it changes.
+//! Saves the cached state to disk shortly after it changes, and new roots immediately.
 
 use super::shared_state::ClientState;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_client::control::keeper";
@@ -12,39 +13,53 @@ const DEBOUNCE: Duration = Duration::from_secs(1);
 /// Minimum time between saves. Services change constantly, and each save rewrites the file and
 /// syncs twice.
 const MIN_SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between warnings while a write is blocked.
+const BLOCKED_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Saves changes until `token` is cancelled, then saves one last time.
 pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
-    if shared.state_dir.is_none() {
-        return token.cancelled().await;
-    }
+    let mut not_before = Instant::now();
     loop {
+        let due = async {
+            shared.dirty.notified().await;
+            sleep_until(not_before.max(Instant::now()) + DEBOUNCE).await;
+        };
         tokio::select! {
             () = token.cancelled() => break,
-            () = shared.dirty.notified() => {}
+            () = shared.roots_changed.notified() => {}
+            () = due => {}
         }
-        if elapsed_or_cancelled(DEBOUNCE, &token).await {
-            save(&shared).await;
-            elapsed_or_cancelled(MIN_SAVE_INTERVAL, &token).await;
-        }
+        save(&shared).await;
+        not_before = Instant::now() + MIN_SAVE_INTERVAL;
     }
     save(&shared).await;
 }
 
-/// Waits for `wait`. Returns `false` if cancelled first.
-async fn elapsed_or_cancelled(wait: Duration, token: &CancellationToken) -> bool {
-    tokio::time::timeout(wait, token.cancelled()).await.is_err()
-}
-
+/// Saves the state, then acknowledges its roots. A failed write is retried, but its roots are
+/// acknowledged too: one full disk must not block a root rotation for the whole cluster.
 async fn save(shared: &ClientState) {
     let Some(state) = shared.state_dir.clone() else { return };
     let known = shared.snapshot();
-    let saved = tokio::task::spawn_blocking(move || state.save_snapshot(&known)).await;
+    let own = known.bundles.iter().find(|bundle| bundle.trust_domain == known.cluster.trust_domain);
+    let roots = own.map(|bundle| bundle.roots.clone()).unwrap_or_default();
+    let mut write = tokio::task::spawn_blocking(move || state.save_snapshot(&known));
+    let saved = loop {
+        match timeout(BLOCKED_WARNING_INTERVAL, &mut write).await {
+            Ok(saved) => break saved,
+            Err(_) => tracing::warn!(
+                target: LOG_TARGET,
+                "a write to the state directory is blocked: root rotations wait until it ends"
+            ),
+        }
+    };
     if let Ok(Err(error)) = saved {
         shared.metrics.save_errors.inc();
+        shared.dirty.notify_one();
         tracing::warn!(
             target: LOG_TARGET, %error, reason = error.reason(),
-            "cannot save the cached state"
+            "cannot save the cached state, retrying: if this sidecar restarts after a root \
+             rotation, it may need a new token"
         );
     }
+    shared.on_save_attempted(roots);
 }

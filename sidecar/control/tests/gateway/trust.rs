@@ -3,7 +3,7 @@
 use super::fake::{FakeGateway, World, unix_now};
 use super::{DEADLINE, Sidecar, config, join, until};
 use causeway_control::BootstrapError;
-use causeway_identity::{ClusterCa, OperatorCa};
+use causeway_identity::{ClusterCa, OperatorCa, TrustBundle};
 use causeway_model::{NodeId, Revision, SpiffeId};
 use causeway_wire::control::{Bundles, RenewNow, ToGateway, TrustReport};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyUsagePurpose};
@@ -99,6 +99,55 @@ async fn trust_is_reported_to_all_gateways_and_renewal_happens_once() {
     assert_eq!((renewals(&world), sidecar.metrics.renewals.get()), (1, 1));
     // The control connections stayed up.
     assert_eq!(sidecar.metrics.reconnects.get(), 0);
+    sidecar.stop().await;
+}
+
+/// The number of the cluster's own roots in the state file, or 0 if it cannot be read.
+fn saved_roots(dir: &Path) -> usize {
+    let Ok(bytes) = std::fs::read(dir.join("state.json")) else { return 0 };
+    let mut file: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
+    let bundle: TrustBundle = serde_json::from_value(file["known"]["bundles"][0].take()).unwrap();
+    bundle.roots.len()
+}
+
+/// Announces a second root and waits until the sidecar acknowledges it.
+async fn announce_root(world: &World) {
+    until("the first report", || !reports(world, 1).is_empty()).await;
+    world.stage();
+    world.tell_trust(None, world.told(6));
+    until("the new root is acknowledged", || {
+        reports(world, 1).iter().any(|report| report.bundles == Revision(6))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_root_is_saved_before_it_is_acknowledged() {
+    let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
+    let gateways = two(&world);
+    let sidecar = start(&world, &gateways, Some(dir.path())).await;
+    assert_eq!(saved_roots(dir.path()), 1);
+    announce_root(&world).await;
+    assert_eq!(saved_roots(dir.path()), 2);
+    sidecar.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_root_that_cannot_be_saved_is_acknowledged_and_saved_later() {
+    let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
+    let gateways = two(&world);
+    let token = world.token(&[gateways[0].addr], &["web.shop"]);
+    let joined = join(config(Some(token), Some(dir.path()))).await.unwrap();
+    // A file cannot replace a directory, whatever the user's privileges.
+    let file = dir.path().join("state.json");
+    std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir(&file).unwrap();
+    let sidecar = Sidecar::start(joined);
+    sidecar.connected(2).await;
+    announce_root(&world).await;
+    assert!(sidecar.metrics.save_errors.get() > 0);
+    std::fs::remove_dir(&file).unwrap();
+    until("the write is retried", || saved_roots(dir.path()) == 2).await;
     sidecar.stop().await;
 }
 
