@@ -9,8 +9,6 @@ mod replica;
 mod replication;
 mod sibling;
 #[cfg(test)]
-mod table_tests;
-#[cfg(test)]
 mod tests;
 
 pub use sibling::SiblingPresenceStatus;

@@ -2,8 +2,6 @@
 //! changes.
 
 #[cfg(test)]
-mod event_tests;
-#[cfg(test)]
 mod tests;
 
 use crate::WorkloadRow;

@@ -377,4 +377,4 @@ fn spillover_slots(count: usize, healthy: usize, left: usize) -> usize {
 }
 
 #[cfg(test)]
-mod subset_tests;
+mod tests;

@@ -1,3 +1,5 @@
+mod local_table;
+
 use super::*;
 use crate::PresenceMessageError;
 use crate::row::tests::row;

@@ -1,3 +1,5 @@
+mod events;
+
 use super::*;
 use crate::row::tests::row;
 

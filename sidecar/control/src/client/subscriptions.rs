@@ -435,6 +435,4 @@ impl Drop for ServiceSubscription {
 }
 
 #[cfg(test)]
-mod merge_tests;
-#[cfg(test)]
 mod tests;

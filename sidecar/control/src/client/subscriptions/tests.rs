@@ -1,3 +1,5 @@
+mod merge;
+
 use super::*;
 use causeway_model::{ClusterFacts, ClusterId, PortSet};
 

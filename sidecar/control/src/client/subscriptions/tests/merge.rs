@@ -1,4 +1,3 @@
-use super::tests::{name, view};
 use super::*;
 
 const A: NodeId = NodeId(1);
