@@ -141,8 +141,12 @@ impl LinkDialer {
             .with_peer(cluster, |peer| peer.sessions.keys().copied().collect())
             .unwrap_or_default();
         let reachable = link.gateways.values().filter(|gateway| is_reachable(gateway));
-        let candidates: Vec<DialCandidate> =
-            reachable.map(|gateway| self.candidate(cluster, gateway.node, &sessions)).collect();
+        let candidate = |&GatewayFacts { node, .. }: &GatewayFacts| DialCandidate {
+            node,
+            connected: sessions.contains(&node),
+            status: self.status((cluster, node, DialMode::Any)),
+        };
+        let candidates: Vec<DialCandidate> = reachable.map(candidate).collect();
         if sessions.len() >= TARGET_CONNECTIONS.min(candidates.len()) {
             self.missing_since.remove(&cluster);
             return now + POLL_INTERVAL;
@@ -176,10 +180,7 @@ impl LinkDialer {
         let dials_first = self.state.node.cluster().id < cluster;
         for node in self.state.transit.relayed_only_gateways(cluster) {
             let gateway = link.gateways.get(&node).filter(|gateway| is_reachable(gateway));
-            let status = self
-                .targets
-                .get(&(cluster, node, DialMode::Direct))
-                .map_or(DialStatus::Idle, |attempts| attempts.status);
+            let status = self.status((cluster, node, DialMode::Direct));
             if let Some(gateway) = gateway
                 && is_direct_dial_due(
                     now,
@@ -193,17 +194,8 @@ impl LinkDialer {
         }
     }
 
-    fn candidate(
-        &self,
-        cluster: ClusterId,
-        node: NodeId,
-        sessions: &BTreeSet<NodeId>,
-    ) -> DialCandidate {
-        let status = self
-            .targets
-            .get(&(cluster, node, DialMode::Any))
-            .map_or(DialStatus::Idle, |attempts| attempts.status);
-        DialCandidate { node, connected: sessions.contains(&node), status }
+    fn status(&self, target: LinkDialTarget) -> DialStatus {
+        self.targets.get(&target).map_or(DialStatus::Idle, |attempts| attempts.status)
     }
 
     fn spawn_dial(&mut self, link: &LinkRecord, gateway: &GatewayFacts, mode: DialMode) {

@@ -119,9 +119,7 @@ pub(crate) async fn run(
     // A new link may not have reached all of the peer's gateways.
     let recently_linked = || {
         let link = state.catalog().link_by_id(peer.cluster.id).map(|link| link.established_at);
-        link.is_some_and(|at| {
-            causeway_runtime::clock::unix_now().saturating_sub(at) < LINK_PROPAGATION_SECS
-        })
+        link.is_some_and(|at| unix_now().saturating_sub(at) < LINK_PROPAGATION_SECS)
     };
     let is_new = end.is_unknown_to_peer() && (others() == Some(true) || recently_linked());
     if end.is_fault() && !is_new {
@@ -190,13 +188,13 @@ async fn session(
         release = hello.version.release, dialled = peer.dialled,
         "link connection up"
     );
-    state.record_remote_addr((Some(peer.cluster.id), peer.node), connection.remote_address());
+    let remote = connection.remote_address();
+    state.record_remote_addr((Some(peer.cluster.id), peer.node), remote);
     let now = Instant::now();
     let outgoing = OutgoingQueue::new(state, peer, now);
     let services = ServiceUpdates::new(state, peer, hello.have, open.holds_imports(), now);
-    let direct = DirectSession::new(state, peer.cluster.id, peer.node, connection.remote_address());
-    let relayed =
-        RelayedSession::new(state, peer.cluster.id, peer.node, connection.remote_address());
+    let direct = DirectSession::new(state, peer.cluster.id, peer.node, remote);
+    let relayed = RelayedSession::new(state, peer.cluster.id, peer.node, remote);
     let announcer =
         direct.as_ref().map(|_| TransitAnnouncer::new(peer.cluster.id, state.transit.watch(), now));
     let incoming = IncomingHandler::new(state, peer, direct);

@@ -4,6 +4,7 @@
 use crate::attestation::{AttestationMethod, CloudAttestation, KubernetesAttestation};
 use crate::join_token::check_csr;
 use crate::rate_limits::SidecarRateLimits;
+use crate::registration::check_service_count;
 use crate::stream::{MeteredReader, SidecarSessionError, SidecarWriter, read_message};
 use causeway_catalog::{Catalog, RevocationRecord};
 use causeway_gateway_state::{GatewayState, RequestError, refusal};
@@ -12,9 +13,7 @@ use causeway_identity::{
 };
 use causeway_model::{RevokedSubject, SpiffeId, WorkloadId};
 use causeway_transport::{Connection, FrameReader};
-use causeway_wire::control::{
-    Attach, Attached, Attest, Evidence, Issued, MAX_SERVED, Renew, ToGateway,
-};
+use causeway_wire::control::{Attach, Attached, Attest, Evidence, Issued, Renew, ToGateway};
 use std::time::{Duration, Instant, SystemTime};
 
 const LOG_TARGET: &str = "causeway_gateway::control::issue";
@@ -75,13 +74,7 @@ async fn send_join_result(
 /// Checks the size limits and the method of an attestation request.
 fn check_evidence(attest: &Attest) -> Result<(), RequestError> {
     let refuse = |reason, message: String| Err(RequestError::new(reason, message));
-    if attest.services.len() > MAX_SERVED {
-        let message = format!(
-            "{} services: a workload may serve at most {MAX_SERVED}",
-            attest.services.len()
-        );
-        return refuse("too-many-services", message);
-    }
+    check_service_count(attest.services.len())?;
     let (length, limit) = (attest.evidence.0.len(), Evidence::MAX_LEN);
     match attest.method.as_str() {
         _ if length > limit => refuse(
@@ -118,19 +111,16 @@ pub(crate) async fn attach(
             reader.meter.delayed();
         }
         match message {
-            ToGateway::Renew(request) => match renew(state, connection, identity, &request).await {
-                Ok(issued) => out.send(issued).await?,
-                Err(error) => out.send(error.into_refusal(request.request)).await?,
-            },
+            ToGateway::Renew(request) => {
+                let issued = renew(state, connection, identity, &request).await;
+                out.reply(request.request, issued).await?;
+            }
             ToGateway::Attach(attach) => {
                 let workload = state
                     .mint_workload(identity)
                     .ok_or_else(|| RequestError::not_ready(state.node.id()));
-                return match workload.and_then(|workload| attach_response(state, workload, &attach))
-                {
-                    Ok(response) => out.send(response).await,
-                    Err(error) => out.send(error.into_refusal(attach.request)).await,
-                };
+                let attached = workload.and_then(|id| attach_response(state, id, &attach));
+                return out.reply(attach.request, attached).await;
             }
             _ => {
                 let message = "a connection without a workload id may only renew and attach";

@@ -29,13 +29,7 @@ pub(crate) async fn register(
     register: &Register,
     source: PortSource,
 ) -> Result<(), RequestError> {
-    if register.services.len() > MAX_SERVED {
-        let message = format!(
-            "{} services: a workload may serve at most {MAX_SERVED}",
-            register.services.len()
-        );
-        return Err(RequestError::new("too-many-services", message));
-    }
+    check_service_count(register.services.len())?;
     let catalog = state.catalog();
     if let Some(served) = register
         .services
@@ -74,6 +68,15 @@ pub(crate) async fn register(
         attached: true,
     };
     Ok(state.attach(row)?)
+}
+
+/// Checks that one workload may serve `count` services.
+pub(crate) fn check_service_count(count: usize) -> Result<(), RequestError> {
+    if count > MAX_SERVED {
+        let message = format!("{count} services: a workload may serve at most {MAX_SERVED}");
+        return Err(RequestError::new("too-many-services", message));
+    }
+    Ok(())
 }
 
 /// Warnings for the operator about an accepted registration.

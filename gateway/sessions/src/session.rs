@@ -164,26 +164,14 @@ impl SidecarSession<'_> {
             ToGateway::Register(request) => self.register(request).await,
             // A sidecar that was disconnected for a long time needs the current keys.
             ToGateway::Attach(attach) => {
-                match issuance::attach_response(self.state, workload, &attach) {
-                    Ok(attached) => self.out.send(attached).await,
-                    Err(error) => self.out.send(error.into_refusal(attach.request)).await,
-                }
+                let attached = issuance::attach_response(self.state, workload, &attach);
+                self.out.reply(attach.request, attached).await
             }
-            ToGateway::Renew(request) => {
-                match issuance::renew(
-                    self.state,
-                    &self.connection,
-                    &self.sidecar.identity,
-                    &request,
-                )
-                .await
-                {
-                    Ok(issued) => {
-                        self.record_renewal(&issued);
-                        self.out.send(issued).await
-                    }
-                    Err(error) => self.out.send(error.into_refusal(request.request)).await,
-                }
+            ToGateway::Renew(renew) => {
+                let identity = &self.sidecar.identity;
+                let issued = issuance::renew(self.state, &self.connection, identity, &renew).await;
+                let issued = issued.inspect(|issued| self.record_renewal(issued));
+                self.out.reply(renew.request, issued).await
             }
             ToGateway::ReportHealth(report) => {
                 self.state.set_health(workload, &report.service, report.health);

@@ -1,6 +1,6 @@
 //! The control stream to a sidecar: timeouts, metering and the errors that end a session.
 
-use causeway_gateway_state::{ConnectionLimitError, SessionMeter};
+use causeway_gateway_state::{ConnectionLimitError, RequestError, SessionMeter};
 use causeway_transport::{Connection, FrameError, FrameReader, FrameWriter};
 use causeway_wire::control::{ToGateway, ToSidecar};
 use std::time::Duration;
@@ -34,6 +34,18 @@ impl SidecarWriter {
             .await
             .map_err(|_| SidecarSessionError::Timeout)?
             .map_err(Into::into)
+    }
+
+    /// Sends the response to `request`, or its refusal.
+    pub(crate) async fn reply(
+        &mut self,
+        request: u32,
+        result: Result<impl Into<ToSidecar>, RequestError>,
+    ) -> Result<(), SidecarSessionError> {
+        match result {
+            Ok(response) => self.send(response).await,
+            Err(error) => self.send(error.into_refusal(request)).await,
+        }
     }
 
     /// Finishes the stream and waits briefly for the data to arrive.

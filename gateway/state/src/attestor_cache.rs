@@ -1,5 +1,6 @@
 //! Caches attestor keys, and the evidence that has already admitted a workload.
 
+use crate::sync::lock;
 use causeway_catalog::Catalog;
 use causeway_identity::{CertificateDer, all_expired};
 use causeway_jwks::{JwksClient, JwksGeneration, JwksSubscription};
@@ -11,7 +12,7 @@ use causeway_model::{
 use futures_util::future::join_all;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::SystemTime;
 
 /// Maximum number of evidence hashes kept.
@@ -260,10 +261,6 @@ impl AttestorCache {
         }
         seen.push_back(hash);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn evidence_hash(evidence: &str) -> [u8; 32] {

@@ -3,6 +3,7 @@
 //! A full, read-only or hung disk is detected before the registry runs into it, and the gateway is
 //! not ready until it recovers.
 
+use crate::sync::lock;
 use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
 use causeway_runtime::files::open_no_follow;
@@ -11,7 +12,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -121,13 +122,9 @@ impl DiskMonitor {
         Self { dirs, status: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, DiskStatus> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The latest probe results.
     pub fn status(&self) -> DiskStatus {
-        self.lock().clone()
+        lock(&self.status).clone()
     }
 
     /// The data directory.
@@ -176,7 +173,7 @@ impl DiskMonitor {
 
     /// Records a probe result. Only the first of consecutive failures is logged.
     fn record(&self, outcome: Result<Duration, String>, now: Instant, readiness: &Readiness) {
-        let mut status = self.lock();
+        let mut status = lock(&self.status);
         match outcome {
             Ok(took) => {
                 if let Some((_, since)) = status.failure.take() {

@@ -1,6 +1,7 @@
 //! The connections that this gateway dialed to the other gateways of its cluster, and requests over
 //! them. The registry uses them as its Raft transport.
 
+use crate::sync::lock;
 use causeway_model::{GatewayFacts, GatewayName, NodeId};
 use causeway_presence::{Incarnation, PresenceMessage};
 use causeway_store::{RaftCallError, RaftCallFuture, RaftTransport};
@@ -9,7 +10,7 @@ use causeway_wire::CloseCode;
 use causeway_wire::peer::{Call, PeerMessage, RegistryMethod, TellName, UpdateFacts};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -40,12 +41,8 @@ struct Inner {
 pub struct ClusterPeers(Arc<Inner>);
 
 impl ClusterPeers {
-    fn connections(&self) -> MutexGuard<'_, BTreeMap<NodeId, SiblingConnection>> {
-        self.0.connections.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn connection(&self, node: NodeId) -> Option<Connection> {
-        self.connections().get(&node).map(|sibling| sibling.connection.clone())
+        lock(&self.0.connections).get(&node).map(|sibling| sibling.connection.clone())
     }
 
     /// Registers a connection to `node`. Returns the signal that marks it as suspect.
@@ -56,7 +53,7 @@ impl ClusterPeers {
         presence: mpsc::Sender<PresenceMessage>,
     ) -> Arc<Notify> {
         let suspect = Arc::<Notify>::default();
-        self.connections().insert(
+        lock(&self.0.connections).insert(
             node,
             SiblingConnection {
                 connection,
@@ -79,14 +76,14 @@ impl ClusterPeers {
     /// becomes suspect. An unknown sibling will soon appear in this replica and is dialed then.
     pub fn handle_accepted(&self, node: NodeId) {
         self.0.redial.notify_one();
-        if let Some(sibling) = self.connections().get(&node) {
+        if let Some(sibling) = lock(&self.0.connections).get(&node) {
             sibling.suspect.notify_one();
         }
     }
 
     /// Removes the connection to `node`, unless a newer one replaced it.
     pub fn remove(&self, node: NodeId, connection: &Connection) {
-        let mut connections = self.connections();
+        let mut connections = lock(&self.0.connections);
         if connections
             .get(&node)
             .is_some_and(|sibling| sibling.connection.stable_id() == connection.stable_id())
@@ -100,7 +97,7 @@ impl ClusterPeers {
     /// Records the incarnation that `node` reported. Closes our connection if it leads to an older
     /// process, so that it is redialed without waiting for a timeout.
     pub fn record_incarnation(&self, node: NodeId, incarnation: Incarnation) {
-        let mut connections = self.connections();
+        let mut connections = lock(&self.0.connections);
         let Some(sibling) = connections.get_mut(&node) else { return };
         if *sibling.incarnation.get_or_insert(incarnation) != incarnation {
             close(&sibling.connection, CloseCode::Superseded, "the gateway restarted");
@@ -109,24 +106,24 @@ impl ClusterPeers {
 
     /// The connected siblings.
     pub fn connected(&self) -> Vec<NodeId> {
-        self.connections().keys().copied().collect()
+        lock(&self.0.connections).keys().copied().collect()
     }
 
     /// Whether the presence queue for `node` has room.
     pub(crate) fn has_capacity(&self, node: NodeId) -> bool {
-        self.connections().get(&node).is_some_and(|sibling| sibling.presence.capacity() > 0)
+        lock(&self.0.connections).get(&node).is_some_and(|sibling| sibling.presence.capacity() > 0)
     }
 
     /// Sends presence to a sibling. Digests repair any loss.
     pub(crate) fn send_presence(&self, node: NodeId, message: &PresenceMessage) {
-        if let Some(sibling) = self.connections().get(&node) {
+        if let Some(sibling) = lock(&self.0.connections).get(&node) {
             let _ = sibling.presence.try_send(message.clone());
         }
     }
 
     /// Sends this gateway's name to each sibling that has not confirmed it on its connection.
     pub async fn publish_name(&self, name: &GatewayName) {
-        let pending: Vec<_> = (self.connections().values())
+        let pending: Vec<_> = (lock(&self.0.connections).values())
             .filter(|sibling| !sibling.has_name.load(Relaxed))
             .map(|sibling| (sibling.connection.clone(), sibling.has_name.clone()))
             .collect();

@@ -51,6 +51,7 @@ use crate::link_health::{LinkMonitor, PairReportBus};
 use crate::node::{LocalNode, NodeError};
 use crate::request_error::REGISTRY_NOT_RECEIVED;
 use crate::sibling_status::SiblingStatuses;
+use crate::sync::lock;
 use crate::token_bucket::DebtBucket;
 use crate::transit_router::TransitRouter;
 use assignments::AssignmentTable;
@@ -73,7 +74,7 @@ use lost_workloads::LostWorkloads;
 use metrics::SessionMetrics;
 use replica_lag::LagTracker;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, broadcast};
 use trust::TrustReports;
@@ -289,7 +290,7 @@ impl GatewayState {
 
     /// Locks the soft state. Never hold the guard across an await.
     pub fn soft(&self) -> MutexGuard<'_, SoftState> {
-        self.soft.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.soft)
     }
 
     /// The local replica's catalog.
@@ -337,7 +338,7 @@ impl GatewayState {
         let rules = import_rules(link);
         LinkedCluster {
             rules: rules.clone(),
-            endpoints: EndpointCache::new(&rules),
+            endpoints: EndpointCache::new(link.peer.id),
             imports: PeerImports::new(rules),
             exporter: Exporter::new(Epoch(self.incarnation.0)),
             sessions: BTreeMap::new(),

@@ -1,25 +1,14 @@
 //! Cached endpoints of the peer services that are in use locally.
 
-use crate::import::ImportRules;
 use crate::offer_validation::check_locality;
 use causeway_model::{ClusterId, ServiceHandle};
 use causeway_wire::cid::CidKind;
 use causeway_wire::link::{Endpoints, MAX_LINK_ENDPOINTS};
 use causeway_wire::view::EndpointView;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
 
 /// Valid endpoint weights.
 const WEIGHTS: std::ops::RangeInclusive<u16> = 1..=1000;
-
-/// The endpoints of a service, as last reported by the peer.
-#[derive(Clone, Debug, PartialEq)]
-pub struct CachedEndpoints {
-    /// One endpoint per instance. The random half of each connection ID is 0.
-    pub endpoints: Vec<EndpointView>,
-    /// When they were received.
-    pub received_at: Instant,
-}
 
 /// The result of handling an endpoints frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,22 +27,15 @@ pub struct EndpointChange {
 #[derive(Debug)]
 pub struct EndpointCache {
     peer: ClusterId,
-    max_endpoints: usize,
     used: BTreeSet<ServiceHandle>,
-    cached: BTreeMap<ServiceHandle, CachedEndpoints>,
-    dropped: u64,
+    /// One endpoint per instance. The random half of each connection ID is 0.
+    cached: BTreeMap<ServiceHandle, Vec<EndpointView>>,
 }
 
 impl EndpointCache {
-    /// An empty cache for the peer in `rules`.
-    pub fn new(rules: &ImportRules) -> Self {
-        Self {
-            peer: rules.peer.id,
-            max_endpoints: rules.max_endpoints.min(MAX_LINK_ENDPOINTS),
-            used: BTreeSet::new(),
-            cached: BTreeMap::new(),
-            dropped: 0,
-        }
+    /// An empty cache for the cluster `peer`.
+    pub fn new(peer: ClusterId) -> Self {
+        Self { peer, used: BTreeSet::new(), cached: BTreeMap::new() }
     }
 
     /// Sets the services in use and drops the endpoints of all others.
@@ -63,46 +45,33 @@ impl EndpointCache {
     }
 
     /// Stores the endpoints that the peer sent, dropping invalid ones and those over the limit.
-    pub fn handle_endpoints(&mut self, now: Instant, frame: Endpoints) -> EndpointChange {
-        if !self.used.contains(&frame.handle) {
-            self.dropped += frame.endpoints.len() as u64;
-            return EndpointChange {
-                unsolicited: true,
-                dropped: frame.endpoints.len(),
-                changed: false,
-            };
-        }
+    pub fn handle_endpoints(&mut self, frame: Endpoints) -> EndpointChange {
         let count = frame.endpoints.len();
+        if !self.used.contains(&frame.handle) {
+            return EndpointChange { unsolicited: true, dropped: count, changed: false };
+        }
         let mut instances = BTreeSet::new();
         let endpoints: Vec<EndpointView> = frame
             .endpoints
             .into_iter()
             .filter(|endpoint| self.is_acceptable(endpoint) && instances.insert(endpoint.instance))
-            .take(self.max_endpoints)
+            .take(MAX_LINK_ENDPOINTS)
             // the client chooses the random half; clearing it makes different gateways' reports
             // equal
             .map(|endpoint| EndpointView { cid: endpoint.cid.with_random(0), ..endpoint })
             .collect();
-        let old = self.cached.get(&frame.handle).map_or(&[][..], |cached| &cached.endpoints);
-        let known = self.cached.contains_key(&frame.handle);
         let change = EndpointChange {
-            changed: !known || old != endpoints,
+            changed: self.cached.get(&frame.handle) != Some(&endpoints),
             dropped: count - endpoints.len(),
             unsolicited: false,
         };
-        self.dropped += change.dropped as u64;
-        self.cached.insert(frame.handle, CachedEndpoints { endpoints, received_at: now });
+        self.cached.insert(frame.handle, endpoints);
         change
     }
 
     /// The endpoints of `handle`; `None` until the peer has sent them.
-    pub fn get(&self, handle: ServiceHandle) -> Option<&CachedEndpoints> {
-        self.cached.get(&handle)
-    }
-
-    /// The total number of dropped endpoints.
-    pub fn dropped(&self) -> u64 {
-        self.dropped
+    pub fn get(&self, handle: ServiceHandle) -> Option<&[EndpointView]> {
+        self.cached.get(&handle).map(Vec::as_slice)
     }
 
     fn is_acceptable(&self, endpoint: &EndpointView) -> bool {
@@ -116,7 +85,7 @@ impl EndpointCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_model::{ClusterFacts, Epoch, Health, Locality, NodeId, WorkloadId};
+    use causeway_model::{Epoch, Health, Locality, NodeId, WorkloadId};
     use causeway_wire::{Cid, CidKey};
 
     fn locality(zone: &str) -> Locality {
@@ -128,12 +97,7 @@ mod tests {
     }
 
     fn cache() -> EndpointCache {
-        let mut cache = EndpointCache::new(&ImportRules::new(ClusterFacts {
-            name: "phx".parse().unwrap(),
-            id: id(2),
-            trust_domain: "phx.mesh".parse().unwrap(),
-            locality: locality("a"),
-        }));
+        let mut cache = EndpointCache::new(id(2));
         cache.set_used([ServiceHandle(1)].into());
         cache
     }
@@ -156,7 +120,7 @@ mod tests {
 
     #[test]
     fn only_valid_endpoints_of_the_peer_are_accepted() {
-        let (mut cache, now) = (cache(), Instant::now());
+        let mut cache = cache();
         let good = endpoint(1, 2, 1, 0);
         let workload = CidKey::new(Epoch(1), [1; 16]).encode(id(2), WorkloadId(9), 1);
         let bad = [
@@ -170,20 +134,19 @@ mod tests {
             EndpointView { locality: locality(&"z".repeat(129)), ..endpoint(8, 2, 1, 1) },
             endpoint(1, 2, 1, 2),
         ];
-        let change = cache.handle_endpoints(now, told([vec![good.clone()], bad.into()].concat()));
+        let change = cache.handle_endpoints(told([vec![good.clone()], bad.into()].concat()));
         assert_eq!(change, EndpointChange { changed: true, dropped: 9, unsolicited: false });
-        assert_eq!(cache.get(ServiceHandle(1)).unwrap().endpoints, [good]);
-        assert_eq!(cache.dropped(), 9);
+        assert_eq!(cache.get(ServiceHandle(1)).unwrap(), [good]);
     }
 
     #[test]
     fn the_cache_is_bounded_and_holds_only_used_services() {
-        let (mut cache, now) = (cache(), Instant::now());
+        let mut cache = cache();
         let many = (0..100).map(|i| endpoint(i, 2, 1, i)).collect();
-        assert_eq!(cache.handle_endpoints(now, told(many)).dropped, 100 - MAX_LINK_ENDPOINTS);
+        assert_eq!(cache.handle_endpoints(told(many)).dropped, 100 - MAX_LINK_ENDPOINTS);
         let unsolicited =
             Endpoints { handle: ServiceHandle(7), endpoints: vec![endpoint(1, 2, 1, 1)] };
-        assert!(cache.handle_endpoints(now, unsolicited).unsolicited);
+        assert!(cache.handle_endpoints(unsolicited).unsolicited);
         assert!(cache.get(ServiceHandle(7)).is_none());
         cache.set_used(BTreeSet::new());
         assert!(cache.get(ServiceHandle(1)).is_none());
@@ -191,10 +154,10 @@ mod tests {
 
     #[test]
     fn a_new_random_part_of_a_cid_is_not_a_change() {
-        let (mut cache, now) = (cache(), Instant::now());
-        assert!(cache.handle_endpoints(now, told(Vec::new())).changed, "none is news, too");
-        assert!(cache.handle_endpoints(now, told(vec![endpoint(1, 2, 1, 1)])).changed);
-        assert!(!cache.handle_endpoints(now, told(vec![endpoint(1, 2, 1, 2)])).changed);
-        assert!(cache.handle_endpoints(now, told(vec![endpoint(1, 2, 2, 3)])).changed);
+        let mut cache = cache();
+        assert!(cache.handle_endpoints(told(Vec::new())).changed, "none is news, too");
+        assert!(cache.handle_endpoints(told(vec![endpoint(1, 2, 1, 1)])).changed);
+        assert!(!cache.handle_endpoints(told(vec![endpoint(1, 2, 1, 2)])).changed);
+        assert!(cache.handle_endpoints(told(vec![endpoint(1, 2, 2, 3)])).changed);
     }
 }

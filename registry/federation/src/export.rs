@@ -84,11 +84,6 @@ impl Exporter {
         (self.epoch, Revision(self.revision))
     }
 
-    /// The export with `handle`. If there is none, the peer may not use the service.
-    pub fn get(&self, handle: ServiceHandle) -> Option<&ExportSummary> {
-        self.exports.get(&handle).map(|entry| &entry.summary)
-    }
-
     /// The number of exported services.
     pub fn len(&self) -> usize {
         self.exports.len()

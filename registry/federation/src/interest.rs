@@ -12,7 +12,7 @@ pub struct InterestOutcome {
 
 /// Sidecars' subscriptions to items in other clusters. Per-list and total limits bound its size.
 #[derive(Debug)]
-pub(crate) struct InterestIndex<K> {
+pub struct InterestIndex<K> {
     max_per_watcher: usize,
     max_total: usize,
     count: usize,
@@ -34,7 +34,7 @@ impl<K: Ord + Copy> InterestIndex<K> {
     }
 
     /// Replaces the subscriptions of `watcher`.
-    pub(crate) fn set(
+    pub fn set(
         &mut self,
         watcher: WorkloadId,
         list: impl IntoIterator<Item = (ClusterId, K)>,
@@ -59,21 +59,22 @@ impl<K: Ord + Copy> InterestIndex<K> {
     }
 
     /// The subscribed keys of `cluster`, in order.
-    pub(crate) fn wanted(&self, cluster: ClusterId) -> impl Iterator<Item = K> + '_ {
+    pub(crate) fn keys(&self, cluster: ClusterId) -> impl Iterator<Item = K> + '_ {
         self.wanted.get(&cluster).into_iter().flat_map(|keys| keys.keys().copied())
     }
 
-    pub(crate) fn is_wanted(&self, cluster: ClusterId, key: K) -> bool {
-        self.wanted.get(&cluster).is_some_and(|keys| keys.contains_key(&key))
+    /// Removes the list of `watcher`.
+    pub fn remove(&mut self, watcher: WorkloadId) {
+        self.set(watcher, []);
     }
 
     /// The clusters whose subscribed keys changed since the last call.
-    pub(crate) fn take_changed(&mut self) -> BTreeSet<ClusterId> {
+    pub fn take_changed(&mut self) -> BTreeSet<ClusterId> {
         std::mem::take(&mut self.changed)
     }
 
     /// Removes `key` of `cluster` from all lists and returns its watchers.
-    pub(crate) fn forget(&mut self, cluster: ClusterId, key: K) -> Vec<WorkloadId> {
+    pub fn handle_gone(&mut self, cluster: ClusterId, key: K) -> Vec<WorkloadId> {
         let watchers: Vec<WorkloadId> = self
             .wanted
             .get(&cluster)
@@ -134,7 +135,7 @@ mod tests {
             for (watcher, list, forget) in steps {
                 let before = lists.clone();
                 if let (true, Some(&(cluster, key))) = (forget, list.first()) {
-                    let told = interest.forget(ClusterId::new(cluster).unwrap(), key);
+                    let told = interest.handle_gone(ClusterId::new(cluster).unwrap(), key);
                     let had: Vec<_> = lists.iter_mut().filter_map(
                         |(w, l)| l.remove(&(cluster, key)).then_some(WorkloadId(*w))
                     ).collect();
@@ -162,7 +163,7 @@ mod tests {
                         ).map(|(_, k)| *k).collect()
                     };
                     let id = ClusterId::new(cluster).unwrap();
-                    prop_assert_eq!(interest.wanted(id).collect::<BTreeSet<u8>>(), of(&lists));
+                    prop_assert_eq!(interest.keys(id).collect::<BTreeSet<u8>>(), of(&lists));
                     if of(&lists) != of(&before) {
                         prop_assert!(changed.contains(&id));
                     }

@@ -26,7 +26,7 @@ mod peer;
 pub mod transit;
 mod watch;
 
-pub use endpoints::{CachedEndpoints, EndpointCache, EndpointChange};
+pub use endpoints::{EndpointCache, EndpointChange};
 pub use export::{
     ExportCursor, ExportOutcome, Exporter, MAX_LOG, SNAPSHOT_INTERVAL, SkippedExport,
 };
@@ -34,7 +34,7 @@ pub use import::{
     DigestAction, ImportChange, ImportError, ImportRules, ImportedOffer, MAX_PEER_NODES,
     SnapshotFetch,
 };
-pub use interest::InterestOutcome;
+pub use interest::{InterestIndex, InterestOutcome};
 pub use merge::{ConflictReason, MergedOffers, OfferConflict, PeerOffer, merge_by_link_order};
 pub use offer_validation::{OfferError, RefusedOffer};
 pub use peer::{DigestOutcome, PeerImports};

@@ -357,7 +357,7 @@ impl PeerImports {
                 let old =
                     old.is_some().then(|| Arc::make_mut(&mut self.merged).remove(handle)).flatten();
                 for gone in old.iter().chain(&new).filter(|_| !self.withheld) {
-                    change.mark_changed(gone.name(), handle);
+                    change.changed.insert(gone.name());
                 }
                 if let Some(new) = new {
                     self.share_offer(&new);

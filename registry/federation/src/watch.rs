@@ -1,9 +1,8 @@
 //! Local sidecars' subscriptions at peers: instance departures and service endpoints.
 
-use crate::interest::{InterestIndex, InterestOutcome};
+use crate::interest::InterestIndex;
 use causeway_model::{ClusterId, ServiceHandle, WorkloadId};
 use causeway_wire::link::{UseServices, WatchPeerInstances};
-use std::collections::BTreeSet;
 
 /// Maximum number of instances one sidecar watches. It is connected to each of them.
 const INSTANCES_PER_SIDECAR: usize = 4096;
@@ -19,85 +18,34 @@ const MAX_USES: usize = 1 << 18;
 const SERVICES_PER_PEER: usize = 4096;
 
 /// The instances of linked clusters that local sidecars are connected to.
-#[derive(Debug)]
-pub struct PeerInstanceWatch(InterestIndex<WorkloadId>);
+pub type PeerInstanceWatch = InterestIndex<WorkloadId>;
 
 impl Default for PeerInstanceWatch {
     fn default() -> Self {
-        Self(InterestIndex::new(INSTANCES_PER_SIDECAR, MAX_WATCHES))
+        Self::new(INSTANCES_PER_SIDECAR, MAX_WATCHES)
     }
 }
 
 impl PeerInstanceWatch {
-    /// Replaces the instances that `watcher` is connected to.
-    pub fn set(
-        &mut self,
-        watcher: WorkloadId,
-        instances: impl IntoIterator<Item = (ClusterId, WorkloadId)>,
-    ) -> InterestOutcome {
-        self.0.set(watcher, instances)
-    }
-
-    /// Removes all watches of `watcher`.
-    pub fn remove(&mut self, watcher: WorkloadId) {
-        self.0.set(watcher, []);
-    }
-
     /// The message for `cluster`: the first 65536 of its watched instances.
     pub fn wanted(&self, cluster: ClusterId) -> WatchPeerInstances {
-        WatchPeerInstances { instances: self.0.wanted(cluster).take(INSTANCES_PER_PEER).collect() }
-    }
-
-    /// The clusters whose watched instances changed since the last call.
-    pub fn take_changed(&mut self) -> BTreeSet<ClusterId> {
-        self.0.take_changed()
-    }
-
-    /// Handles the departure of `instance` and returns the watchers to notify. The watch ends,
-    /// because instances never return. Only `cluster` itself may report this.
-    pub fn handle_gone(&mut self, cluster: ClusterId, instance: WorkloadId) -> Vec<WorkloadId> {
-        self.0.forget(cluster, instance)
+        WatchPeerInstances { instances: self.keys(cluster).take(INSTANCES_PER_PEER).collect() }
     }
 }
 
 /// The services of linked clusters that local sidecars use.
-#[derive(Debug)]
-pub struct UsedServices(InterestIndex<ServiceHandle>);
+pub type UsedServices = InterestIndex<ServiceHandle>;
 
 impl Default for UsedServices {
     fn default() -> Self {
-        Self(InterestIndex::new(SERVICES_PER_SIDECAR, MAX_USES))
+        Self::new(SERVICES_PER_SIDECAR, MAX_USES)
     }
 }
 
 impl UsedServices {
-    /// Replaces the services that `subscriber` uses.
-    pub fn set(
-        &mut self,
-        subscriber: WorkloadId,
-        services: impl IntoIterator<Item = (ClusterId, ServiceHandle)>,
-    ) -> InterestOutcome {
-        self.0.set(subscriber, services)
-    }
-
-    /// Removes all subscriptions of `subscriber`.
-    pub fn remove(&mut self, subscriber: WorkloadId) {
-        self.0.set(subscriber, []);
-    }
-
     /// The message for `cluster`: the first 4096 of its services in use.
     pub fn wanted(&self, cluster: ClusterId) -> UseServices {
-        UseServices { handles: self.0.wanted(cluster).take(SERVICES_PER_PEER).collect() }
-    }
-
-    /// Whether a sidecar uses this service.
-    pub fn is_used(&self, cluster: ClusterId, handle: ServiceHandle) -> bool {
-        self.0.is_wanted(cluster, handle)
-    }
-
-    /// The clusters whose used services changed since the last call.
-    pub fn take_changed(&mut self) -> BTreeSet<ClusterId> {
-        self.0.take_changed()
+        UseServices { handles: self.keys(cluster).take(SERVICES_PER_PEER).collect() }
     }
 }
 
@@ -142,8 +90,8 @@ mod tests {
             );
         }
         assert_eq!(uses.wanted(id(2)).handles.len(), SERVICES_PER_PEER);
-        assert!(uses.is_used(id(2), ServiceHandle(7999)));
+        assert!(uses.keys(id(2)).any(|handle| handle == ServiceHandle(7999)));
         uses.remove(WorkloadId(1));
-        assert!(!uses.is_used(id(2), ServiceHandle(7999)));
+        assert!(!uses.keys(id(2)).any(|handle| handle == ServiceHandle(7999)));
     }
 }

@@ -45,9 +45,10 @@ use crate::access_policies::ServedPolicies;
 use crate::bootstrap::JoinedSidecar;
 use crate::config::ControlConfig;
 use crate::routes::RouteCache;
+use crate::sync::send_if_changed;
 use causeway_identity::{BundleStore, SvidSource};
 use causeway_model::{
-    ClusterFacts, ClusterId, GatewayFacts, Health, Locality, ServiceName, Vip, VipName, WorkloadId,
+    ClusterFacts, ClusterId, Health, Locality, ServiceName, Vip, VipName, WorkloadId,
 };
 use causeway_runtime::Tasks;
 use causeway_transport::{Overlay, OverlayEndpoint};
@@ -127,11 +128,6 @@ impl ControlClient {
     /// The workload id, which is new on every start.
     pub fn workload(&self) -> WorkloadId {
         self.shared.workload
-    }
-
-    /// The last known gateways of the cluster.
-    pub fn gateways(&self) -> watch::Receiver<Arc<Vec<GatewayFacts>>> {
-        self.shared.gateways.subscribe()
     }
 
     /// Subscribes to `service` until its last subscription is dropped.
@@ -236,10 +232,7 @@ impl ControlClient {
 
     /// Reports which served services are reachable without the sidecar, bypassing access policies.
     pub fn report_exposed(&self, services: Vec<ServiceName>) {
-        let now = Exposed { services };
-        self.shared
-            .exposed
-            .send_if_modified(|current| std::mem::replace(current, now.clone()) != now);
+        send_if_changed(&self.shared.exposed, Exposed { services });
     }
 
     /// Marks every service as draining: new requests go elsewhere and requests in flight continue.

@@ -1,9 +1,10 @@
 //! Buffers the denials of dry-run access policies until they are reported to a gateway.
 
+use crate::sync::lock;
 use causeway_model::DryRunRefusal;
 use causeway_policy::DryRunCounter;
 use causeway_wire::control::{DryRunReport, MAX_DRY_RUN_REFUSALS};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 /// Unreported denials of dry-run access policies. Clones share the buffer.
@@ -19,18 +20,14 @@ impl Default for DryRunBuffer {
 }
 
 impl DryRunBuffer {
-    fn tally(&self) -> MutexGuard<'_, DryRunCounter> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Counts `refusal`. It is reported to a gateway within a few seconds.
     pub fn add(&self, refusal: DryRunRefusal) {
-        self.tally().add(Instant::now(), refusal);
+        lock(&self.0).add(Instant::now(), refusal);
     }
 
     /// Removes and returns the pending report, if any. The caller must send it.
     pub fn take(&self) -> Option<DryRunReport> {
-        let mut tally = self.tally();
+        let mut tally = lock(&self.0);
         if tally.is_empty() {
             return None;
         }
@@ -44,7 +41,7 @@ impl DryRunBuffer {
 
     /// Restores a report that could not be sent.
     pub(crate) fn put_back(&self, report: DryRunReport) {
-        let (mut tally, now) = (self.tally(), Instant::now());
+        let (mut tally, now) = (lock(&self.0), Instant::now());
         report.refusals.into_iter().for_each(|refusal| tally.add(now, refusal));
         tally.add_others(report.others);
     }

@@ -25,6 +25,7 @@ mod metrics;
 mod refusal;
 mod routes;
 mod state_dir;
+mod sync;
 mod timestamp;
 mod trust_bundles;
 

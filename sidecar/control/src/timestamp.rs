@@ -1,6 +1,6 @@
-//! Timestamp conversion and formatting for messages.
+//! Timestamp formatting for messages.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The last second of the year 9999, in Unix seconds.
 const MAX_TIMESTAMP: u64 = 253_402_300_799;
@@ -13,14 +13,10 @@ pub(crate) fn format_timestamp(secs: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(secs)).to_string()
 }
 
-/// Converts to whole Unix seconds. Times before 1970 yield 0.
-pub(crate) fn unix_secs(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_runtime::clock::unix_secs;
 
     #[test]
     fn any_timestamp_can_be_formatted() {

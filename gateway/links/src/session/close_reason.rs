@@ -2,36 +2,48 @@
 
 use causeway_transport::FrameError;
 use causeway_wire::CloseCode;
-use std::fmt;
 
 /// Why a connection between linked clusters ended.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum LinkCloseReason {
     /// The peer removed the link.
+    #[error("the peer removed the link")]
     RemovedByPeer,
     /// This cluster removed the link.
+    #[error("this cluster removed the link")]
     RemovedLocally,
     /// The link was recreated with a new key. The next connection uses the new link.
+    #[error("the link was recreated")]
     LinkReplaced,
     /// The connection uses transit, and a direct one is now open.
+    #[error("a direct connection replaced this one through other clusters")]
     DirectAvailable,
     /// This gateway is shutting down.
+    #[error("this gateway is shutting down")]
     Stopping,
     /// The peer finished the stream.
+    #[error("the peer ended the stream")]
     Finished,
     /// The peer's hello did not arrive.
+    #[error("the peer's hello did not arrive in time")]
     HelloTimeout,
     /// The peer is not the expected gateway.
+    #[error("unexpected peer: {0}")]
     WrongPeer(String),
     /// The peer violated the protocol.
+    #[error("protocol violation by the peer: {0}")]
     Violation(String),
     /// Nothing was received for too long.
+    #[error("timed out waiting for a message from the peer")]
     IdleTimeout,
     /// The peer read nothing for too long.
+    #[error("timed out writing to the peer")]
     WriteTimeout,
     /// The stream or the connection failed.
+    #[error("{0}")]
     Lost(FrameError),
     /// This gateway's state lost track of the connection. Reconnecting fixes it.
+    #[error("this gateway lost track of the connection")]
     Inconsistent,
 }
 
@@ -101,28 +113,6 @@ impl LinkCloseReason {
             | Self::Finished => false,
             Self::Lost(error) => error.reason() != CloseCode::GoingAway.reason(),
             _ => true,
-        }
-    }
-}
-
-impl fmt::Display for LinkCloseReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::RemovedByPeer => f.write_str("the peer removed the link"),
-            Self::RemovedLocally => f.write_str("this cluster removed the link"),
-            Self::LinkReplaced => f.write_str("the link was recreated"),
-            Self::DirectAvailable => {
-                f.write_str("a direct connection replaced this one through other clusters")
-            }
-            Self::Stopping => f.write_str("this gateway is shutting down"),
-            Self::Finished => f.write_str("the peer ended the stream"),
-            Self::HelloTimeout => f.write_str("the peer's hello did not arrive in time"),
-            Self::WrongPeer(what) => write!(f, "unexpected peer: {what}"),
-            Self::Violation(what) => write!(f, "protocol violation by the peer: {what}"),
-            Self::IdleTimeout => f.write_str("timed out waiting for a message from the peer"),
-            Self::WriteTimeout => f.write_str("timed out writing to the peer"),
-            Self::Lost(error) => error.fmt(f),
-            Self::Inconsistent => f.write_str("this gateway lost track of the connection"),
         }
     }
 }

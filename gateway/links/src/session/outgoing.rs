@@ -9,7 +9,6 @@ use causeway_gateway_state::{GatewayState, StateChange};
 use causeway_model::{Epoch, GatewayFacts, Revision, WorkloadId};
 use causeway_wire::link::{
     Facts, FactsTaken, HaveExports, LinkMessage, PeerInstancesGone, SendSnapshot, UseServices,
-    WatchPeerInstances,
 };
 use causeway_wire::view::BundleView;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -202,7 +201,7 @@ impl<'h> OutgoingQueue<'h> {
         if !self.watches.take(now) {
             return None;
         }
-        let (_, watches): (_, WatchPeerInstances) = self.state.demand(self.peer.cluster.id);
+        let watches = self.state.watched_instances(self.peer.cluster.id);
         let hash = hash(&watches.instances);
         if self.watches_sent.replace(hash) == Some(hash) {
             return None;

@@ -87,7 +87,7 @@ impl<'h> ServiceUpdates<'h> {
 
     /// Marks all services, after missed changes.
     pub(super) fn resync(&mut self, now: Instant) {
-        self.exports.schedule_full_scan(now);
+        self.exports.full_scan.schedule(now);
         self.endpoints.changed.extend(self.endpoints.used.keys());
         self.endpoints.throttle.schedule(now);
     }
@@ -112,7 +112,7 @@ impl<'h> ServiceUpdates<'h> {
     ) -> Result<Option<LinkMessage>, LinkCloseReason> {
         match message {
             LinkMessage::Exports(exports) => self.handle_exports(now, exports, outgoing)?,
-            LinkMessage::Endpoints(endpoints) => self.handle_endpoints(now, endpoints),
+            LinkMessage::Endpoints(endpoints) => self.handle_endpoints(endpoints),
             LinkMessage::Digest(digest) => self.handle_digest(now, &digest, outgoing),
             LinkMessage::SendSnapshot(_) => self.exports.handle_snapshot_request(),
             LinkMessage::HaveExports(HaveExports { epoch, revision }) => {
@@ -186,10 +186,10 @@ impl<'h> ServiceUpdates<'h> {
         }
     }
 
-    fn handle_endpoints(&self, now: Instant, received: Endpoints) {
+    fn handle_endpoints(&self, received: Endpoints) {
         let handle: ServiceHandle = received.handle;
         let result = self.state.with_peer_mut(self.peer.cluster.id, |linked| {
-            let result = linked.endpoints.handle_endpoints(now, received);
+            let result = linked.endpoints.handle_endpoints(received);
             let mut change = ImportChange::default();
             if let Some(import) = linked.imports.by_handle(handle).filter(|_| result.changed) {
                 change.changed.insert(import.name());
@@ -263,15 +263,10 @@ impl<'h> ExportUpdates<'h> {
         updates
     }
 
-    /// Schedules a scan of all exports.
-    fn schedule_full_scan(&mut self, now: Instant) {
-        self.full_scan.schedule(now);
-    }
-
     /// Marks the offer or endpoints of `name` as possibly changed.
     fn service_changed(&mut self, now: Instant, name: &ServiceName) {
         if self.changed.len() >= MAX_CHANGED {
-            return self.schedule_full_scan(now);
+            return self.full_scan.schedule(now);
         }
         self.changed.insert(name.clone());
         self.partial_scan.schedule(now);
@@ -282,12 +277,12 @@ impl<'h> ExportUpdates<'h> {
         let paused =
             self.state.catalog().link_by_id(self.peer.cluster.id).is_some_and(|link| link.paused);
         if std::mem::replace(&mut self.paused, paused) != paused {
-            self.schedule_full_scan(now);
+            self.full_scan.schedule(now);
         }
         let EventReplay::Deltas(events) = self.state.registry.events_since(self.last_revision)
         else {
             self.last_revision = self.state.catalog().revision();
-            return self.schedule_full_scan(now);
+            return self.full_scan.schedule(now);
         };
         for (revision, event) in events {
             self.last_revision = revision;

@@ -3,7 +3,7 @@
 use super::SidecarSession;
 use crate::stream::SidecarSessionError;
 use causeway_gateway_state::{RequestError, VipOutcome, VipWaiter};
-use causeway_model::{Vip, VipName};
+use causeway_model::VipName;
 use causeway_wire::control::{AskVip, FindVip, MAX_PENDING_VIP_REQUESTS, VipIs};
 use tokio::sync::mpsc;
 
@@ -27,22 +27,23 @@ impl SidecarSession<'_> {
         &mut self,
         AskVip { request, name }: AskVip,
     ) -> Result<(), SidecarSessionError> {
-        match self.state.vip(&name) {
-            Ok(Some(vip)) => self.send_vip(request, Ok((name, vip))).await,
+        let result = match self.state.vip(&name) {
+            Ok(Some(vip)) => Ok(VipIs { request, name, vip }),
             Ok(None) => match self.queue_vip_request(request, name) {
-                Ok(()) => Ok(()),
-                Err(refused) => self.send_vip(request, Err(refused)).await,
+                Ok(()) => return Ok(()),
+                Err(refused) => Err(refused),
             },
-            Err(refused) => self.send_vip(request, Err(refused)).await,
-        }
+            Err(refused) => Err(refused),
+        };
+        self.out.reply(request, result).await
     }
 
     pub(super) async fn find_vip(
         &mut self,
         FindVip { request, vip }: FindVip,
     ) -> Result<(), SidecarSessionError> {
-        let found = self.state.vip_name(vip).map(|name| (name, vip));
-        self.send_vip(request, found).await
+        let found = self.state.vip_name(vip).map(|name| VipIs { request, name, vip });
+        self.out.reply(request, found).await
     }
 
     /// Sends the result of a queued request.
@@ -52,7 +53,7 @@ impl SidecarSession<'_> {
     ) -> Result<(), SidecarSessionError> {
         self.vips.count = self.vips.count.saturating_sub(1);
         let VipOutcome { request, name, vip } = reply;
-        self.send_vip(request, vip.map(|vip| (name, vip))).await
+        self.out.reply(request, vip.map(|vip| VipIs { request, name, vip })).await
     }
 
     fn queue_vip_request(&mut self, request: u32, name: VipName) -> Result<(), RequestError> {
@@ -66,16 +67,5 @@ impl SidecarSession<'_> {
         self.state.allocate_vip(name, VipWaiter { request, reply: self.vips.reply.clone() })?;
         self.vips.count += 1;
         Ok(())
-    }
-
-    async fn send_vip(
-        &mut self,
-        request: u32,
-        found: Result<(VipName, Vip), RequestError>,
-    ) -> Result<(), SidecarSessionError> {
-        match found {
-            Ok((name, vip)) => self.out.send(VipIs { request, name, vip }).await,
-            Err(refused) => self.out.send(refused.into_refusal(request)).await,
-        }
     }
 }

@@ -5,13 +5,14 @@
 //! sidecars are sent the address at which each gateway of their cluster responds.
 
 use super::{GatewayState, StateChange};
+use crate::sync::lock;
 use causeway_catalog::Catalog;
 use causeway_model::{ClusterId, GatewayFacts, HostPort, NodeId};
 use causeway_transport::MAX_ADDRESSES;
 use causeway_transport::gateway::transit_cluster;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -47,10 +48,6 @@ pub(super) struct ObservedAddrs {
     responding: Mutex<LatestAddrs>,
     /// Signaled when `connected` changes.
     changed: watch::Sender<()>,
-}
-
-fn lock(latest: &Mutex<LatestAddrs>) -> MutexGuard<'_, LatestAddrs> {
-    latest.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl GatewayState {

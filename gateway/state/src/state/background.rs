@@ -6,8 +6,8 @@ use super::service_updates::{BATCH_SIZE, publish_catalog_events, run_presence};
 use super::{GatewayState, forwarding_tables, import_rules};
 use crate::sibling_connections::ClusterPeers;
 use causeway_catalog::Catalog;
-use causeway_identity::TrustBundle;
-use causeway_model::{NodeId, Revision, Revocation, TrustDomain};
+use causeway_identity::{IdentityError, TrustBundle};
+use causeway_model::{NodeId, Revision};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -76,15 +76,16 @@ fn install_trust_bundles(state: &GatewayState, catalog: &Catalog) {
         .map(|link| (link.peer.trust_domain.clone(), link.roots.clone(), link.revoked.clone()));
     let bundles: Vec<TrustBundle> = std::iter::once((own.trust_domain, own.roots, own.revoked))
         .chain(linked)
-        .filter_map(|(domain, roots, revoked)| match bundle(&domain, roots, revoked) {
-            Ok(bundle) => Some(bundle),
-            Err(error) => {
+        .filter_map(|(domain, roots, revoked)| {
+            let bundle = TrustBundle::new(domain.clone(), roots);
+            let bundle = bundle.and_then(|bundle| bundle.with_revoked(revoked));
+            let log = |error: &IdentityError| {
                 tracing::error!(
                     target: LOG_TARGET, trust_domain = %domain, %error,
                     "invalid trust bundle in the registry"
-                );
-                None
-            }
+                )
+            };
+            bundle.inspect_err(log).ok()
         })
         .collect();
     // Without its own bundle the gateway would refuse its own cluster.
@@ -139,14 +140,6 @@ fn sync_with_catalog(state: &GatewayState, catalog: &Catalog) {
     soft.members = members;
     drop(soft);
     state.notify_services(changed);
-}
-
-fn bundle(
-    domain: &TrustDomain,
-    roots: Vec<Vec<u8>>,
-    revoked: Vec<Revocation>,
-) -> Result<TrustBundle, causeway_identity::IdentityError> {
-    TrustBundle::new(domain.clone(), roots)?.with_revoked(revoked)
 }
 
 /// Marks the imports of unresponsive links stale and eventually withdraws them. Also tracks replica

@@ -5,24 +5,19 @@
 //! from joining, and prevent a rollback.
 
 use super::GatewayState;
+use crate::sync::lock;
 use causeway_model::{GatewayName, NodeId};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 /// The names that siblings reported.
 #[derive(Default)]
 pub(super) struct SiblingNames(Mutex<BTreeMap<NodeId, GatewayName>>);
 
-impl SiblingNames {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, GatewayName>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl GatewayState {
     /// Records the name that `node` reported, and forgets those of removed gateways.
     pub fn set_gateway_name(&self, node: NodeId, name: GatewayName) {
-        let (catalog, mut names) = (self.catalog(), self.sibling_names.lock());
+        let (catalog, mut names) = (self.catalog(), lock(&self.sibling_names.0));
         names.retain(|node, _| catalog.gateway(*node).is_some());
         names.insert(node, name);
     }
@@ -31,7 +26,7 @@ impl GatewayState {
     pub fn gateway_name(&self, node: NodeId) -> Option<GatewayName> {
         let own = self.node.name().filter(|_| node == self.node.id());
         own.cloned()
-            .or_else(|| self.sibling_names.lock().get(&node).cloned())
+            .or_else(|| lock(&self.sibling_names.0).get(&node).cloned())
             .or_else(|| self.catalog().gateway_name(node).cloned())
     }
 }

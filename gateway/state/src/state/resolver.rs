@@ -4,10 +4,11 @@
 //! are rebuilt if the result changes. If resolution fails, the last result is kept.
 
 use crate::state::GatewayState;
+use crate::sync::lock;
 use causeway_model::{GatewayFacts, HostPort};
 use rustc_hash::FxHashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_gateway::hub::drive::tables";
@@ -67,13 +68,9 @@ impl CachedGatewayName {
 }
 
 impl GatewayNameCache {
-    fn lock(&self) -> MutexGuard<'_, FxHashMap<String, CachedGatewayName>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether no name has been looked up yet.
     pub(super) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        lock(&self.0).is_empty()
     }
 
     /// The cached socket addresses for `addrs`, in order.
@@ -96,7 +93,7 @@ impl GatewayNameCache {
         addr: &HostPort,
         reachability: GatewayReachability,
     ) -> Vec<SocketAddr> {
-        let mut names = self.lock();
+        let mut names = lock(&self.0);
         if names.len() >= MAX_NAMES && !names.contains_key(&addr.to_string()) {
             return Vec::new();
         }
@@ -116,7 +113,7 @@ impl GatewayNameCache {
             answer = resolve(&addr) => answer,
             () = stop.cancelled() => return,
         };
-        let mut names = self.lock();
+        let mut names = lock(&self.0);
         let cached = names.entry(addr.to_string()).or_default();
         let failed_before = std::mem::replace(&mut cached.failed, answer.is_err());
         match answer {

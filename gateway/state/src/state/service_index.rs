@@ -6,6 +6,7 @@
 mod recent;
 
 use super::GatewayState;
+use crate::sync::lock;
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
 use causeway_federation::PeerImports;
 use causeway_model::{NodeId, Revision, ServiceName};
@@ -16,7 +17,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::fmt;
 use std::ops::Bound;
 use std::str::FromStr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Instant;
 
 /// Capacity of the change log. When a link goes stale all its services change, up to 10,000 by
@@ -58,15 +59,11 @@ impl ServiceChangeLog {
 impl ServiceIndex {
     /// Logs that the offers or endpoints of `names` changed, for watches of the admin API.
     pub(super) fn record(&self, names: &[ServiceName]) {
-        let (now, mut changes) = (Instant::now(), self.lock());
+        let (now, mut changes) = (Instant::now(), lock(&self.0));
         for name in names {
             changes.recent.record(now, name);
             changes.record(name.clone());
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ServiceChangeLog> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -185,7 +182,7 @@ impl GatewayState {
     /// A cursor at the current position.
     pub fn watch_cursor(&self) -> WatchCursor {
         // Read first, so that a concurrent change is repeated rather than missed.
-        let changes = self.index.lock().latest();
+        let changes = lock(&self.index.0).latest();
         WatchCursor {
             revision: self.registry.revision(),
             node: self.node.id(),
@@ -201,7 +198,7 @@ impl GatewayState {
             return ChangedServices::Unknown;
         }
         let changed = {
-            let log = self.index.lock();
+            let log = lock(&self.index.0);
             let changed =
                 log.since(watch_cursor.changes).map(|names| names.cloned().collect::<Vec<_>>());
             watch_cursor.changes = log.latest();
@@ -223,7 +220,7 @@ impl GatewayState {
 
     /// Whether this process has run for a day without seeing the endpoints of `name` change.
     pub fn is_unchanged_for_a_day(&self, name: &ServiceName) -> bool {
-        self.uptime() >= RETENTION && !self.index.lock().recent.contains(Instant::now(), name)
+        self.uptime() >= RETENTION && !lock(&self.index.0).recent.contains(Instant::now(), name)
     }
 }
 

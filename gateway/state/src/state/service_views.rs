@@ -225,19 +225,10 @@ fn peer_offer(
     let peer = soft.peers.get(&link.peer.id)?;
     let import = peer.imports.by_name(name)?;
     let stale = peer.imports.stale_for(Instant::now());
-    let selected = peer.endpoints.get(import.handle());
-    let summary = import.summary();
+    let endpoints = peer.endpoints.get(import.handle()).unwrap_or_default();
     let offer = Offer {
         cluster: link.peer.clone(),
-        handle: Some(summary.handle),
-        ports: summary.ports,
-        identities: summary.identities,
-        healthy: summary.healthy,
-        total: summary.total,
-        stale_for: stale.map(|age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX)),
-        endpoints: selected
-            .map(|held| select_endpoints(&held.endpoints, requester))
-            .unwrap_or_default(),
+        ..import.offer(stale, &select_endpoints(endpoints, requester))
     };
     let may_merge = match &link.merge_namespaces {
         MergeRule::All => true,

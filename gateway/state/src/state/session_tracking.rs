@@ -74,10 +74,9 @@ impl GatewayState {
         self.notify_demand(changed);
     }
 
-    /// The services and instances that this gateway's sidecars need from `cluster`.
-    pub fn demand(&self, cluster: ClusterId) -> (UseServices, WatchPeerInstances) {
-        let soft = self.soft();
-        (soft.uses.wanted(cluster), soft.instances.wanted(cluster))
+    /// The instances of `cluster` that this gateway's sidecars are connected to.
+    pub fn watched_instances(&self, cluster: ClusterId) -> WatchPeerInstances {
+        self.soft().instances.wanted(cluster)
     }
 
     /// Whether a workload of this cluster is alive or may still reattach.

@@ -6,10 +6,11 @@
 
 use super::GatewayState;
 use crate::request_error::RequestError;
+use crate::sync::lock;
 use causeway_catalog::{AllocateVips, Catalog, CommandOutcome, CommandRefusal, MAX_VIP_BATCH};
 use causeway_model::{Revision, Vip, VipName};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
@@ -59,12 +60,8 @@ struct QueuedVipRequests {
 }
 
 impl VipQueue {
-    fn lock(&self) -> MutexGuard<'_, QueuedVipRequests> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn add(&self, name: VipName, waiter: VipWaiter) -> Result<(), RequestError> {
-        let mut waiting = self.lock();
+        let mut waiting = lock(&self.waiting);
         if waiting.count >= MAX_WAITING {
             let message = format!(
                 "{MAX_WAITING} virtual address requests are waiting for the registry: try again \
@@ -81,7 +78,7 @@ impl VipQueue {
 
     /// Takes all pending requests whose session is still open.
     fn take(&self) -> VipWaitersByName {
-        let mut requests = std::mem::take(&mut *self.lock()).by_name;
+        let mut requests = std::mem::take(&mut *lock(&self.waiting)).by_name;
         requests.retain(|_, waiters| {
             waiters.retain(|waiter| !waiter.reply.is_closed());
             !waiters.is_empty()

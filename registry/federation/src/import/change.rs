@@ -12,8 +12,6 @@ const MAX_REPORTED: usize = 1024;
 pub struct ImportChange {
     /// Services whose offer was added, changed or removed in [`PeerImports`](crate::PeerImports).
     pub changed: BTreeSet<ServiceName>,
-    /// The handles of these offers.
-    pub handles: BTreeSet<ServiceHandle>,
     /// The first 1024 refused offers.
     pub refused: Vec<RefusedOffer>,
     /// The number of refused offers.
@@ -25,11 +23,6 @@ pub struct ImportChange {
 }
 
 impl ImportChange {
-    pub(crate) fn mark_changed(&mut self, name: ServiceName, handle: ServiceHandle) {
-        self.changed.insert(name);
-        self.handles.insert(handle);
-    }
-
     /// Adds refused and over-cap offers.
     pub(crate) fn add_refusals(&mut self, refusals: OfferRefusals) {
         self.refused_count += refusals.count;

@@ -1,7 +1,7 @@
 //! Read access to an accepted offer.
 
 use crate::packed_offer::PackedOffer;
-use causeway_model::{ClusterFacts, Locality, PortSet, ServiceHandle, ServiceName, SpiffeId};
+use causeway_model::{ClusterFacts, Locality, ServiceHandle, ServiceName};
 use causeway_wire::view::{EndpointView, ExportSummary, MAX_ENDPOINTS, Offer};
 use std::time::Duration;
 
@@ -30,11 +30,6 @@ impl<'a> ImportedOffer<'a> {
         self.packed.service()
     }
 
-    /// The part of the name after the dot.
-    pub fn namespace(&self) -> &'a str {
-        self.packed.namespace()
-    }
-
     /// Its handle.
     pub fn handle(&self) -> ServiceHandle {
         *self.packed.handle()
@@ -48,16 +43,6 @@ impl<'a> ImportedOffer<'a> {
     /// The total number of endpoints.
     pub fn total(&self) -> u32 {
         self.packed.counts().1
-    }
-
-    /// Its ports.
-    pub fn ports(&self) -> PortSet {
-        self.summary().ports
-    }
-
-    /// The identities that may serve it.
-    pub fn identities(&self) -> Vec<SpiffeId> {
-        self.summary().identities
     }
 
     /// The number of endpoints per locality.

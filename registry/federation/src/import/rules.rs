@@ -1,7 +1,7 @@
 //! Limits on what is imported from a peer.
 
 use causeway_model::{ClusterFacts, StalePolicy};
-use causeway_wire::link::{DEFAULT_MAX_IMPORTS, MAX_LINK_ENDPOINTS};
+use causeway_wire::link::DEFAULT_MAX_IMPORTS;
 use std::time::Duration;
 
 /// Maximum number of gateways per peer whose exports are stored.
@@ -17,8 +17,6 @@ pub struct ImportRules {
     pub max_imports: usize,
     /// Maximum packed size of the offers per peer gateway, in bytes.
     pub max_bytes: usize,
-    /// Maximum number of endpoints per service.
-    pub max_endpoints: usize,
     /// How to treat the imports while the peer is unresponsive.
     pub stale: StalePolicy,
     /// How long the imports of an unresponsive peer are kept.
@@ -33,7 +31,6 @@ impl ImportRules {
             peer,
             max_imports: DEFAULT_MAX_IMPORTS,
             max_bytes: 32 << 20,
-            max_endpoints: MAX_LINK_ENDPOINTS,
             stale: StalePolicy::ServeLast,
             withdraw_after: Duration::from_secs(24 * 3600),
         }

@@ -117,10 +117,7 @@ impl PeerImports {
             let differs = |offer: &&Arc<PackedOffer>| {
                 those.get(*offer.handle()).is_none_or(|other| !offer.is_same(other))
             };
-            these
-                .iter()
-                .filter(differs)
-                .for_each(|offer| change.mark_changed(offer.name(), *offer.handle()));
+            change.changed.extend(these.iter().filter(differs).map(|offer| offer.name()));
         }
     }
 }

@@ -45,8 +45,6 @@ impl PeerImports {
     }
 
     fn mark_all_changed(&self, change: &mut ImportChange) {
-        for import in self.retained(None) {
-            change.mark_changed(import.name(), import.handle());
-        }
+        change.changed.extend(self.retained(None).map(|import| import.name()));
     }
 }

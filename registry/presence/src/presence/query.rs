@@ -1,7 +1,7 @@
 //! Queries on the merged view and the siblings.
 
 use super::PresenceTracker;
-use crate::{Incarnation, PresenceCounters, SiblingPresenceStatus, WorkloadPresence, WorkloadRow};
+use crate::{PresenceCounters, SiblingPresenceStatus, WorkloadPresence, WorkloadRow};
 use causeway_model::{NodeId, ServiceName, WorkloadId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,11 +10,6 @@ impl PresenceTracker {
     /// This gateway.
     pub fn node(&self) -> NodeId {
         self.node
-    }
-
-    /// This gateway's incarnation.
-    pub fn incarnation(&self) -> Incarnation {
-        self.own.incarnation
     }
 
     /// The merged state of a workload; `None` once it is gone.

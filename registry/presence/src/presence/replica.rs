@@ -268,10 +268,9 @@ impl TableReplica {
 
     pub(super) fn drop_orphans(&mut self, now: Instant, view: &mut PresenceView) {
         let due = |held: &ReplicatedRow| held.orphan_until.is_some_and(|until| until <= now);
-        for (&workload, _) in self.rows.iter().filter(|(_, held)| due(held)) {
+        for (workload, _) in self.rows.extract_if(.., |_, held| due(held)) {
             view.remove(self.node, workload);
         }
-        self.rows.retain(|_, held| !due(held));
         self.next_orphan = self.first_orphan();
     }
 

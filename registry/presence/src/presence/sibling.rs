@@ -94,7 +94,7 @@ impl PresenceSibling {
         SiblingPresenceStatus {
             node: self.node,
             connected: self.outbox.is_up(),
-            alive: matches!(self.liveness, SiblingLiveness::Alive { .. }),
+            alive: self.is_alive(),
             incarnation: self.replica.incarnation(),
             version: self.replica.version(),
             rows: self.replica.len(),
@@ -121,7 +121,7 @@ impl PresenceSibling {
     pub(super) fn removed(&mut self, now: Instant, view: &mut PresenceView) {
         self.disconnected();
         self.member = false;
-        if let SiblingLiveness::Alive { .. } = self.liveness {
+        if self.is_alive() {
             self.mark_dead(now, view);
         }
     }

@@ -1,7 +1,6 @@
 mod local_table;
 
 use super::*;
-use crate::PresenceMessageError;
 use crate::row::tests::row;
 use proptest::prelude::*;
 use std::sync::Arc;

@@ -8,12 +8,12 @@ use crate::control_stream::{ControlStream, ControlStreamError};
 use crate::credential::{EvidenceSource, JoinCredential};
 use crate::error::{AttemptError, BootstrapError};
 use crate::refusal::{is_fatal_close, is_transient};
-use crate::timestamp::unix_secs;
 use crate::trust_bundles::merge_revocations;
 use causeway_identity::{
     BundleStore, IdentityError, KeyPair, MAX_CLOCK_SKEW, ServerRule, SvidSource, TrustBundle,
 };
 use causeway_model::{ClusterFacts, HostPort, NodeId, ServiceName, WorkloadId};
+use causeway_runtime::clock::unix_secs;
 use causeway_transport::is_revoked_close;
 use causeway_transport::{
     BootstrapEndpoint, FrameError, TransportSettings, close, close_reason_text, exporter,
@@ -216,14 +216,10 @@ impl Enroller {
                 stream.request("join", build).await
             }
         };
-        match response {
-            Ok(ToSidecar::Issued(issued)) => Ok((stream.welcome.cluster, issued)),
-            Ok(_) => Err(classify_error(
-                ControlStreamError::Protocol("unexpected response to join"),
-                "join",
-                dialed,
-            )),
-            Err(error) => Err(classify_error(error, "join", dialed)),
+        let failed = |error| classify_error(error, "join", dialed);
+        match response.map_err(failed)? {
+            ToSidecar::Issued(issued) => Ok((stream.welcome.cluster, issued)),
+            _ => Err(failed(ControlStreamError::Protocol("unexpected response to join"))),
         }
     }
 
@@ -241,25 +237,17 @@ impl Enroller {
         let dialed = self.dial(rule).await?;
         let outcome = async {
             let mut stream = self.open_stream(&dialed, workload).await?;
-            match stream.request("attach", |request| Attach { request }.into()).await {
-                Ok(ToSidecar::Attached(attached)) if attached.cid_keys.is_empty() => {
-                    Err(classify_error(
-                        ControlStreamError::Protocol("the attach response has no keys"),
-                        "attach",
-                        &dialed,
-                    ))
-                }
-                Ok(ToSidecar::Attached(attached)) => {
+            let failed = |error| classify_error(error, "attach", &dialed);
+            let response = stream.request("attach", |request| Attach { request }.into()).await;
+            let violation = match response.map_err(failed)? {
+                ToSidecar::Attached(attached) if !attached.cid_keys.is_empty() => {
                     self.gateway = Some(stream.welcome.node);
-                    Ok((stream.welcome.cluster, attached))
+                    return Ok((stream.welcome.cluster, attached));
                 }
-                Ok(_) => Err(classify_error(
-                    ControlStreamError::Protocol("unexpected response to attach"),
-                    "attach",
-                    &dialed,
-                )),
-                Err(error) => Err(classify_error(error, "attach", &dialed)),
-            }
+                ToSidecar::Attached(_) => "the attach response has no keys",
+                _ => "unexpected response to attach",
+            };
+            Err(failed(ControlStreamError::Protocol(violation)))
         }
         .await;
         self.finish_attempt(&dialed, &outcome);

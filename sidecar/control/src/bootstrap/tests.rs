@@ -1,7 +1,7 @@
 use super::*;
-use crate::timestamp::unix_secs;
 use causeway_identity::{ClusterCa, KeyPair};
 use causeway_model::{GatewayRole, Health, Locality, PortSet, Revision, ServiceName};
+use causeway_runtime::clock::unix_secs;
 use causeway_wire::control::ServedService;
 use causeway_wire::join_token::{JoinScope, JoinToken, TokenCore};
 

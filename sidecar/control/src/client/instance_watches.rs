@@ -1,10 +1,11 @@
 //! Watches that fire when a workload instance is gone.
 
 use crate::metrics::ClientMetrics;
+use crate::sync::lock;
 use causeway_model::{ClusterId, WorkloadId};
 use causeway_wire::control::MAX_WATCHED;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -38,10 +39,6 @@ impl InstanceWatches {
         Self { entries: Mutex::default(), version: watch::Sender::new(0), metrics }
     }
 
-    fn lock(&self) -> MutexGuard<'_, WatchEntries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn notify_changed(&self, count: usize) {
         self.metrics.watched.set(i64::try_from(count).unwrap_or(i64::MAX));
         self.version.send_modify(|version| *version += 1);
@@ -53,7 +50,7 @@ impl InstanceWatches {
         cluster: ClusterId,
         workload: WorkloadId,
     ) -> InstanceWatchGuard {
-        let (instance, mut entries) = ((cluster, workload), self.lock());
+        let (instance, mut entries) = ((cluster, workload), lock(&self.entries));
         if !entries.by_instance.contains_key(&instance) && entries.by_instance.len() >= MAX_WATCHED
         {
             self.metrics.watches_refused.inc();
@@ -77,7 +74,7 @@ impl InstanceWatches {
     }
 
     fn release(&self, instance: InstanceKey, id: u64) {
-        let mut entries = self.lock();
+        let mut entries = lock(&self.entries);
         let Some(entry) = entries.by_instance.get_mut(&instance).filter(|entry| entry.id == id)
         else {
             return;
@@ -93,7 +90,7 @@ impl InstanceWatches {
 
     /// Fires the watches on `instances`. Returns how many of them were watched.
     pub(super) fn mark_gone(&self, instances: &[InstanceKey]) -> usize {
-        let mut entries = self.lock();
+        let mut entries = lock(&self.entries);
         let ended: Vec<WatchEntry> =
             instances.iter().filter_map(|instance| entries.by_instance.remove(instance)).collect();
         let count = entries.by_instance.len();
@@ -109,7 +106,7 @@ impl InstanceWatches {
 
     /// The watched instances.
     pub(super) fn instances(&self) -> Vec<InstanceKey> {
-        self.lock().by_instance.keys().copied().collect()
+        lock(&self.entries).by_instance.keys().copied().collect()
     }
 
     /// Changes whenever [`InstanceWatches::instances`] does.

@@ -11,9 +11,11 @@ use super::shared_state::ClientState;
 use super::vips::{VipQuery, VipQueryReply};
 use crate::bootstrap::clocks_agree;
 use crate::control_stream::{ControlStream, ControlStreamError};
-use crate::timestamp::{format_timestamp, unix_secs};
+use crate::sync::lock;
+use crate::timestamp::format_timestamp;
 use causeway_identity::{ServerRule, Svid, client_config};
 use causeway_model::{NodeId, SpiffeId};
+use causeway_runtime::clock::unix_secs;
 use causeway_transport::{
     Connection, ConnectionError, ConnectionKind, FrameError, OverlayDestination, OverlayEndpoint,
     close_reason, close_reason_text,
@@ -24,7 +26,7 @@ use causeway_wire::{CloseCode, alpn};
 use inbound::SessionReader;
 use outbound::SessionWriter;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -128,7 +130,7 @@ impl PendingRequests {
 
 impl SessionContext {
     fn pending(&self) -> MutexGuard<'_, PendingRequests> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pending)
     }
 
     async fn emit(&self, event: SessionEvent) {

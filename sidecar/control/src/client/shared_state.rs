@@ -19,6 +19,7 @@ use crate::dry_runs::DryRunBuffer;
 use crate::metrics::ClientMetrics;
 use crate::routes::{RouteCache, RouteUpdates};
 use crate::state_dir::{StateDir, StateSnapshot};
+use crate::sync::{lock, send_if_changed};
 use crate::trust_bundles::{PendingBundles, merge_revocations, trusted_bundles};
 use causeway_identity::{BundleStore, Svid, SvidSource, TrustBundle};
 use causeway_model::{
@@ -31,7 +32,7 @@ use causeway_wire::control::{Bundles, Exposed, Register};
 use causeway_wire::view::{CidSecret, ProbeSecret, ServiceRoutes};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -205,7 +206,7 @@ impl ClientState {
             sessions: Mutex::default(),
         };
         shared.update_vip_metric();
-        shared.install_keys(&shared.keys.lock().unwrap_or_else(PoisonError::into_inner));
+        shared.install_keys(&lock(&shared.keys));
         (shared, enroller)
     }
 
@@ -230,12 +231,12 @@ impl ClientState {
 
     /// The request channels of all established sessions.
     pub(super) fn sessions(&self) -> Vec<mpsc::Sender<SessionRequest>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+        lock(&self.sessions).values().cloned().collect()
     }
 
     /// Adds or removes the session with `node`.
     pub(super) fn set_session(&self, node: NodeId, requests: Option<mpsc::Sender<SessionRequest>>) {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = lock(&self.sessions);
         match requests {
             Some(requests) => sessions.insert(node, requests),
             None => sessions.remove(&node),
@@ -255,11 +256,11 @@ impl ClientState {
     }
 
     fn route_updates(&self) -> MutexGuard<'_, RouteUpdates> {
-        self.route_updates.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.route_updates)
     }
 
     fn gates(&self) -> MutexGuard<'_, RevisionGates> {
-        self.gates.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.gates)
     }
 
     /// Drops service data from lost gateways after its grace period.
@@ -317,14 +318,7 @@ impl ClientState {
         if gateways.is_empty() || gateways.len() > MAX_GATEWAYS {
             return false;
         }
-        let changed = self.gateways.send_if_modified(|known| {
-            let changed = **known != gateways;
-            if changed {
-                *known = Arc::new(gateways);
-            }
-            changed
-        });
-        if changed {
+        if send_if_changed(&self.gateways, Arc::new(gateways)) {
             self.dirty.notify_one();
         }
         true
@@ -337,14 +331,6 @@ impl ClientState {
     /// current one. `pending` is cleared only if it was applied or is outdated. Invalid bundles are
     /// skipped.
     pub(super) fn update_bundles(&self, received: &Bundles, pending: &mut PendingBundles) -> bool {
-        let valid = self.apply_bundles(received, pending);
-        if !valid {
-            self.metrics.refused_messages.inc();
-        }
-        valid
-    }
-
-    fn apply_bundles(&self, received: &Bundles, pending: &mut PendingBundles) -> bool {
         // hold the lock so that another session cannot interleave
         let mut gates = self.gates();
         if received.revision < gates.bundles.revision() {
@@ -496,7 +482,7 @@ impl ClientState {
             return false;
         }
         let received = OverlayKeys { cids, probe };
-        let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = lock(&self.keys);
         if received.supersedes(&keys) {
             *keys = received;
             self.install_keys(&keys);

@@ -4,11 +4,12 @@
 //! gateway is reachable.
 
 use crate::metrics::ClientMetrics;
+use crate::sync::{lock, send_if_changed};
 use causeway_model::{ClusterId, Locality, NodeId, ServiceName};
 use causeway_wire::control::MAX_SUBSCRIPTIONS;
 use causeway_wire::view::{MAX_ENDPOINTS, MAX_IDENTITIES, Offer, ServiceView};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -85,10 +86,6 @@ impl ServiceCache {
         Self { entries: Mutex::new(entries), version: watch::Sender::new(0), metrics }
     }
 
-    fn lock(&self) -> MutexGuard<'_, ServiceCacheEntries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn notify_changed(&self, in_use: usize) {
         self.metrics.subscriptions.set(i64::try_from(in_use).unwrap_or(i64::MAX));
         self.version.send_modify(|version| *version += 1);
@@ -96,7 +93,7 @@ impl ServiceCache {
 
     /// Adds a subscriber to `name`.
     pub(super) fn subscribe(self: &Arc<Self>, name: &ServiceName) -> ServiceSubscription {
-        let mut entries = self.lock();
+        let mut entries = lock(&self.entries);
         if !entries.by_name.contains_key(name)
             && entries.by_name.len() >= MAX_SUBSCRIPTIONS
             && !entries.evict()
@@ -126,7 +123,7 @@ impl ServiceCache {
     }
 
     fn release(&self, name: &ServiceName) {
-        let mut entries = self.lock();
+        let mut entries = lock(&self.entries);
         let Some(entry) = entries.by_name.get_mut(name) else { return };
         entry.users = entry.users.saturating_sub(1);
         if entry.users == 0 {
@@ -147,7 +144,7 @@ impl ServiceCache {
         if !is_within_limits(&view) {
             return PublishOutcome::Refused;
         }
-        let mut entries = self.lock();
+        let mut entries = lock(&self.entries);
         let Some(entry) = entries.by_name.get_mut(&view.name).filter(|entry| entry.users > 0)
         else {
             return PublishOutcome::Ignored;
@@ -161,7 +158,7 @@ impl ServiceCache {
     /// Handles the end of the session with `node`. Returns whether any merged view changed.
     pub(super) fn remove_gateway(&self, node: NodeId) -> bool {
         let mut changed = false;
-        for entry in self.lock().by_name.values_mut() {
+        for entry in lock(&self.entries).by_name.values_mut() {
             entry.reports.remove_gateway(node);
             changed |= entry.publish();
         }
@@ -170,7 +167,7 @@ impl ServiceCache {
 
     /// Drops expired reports from lost gateways. Returns whether any merged view changed.
     pub(super) fn expire(&self, now: Instant) -> bool {
-        let (mut entries, mut changed, mut expiring) = (self.lock(), false, false);
+        let (mut entries, mut changed, mut expiring) = (lock(&self.entries), false, false);
         if !entries.expiring {
             return false;
         }
@@ -186,12 +183,12 @@ impl ServiceCache {
 
     /// Whether `name` is subscribed or was used recently.
     pub(super) fn contains(&self, name: &ServiceName) -> bool {
-        self.lock().by_name.contains_key(name)
+        lock(&self.entries).by_name.contains_key(name)
     }
 
     /// The services with subscribers.
     pub(super) fn in_use(&self) -> Vec<ServiceName> {
-        let entries = self.lock();
+        let entries = lock(&self.entries);
         entries
             .by_name
             .iter()
@@ -207,7 +204,7 @@ impl ServiceCache {
 
     /// Returns the services to save, and evicts those unused for an hour.
     pub(super) fn snapshot(&self, now: Instant) -> Vec<ServiceView> {
-        let mut entries = self.lock();
+        let mut entries = lock(&self.entries);
         entries.by_name.retain(|_, entry| {
             entry.users > 0 || now.saturating_duration_since(entry.idle_since) < IDLE_RETENTION
         });
@@ -218,7 +215,7 @@ impl ServiceCache {
 
     /// Number of services with cached data.
     pub(super) fn count_known(&self) -> usize {
-        self.lock().by_name.values().filter(|entry| entry.view.borrow().is_some()).count()
+        lock(&self.entries).by_name.values().filter(|entry| entry.view.borrow().is_some()).count()
     }
 }
 
@@ -234,14 +231,7 @@ impl ServiceCacheEntry {
 
     /// Publishes the merged view. Returns whether it changed.
     fn publish(&self) -> bool {
-        let merged = self.reports.merged();
-        self.view.send_if_modified(|known| {
-            let changed = *known != merged;
-            if changed {
-                *known = merged;
-            }
-            changed
-        })
+        send_if_changed(&self.view, self.reports.merged())
     }
 }
 
@@ -399,11 +389,6 @@ impl ServiceSubscription {
     fn detached(name: ServiceName) -> Self {
         let (sender, receiver) = watch::channel(None);
         Self { name, receiver, hold: SubscriptionHold::Detached { _sender: sender } }
-    }
-
-    /// The service name.
-    pub fn name(&self) -> &ServiceName {
-        &self.name
     }
 
     /// The current view of the service. `None` until a gateway responds, unless it was cached.

@@ -9,6 +9,7 @@ use super::session_request::SessionRequest;
 use super::session_selection::{ExistingSession, SessionCandidate, plan_sessions};
 use super::shared_state::{ClientState, ControlStatus};
 use crate::log_throttle::MessageThrottle;
+use crate::sync::send_if_changed;
 use causeway_model::{GatewayRole, NodeId};
 use causeway_runtime::{Backoff, Tasks};
 use causeway_transport::{GatewayPathStatus, OverlayEndpoint};
@@ -414,11 +415,7 @@ impl SessionSupervisor {
         self.report_isolation(isolated_since, any_alive, connected.len());
         let state =
             ControlStatus { connected, registered, error, registration_error, isolated_since };
-        self.shared.status.send_if_modified(|known| {
-            let changed = *known != state;
-            *known = state;
-            changed
-        });
+        send_if_changed(&self.shared.status, state);
     }
 
     /// Updates the isolation metric and logs when isolation begins and ends.
@@ -437,7 +434,7 @@ impl SessionSupervisor {
                 known_services = self.shared.services.count_known(),
                 svid_expires_at =
                     crate::timestamp::format_timestamp(
-                        crate::timestamp::unix_secs(self.shared.svid.current().not_after())
+                        causeway_runtime::clock::unix_secs(self.shared.svid.current().not_after())
                     ),
                 "no gateway is reachable: connections within the cluster continue with cached \
                  service data, but no updates arrive until a gateway is back"

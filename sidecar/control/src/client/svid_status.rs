@@ -1,5 +1,6 @@
 //! Status of this sidecar's SVID: its root, any requested renewal, and revocation.
 
+use crate::sync::send_if_changed;
 use crate::trust_bundles::{is_revoked, root_id};
 use causeway_identity::{BundleStore, Svid};
 use causeway_model::Revision;
@@ -74,11 +75,7 @@ impl SvidStatus {
         bundles: &BundleStore,
     ) {
         let report = TrustReport { bundles: revision, root: root(svid, bundles) };
-        self.report.send_if_modified(|last| {
-            let changed = *last != report;
-            *last = report;
-            changed
-        });
+        send_if_changed(&self.report, report);
         if let Err(error) = bundles.peer_trust(svid.chain())
             && is_revoked(&error)
         {

@@ -9,6 +9,7 @@ mod error;
 pub use error::VipQueryError;
 pub(super) use error::is_unknown_reason;
 
+use crate::sync::lock;
 use cache::VipCache;
 use causeway_model::{Vip, VipName};
 use causeway_wire::control::{AskVip, FindVip, ToGateway};
@@ -105,6 +106,6 @@ impl VipResolver {
     pub(super) fn in_flight(
         &self,
     ) -> MutexGuard<'_, HashMap<VipQuery, watch::Receiver<Option<VipQueryResult>>>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.in_flight)
     }
 }

@@ -106,6 +106,7 @@ impl SessionReader {
             }
             ToSidecar::Bundles(received) => {
                 if !self.shared.update_bundles(&received, &mut self.pending_bundles) {
+                    self.shared.count_invalid_message();
                     tracing::debug!(
                         target: LOG_TARGET, gateway = %self.context.node,
                         "dropped an invalid trust bundle update"
