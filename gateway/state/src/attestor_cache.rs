@@ -213,31 +213,27 @@ impl AttestorCache {
             return cached;
         }
         // Attestors with the same key source share one fetcher.
-        let sources =
-            std::mem::take(&mut *cached).into_values().filter_map(|cached| match cached {
-                CachedAttestor { attestor, keys: AttestorKeys::Published(published) } => {
-                    Some((source(&attestor)?.clone(), published))
-                }
-                CachedAttestor {
-                    keys: AttestorKeys::Inline(_) | AttestorKeys::Certificates(_),
-                    ..
-                } => None,
-            });
+        let sources = std::mem::take(&mut *cached).into_values().filter_map(|cached| {
+            let AttestorKeys::Published(published) = cached.keys else { return None };
+            Some((source(&cached.attestor)?.clone(), published))
+        });
         let mut sources: BTreeMap<KeySource, Arc<JwksSubscription>> = sources.collect();
         for (name, attestor) in catalog.attestors_after(None) {
-            let keys = match keys_of(&attestor.platform) {
-                AttestorKeySource::Certificates(pem) => {
-                    AttestorKeys::Certificates(parse_certificates(pem))
-                }
-                AttestorKeySource::Issuer(PlatformKeys::Inline(keys)) => {
-                    AttestorKeys::Inline(parse_inline_keys(keys))
-                }
-                AttestorKeySource::Issuer(PlatformKeys::Published(source)) => {
-                    let subscribe =
-                        || self.publishers.subscribe(source.clone(), &JwksGeneration::default());
-                    AttestorKeys::Published(Arc::clone(
-                        sources.entry(source.clone()).or_insert_with(subscribe),
-                    ))
+            let keys = match &attestor.platform {
+                Platform::Oci(identities) => parse_certificates(&identities.certificate_authority),
+                Platform::Aws(documents) => parse_certificates(&documents.certificates),
+                Platform::Kubernetes(issuer) | Platform::Gcp(issuer) | Platform::Azure(issuer) => {
+                    match &issuer.keys {
+                        PlatformKeys::Inline(keys) => AttestorKeys::Inline(parse_inline_keys(keys)),
+                        PlatformKeys::Published(source) => {
+                            let subscribe = || {
+                                self.publishers
+                                    .subscribe(source.clone(), &JwksGeneration::default())
+                            };
+                            let published = sources.entry(source.clone()).or_insert_with(subscribe);
+                            AttestorKeys::Published(Arc::clone(published))
+                        }
+                    }
                 }
             };
             cached.insert(name.clone(), CachedAttestor { attestor: attestor.clone(), keys });
@@ -275,24 +271,7 @@ fn source(attestor: &Attestor) -> Option<&KeySource> {
     }
 }
 
-/// Where an attestor's keys come from.
-enum AttestorKeySource<'a> {
-    Issuer(&'a PlatformKeys),
-    Certificates(&'a PemCertificates),
-}
-
-fn keys_of(platform: &Platform) -> AttestorKeySource<'_> {
-    match platform {
-        Platform::Kubernetes(issuer) | Platform::Gcp(issuer) | Platform::Azure(issuer) => {
-            AttestorKeySource::Issuer(&issuer.keys)
-        }
-        Platform::Oci(identities) => {
-            AttestorKeySource::Certificates(&identities.certificate_authority)
-        }
-        Platform::Aws(documents) => AttestorKeySource::Certificates(&documents.certificates),
-    }
-}
-
-fn parse_certificates(pem: &PemCertificates) -> Arc<[CertificateDer<'static>]> {
-    causeway_jwks::parse_certificates(pem.as_str().as_bytes()).unwrap_or_default().into()
+fn parse_certificates(pem: &PemCertificates) -> AttestorKeys {
+    let certificates = causeway_jwks::parse_certificates(pem.as_str().as_bytes());
+    AttestorKeys::Certificates(certificates.unwrap_or_default().into())
 }

@@ -85,21 +85,15 @@ impl SiblingStatuses {
     /// Live gateways that report not being ready: they are starting or stopping, or their disk
     /// fails.
     pub fn unready(&self, now: Instant) -> BTreeSet<NodeId> {
-        let is_alive =
-            |received: &ReceivedStatus| now.saturating_duration_since(received.at) < STATUS_TIMEOUT;
-        let unready = self
-            .received
-            .iter()
-            .filter(|(_, received)| is_alive(received) && !received.status.ready);
-        unready.map(|(node, _)| *node).collect()
+        self.alive(now).filter(|(_, status)| !status.ready).map(|(node, _)| node).collect()
     }
 
     /// The statuses of live gateways.
-    fn alive(&self, now: Instant) -> impl Iterator<Item = &GatewayStatus> {
-        let is_alive = move |received: &&ReceivedStatus| {
+    fn alive(&self, now: Instant) -> impl Iterator<Item = (NodeId, &GatewayStatus)> {
+        let alive = self.received.iter().filter(move |(_, received)| {
             now.saturating_duration_since(received.at) < STATUS_TIMEOUT
-        };
-        self.received.values().filter(is_alive).map(|received| &received.status)
+        });
+        alive.map(|(node, received)| (*node, &received.status))
     }
 
     /// Whether every live sibling and its sidecars have applied the trust bundles of `revision`.
@@ -116,7 +110,7 @@ impl SiblingStatuses {
         if members.iter().any(awaited) {
             return false;
         }
-        self.alive(now).all(|status| {
+        self.alive(now).all(|(_, status)| {
             status.revision >= revision && status.least_bundle.is_none_or(|least| least >= revision)
         })
     }
@@ -124,7 +118,7 @@ impl SiblingStatuses {
     /// The roots that the certificates of live siblings and their sidecars chain to.
     pub(crate) fn roots(&self, now: Instant) -> BTreeSet<[u8; 8]> {
         self.alive(now)
-            .flat_map(|status| std::iter::once(status.root).chain(status.roots.clone()))
+            .flat_map(|(_, status)| std::iter::once(status.root).chain(status.roots.clone()))
             .collect()
     }
 }

@@ -116,8 +116,8 @@ impl Exporter {
                 None => validate(summary, self.exports.get(&handle)),
             };
             match validated {
-                Ok(ExportValidation::Same) => {}
-                Ok(ExportValidation::New(entry)) => upserts.push((handle, entry)),
+                Ok(None) => {}
+                Ok(Some(entry)) => upserts.push((handle, entry)),
                 Err(fault) => {
                     skipped.push(SkippedExport { name, handle, fault });
                     continue;
@@ -146,8 +146,8 @@ impl Exporter {
             match summary.map(|summary| {
                 validate(summary, handle.and_then(|handle| self.exports.get(&handle)))
             }) {
-                Some(Ok(ExportValidation::Same)) => continue,
-                Some(Ok(ExportValidation::New(entry))) => {
+                Some(Ok(None)) => continue,
+                Some(Ok(Some(entry))) => {
                     gone.extend(old.filter(|old| Some(*old) != handle));
                     upserts.extend(handle.map(|handle| (handle, entry)));
                 }
@@ -260,21 +260,17 @@ impl Exporter {
     }
 }
 
-enum ExportValidation {
-    Same,
-    New(ExportEntry),
-}
-
+/// The entry for `summary`, or `None` if it equals the `old` one.
 fn validate(
     summary: ExportSummary,
     old: Option<&ExportEntry>,
-) -> Result<ExportValidation, OfferError> {
+) -> Result<Option<ExportEntry>, OfferError> {
     if old.is_some_and(|old| old.summary == summary) {
-        return Ok(ExportValidation::Same);
+        return Ok(None);
     }
     check_well_formed(&summary)?;
     let size = to_vec(&summary).map_err(|_| OfferError::TooLarge)?.len();
-    Ok(ExportValidation::New(ExportEntry { hash: digest::hash(&summary), size, summary }))
+    Ok(Some(ExportEntry { hash: digest::hash(&summary), size, summary }))
 }
 
 #[cfg(test)]

@@ -143,19 +143,16 @@ impl GatewayDataDir {
     /// Loads the SVID, which must belong to `expected`.
     pub(crate) fn load_identity(&self, expected: &SpiffeId) -> Result<Svid, NodeError> {
         const FIX: &str = "restore it from a backup, or join with a new --data-dir and a new token";
-        let path = self.path("identity.pem");
-        let bytes = self
-            .read(&path)?
-            .ok_or_else(|| self.damaged("identity.pem", "it is missing".into(), FIX))?;
-        let text = String::from_utf8(bytes)
-            .map_err(|error| self.damaged("identity.pem", error.to_string(), FIX))?;
-        let svid = Svid::from_pem(&text)
-            .map_err(|error| self.damaged("identity.pem", error.to_string(), FIX))?;
+        let damaged = |cause: String| self.damaged("identity.pem", cause, FIX);
+        let bytes = self.read(&self.path("identity.pem"))?;
+        let bytes = bytes.ok_or_else(|| damaged("it is missing".into()))?;
+        let text = String::from_utf8(bytes).map_err(|error| damaged(error.to_string()))?;
+        let svid = Svid::from_pem(&text).map_err(|error| damaged(error.to_string()))?;
         if svid.id() == expected {
             return Ok(svid);
         }
         let cause = format!("it is the SVID of {}, but node.json expects {expected}", svid.id());
-        Err(self.damaged("identity.pem", cause, FIX))
+        Err(damaged(cause))
     }
 
     pub(crate) fn save_identity(&self, svid: &Svid) -> Result<(), NodeError> {

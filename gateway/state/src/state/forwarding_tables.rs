@@ -4,13 +4,15 @@
 //! Both write while holding the soft state lock, so the last write reflects the last read.
 
 use super::resolver::{GatewayNameCache, GatewayReachability, RESOLVE_INTERVAL};
+use super::service_index::collect_affected;
 use crate::state::GatewayState;
-use causeway_catalog::{Catalog, CatalogEvent, EventReplay, ExportRecord};
+use causeway_catalog::{Catalog, EventReplay, ExportRecord};
 use causeway_forwarder::{
     ForwarderInputs, LinkRoute, LinkRouteMap, ServiceTargetMap, ServiceTargets, SiblingAddrs,
 };
 use causeway_model::{
-    ClusterId, GatewayFacts, Health, NodeId, Revision, ServiceHandle, ServiceName, WorkloadId,
+    ClusterId, GatewayFacts, Health, HostPort, NodeId, Revision, ServiceHandle, ServiceName,
+    WorkloadId,
 };
 use causeway_presence::{PresenceEvent, PresenceTracker, WorkloadRow};
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -88,7 +90,8 @@ fn write(
             | PresenceEvent::Changed(workload)
             | PresenceEvent::Gone(workload) => {
                 if presence.is_alive(*workload) {
-                    inputs.set_workload(*workload, alternate_gateway(presence, *workload));
+                    // The other gateway is a fallback if this one reaches the workload too.
+                    inputs.set_workload(*workload, presence.other_gateway_of(*workload));
                 } else {
                     inputs.remove_workload(*workload);
                 }
@@ -102,15 +105,10 @@ fn write(
     }
 }
 
-/// Another gateway that reaches the workload. Set even if this one reaches it, as a fallback.
-fn alternate_gateway(presence: &PresenceTracker, workload: WorkloadId) -> Option<NodeId> {
-    presence.other_gateway_of(workload)
-}
-
 fn workloads(presence: &PresenceTracker) -> impl Iterator<Item = (WorkloadId, Option<NodeId>)> {
     presence
         .workloads()
-        .map(|view| (view.row.workload, alternate_gateway(presence, view.row.workload)))
+        .map(|view| (view.row.workload, presence.other_gateway_of(view.row.workload)))
 }
 
 fn services(catalog: &Catalog, presence: &PresenceTracker) -> ServiceTargetMap {
@@ -142,31 +140,28 @@ fn gateway_routes(
     let paths = state.forwarder.paths().into_iter().filter(|path| path.ports_alive > 0);
     let responsive: ResponsiveGateways =
         paths.map(|path| ((path.cluster, path.node), path.addr)).collect();
-    let reachability = |gateway| {
-        if responsive.contains_key(&gateway) {
-            GatewayReachability::Responsive
-        } else {
-            GatewayReachability::Unresponsive
-        }
+    let addrs_of = |gateway, advertised: &[HostPort]| {
+        let responding = responsive.get(&gateway).copied();
+        let reachability = match responding {
+            Some(_) => GatewayReachability::Responsive,
+            None => GatewayReachability::Unresponsive,
+        };
+        let addrs = resolver.lookup_all(state, advertised, reachability);
+        probe_addrs(addrs, state.last_remote_addr(gateway).into_iter().chain(responding))
     };
     for link in catalog.links() {
         let cluster = link.peer.id;
         let addrs = |gateway: &GatewayFacts| {
-            let (node, key) = (gateway.node, (Some(cluster), gateway.node));
-            let addrs = resolver.lookup_all(state, &gateway.link_addrs, reachability(key));
-            let others =
-                state.last_remote_addr(key).into_iter().chain(responsive.get(&key).copied());
-            probe_addrs(addrs, others).into_iter().map(move |addr| (node, addr))
+            let node = gateway.node;
+            let addrs = addrs_of((Some(cluster), node), &gateway.link_addrs);
+            addrs.into_iter().map(move |addr| (node, addr))
         };
         let gateways = link.gateways.values().flat_map(addrs).collect();
         let nodes = link.gateways.keys().copied().collect();
         links.insert(cluster, LinkRoute { key: link.key.0, gateways, nodes });
     }
     for gateway in state.gateways().iter().filter(|gateway| gateway.node != state.node.id()) {
-        let key = (None, gateway.node);
-        let addrs = resolver.lookup_all(state, &gateway.cluster_addrs, reachability(key));
-        let others = state.last_remote_addr(key).into_iter().chain(responsive.get(&key).copied());
-        siblings.insert(gateway.node, probe_addrs(addrs, others));
+        siblings.insert(gateway.node, addrs_of((None, gateway.node), &gateway.cluster_addrs));
     }
     (links, siblings)
 }
@@ -235,19 +230,9 @@ impl PublishedExports {
 /// The services that `events` name, or `None` if any service may have changed.
 fn changed_services(events: EventReplay) -> Option<BTreeSet<ServiceName>> {
     let EventReplay::Deltas(events) = events else { return None };
-    let mut services = BTreeSet::new();
-    for (_, event) in events {
-        match event {
-            CatalogEvent::ServiceChanged(name)
-            | CatalogEvent::ServiceRemoved(name)
-            | CatalogEvent::ExportChanged(name) => {
-                services.insert(name);
-            }
-            CatalogEvent::LinkChanged(_) | CatalogEvent::LinkRemoved(_) => return None,
-            _ => {}
-        }
-    }
-    Some(services)
+    let mut services = Vec::new();
+    let any = collect_affected(events.into_iter().map(|(_, event)| event), &mut services);
+    (!any).then(|| services.into_iter().collect())
 }
 
 /// Writes the catalog to the tables. Workloads are only rewritten if the keys changed, because

@@ -127,14 +127,6 @@ impl GatewayNameCache {
     }
 }
 
-/// Resolves `addr` within [`RESOLVE_TIMEOUT`]. Logs a failure and returns no addresses.
-async fn resolve_or_warn(addr: &HostPort) -> Vec<SocketAddr> {
-    resolve(addr).await.unwrap_or_else(|cause| {
-        warn_unresolved(addr, &cause);
-        Vec::new()
-    })
-}
-
 /// Resolves `addr` and sorts the result, so that round-robin DNS does not look like a change.
 async fn resolve(addr: &HostPort) -> Result<Vec<SocketAddr>, String> {
     match tokio::time::timeout(RESOLVE_TIMEOUT, causeway_transport::resolve(addr)).await {
@@ -163,7 +155,10 @@ async fn resolve_all(addrs: &[HostPort]) -> Vec<SocketAddr> {
     for addr in addrs {
         match addr.socket_addr() {
             Some(addr) => all.push(addr),
-            None => all.extend(resolve_or_warn(addr).await),
+            None => match resolve(addr).await {
+                Ok(found) => all.extend(found),
+                Err(cause) => warn_unresolved(addr, &cause),
+            },
         }
     }
     all

@@ -225,7 +225,7 @@ impl GatewayState {
 }
 
 /// Adds the services that `events` name. Returns whether any other service may be affected too.
-fn collect_affected(
+pub(super) fn collect_affected(
     events: impl Iterator<Item = CatalogEvent>,
     names: &mut Vec<ServiceName>,
 ) -> bool {

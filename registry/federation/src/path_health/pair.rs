@@ -29,8 +29,8 @@ pub struct PairHealth {
     rtt: Option<Duration>,
     inbound: LossWindow,
     outbound: LossWindow,
-    /// The idle time that the peer last reported, and when.
-    peer_idle: Option<(Instant, Duration)>,
+    /// The idle time that the peer last reported.
+    peer_idle: Option<Duration>,
 }
 
 impl PairHealth {
@@ -71,7 +71,7 @@ impl PairHealth {
         self.inbound.push(now, heartbeat.seq, self.received);
         let ago = Duration::from_millis(u64::from(heartbeat.received_ago_ms));
         self.outbound.push(now, heartbeat.last_received_seq, heartbeat.received);
-        self.peer_idle = Some((now, ago));
+        self.peer_idle = Some(ago);
         self.sample_rtt(now, heartbeat.last_received_seq, ago);
         true
     }
@@ -140,8 +140,7 @@ impl PairHealth {
 
     /// Outbound heartbeat loss in percent, from the peer's latest counts.
     pub fn loss_out(&self, now: Instant) -> Option<u8> {
-        let (_, idle) = self.peer_idle?;
-        self.outbound.loss(now, idle)
+        self.outbound.loss(now, self.peer_idle?)
     }
 }
 
