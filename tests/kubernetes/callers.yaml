@@ -1,4 +1,4 @@
-# Clients that are replaced while they call. Each says at its end what became of its requests.
+# Clients that are replaced while they send requests. Each prints its results when it ends.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: callers }

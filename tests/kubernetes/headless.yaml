@@ -1,4 +1,4 @@
-# pods that are called one by one, and take nothing from outside the mesh
+# Pods that are addressed individually and refuse traffic from outside the mesh.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: db }
@@ -14,7 +14,10 @@ spec:
       containers:
         - name: app
           image: localhost/causeway-test:1
-          command: [/bin/sh, -c, 'mkdir /tmp/www; hostname >/tmp/www/index.html; exec httpd -f -p 8080 -h /tmp/www']
+          command:
+            - /bin/sh
+            - -c
+            - mkdir /tmp/www; hostname >/tmp/www/index.html; exec httpd -f -p 8080 -h /tmp/www
           readinessProbe: { httpGet: { path: /, port: 8080 }, periodSeconds: 1 }
 ---
 apiVersion: v1

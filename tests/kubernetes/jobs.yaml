@@ -14,7 +14,7 @@ spec:
           image: localhost/causeway-test:1
           command: [/bin/curl, -sf, -m, "5", "http://orders.shop.svc.cluster.local/"]
 ---
-# listens on loopback only
+# Listens on loopback only.
 apiVersion: v1
 kind: Pod
 metadata: { name: probe-exec, labels: { test: probes } }
@@ -24,7 +24,9 @@ spec:
     - name: app
       image: localhost/causeway-test:1
       command: [/bin/httpd, -f, -p, "127.0.0.1:8080", -h, /tmp]
-      readinessProbe: { exec: { command: [/bin/sh, -c, 'curl -s http://127.0.0.1:8080/'] }, periodSeconds: 1 }
+      readinessProbe:
+        exec: { command: [/bin/sh, -c, 'curl -s http://127.0.0.1:8080/'] }
+        periodSeconds: 1
 ---
 apiVersion: v1
 kind: Pod
@@ -36,7 +38,10 @@ spec:
     - name: app
       image: localhost/causeway-test:1
       command: [/bin/httpd, -f, -p, "8080", -h, /tmp]
-      securityContext: { readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
+      securityContext:
+        readOnlyRootFilesystem: true
+        allowPrivilegeEscalation: false
+        capabilities: { drop: [ALL] }
       readinessProbe: { tcpSocket: { port: 8080 }, periodSeconds: 1 }
       livenessProbe: { tcpSocket: { port: 8080 } }
 ---
@@ -48,5 +53,9 @@ spec:
   containers:
     - name: app
       image: localhost/causeway-test:1
-      command: [/bin/etcd, --data-dir=/tmp/etcd, --listen-client-urls=http://0.0.0.0:2379, --advertise-client-urls=http://127.0.0.1:2379]
+      command:
+        - /bin/etcd
+        - --data-dir=/tmp/etcd
+        - --listen-client-urls=http://0.0.0.0:2379
+        - --advertise-client-urls=http://127.0.0.1:2379
       readinessProbe: { grpc: { port: 2379 }, periodSeconds: 1 }

@@ -1,4 +1,4 @@
-# orders is closed to all but the client, and answers with a header
+# orders only accepts GET requests from shop, and its responses get a header.
 apiVersion: causeway.mesh/v1
 kind: AccessPolicy
 metadata: { name: orders-callers }
@@ -13,4 +13,6 @@ spec:
   parentRefs: [{ group: "", kind: Service, name: orders }]
   rules:
     - backendRefs: [{ name: orders, port: 80 }]
-      filters: [{ type: ResponseHeaderModifier, responseHeaderModifier: { set: [{ name: x-route, value: "yes" }] } }]
+      filters:
+        - type: ResponseHeaderModifier
+          responseHeaderModifier: { set: [{ name: x-route, value: "yes" }] }

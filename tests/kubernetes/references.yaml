@@ -1,4 +1,4 @@
-# One port of a Service is routed to another namespace, which grants that.
+# One port of a Service is routed to another namespace, which allows it with a ReferenceGrant.
 apiVersion: v1
 kind: Namespace
 metadata: { name: bank, labels: { causeway.mesh/inject: enabled } }

@@ -7,7 +7,10 @@ spec:
     metadata: { labels: { app: client } }
     spec:
       terminationGracePeriodSeconds: 3
-      securityContext: { runAsUser: 1000, runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
+      securityContext:
+        runAsUser: 1000
+        runAsNonRoot: true
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: app
           image: localhost/causeway-test:1

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""A large Kubernetes cluster on a small one: many Services with pods that nobody runs.
+"""Simulates a large Kubernetes cluster: many Services with pods that are never scheduled.
 
-Says what the controllers take while endpoints change, and how soon a new Service can be called through the mesh. Fails above the limits.
+Reports the controllers' CPU and memory use while endpoints change, and how soon a new Service is
+reachable through the mesh. Fails if a limit is exceeded.
 
     scale.py KUBECONFIG CLUSTER
 """
@@ -24,41 +25,49 @@ NAMESPACE = "scale"
 SERVICES, PODS_EACH = 1000, 5
 CHANGES_PER_SECOND, SECONDS = 20, 60
 NEW_SERVICES = 10
-# of one controller
+# Per controller.
 MAX_MIB, MAX_PERCENT = 100, 5.0
-# from a new Service to the first answer
+# From the creation of a Service to its first response.
 MAX_SECONDS = 1.0
 
 
 class Api:
-    """The API server, over one connection for each thread."""
+    """A client of the API server with one connection per thread."""
 
     def __init__(self, kubeconfig: str, context: str) -> None:
-        command = ["kubectl", "--kubeconfig", kubeconfig, "--context", context, "config", "view", "--minify", "--raw", "-o", "json"]
+        command = ["kubectl", "--kubeconfig", kubeconfig, "--context", context]
+        command += ["config", "view", "--minify", "--raw", "-o", "json"]
         config = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
         cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
         self.host = urlsplit(cluster["server"]).netloc
         authority = base64.b64decode(cluster["certificate-authority-data"]).decode()
         self.tls = ssl.create_default_context(cadata=authority)
         with tempfile.NamedTemporaryFile() as pem:
-            pem.write(base64.b64decode(user["client-certificate-data"]) + base64.b64decode(user["client-key-data"]))
+            pem.write(
+                base64.b64decode(user["client-certificate-data"])
+                + base64.b64decode(user["client-key-data"])
+            )
             pem.flush()
             self.tls.load_cert_chain(pem.name)
-        self.own = threading.local()
+        self.local = threading.local()
 
     def call(self, method: str, path: str, body: Any = None, kind: str = "application/json") -> Any:
-        if not hasattr(self.own, "connection"):
-            self.own.connection = http.client.HTTPSConnection(self.host, context=self.tls, timeout=60)
-        self.own.connection.request(method, path, json.dumps(body) if body else None, {"Content-Type": kind})
-        answer = self.own.connection.getresponse()
-        text = answer.read()
-        if answer.status >= 300 and answer.status != 409:
-            sys.exit(f"{method} {path}: {answer.status} {text.decode()}")
+        if not hasattr(self.local, "connection"):
+            self.local.connection = http.client.HTTPSConnection(
+                self.host, context=self.tls, timeout=60
+            )
+        self.local.connection.request(
+            method, path, json.dumps(body) if body else None, {"Content-Type": kind}
+        )
+        response = self.local.connection.getresponse()
+        text = response.read()
+        if response.status >= 300 and response.status != 409:
+            sys.exit(f"{method} {path}: {response.status} {text.decode()}")
         return json.loads(text)
 
 
 def create_service(api: Api, number: int) -> None:
-    """A Service with pods, each of which has a sidecar by its label."""
+    """Creates a Service whose pods are labeled as having a sidecar."""
     core, name = f"/api/v1/namespaces/{NAMESPACE}", f"service-{number}"
     ports = [{"name": "http", "port": 80, "targetPort": 8080}]
     api.call("POST", f"{core}/services", {"metadata": {"name": name}, "spec": {"ports": ports}})
@@ -71,23 +80,37 @@ def create_service(api: Api, number: int) -> None:
         uid = api.call("POST", f"{core}/pods", pod)["metadata"].get("uid")
         target = {"kind": "Pod", "name": f"{name}-{index}", "namespace": NAMESPACE, "uid": uid}
         address = f"10.200.{number // 50}.{number % 50 * PODS_EACH + index}"
-        endpoints.append({"addresses": [address], "conditions": {"ready": True}, "targetRef": target})
+        endpoints.append(
+            {"addresses": [address], "conditions": {"ready": True}, "targetRef": target}
+        )
     slices = f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices"
     labels = {"kubernetes.io/service-name": name}
     ports = [{"name": "http", "port": 8080, "protocol": "TCP"}]
-    api.call("POST", slices, {"metadata": {"name": name, "labels": labels}, "addressType": "IPv4", "endpoints": endpoints, "ports": ports})
+    api.call(
+        "POST",
+        slices,
+        {
+            "metadata": {"name": name, "labels": labels},
+            "addressType": "IPv4",
+            "endpoints": endpoints,
+            "ports": ports,
+        },
+    )
 
 
-def change(api: Api, number: int) -> None:
-    """A pod becomes ready or stops being so."""
-    path = f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices/service-{number % SERVICES}"
+def toggle_readiness(api: Api, number: int) -> None:
+    """Changes the readiness of one endpoint."""
+    path = (
+        f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}"
+        f"/endpointslices/service-{number % SERVICES}"
+    )
     ready = number // SERVICES % 2 == 1
     patch = [{"op": "replace", "path": "/endpoints/0/conditions/ready", "value": ready}]
     api.call("PATCH", path, patch, "application/json-patch+json")
 
 
-def controllers(cluster: str) -> dict[int, tuple[float, float]]:
-    """Processor time in seconds, and memory in MiB, of each controller of a cluster."""
+def controller_usage(cluster: str) -> dict[int, tuple[float, float]]:
+    """Returns the CPU time in seconds and the memory in MiB of each controller of a cluster."""
     found = {}
     for pid in filter(str.isdigit, os.listdir("/proc")):
         try:
@@ -107,13 +130,23 @@ def controllers(cluster: str) -> dict[int, tuple[float, float]]:
     return found
 
 
-def first_answer(api: Api, kubectl: list[str], number: int) -> float:
-    """How long after it is created a Service of the pods of orders answers a client through the mesh."""
-    spec = {"selector": {"app": "orders"}, "ports": [{"name": "http", "port": 80, "targetPort": 8080}]}
+def time_to_first_response(api: Api, kubectl: list[str], number: int) -> float:
+    """Creates a Service for the pods of orders and returns the seconds until it responds."""
+    spec = {
+        "selector": {"app": "orders"},
+        "ports": [{"name": "http", "port": 80, "targetPort": 8080}],
+    }
     with open("/proc/uptime", encoding="utf-8") as file:
         began = float(file.read().split()[0])
-    api.call("POST", "/api/v1/namespaces/shop/services", {"metadata": {"name": f"new-{number}"}, "spec": spec})
-    script = f"until curl -sf -m 5 -o /dev/null http://new-{number}.shop.mesh/; do usleep 10000; done; cat /proc/uptime"
+    api.call(
+        "POST",
+        "/api/v1/namespaces/shop/services",
+        {"metadata": {"name": f"new-{number}"}, "spec": spec},
+    )
+    script = (
+        f"until curl -sf -m 5 -o /dev/null http://new-{number}.shop.mesh/; "
+        "do usleep 10000; done; cat /proc/uptime"
+    )
     loop = [*kubectl, "-n", "shop", "exec", "deploy/client", "-c", "app", "--", "sh", "-c", script]
     ended = subprocess.run(loop, check=True, capture_output=True, timeout=60).stdout
     api.call("DELETE", f"/api/v1/namespaces/shop/services/new-{number}")
@@ -128,21 +161,25 @@ def main() -> None:
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda number: create_service(api, number), range(SERVICES)))
     time.sleep(5)
-    before, began = controllers(cluster), time.monotonic()
+    before, began = controller_usage(cluster), time.monotonic()
     for number in range(CHANGES_PER_SECOND * SECONDS):
-        change(api, number)
+        toggle_readiness(api, number)
         time.sleep(max(0.0, began + (number + 1) / CHANGES_PER_SECOND - time.monotonic()))
-    after, passed = controllers(cluster), time.monotonic() - began
+    after, passed = controller_usage(cluster), time.monotonic() - began
     used = [(100 * (cpu - before[pid][0]) / passed, memory) for pid, (cpu, memory) in after.items()]
     for percent, memory in used:
         print(f"    a controller: {percent:.1f} % of a core, {memory:.0f} MiB")
     kubectl = ["kubectl", "--kubeconfig", kubeconfig, "--context", cluster]
-    times = sorted(first_answer(api, kubectl, number) for number in range(NEW_SERVICES))
-    print(f"    a new Service answers after {times[len(times) // 2]:.2f} s, at most {times[-1]:.2f} s")
+    times = sorted(time_to_first_response(api, kubectl, number) for number in range(NEW_SERVICES))
+    median = times[len(times) // 2]
+    print(f"    a new Service responds after {median:.2f} s, at most {times[-1]:.2f} s")
     if len(used) != len(before) or not used:
         sys.exit("controllers were restarted")
-    if any(percent > MAX_PERCENT or memory > MAX_MIB for percent, memory in used) or times[-1] > MAX_SECONDS:
-        sys.exit(f"above the limits: {MAX_PERCENT} % of a core, {MAX_MIB} MiB, {MAX_SECONDS} s")
+    if (
+        any(percent > MAX_PERCENT or memory > MAX_MIB for percent, memory in used)
+        or times[-1] > MAX_SECONDS
+    ):
+        sys.exit(f"limits exceeded: {MAX_PERCENT} % of a core, {MAX_MIB} MiB, {MAX_SECONDS} s")
 
 
 if __name__ == "__main__":

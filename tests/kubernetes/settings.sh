@@ -1,16 +1,17 @@
 # shellcheck shell=bash disable=SC2034
-# What the scripts here share. A cluster is called as it is in the mesh, and has a number, which its addresses are made of.
+# Settings shared by these scripts. A Kubernetes cluster has the same name as its mesh cluster, and
+# a number that determines its addresses.
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../.." && pwd)
-# Kubernetes, images, and what running clusters write: some GB
+# Holds Kubernetes, the images and the files of running clusters: several GB.
 work=${CAUSEWAY_KUBERNETES_DIR:-$root/target/kubernetes}
 names=(phx iad lhr)
-# The families of their addresses; where there are two, the first one is preferred.
+# The clusters' address families. The first one is preferred.
 case ${FAMILY:=ipv4} in
     ipv4) families=(4) ;;
     dual) families=(4 6) ;;
     ipv6) families=(6) ;;
-    *) echo "FAMILY=$FAMILY: write ipv4, dual or ipv6" >&2; exit 2 ;;
+    *) echo "invalid FAMILY $FAMILY: expected ipv4, dual or ipv6" >&2; exit 2 ;;
 esac
 export FAMILY
 release=${KUBERNETES_RELEASE:-1.34.3}
@@ -18,15 +19,16 @@ export PATH=$work/tools/bin:$PATH
 
 fail() { echo "${0##*/}: $*" >&2; exit 1; }
 
-# Sets what belongs to the cluster NAME.
-choose() { # NAME
+# Sets the variables that describe the cluster NAME.
+select_cluster() { # NAME
     local index family
     cluster=$1
     for index in "${!names[@]}"; do
         [ "${names[$index]}" = "$cluster" ] || continue
         number=$((index + 1))
         state=$work/clusters/$cluster
-        # seen by the clusters only, one of each family: everything in a cluster, the node, its pods, its Services
+        # One entry per family: the whole cluster, its node, its pods and its Services. These
+        # addresses exist only inside the clusters.
         networks=() nodes=() pods=() services=()
         for family in "${families[@]}"; do
             if [ "$family" = 4 ]; then
@@ -38,23 +40,23 @@ choose() { # NAME
             fi
         done
         node=${nodes[0]}
-        # the first address for Services is that of the API server
+        # The API server has the first Service address.
         api_service=${services[0]%/*}
         api_service=${api_service%0}1
-        # the API server, on loopback of this machine and of the node
+        # The API server's port, on the loopback of both the host and the node.
         port=1654$number
         return
     done
-    fail "there is no cluster $cluster: name one of ${names[*]}"
+    fail "unknown cluster $cluster, expected one of: ${names[*]}"
 }
 
-joined() { # SEPARATOR WORD...
+join_with() { # SEPARATOR WORD...
     local IFS=$1
     echo "${*:2}"
 }
 
-# The process that holds the namespaces of the cluster NAME; fails if it does not run.
-holder() { # NAME
+# Prints the ID of the init process of the cluster NAME. Fails if the cluster is not running.
+init_pid() { # NAME
     local pid started
     read -r pid started 2>/dev/null <"$work/clusters/$1/holder" || return 1
     [ "$(awk '{print $22}' "/proc/$pid/stat" 2>/dev/null)" = "$started" ] && echo "$pid"

@@ -11,7 +11,12 @@ spec:
       containers:
         - name: app
           image: localhost/causeway-test:1
-          command: [/bin/sh, -c, 'mkdir /tmp/www; echo "hello from $(hostname)" >/tmp/www/index.html; exec httpd -f -p 8080 -h /tmp/www']
+          command:
+            - /bin/sh
+            - -c
+            - >-
+              mkdir /tmp/www; echo "hello from $(hostname)" >/tmp/www/index.html;
+              exec httpd -f -p 8080 -h /tmp/www
           readinessProbe: { httpGet: { path: /, port: 8080 }, periodSeconds: 1 }
 ---
 apiVersion: v1

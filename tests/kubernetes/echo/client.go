@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// How long a request may take.
+// The time limit of one request.
 const patience = 5 * time.Second
 
-// client makes the requests that its arguments describe and prints the answers.
+// client sends the requests that its arguments describe and prints the responses.
 func client(args []string) error {
 	flags := flag.NewFlagSet("client", flag.ContinueOnError)
 	method := flags.String("method", http.MethodGet, "HTTP method")
@@ -28,7 +28,7 @@ func client(args []string) error {
 		case strings.EqualFold(name, "host"):
 			host = value
 		default:
-			// as it is written: whoever matches it must not mind upper and lower case
+			// Keep the original case, to test that header matching ignores it.
 			header[name] = append(header[name], strings.TrimSpace(value))
 		}
 		return nil
@@ -41,7 +41,7 @@ func client(args []string) error {
 	}
 
 	url := args[0]
-	// each request has a connection of its own, as a new client would
+	// Use a new connection for each request, as a new client would.
 	transport := &http.Transport{
 		DisableKeepAlives:  true,
 		DisableCompression: true,
@@ -77,7 +77,7 @@ func client(args []string) error {
 	return nil
 }
 
-// call returns an answer as the suite reads it: lines of KEY=VALUE, and an empty one after them.
+// call returns a response in the suite's format: KEY=VALUE lines, then an empty line.
 func call(caller *http.Client, request *http.Request) (string, error) {
 	response, err := caller.Do(request)
 	if err != nil {
@@ -89,7 +89,7 @@ func call(caller *http.Client, request *http.Request) (string, error) {
 		return "", err
 	}
 	if isGRPC(response.Header) {
-		// an answer without a message has its status among the headers
+		// A gRPC response without a message has its status in the headers.
 		status := response.Trailer.Get("Grpc-Status") + response.Header.Get("Grpc-Status")
 		if status != "0" || len(body) < prefixLength {
 			return "", fmt.Errorf("gRPC status %q with %d bytes", status, len(body))

@@ -1,6 +1,5 @@
-// Command echo is what runs in the pods of the Gateway API's tests for meshes, in place of the
-// program of Istio that they name, of which there is no image for those without a registry. Its
-// name says whether it is the server or the client.
+// Command echo replaces Istio's echo program in the Gateway API mesh tests, because the test
+// clusters cannot pull its image. The name of the executable selects the server or the client.
 package main
 
 import (
@@ -15,7 +14,7 @@ import (
 
 const (
 	grpcType = "application/grpc"
-	// Before each message of gRPC: whether it is compressed, and its length.
+	// The prefix of a gRPC message: the compression flag and the length.
 	prefixLength = 5
 )
 
@@ -34,7 +33,7 @@ func isGRPC(header http.Header) bool {
 	return strings.HasPrefix(header.Get("Content-Type"), grpcType)
 }
 
-// message is a plain text as a message of gRPC; nobody on the way looks into it.
+// message frames plain text as a gRPC message. Proxies do not parse the content.
 func message(text []byte) []byte {
 	prefix := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(text)))
 	return append(prefix, text...)

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// server describes each request in its answer, over HTTP/1.1, HTTP/2 and gRPC on every port.
+// server describes each request in its response, over HTTP/1.1, HTTP/2 and gRPC on every port.
 func server(args []string) error {
 	flags := flag.NewFlagSet("server", flag.ContinueOnError)
 	isTLS := map[string]bool{}
@@ -27,7 +27,7 @@ func server(args []string) error {
 			return nil
 		})
 	}
-	// the suite names files that the image of others has: here a certificate is made at the start
+	// The suite passes certificate files of Istio's image. Generate a certificate instead.
 	flags.String("crt", "", "ignored")
 	flags.String("key", "", "ignored")
 	if err := flags.Parse(args); err != nil {
@@ -87,11 +87,11 @@ func answer(response http.ResponseWriter, request *http.Request) {
 		body = message(body)
 		defer response.Header().Set("Grpc-Status", "0")
 	}
-	// a caller that is gone needs no answer
+	// Ignore errors: the client may have disconnected.
 	_, _ = response.Write(body)
 }
 
-// newCertificate is one that nobody verifies.
+// newCertificate returns a certificate that no client verifies.
 func newCertificate() (tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -9,12 +9,6 @@ const LOOPBACK: &str = "tests/mesh/tests/mesh/docs/loopback.rs";
 /// Commands that no test runs: the page, the start of the command, and the reason. The tests of
 /// the CLI still parse the `causeway` commands among them.
 const NOT_RUN: &[[&str; 3]] = &[
-    ["docs/kubernetes.md", "skopeo", "it needs a container registry"],
-    ["docs/kubernetes.md", "deploy/publish", "it needs a container registry"],
-    ["docs/kubernetes-host-gateways.md", "kubectl -n shop", "test pods cannot reach the host"],
-    ["docs/kubernetes-operations.md", "kubectl -n", "the test clusters have no storage class"],
-    ["docs/kubernetes-operations.md", "for n in", "the test clusters have no storage class"],
-    ["docs/migrate.md", "kubectl", "it needs a cluster with Istio or Linkerd"],
 ];
 
 fn exemption(path: &str, command: &Command) -> Option<usize> {
