@@ -99,7 +99,6 @@ host_gateways() {
     # Only the sidecar resolves this name.
     [ "$(iad -n outside exec deploy/payments -c payments -- \
         curl -sf -m 5 http://payments.outside.mesh/)" = paid ]
-    iad -n outside delete pods,deploy --all --grace-period=1 --wait=false >>"$log"
     iad delete namespace outside --wait=false >>"$log"
 }
 
