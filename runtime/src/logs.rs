@@ -112,6 +112,8 @@ pub fn init_logs(filter: Option<&str>, format: LogFormat) -> Result<(), LogError
     let variable = |index: usize| std::env::var(FILTER_SOURCES[index]).ok();
     let filter = select_filter([filter.map(str::to_owned), variable(1), variable(2)])?;
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(LogSink::start());
+    // otherwise a failed write is reported with `eprintln!`, which panics in the task that logs
+    let lines = lines.log_internal_errors(false);
     match format {
         LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).finish().try_init()?,
         LogFormat::Json => lines.json().flatten_event(true).finish().try_init()?,

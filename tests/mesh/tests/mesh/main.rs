@@ -50,6 +50,7 @@ mod links;
 mod load_balancing;
 mod load_shares;
 mod localities;
+mod log_output;
 mod malformed_input;
 mod membership;
 mod misspellings;
