@@ -8,8 +8,7 @@ const LOOPBACK: &str = "tests/mesh/tests/mesh/docs/loopback.rs";
 
 /// Commands that no test runs: the page, the start of the command, and the reason. The tests of
 /// the CLI still parse the `causeway` commands among them.
-const NOT_RUN: &[[&str; 3]] = &[
-];
+const NOT_RUN: &[[&str; 3]] = &[];
 
 fn exemption(path: &str, command: &Command) -> Option<usize> {
     NOT_RUN.iter().position(|[page, start, _]| *page == path && command.text.starts_with(start))
