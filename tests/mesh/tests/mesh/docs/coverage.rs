@@ -1,33 +1,22 @@
-//! Every documented command is run by a test, or is listed here with the reason why not.
+//! Every documented command is run by a test.
 
 use super::page::{self, Command, Page, root};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The test that runs commands without a `run by` comment.
 const LOOPBACK: &str = "tests/mesh/tests/mesh/docs/loopback.rs";
 
-/// Commands that no test runs: the page, the start of the command, and the reason. The tests of
-/// the CLI still parse the `causeway` commands among them.
-const NOT_RUN: &[[&str; 3]] = &[];
-
-fn exemption(path: &str, command: &Command) -> Option<usize> {
-    NOT_RUN.iter().position(|[page, start, _]| *page == path && command.text.starts_with(start))
-}
-
 /// The commands of a page that need nothing but loopback.
 pub(super) fn loopback_commands(path: &str) -> Vec<Command> {
     let mut commands = Page::read(path).commands;
-    commands.retain(|command| command.runner.is_none() && exemption(path, command).is_none());
+    commands.retain(|command| command.runner.is_none());
     commands
 }
 
 /// The commands in the blocks of a page that are marked with `name`.
 pub(super) fn marked_commands(path: &str, name: &str) -> Vec<Command> {
     let mut commands = Page::read(path).commands;
-    commands.retain(|command| {
-        let is_marked = command.runner.as_ref().is_some_and(|runner| runner.name == name);
-        is_marked && exemption(path, command).is_none()
-    });
+    commands.retain(|command| command.runner.as_ref().is_some_and(|runner| runner.name == name));
     assert!(!commands.is_empty(), "{path} has no block {name}");
     commands
 }
@@ -43,15 +32,11 @@ fn has_line(file: &str, words: &[&str]) -> bool {
 }
 
 #[test]
-fn every_command_is_run_or_exempt() {
+fn every_command_is_run() {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    let mut unused: BTreeSet<usize> = (0..NOT_RUN.len()).collect();
     for path in page::paths() {
         for command in Page::read(&path).commands {
-            let runner = if let Some(index) = exemption(&path, &command) {
-                unused.remove(&index);
-                "no test"
-            } else if let Some(runner) = &command.runner {
+            let runner = if let Some(runner) = &command.runner {
                 let reads_block = has_line(&runner.file, &[&path, &runner.name]);
                 assert!(reads_block, "{} does not read {path} {}", runner.file, runner.name);
                 &runner.file
@@ -63,8 +48,6 @@ fn every_command_is_run_or_exempt() {
         }
     }
     println!("commands by the test that runs them: {counts:#?}");
-    let unused: Vec<_> = unused.into_iter().map(|index| NOT_RUN[index]).collect();
-    assert!(unused.is_empty(), "remove these from NOT_RUN: {unused:?}");
 }
 
 /// Shell scripts get their commands from `tests/doc-commands`, which has its own parser.
