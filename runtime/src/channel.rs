@@ -43,11 +43,6 @@ pub fn channel<T>(
 }
 
 impl<T> MeteredSender<T> {
-    /// The channel's name.
-    pub fn name(&self) -> &'static str {
-        self.name
-    }
-
     /// Waits for capacity and sends `message`.
     ///
     /// # Errors

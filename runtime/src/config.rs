@@ -8,9 +8,9 @@
 //! # use std::net::SocketAddr;
 //! struct Config { listen: SocketAddr, idle: ConfigDuration, streams: u32 }
 //!
-//! fn read(path: &str, text: &str, listen: Option<SocketAddr>) -> Result<Config, ConfigErrors> {
+//! fn read(path: &str, text: &str) -> Result<Config, ConfigErrors> {
 //!     let file = ConfigReader::parse(path, text)?;
-//!     let listen = file.merged_required("listen", listen);
+//!     let listen = file.required("listen");
 //!     let idle = file.or("idle", ConfigDuration::from_secs(10));
 //!     let limits = file.table("limits");
 //!     let streams = limits.or("streams", 100);
@@ -22,7 +22,7 @@
 //! # let text = "listen = 'here'
 //! # [limits]
 //! # streem = 5";
-//! # let failed = read("gw.toml", text, None).err().unwrap();
+//! # let failed = read("gw.toml", text).err().unwrap();
 //! # assert_eq!(failed.errors.len(), 2);
 //! ```
 

@@ -6,8 +6,8 @@
 mod access_log_queue;
 
 use access_log_queue::LogSink;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::io::IsTerminal;
 use std::str::FromStr;
 use tracing_subscriber::EnvFilter;
@@ -37,23 +37,16 @@ const LIBRARY_DIRECTIVES: [&str; 10] = [
 const FILTER_SOURCES: [&str; 3] = ["--log", "CAUSEWAY_LOG", "RUST_LOG"];
 
 /// The log output format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
     /// Human-readable text, colored on a terminal.
     #[default]
+    #[display("text")]
     Text,
     /// One JSON object per line, with fields at the top level.
+    #[display("json")]
     Json,
-}
-
-impl fmt::Display for LogFormat {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Text => "text",
-            Self::Json => "json",
-        })
-    }
 }
 
 impl FromStr for LogFormat {

@@ -1,4 +1,4 @@
-//! Signal handling: SIGTERM and SIGINT for shutdown, SIGHUP for reload.
+//! Signal handling: SIGTERM and SIGINT for shutdown.
 //!
 //! The caller handles the first shutdown signal. A second one exits immediately.
 
@@ -42,15 +42,6 @@ pub fn shutdown_signal() -> io::Result<impl Future<Output = &'static str> + Send
             Err(_) => std::future::pending().await,
         }
     })
-}
-
-/// Returns a stream of SIGHUP signals for reloading files. SIGHUP then no longer terminates the
-/// process. Panics outside a tokio runtime.
-///
-/// # Errors
-/// The handler could not be installed.
-pub fn hangups() -> io::Result<Signal> {
-    signal(SignalKind::hangup())
 }
 
 struct StopSignals {

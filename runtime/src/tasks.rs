@@ -209,18 +209,6 @@ impl Tasks {
         handle.spawn(self.supervise(name.into(), Criticality::Critical, task))
     }
 
-    /// Runs `body` on its own OS thread. It must return soon after its token is cancelled.
-    ///
-    /// # Errors
-    /// The thread could not be started because of a thread or memory limit.
-    pub fn spawn_blocking_thread<F, T>(&self, name: impl Into<String>, body: F) -> io::Result<()>
-    where
-        F: FnOnce(CancellationToken) -> T + Send + 'static,
-        T: TaskOutput,
-    {
-        self.thread(name.into(), Criticality::Normal, body)
-    }
-
     /// Runs `body` on its own OS thread as a critical task, see [`Tasks::spawn_critical`].
     ///
     /// # Errors
@@ -230,7 +218,16 @@ impl Tasks {
         F: FnOnce(CancellationToken) -> T + Send + 'static,
         T: TaskOutput,
     {
-        self.thread(name.into(), Criticality::Critical, body)
+        let name = name.into();
+        let shared: Arc<str> = name.as_str().into();
+        let (tasks, alive, token) =
+            (self.clone(), TaskRegistration::new(&self.group, &shared), self.token());
+        std::thread::Builder::new().name(name).spawn(move || {
+            let end = catch_unwind(AssertUnwindSafe(|| body(token).error()));
+            tasks.on_task_ended(&shared, Criticality::Critical, end);
+            drop(alive);
+        })?;
+        Ok(())
     }
 
     /// Records the failure of `task`, unless one is already recorded, and cancels all groups.
@@ -291,22 +288,6 @@ impl Tasks {
             tasks.on_task_ended(&name, criticality, end.map(TaskOutput::error));
             drop(alive);
         })
-    }
-
-    fn thread<F, T>(&self, name: String, criticality: Criticality, body: F) -> io::Result<()>
-    where
-        F: FnOnce(CancellationToken) -> T + Send + 'static,
-        T: TaskOutput,
-    {
-        let shared: Arc<str> = name.as_str().into();
-        let (tasks, alive, token) =
-            (self.clone(), TaskRegistration::new(&self.group, &shared), self.token());
-        std::thread::Builder::new().name(name).spawn(move || {
-            let end = catch_unwind(AssertUnwindSafe(|| body(token).error()));
-            tasks.on_task_ended(&shared, criticality, end);
-            drop(alive);
-        })?;
-        Ok(())
     }
 
     fn on_task_ended(

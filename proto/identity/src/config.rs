@@ -10,7 +10,7 @@ mod verifier;
 mod web;
 
 pub use handshake_error::{explain_handshake_error, verify_error};
-pub use web::{external_client_config, web_client_config, web_server_config};
+pub use web::{external_client_config, web_server_config};
 
 use crate::{BundleStore, IdentityError, ServerRule, SvidSource, tls};
 use root_resolver::RootChainResolver;
@@ -46,7 +46,10 @@ pub fn client_config(
         .with_protocol_versions(tls::VERSIONS)
         .map_err(IdentityError::Tls)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(ServerVerifier::new(rule, bundles.clone())));
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier {
+            rule,
+            bundles: bundles.clone(),
+        }));
     let mut config = match svid {
         Some(svid) => builder.with_client_cert_resolver(Arc::new(svid.clone())),
         None => builder.with_no_client_auth(),
@@ -79,7 +82,10 @@ pub fn server_config(
     let mut config = ServerConfig::builder_with_provider(tls::provider())
         .with_protocol_versions(tls::VERSIONS)
         .map_err(IdentityError::Tls)?
-        .with_client_cert_verifier(Arc::new(ClientVerifier::new(client_auth, bundles.clone())))
+        .with_client_cert_verifier(Arc::new(ClientVerifier {
+            auth: client_auth,
+            bundles: bundles.clone(),
+        }))
         .with_cert_resolver(resolver);
     config.alpn_protocols = alpns.iter().map(|alpn| alpn.to_vec()).collect();
     harden_server(&mut config);

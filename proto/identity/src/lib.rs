@@ -31,7 +31,7 @@ pub use cloud_instance::{
 };
 pub use config::{
     ClientAuth, client_config, explain_handshake_error, external_client_config, server_config,
-    verify_error, web_client_config, web_server_config,
+    verify_error, web_server_config,
 };
 pub use error::IdentityError;
 pub use key::KeyPair;
@@ -40,6 +40,6 @@ pub use seal::{SealKey, Sealed};
 pub use svid::{Svid, SvidSource, certificate_pem};
 pub use tls::provider;
 pub use verify::{
-    CertUsage, PeerTrust, ServerRule, VerifyError, issued_at, not_after, peer_id, pinned_bundle,
-    verify_chain, verify_server,
+    CertUsage, PeerTrust, ServerRule, VerifyError, issued_at, not_after, peer_id, verify_chain,
+    verify_server,
 };

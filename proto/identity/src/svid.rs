@@ -10,7 +10,7 @@ pub use source::SvidSource;
 
 use crate::cert::CertInfo;
 use crate::timestamp;
-use crate::{IdentityError, KeyPair, MAX_CHAIN_LEN, TrustBundle};
+use crate::{IdentityError, KeyPair, MAX_CHAIN_LEN};
 use causeway_model::SpiffeId;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
@@ -91,12 +91,6 @@ impl Svid {
     /// [`causeway_model::RevokedSubject::Key`].
     pub fn key_hash(&self) -> &[u8; 32] {
         &self.key_hash
-    }
-
-    /// SHA-256 of the root in `bundle` that this SVID chains to, if any. If that is not the active
-    /// (first) root, renew the SVID before the root is dropped.
-    pub fn root_fingerprint(&self, bundle: &TrustBundle) -> Option<[u8; 32]> {
-        bundle.root_of(self.chain())
     }
 
     /// When to renew: at two thirds of the lifetime, with up to 5% jitter derived from the key, so

@@ -14,7 +14,7 @@ pub use server_rule::ServerRule;
 
 use crate::bundle::RevocationIndex;
 use crate::cert::{CertInfo, MAX_CHAIN_LEN};
-use crate::{BundleStore, TrustBundle, bundle, fingerprint, timestamp, tls};
+use crate::{BundleStore, bundle, fingerprint, timestamp, tls};
 use causeway_model::{SpiffeId, TrustDomain};
 use data_encoding::HEXLOWER;
 use rustls_pki_types::{CertificateDer, TrustAnchor};
@@ -228,27 +228,6 @@ fn verify_pinned(
 
 fn hex(pins: &[[u8; 32]]) -> String {
     pins.iter().map(|pin| HEXLOWER.encode(pin)).collect::<Vec<_>>().join(" or ")
-}
-
-/// Builds a bundle from the pinned root in a gateway's chain, after a successful handshake with
-/// [`ServerRule::Fingerprint`].
-///
-/// # Errors
-/// [`VerifyError::WrongFingerprint`] if the chain lacks that root; otherwise the same as
-/// [`verify_chain`].
-pub fn pinned_bundle(
-    chain: &[CertificateDer<'_>],
-    pin: &[u8; 32],
-) -> Result<TrustBundle, VerifyError> {
-    let presented = PresentedChain::parse(chain)?;
-    let id = presented.id;
-    let root = presented.rest.iter().find(|cert| fingerprint(cert) == *pin);
-    let root = root.ok_or_else(|| VerifyError::WrongFingerprint {
-        id: id.clone(),
-        expected: HEXLOWER.encode(pin),
-    })?;
-    TrustBundle::new(id.trust_domain().clone(), vec![root.to_vec()])
-        .map_err(|e| VerifyError::Chain { id, cause: e.to_string() })
 }
 
 /// The SPIFFE ID of a chain that a handshake or [`verify_chain`] has already verified.

@@ -28,9 +28,9 @@ pub use path::{GrpcPattern, PathPattern, RequestPath, RequestPathError};
 pub use pattern::{DomainPattern, NamePattern};
 
 use crate::ParseError;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 
 /// Whether a policy is enforced or only reports what it would deny.
 #[derive(
@@ -46,22 +46,17 @@ pub enum AccessMode {
 }
 
 /// The effect of a matching rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessAction {
     /// Allows, unless another rule denies.
+    #[display("allow")]
     Allow,
     /// Denies, even if other rules allow.
+    #[display("deny")]
     Deny,
-}
-
-impl fmt::Display for AccessAction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Allow => "allow",
-            Self::Deny => "deny",
-        })
-    }
 }
 
 /// One rule: callers, operations and conditions. An omitted part matches everything.

@@ -1,6 +1,7 @@
 //! `HOST:PORT` addresses.
 
 use crate::ParseError;
+use crate::text::string_conversions;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -69,19 +70,7 @@ impl FromStr for HostPort {
     }
 }
 
-impl TryFrom<String> for HostPort {
-    type Error = ParseError;
-
-    fn try_from(s: String) -> Result<Self, ParseError> {
-        s.parse()
-    }
-}
-
-impl From<HostPort> for String {
-    fn from(addr: HostPort) -> String {
-        addr.to_string()
-    }
-}
+string_conversions!(HostPort);
 
 impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,5 +1,6 @@
 //! Numbers and lists whose bounds are part of their type.
 
+use derive_more::Display;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
@@ -19,7 +20,9 @@ pub struct OutOfBoundsError {
 }
 
 /// A number from `MIN` to `MAX`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct BoundedU32<const MIN: u32, const MAX: u32>(u32);
 
@@ -56,12 +59,6 @@ impl<const MIN: u32, const MAX: u32> TryFrom<u32> for BoundedU32<MIN, MAX> {
 impl<const MIN: u32, const MAX: u32> From<BoundedU32<MIN, MAX>> for u32 {
     fn from(number: BoundedU32<MIN, MAX>) -> Self {
         number.0
-    }
-}
-
-impl<const MIN: u32, const MAX: u32> fmt::Display for BoundedU32<MIN, MAX> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

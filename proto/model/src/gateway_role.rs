@@ -1,27 +1,22 @@
 //! The roles that a gateway process can have.
 
 use crate::ParseError;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::str::FromStr;
 
 /// The role of a gateway in its cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum GatewayRole {
     /// Forwards packets, keeps a replica of the registry, signs SVIDs, holds links.
+    #[display("gateway")]
     Gateway,
     /// Forwards packets only and never holds signing keys.
+    #[display("forwarder")]
     Forwarder,
-}
-
-impl fmt::Display for GatewayRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Gateway => "gateway",
-            Self::Forwarder => "forwarder",
-        })
-    }
 }
 
 impl FromStr for GatewayRole {

@@ -1,11 +1,12 @@
 //! Regions and zones.
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// A region (`us-ashburn-1`) and a zone in it (an availability domain, `AD-1`). Both are the
 /// cloud's own names, compared as strings.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{region}/{zone}")]
 pub struct Locality {
     /// The region.
     pub region: String,
@@ -24,11 +25,5 @@ impl Locality {
             (true, false) => 1,
             (false, _) => 2,
         }
-    }
-}
-
-impl fmt::Display for Locality {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.region, self.zone)
     }
 }

@@ -3,14 +3,14 @@
 
 use crate::ParseError;
 use crate::text::text_form;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
 /// 1 to 63 lower-case letters, digits and inner hyphens: a DNS label (RFC 1123 section 2.1), so
 /// that every name can be part of a DNS name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub struct Label(Arc<str>);
 
@@ -45,7 +45,7 @@ impl FromStr for Label {
 }
 
 /// The name of a cluster (`iad`): a [`Label`].
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClusterName(Label);
 
@@ -65,8 +65,9 @@ impl FromStr for ClusterName {
 }
 
 /// The name of a service: `service.namespace` (`payments.shop`), two [`Label`]s.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("{service}.{namespace}")]
 pub struct ServiceName {
     namespace: Label,
     service: Label,
@@ -103,15 +104,9 @@ impl FromStr for ServiceName {
     }
 }
 
-impl fmt::Display for ServiceName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.service, self.namespace)
-    }
-}
-
 /// A gateway's display name (`iad-1`, `gw1.example.org`), by default its host name. Names need not
 /// be unique; the [`NodeId`](crate::NodeId) is.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub struct GatewayName(Arc<str>);
 
@@ -139,20 +134,6 @@ impl FromStr for GatewayName {
 }
 
 text_form!(Label, ClusterName, GatewayName, ServiceName);
-
-macro_rules! display_as_str {
-    ($name:ident) => {
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(self.as_str())
-            }
-        }
-    };
-}
-
-display_as_str!(Label);
-display_as_str!(ClusterName);
-display_as_str!(GatewayName);
 
 #[cfg(test)]
 mod tests {

@@ -1,14 +1,17 @@
 //! Revocations: certificates that are refused before they expire.
 
+use crate::text::string_conversions;
 use crate::{ParseError, SpiffeId};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
 /// Revokes the certificates issued to a subject up to a cutoff time. Later certificates are
 /// accepted, so an identity can rejoin with a new token while the revocation stays in place.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(deny_unknown_fields)]
+#[display("{subject}, issued until Unix time {issued_before}")]
 pub struct Revocation {
     /// Whose certificates are revoked.
     pub subject: RevokedSubject,
@@ -93,25 +96,7 @@ impl fmt::Display for RevokedSubject {
     }
 }
 
-impl fmt::Display for Revocation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, issued until Unix time {}", self.subject, self.issued_before)
-    }
-}
-
-impl TryFrom<String> for RevokedSubject {
-    type Error = ParseError;
-
-    fn try_from(s: String) -> Result<Self, ParseError> {
-        s.parse()
-    }
-}
-
-impl From<RevokedSubject> for String {
-    fn from(subject: RevokedSubject) -> String {
-        subject.to_string()
-    }
-}
+string_conversions!(RevokedSubject);
 
 /// Decodes 64 hexadecimal digits.
 fn hex32(digits: &str) -> Option<[u8; 32]> {

@@ -45,6 +45,7 @@ pub use strings::{
 pub use units::{Percent, RouteDuration};
 
 use crate::{BoundedVec, ParseError, ServiceName};
+use derive_more::Display;
 use serde::de::Error as _;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -54,7 +55,7 @@ use std::str::FromStr;
 
 /// The name of a route: `NAME.NAMESPACE` (`canary.shop`). Routes are ordered by namespace, then by
 /// name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(transparent)]
 pub struct RouteName(ServiceName);
 
@@ -70,12 +71,6 @@ impl FromStr for RouteName {
             )
         };
         s.parse().map(Self).map_err(wrong)
-    }
-}
-
-impl fmt::Display for RouteName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Services: ports, protocols, health.
 
 use crate::ParseError;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,33 +9,37 @@ use std::str::FromStr;
 
 /// The protocol of a port.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    Display,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
     /// TCP with protocol detection: HTTP if the connection starts like HTTP, otherwise opaque.
     #[default]
+    #[display("tcp")]
     Tcp,
     /// Datagrams.
+    #[display("udp")]
     Udp,
     /// HTTP/1.1 or HTTP/2.
+    #[display("http")]
     Http,
     /// gRPC over HTTP/2.
+    #[display("grpc")]
     Grpc,
     /// Opaque TCP, without protocol detection.
+    #[display("opaque")]
     Opaque,
-}
-
-impl fmt::Display for Protocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-            Self::Http => "http",
-            Self::Grpc => "grpc",
-            Self::Opaque => "opaque",
-        })
-    }
 }
 
 impl FromStr for Protocol {
@@ -112,7 +117,10 @@ impl fmt::Display for PortKey {
 }
 
 /// A service port and its protocol, written `80` or `80/http`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
+#[display("{port}/{protocol}")]
 pub struct ServicePort {
     /// The port that clients connect to, never 0.
     pub port: u16,
@@ -140,12 +148,6 @@ impl FromStr for ServicePort {
             .filter(|&port| port != 0)
             .ok_or_else(|| ParseError::new("port", s, RULE))?;
         Ok(Self { port, protocol: protocol.map(str::parse).transpose()?.unwrap_or_default() })
-    }
-}
-
-impl fmt::Display for ServicePort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.port, self.protocol)
     }
 }
 
@@ -222,27 +224,31 @@ impl fmt::Display for PortSet {
 
 /// Whether an endpoint accepts new requests.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    Display,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     /// It accepts new requests.
     #[default]
+    #[display("healthy")]
     Healthy,
     /// It finishes existing requests but accepts no new ones.
+    #[display("draining")]
     Draining,
     /// Its health checks fail.
+    #[display("unhealthy")]
     Unhealthy,
-}
-
-impl fmt::Display for Health {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Healthy => "healthy",
-            Self::Draining => "draining",
-            Self::Unhealthy => "unhealthy",
-        })
-    }
 }
 
 #[cfg(test)]

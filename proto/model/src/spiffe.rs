@@ -2,14 +2,14 @@
 
 use crate::text::text_form;
 use crate::{GatewayRole, Label, NodeId, ParseError};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
 /// The name of a trust domain: 1 to 255 lower-case letters, digits, dots, hyphens and underscores
 /// (SPIFFE ID specification, section 2.1).
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub struct TrustDomain(Arc<str>);
 
@@ -38,8 +38,9 @@ impl FromStr for TrustDomain {
 }
 
 /// A SPIFFE ID: `spiffe://TRUST-DOMAIN/PATH` (SPIFFE ID specification, section 2).
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("spiffe://{trust_domain}{path}")]
 pub struct SpiffeId {
     trust_domain: TrustDomain,
     path: Arc<str>,
@@ -137,18 +138,6 @@ impl FromStr for SpiffeId {
 }
 
 text_form!(TrustDomain, SpiffeId);
-
-impl fmt::Display for TrustDomain {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
-    }
-}
-
-impl fmt::Display for SpiffeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "spiffe://{}{}", self.trust_domain, self.path)
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! Virtual addresses (VIPs), which applications connect to in order to reach a service.
 
 use crate::{ClusterName, ParseError, ServiceName};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -11,8 +12,9 @@ use std::str::FromStr;
 ///
 /// The ranges are 240.0.0.0/8, which is reserved (RFC 1112 section 4) and unrouted, and the mesh's
 /// own Unique Local IPv6 prefix (RFC 4193).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "u32", into = "u32")]
+#[display("{}", self.v4())]
 pub struct Vip(u32);
 
 impl Vip {
@@ -74,12 +76,6 @@ impl TryFrom<u32> for Vip {
 impl From<Vip> for u32 {
     fn from(vip: Vip) -> Self {
         vip.0
-    }
-}
-
-impl fmt::Display for Vip {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.v4().fmt(f)
     }
 }
 

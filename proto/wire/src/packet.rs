@@ -2,8 +2,6 @@
 
 use crate::cid::{CID_LEN, Cid};
 
-/// Maximum size of a received datagram, in bytes (the largest UDP payload over IPv4).
-pub const MAX_DATAGRAM: usize = 65_507;
 /// The high nibble of an envelope's first byte, in every version.
 pub(crate) const ENVELOPE_KIND: u8 = 0x30;
 

@@ -10,7 +10,7 @@
 //! ```
 
 use crate::mac::{derive_key, mac_tag, verify_tag};
-use causeway_model::{ClusterId, Epoch, NodeId, WorkloadId};
+use causeway_model::{ClusterId, NodeId, WorkloadId};
 
 /// The length of a probe or reply, in bytes.
 pub const PROBE_LEN: usize = 64;
@@ -209,11 +209,6 @@ impl ProbeReply {
             cookie: cookie_at(bytes),
         })
     }
-}
-
-/// The newest of `epochs` whose low bits are `bits`.
-pub fn epoch_of(bits: u8, epochs: impl IntoIterator<Item = Epoch>) -> Option<Epoch> {
-    epochs.into_iter().filter(|epoch| epoch.low_bits() == bits).max()
 }
 
 #[cfg(test)]

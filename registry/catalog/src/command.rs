@@ -53,7 +53,7 @@ macro_rules! bodies {
     ($($(#[$doc:meta])* $variant:ident = $number:literal, $name:literal;)*) => {
         /// The operation of a command. Append new variants with a new number: both the order and
         /// the numbers are part of the log format.
-        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
         pub enum CommandBody {
             $($(#[$doc])* $variant($variant),)*
         }
@@ -79,12 +79,6 @@ macro_rules! bodies {
                 }
             }
         }
-
-        $(impl From<$variant> for CommandBody {
-            fn from(body: $variant) -> Self {
-                Self::$variant(body)
-            }
-        })*
     };
 }
 

@@ -1,6 +1,7 @@
 //! Token and invite IDs.
 
 use causeway_model::ParseError;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -11,21 +12,11 @@ const RULE: &str = "use 16 lower-case hexadecimal digits";
 macro_rules! credential_id {
     ($(#[$doc:meta])* $name:ident, $what:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Serialize, Deserialize, Display, derive_more::From)]
         #[serde(try_from = "String", into = "String")]
+        #[display("{:016x}", u64::from_be_bytes(*_0))]
         pub struct $name(pub [u8; 8]);
-
-        impl From<[u8; 8]> for $name {
-            fn from(bytes: [u8; 8]) -> Self {
-                Self(bytes)
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "{:016x}", u64::from_be_bytes(self.0))
-            }
-        }
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

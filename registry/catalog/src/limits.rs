@@ -1,8 +1,8 @@
 //! Catalog size limits. Peers and token holders can trigger commands, so everything is bounded.
 
 use causeway_model::{AccessPolicy, Revocation, Route};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// Maximum length of a command's actor, in bytes.
 pub const MAX_ACTOR_LEN: usize = 256;
@@ -29,45 +29,66 @@ pub const MAX_VIP_BATCH: usize = 256;
 pub const MAX_CHANGES: usize = 1_000;
 
 /// A kind of item whose count is limited.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 pub enum CatalogLimit {
     /// Join tokens.
+    #[display("tokens")]
     Tokens,
     /// Link invites.
+    #[display("link invites")]
     Invites,
     /// Services.
+    #[display("services")]
     Services,
     /// Links to other clusters.
+    #[display("links")]
     Links,
     /// Gateways of one cluster, local or linked.
+    #[display("gateways per cluster")]
     Gateways,
     /// Identities that may serve one service.
+    #[display("identities per service")]
     Identities,
     /// Services declared by one token or attested workload.
+    #[display("services per token or joining workload")]
     TokenServices,
     /// Clusters named by one export.
+    #[display("clusters per export")]
     ExportClusters,
     /// Namespaces merged over one link.
+    #[display("merged namespaces per link")]
     MergeNamespaces,
     /// Root certificates of one trust domain.
+    #[display("root certificates per trust domain")]
     Roots,
     /// Cluster or link addresses of one gateway.
+    #[display("addresses per gateway")]
     Addresses,
     /// Live epochs of one kind of key.
+    #[display("live epochs per key")]
     Epochs,
     /// Revocations of one trust domain.
+    #[display("revocations (some reserved for removed gateways)")]
     Revocations,
     /// Access policies.
+    #[display("access policies")]
     AccessPolicies,
     /// Access policies of one service, including its namespace's.
+    #[display("access policies per service (including its namespace's)")]
     ServicePolicies,
     /// Routes.
+    #[display("routes")]
     Routes,
     /// Routes of one service for all clients, or for the clients of one namespace.
+    #[display("routes per service for the same callers")]
     ServiceRoutes,
     /// Attestors.
+    #[display("attestors")]
     Attestors,
     /// Services that one attested identity may serve.
+    #[display("services per attested identity")]
     IdentityServices,
 }
 
@@ -89,32 +110,6 @@ impl CatalogLimit {
             Self::ServicePolicies => AccessPolicy::MAX_PER_SERVICE,
             Self::ServiceRoutes => Route::MAX_PER_SERVICE,
         }
-    }
-}
-
-impl fmt::Display for CatalogLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Tokens => "tokens",
-            Self::Invites => "link invites",
-            Self::Services => "services",
-            Self::Links => "links",
-            Self::Gateways => "gateways per cluster",
-            Self::Identities => "identities per service",
-            Self::TokenServices => "services per token or joining workload",
-            Self::ExportClusters => "clusters per export",
-            Self::MergeNamespaces => "merged namespaces per link",
-            Self::Roots => "root certificates per trust domain",
-            Self::Addresses => "addresses per gateway",
-            Self::Epochs => "live epochs per key",
-            Self::Revocations => "revocations (some reserved for removed gateways)",
-            Self::AccessPolicies => "access policies",
-            Self::ServicePolicies => "access policies per service (including its namespace's)",
-            Self::Routes => "routes",
-            Self::ServiceRoutes => "routes per service for the same callers",
-            Self::Attestors => "attestors",
-            Self::IdentityServices => "services per attested identity",
-        })
     }
 }
 

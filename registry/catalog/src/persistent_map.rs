@@ -4,7 +4,6 @@
 //! the nodes on the path to one entry. The encoding is the same as a [`BTreeMap`]'s.
 
 use rpds::RedBlackTreeMapSync;
-use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -12,7 +11,7 @@ use std::fmt;
 use std::ops::Bound;
 
 /// An ordered map with the part of [`BTreeMap`]'s interface that the catalog uses.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct PersistentMap<K: Ord, V> {
     entries: RedBlackTreeMapSync<K, V>,
 }
@@ -145,14 +144,6 @@ impl<K: Ord + fmt::Debug, V: fmt::Debug> fmt::Debug for PersistentMap<K, V> {
     }
 }
 
-impl<K: Ord, V: PartialEq> PartialEq for PersistentMap<K, V> {
-    fn eq(&self, other: &Self) -> bool {
-        self.len() == other.len() && self.iter().eq(other.iter())
-    }
-}
-
-impl<K: Ord, V: Eq> Eq for PersistentMap<K, V> {}
-
 impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for PersistentMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         Self { entries: entries.into_iter().collect() }
@@ -161,11 +152,7 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for PersistentMap<K, V> {
 
 impl<K: Ord + Serialize, V: Serialize> Serialize for PersistentMap<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(self.len()))?;
-        for (key, value) in self.iter() {
-            map.serialize_entry(key, value)?;
-        }
-        map.end()
+        serializer.collect_map(self.iter())
     }
 }
 

@@ -55,18 +55,6 @@ pub enum InitError {
     Propose(#[from] ProposeError),
 }
 
-impl InitError {
-    /// The stable code for logs, metrics and responses.
-    pub fn reason(&self) -> &'static str {
-        match self {
-            Self::AlreadyInitialised => "already-initialised",
-            Self::NotInit(_) => "not-init-cluster",
-            Self::NotReady(_) => "not-ready",
-            Self::Propose(error) => error.reason(),
-        }
-    }
-}
-
 /// The local replica did not reach a revision in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(

@@ -2,37 +2,30 @@
 
 use crate::raft::Metrics;
 use causeway_model::{NodeId, Revision};
+use derive_more::Display;
 use openraft::ServerState;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::time::Duration;
 
 /// A node's Raft role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, Display)]
 #[serde(rename_all = "lowercase")]
 pub enum RegistryRole {
     /// Orders the changes.
+    #[display("leader")]
     Leader,
     /// A voter that follows the leader.
+    #[display("follower")]
     Follower,
     /// A voter that is running for election.
+    #[display("candidate")]
     Candidate,
     /// Replicates without a vote, or is not in a group yet.
+    #[display("learner")]
     Learner,
     /// Failed or shut down.
+    #[display("stopped")]
     Stopped,
-}
-
-impl fmt::Display for RegistryRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Candidate => "candidate",
-            Self::Learner => "learner",
-            Self::Stopped => "stopped",
-        })
-    }
 }
 
 /// A member's replication lag.

@@ -1,14 +1,17 @@
 //! Human-readable durations.
 
+use derive_more::Display;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::fmt;
 use std::ops::Deref;
 use std::str::FromStr;
 use std::time::Duration;
 
 /// A duration such as `"15s"`, `"1m 30s"` or `"250ms"`, used in files, flags and the effective
 /// configuration. The unit is required.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Display, derive_more::From,
+)]
+#[display("{}", humantime::format_duration(*_0))]
 pub struct ConfigDuration(pub Duration);
 
 impl ConfigDuration {
@@ -36,12 +39,6 @@ impl Deref for ConfigDuration {
     }
 }
 
-impl From<Duration> for ConfigDuration {
-    fn from(duration: Duration) -> Self {
-        Self(duration)
-    }
-}
-
 impl From<ConfigDuration> for Duration {
     fn from(duration: ConfigDuration) -> Self {
         duration.0
@@ -58,12 +55,6 @@ impl FromStr for ConfigDuration {
 
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         humantime::parse_duration(s).map(Self).map_err(ParseDurationError)
-    }
-}
-
-impl fmt::Display for ConfigDuration {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        humantime::format_duration(self.0).fmt(f)
     }
 }
 

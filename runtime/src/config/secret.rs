@@ -8,7 +8,7 @@ use std::str::FromStr;
 const MASK: &str = "***";
 
 /// A value that prints, logs and serializes as `***`. Use [`Secret::expose`] to read it.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::From)]
 pub struct Secret<T>(T);
 
 /// An invalid secret. Omits the value and the cause, which might quote it.
@@ -17,11 +17,6 @@ pub struct Secret<T>(T);
 pub struct SecretError;
 
 impl<T> Secret<T> {
-    /// Wraps `value`.
-    pub const fn new(value: T) -> Self {
-        Self(value)
-    }
-
     /// Returns the secret value. Do not log it.
     pub const fn expose(&self) -> &T {
         &self.0
@@ -30,12 +25,6 @@ impl<T> Secret<T> {
     /// Unwraps the secret value.
     pub fn into_exposed(self) -> T {
         self.0
-    }
-}
-
-impl<T> From<T> for Secret<T> {
-    fn from(value: T) -> Self {
-        Self(value)
     }
 }
 

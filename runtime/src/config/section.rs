@@ -6,7 +6,6 @@ use super::tree::{TomlKeys, TomlNode, TomlTable, TomlValue};
 use super::type_hints::type_hint;
 use crate::suggest::closest_key;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 use std::str::FromStr;
@@ -59,7 +58,7 @@ impl ConfigSection {
     {
         if !self.has(key) {
             self.mark_known(key);
-            self.record_missing(key, "required, but missing");
+            self.reject(key, "required, but missing");
             return None;
         }
         self.optional(key)
@@ -72,25 +71,6 @@ impl ConfigSection {
     {
         let written = self.optional(key);
         flag.or(written)
-    }
-
-    /// Like [`ConfigSection::merged`], but either the key or the flag `--KEY` is required.
-    pub fn merged_required<T>(&self, key: &str, flag: Option<T>) -> Option<T>
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
-        if flag.is_none() && !self.has(key) {
-            self.mark_known(key);
-            self.record_missing(
-                key,
-                &format!(
-                    "required, but missing: set it in the file or pass --{}",
-                    key.replace('_', "-")
-                ),
-            );
-            return None;
-        }
-        self.merged(key, flag)
     }
 
     /// The values of an array. A single value counts as an array of one, and an absent key as
@@ -134,20 +114,6 @@ impl ConfigSection {
                 .ok()
         });
         read.flatten()
-    }
-
-    /// A table with arbitrary keys, such as labels. Empty if absent.
-    pub fn map<T>(&self, key: &str) -> BTreeMap<String, T>
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
-        let section = self.table(key);
-        let mut keys = section.table.borrow_mut();
-        keys.open = true;
-        let parse = |(key, node): (&String, &TomlNode)| {
-            Some((key.clone(), section.parse(&section.full_key(key), node)?))
-        };
-        keys.entries.iter().filter_map(parse).collect()
     }
 
     /// The table `key`. Empty if absent.
@@ -218,15 +184,9 @@ impl ConfigSection {
     /// Records a validation error, such as a value out of range or a conflict with another key.
     /// `key` may be absent from the file.
     pub fn reject(&self, key: &str, problem: impl Into<String>) {
-        let problem = problem.into();
         match self.table.borrow().entries.get(key) {
-            Some(node) => self.record_error(
-                self.full_key(key),
-                Some(node.excerpt.clone()),
-                problem,
-                Some(node.line),
-            ),
-            None => self.record_error(self.full_key(key), None, problem, self.line),
+            Some(node) => self.record_invalid(&self.full_key(key), node, &problem.into()),
+            None => self.record_error(self.full_key(key), None, problem.into(), self.line),
         }
     }
 
@@ -268,7 +228,7 @@ impl ConfigSection {
     pub(super) fn report_unknown(&self) {
         let keys = self.table.borrow();
         for (key, node) in &keys.entries {
-            if keys.open || keys.known.contains(key) {
+            if keys.known.contains(key) {
                 self.report_below(key, node);
             } else {
                 self.record_error(
@@ -356,10 +316,6 @@ impl ConfigSection {
             problem.to_owned(),
             Some(node.line),
         );
-    }
-
-    fn record_missing(&self, key: &str, problem: &str) {
-        self.record_error(self.full_key(key), None, problem.to_owned(), self.line);
     }
 
     fn record_error(

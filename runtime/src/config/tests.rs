@@ -71,20 +71,20 @@ fn each_item_of_a_list_is_checked() {
 }
 
 #[test]
-fn tables_arrays_of_tables_and_maps_are_checked_recursively() {
+fn tables_and_arrays_of_tables_are_checked_recursively() {
     let text = "[[route]]\nto = \"a\"\n[[route]]\nto = \"b\"\nweigth = 2\n[labels]\napp = \"x\"\n\
-        any-key = \"y\"\n[other]\nx = 1\n";
+        [other]\nx = 1\n";
     let said = report(text, |top| {
         let routes = top.tables("route");
         let read = routes
             .iter()
             .map(|route| (route.required::<String>("to").unwrap(), route.or("weight", 1)));
         assert_eq!(read.collect::<Vec<_>>(), [("a".to_owned(), 1), ("b".to_owned(), 1)]);
-        assert_eq!(top.map::<String>("labels").len(), 2);
+        assert_eq!(top.table("labels").required::<String>("app").unwrap(), "x");
     });
     assert_eq!(
         said,
-        "gw.toml:5: route[1].weigth: unknown key, did you mean \"weight\"?\ngw.toml:9: other: \
+        "gw.toml:5: route[1].weigth: unknown key, did you mean \"weight\"?\ngw.toml:8: other: \
          unknown key, valid keys are labels, route"
     );
 }
@@ -106,7 +106,7 @@ fn a_value_of_the_wrong_shape_is_an_error() {
 fn flags_win_and_the_file_is_still_checked() {
     let said = report("listen = \"bad\"\nname = \"file\"\nports = [1, 2]\n", |top| {
         let flag: SocketAddr = "127.0.0.1:9".parse().unwrap();
-        assert_eq!(top.merged_required("listen", Some(flag)), Some(flag));
+        assert_eq!(top.merged("listen", Some(flag)), Some(flag));
         assert_eq!(top.merged("name", None::<String>).as_deref(), Some("file"));
         assert_eq!(top.merged("name", Some("flag".to_owned())).as_deref(), Some("flag"));
         assert_eq!(top.merged_list("ports", vec![3u16]), [3]);
@@ -141,12 +141,11 @@ fn a_value_quoted_in_the_error_is_not_repeated() {
 }
 
 #[test]
-fn without_a_file_errors_name_the_flags() {
+fn without_a_file_errors_name_no_file() {
     let reader = ConfigReader::open(None).unwrap();
-    let value = reader.merged_required::<String>("state_dir", None);
+    let value = reader.required::<String>("state_dir");
     let errors = reader.build(value).unwrap_err();
-    let expected =
-        "configuration: state_dir: required, but missing: set it in the file or pass --state-dir";
+    let expected = "configuration: state_dir: required, but missing";
     assert_eq!(errors.to_string(), expected);
     assert_eq!(ConfigReader::empty().build(Some(7)), Ok(7));
     assert_eq!(ConfigReader::empty().build(None::<u8>).unwrap_err().errors.len(), 1);

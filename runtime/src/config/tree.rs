@@ -13,8 +13,6 @@ use toml::de::{DeInteger, DeTable, DeValue};
 pub(super) struct TomlKeys {
     pub(super) entries: BTreeMap<String, TomlNode>,
     pub(super) known: BTreeSet<String>,
-    /// Any key is accepted, as in a map.
-    pub(super) open: bool,
     /// Whether it was read as a table. If not, the table itself was reported and its keys are
     /// skipped.
     pub(super) read: bool,

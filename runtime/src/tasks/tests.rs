@@ -100,7 +100,7 @@ async fn threads_are_tracked_cancelled_and_watched() {
     let tasks = Tasks::new();
     let (told, stopped) = std::sync::mpsc::channel::<()>();
     tasks
-        .spawn_blocking_thread("worker", move |token| {
+        .spawn_critical_thread("worker", move |token| {
             while !token.is_cancelled() {
                 std::thread::park_timeout(Duration::from_millis(1));
             }

@@ -130,16 +130,11 @@ impl PublicKeyData for CaSigner<'_> {
 
 impl SigningKey for CaSigner<'_> {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        match &self.0.signing {
-            CaKeyPair::Ecdsa(key, _) => {
-                let signature = key.sign(&SystemRandom::new(), message);
-                Ok(signature.map_err(|_| rcgen::Error::RingUnspecified)?.as_ref().to_vec())
-            }
-            CaKeyPair::Ed25519(key) => {
-                let signature = key.try_sign(message);
-                Ok(signature.map_err(|_| rcgen::Error::RingUnspecified)?.as_ref().to_vec())
-            }
-        }
+        let signature = match &self.0.signing {
+            CaKeyPair::Ecdsa(key, _) => key.sign(&SystemRandom::new(), message),
+            CaKeyPair::Ed25519(key) => key.try_sign(message),
+        };
+        Ok(signature.map_err(|_| rcgen::Error::RingUnspecified)?.as_ref().to_vec())
     }
 }
 

@@ -13,21 +13,15 @@ use std::sync::Arc;
 
 /// The cause inside a rustls error. `Debug` is redacted like `Display`, because rustls prints the
 /// `Debug` form.
+#[derive(thiserror::Error)]
+#[error("{}: {}", .0.reason(), .0.peer_message())]
 struct HandshakeRefusal(VerifyError);
-
-impl fmt::Display for HandshakeRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.0.reason(), self.0.peer_message())
-    }
-}
 
 impl fmt::Debug for HandshakeRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
-
-impl std::error::Error for HandshakeRefusal {}
 
 /// Converts to the rustls error with the best matching alert. Where that error cannot hold the
 /// cause, keeping the cause takes priority.

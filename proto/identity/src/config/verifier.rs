@@ -11,27 +11,15 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 /// Verifies a server by its SPIFFE ID. The server name is ignored.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
-    rule: ServerRule,
-    bundles: BundleStore,
-}
-
-impl ServerVerifier {
-    pub(super) fn new(rule: ServerRule, bundles: BundleStore) -> Self {
-        Self { rule, bundles }
-    }
+    pub(super) rule: ServerRule,
+    pub(super) bundles: BundleStore,
 }
 
 /// Accepts any client that chains to a trusted bundle. Authorization happens after the handshake.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    auth: ClientAuth,
-    bundles: BundleStore,
-}
-
-impl ClientVerifier {
-    pub(super) fn new(auth: ClientAuth, bundles: BundleStore) -> Self {
-        Self { auth, bundles }
-    }
+    pub(super) auth: ClientAuth,
+    pub(super) bundles: BundleStore,
 }
 
 /// Joins the presented certificates into one list without copying them.

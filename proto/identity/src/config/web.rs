@@ -2,7 +2,7 @@
 //! external servers.
 
 use super::{harden_client, harden_server};
-use crate::{IdentityError, KeyPair, TrustBundle, tls};
+use crate::{IdentityError, KeyPair, tls};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::CertificateDer;
@@ -37,25 +37,6 @@ pub fn web_server_config(
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     config.alpn_protocols = vec![HTTP.to_vec()];
     harden_server(&mut config);
-    Ok(Arc::new(config))
-}
-
-/// Builds an HTTPS client configuration that trusts only the roots of `bundle` and verifies the
-/// server name.
-///
-/// # Errors
-/// [`IdentityError::Bundle`] if the bundle is invalid, [`IdentityError::Tls`] if rustls refuses the
-/// configuration.
-pub fn web_client_config(bundle: &TrustBundle) -> Result<Arc<ClientConfig>, IdentityError> {
-    let mut roots = RootCertStore::empty();
-    roots.extend(bundle.anchors()?);
-    let mut config = ClientConfig::builder_with_provider(tls::provider())
-        .with_protocol_versions(tls::VERSIONS)
-        .map_err(IdentityError::Tls)?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    config.alpn_protocols = vec![HTTP.to_vec()];
-    harden_client(&mut config);
     Ok(Arc::new(config))
 }
 

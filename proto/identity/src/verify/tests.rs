@@ -128,7 +128,6 @@ fn a_pinned_root_must_be_presented_and_have_signed() {
     let gateway = issue(&iad, "/causeway/gateway/0000000000000007").remove(0);
     let chain = [gateway.clone(), root(&iad)];
     assert_eq!(check(&chain), "ok");
-    assert_eq!(pinned_bundle(&chain, &pin).unwrap(), iad.bundle());
     assert_eq!(check(std::slice::from_ref(&gateway)), "wrong-fingerprint");
     assert_eq!(check(&[gateway, root(&phx)]), "wrong-fingerprint");
     for path in ["/ns/a/sa/b", "/causeway/forwarder/0000000000000007"] {

@@ -3,12 +3,13 @@
 use crate::pair::*;
 use causeway_identity::{
     BundleStore, ClientAuth, ClusterCa, ServerRule, TrustBundle, client_config, fingerprint,
-    server_config, verify_error,
+    peer_id, server_config, verify_error,
 };
 use causeway_model::{Revocation, RevokedSubject};
 use rustls::{
     CertificateError, Error, HandshakeKind, NamedGroup, PeerIncompatible, ProtocolVersion,
 };
+use rustls_pki_types::CertificateDer;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -154,10 +155,7 @@ fn a_token_holder_checks_the_fingerprint() {
         |root| server_config(&gateway, &bundles, &[ALPN], ClientAuth::Optional, root).unwrap();
     let pair = handshake(&join(fingerprint(&root)), &serve(Some(root.clone()))).unwrap();
     assert_eq!(pair.ids(), (None, id(&iad, GATEWAY)));
-    let learned = causeway_identity::pinned_bundle(
-        pair.client.peer_certificates().unwrap(),
-        &fingerprint(&root),
-    );
+    let learned = pinned_bundle(pair.client.peer_certificates().unwrap(), &fingerprint(&root));
     assert_eq!(learned.unwrap(), iad.bundle());
     for (pin, chain) in [([7; 32], Some(root.clone())), (fingerprint(&root), None)] {
         let failed = handshake(&join(pin), &serve(chain)).err().unwrap();
@@ -240,10 +238,7 @@ fn an_operators_root_is_pinned_with_its_trust_domain() {
     };
     let pair = join(pinned(&iad, iad.trust_domain().clone())).unwrap();
     assert_eq!(pair.ids(), (None, id(&iad, GATEWAY)));
-    let learned = causeway_identity::pinned_bundle(
-        pair.client.peer_certificates().unwrap(),
-        &iad.root_fingerprint(),
-    );
+    let learned = pinned_bundle(pair.client.peer_certificates().unwrap(), &iad.root_fingerprint());
     assert_eq!(learned.unwrap(), iad.bundle());
     // Two roots are pinned during a rotation.
     let roots = vec![phx.root_fingerprint(), iad.root_fingerprint()];
@@ -339,4 +334,10 @@ fn tls12_is_refused() {
         error,
         Error::PeerIncompatible(PeerIncompatible::SupportedVersionsExtensionRequired)
     );
+}
+
+/// The bundle of the pinned root, which the server must have sent in `chain`.
+fn pinned_bundle(chain: &[CertificateDer<'_>], pin: &[u8; 32]) -> Option<TrustBundle> {
+    let root = chain.iter().find(|cert| fingerprint(cert) == *pin)?;
+    TrustBundle::new(peer_id(chain).ok()?.trust_domain().clone(), vec![root.to_vec()]).ok()
 }

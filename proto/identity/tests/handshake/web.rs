@@ -2,7 +2,8 @@
 
 use crate::pair::*;
 use causeway_identity::{
-    ClusterCa, KeyPair, explain_handshake_error, web_client_config, web_server_config,
+    ClusterCa, KeyPair, TrustBundle, explain_handshake_error, external_client_config,
+    web_server_config,
 };
 use rustls::ServerConfig;
 use std::sync::Arc;
@@ -22,13 +23,13 @@ fn admin(ca: &ClusterCa) -> Arc<ServerConfig> {
 fn the_admin_api_is_trusted_by_name_and_bundle() {
     let iad = ca("iad.mesh");
     for ca in [&operators_ca("iad.mesh"), &iad] {
-        let (server, client) = (admin(ca), web_client_config(&ca.bundle()).unwrap());
+        let (server, client) = (admin(ca), client_of(&ca.bundle()));
         for name in ["admin.iad.example", "127.0.0.1"] {
             let pair = Pair::named(name, &client, &server).run().unwrap();
             assert_eq!(pair.client.alpn_protocol(), Some(&b"http/1.1"[..]));
         }
     }
-    let (server, client) = (admin(&iad), web_client_config(&iad.bundle()).unwrap());
+    let (server, client) = (admin(&iad), client_of(&iad.bundle()));
     let Err(Failed::Client(error)) = Pair::named("other.example", &client, &server).run() else {
         panic!("a wrong name was accepted")
     };
@@ -36,7 +37,7 @@ fn the_admin_api_is_trusted_by_name_and_bundle() {
         explain_handshake_error(&error).is_none() && error.to_string().contains("other.example"),
         "{error}"
     );
-    let stranger = web_client_config(&ca("iad.mesh").bundle()).unwrap();
+    let stranger = client_of(&ca("iad.mesh").bundle());
     assert!(matches!(Pair::named("127.0.0.1", &stranger, &server).run(), Err(Failed::Client(_))));
 }
 
@@ -50,4 +51,9 @@ fn a_web_certificate_has_no_mesh_identity() {
     let client = client(rule, &bundles, &svid(&iad, "/ns/a/sa/a"));
     let failed = handshake(&client, &Arc::new(web)).err().unwrap();
     assert!(failed.explain().contains("0 URI names"), "{}", failed.explain());
+}
+
+/// An HTTPS client that trusts only the roots of `bundle`.
+fn client_of(bundle: &TrustBundle) -> Arc<rustls::ClientConfig> {
+    external_client_config(bundle.roots.iter().cloned().map(Into::into)).unwrap()
 }

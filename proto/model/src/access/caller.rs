@@ -2,13 +2,13 @@
 
 use super::{ApproxSize, DomainPattern, NamePattern, OVERHEAD, sized_text};
 use crate::{ParseError, SpiffeId};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::str::FromStr;
 
 /// Matches callers. At least one field is set, and all set fields must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "CallerMatchFields", into = "CallerMatchFields")]
+#[serde(try_from = "CallerMatchFields")]
 pub struct CallerMatch(CallerMatchFields);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,12 +61,6 @@ impl TryFrom<CallerMatchFields> for CallerMatch {
     }
 }
 
-impl From<CallerMatch> for CallerMatchFields {
-    fn from(caller: CallerMatch) -> Self {
-        caller.0
-    }
-}
-
 impl ApproxSize for CallerMatch {
     fn approx_size(&self) -> usize {
         let CallerMatchFields { spiffe_id, trust_domain, cluster, namespace, service_account } =
@@ -78,8 +72,9 @@ impl ApproxSize for CallerMatch {
 
 /// An exact SPIFFE ID or a path prefix: `spiffe://iad.mesh/ns/shop/sa/web`,
 /// `spiffe://iad.mesh/ns/shop/*`.
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("{id}{}", if *below { "/*" } else { "" })]
 pub struct SpiffePattern {
     id: SpiffeId,
     below: bool,
@@ -111,12 +106,6 @@ impl FromStr for SpiffePattern {
         let id = id.parse().ok().filter(|_| text.len() <= Self::MAX_LEN);
         id.map(|id| Self { id, below: wildcard })
             .ok_or_else(|| ParseError::new("SPIFFE ID", text, RULE))
-    }
-}
-
-impl fmt::Display for SpiffePattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.id, if self.below { "/*" } else { "" })
     }
 }
 

@@ -12,7 +12,7 @@ type ValuePatternList = AccessList<ValuePattern, 1, { AccessConditions::MAX_VALU
 
 /// Conditions on an HTTP request. There is at least one, and each must match one of its values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "ConditionFields", into = "ConditionFields")]
+#[serde(try_from = "ConditionFields")]
 pub struct AccessConditions(ConditionFields);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,12 +57,6 @@ impl TryFrom<ConditionFields> for AccessConditions {
             return error("a rule may have at most 16 claims and 16 headers");
         }
         Ok(Self(fields))
-    }
-}
-
-impl From<AccessConditions> for ConditionFields {
-    fn from(conditions: AccessConditions) -> Self {
-        conditions.0
     }
 }
 

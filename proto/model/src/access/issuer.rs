@@ -10,7 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::str::FromStr;
 
 /// A trusted issuer of JSON Web Tokens (RFC 7519). The fields follow Istio's `jwtRules`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct TokenIssuer {
     /// The required `iss`.
     pub issuer: TokenParty,
@@ -70,33 +71,14 @@ impl From<TokenIssuer> for TokenIssuerFields {
     }
 }
 
-/// The form in the registry log and wire messages. The keys are a single string: a release without
-/// URI support reads a URI as an invalid key set and trusts no token.
-#[derive(Serialize, Deserialize)]
-struct StoredIssuer {
-    issuer: TokenParty,
-    audiences: Option<Audiences>,
-    keys: IssuerKeys,
-}
-
-impl From<TokenIssuer> for StoredIssuer {
-    fn from(TokenIssuer { issuer, audiences, keys }: TokenIssuer) -> Self {
-        Self { issuer, audiences, keys }
-    }
-}
-
-impl From<StoredIssuer> for TokenIssuer {
-    fn from(StoredIssuer { issuer, audiences, keys }: StoredIssuer) -> Self {
-        Self { issuer, audiences, keys }
-    }
-}
-
 impl Serialize for TokenIssuer {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
             return TokenIssuerFields::from(self.clone()).serialize(serializer);
         }
-        StoredIssuer::from(self.clone()).serialize(serializer)
+        // In the registry log and wire messages, the keys are a single string: a release without
+        // URI support reads a URI as an invalid key set and trusts no token.
+        Self::serialize(self, serializer)
     }
 }
 
@@ -107,7 +89,7 @@ impl<'de> Deserialize<'de> for TokenIssuer {
                 .try_into()
                 .map_err(D::Error::custom);
         }
-        StoredIssuer::deserialize(deserializer).map(Into::into)
+        Self::deserialize(deserializer)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{AccessPolicy, checked_text, plain_text, sized_text};
 use crate::{HostPort, ParseError};
+use derive_more::Display;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -11,7 +12,7 @@ use std::str::FromStr;
 
 /// The source of an issuer's keys. Serialized as a single string, which is unambiguous because a
 /// key set never starts like a URI.
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub enum IssuerKeys {
     /// Inline in the policy.
@@ -28,15 +29,6 @@ impl FromStr for IssuerKeys {
             return text.parse().map(Self::Published);
         }
         text.parse().map(Self::Written)
-    }
-}
-
-impl fmt::Display for IssuerKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Written(set) => set.fmt(f),
-            Self::Published(uri) => uri.fmt(f),
-        }
     }
 }
 
@@ -95,8 +87,9 @@ impl<'de> Deserialize<'de> for KeySet {
 
 /// The URI of an issuer's keys (`jwks_uri` in OpenID Connect Discovery 1.0, section 3). It must use
 /// HTTPS, because anyone who can alter the keys in transit can forge tokens.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("{text}")]
 pub struct JwksUri {
     text: Box<str>,
     server: HostPort,
@@ -139,12 +132,6 @@ impl FromStr for JwksUri {
         let usual = || format!("{authority}:443").parse();
         let server = authority.parse::<HostPort>().or_else(|_| usual()).map_err(|_| error())?;
         Ok(Self { text: text.into(), server })
-    }
-}
-
-impl fmt::Display for JwksUri {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 

@@ -1,12 +1,13 @@
 //! A length-bounded list for access policies.
 
 use crate::ParseError;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 
 /// A list of `MIN` to `MAX` items. Unlike [`crate::BoundedVec`], its errors explain how to fix the
 /// policy: an empty list is easily mistaken for one that matches everything.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Vec<T>")]
 pub struct AccessList<T, const MIN: usize, const MAX: usize>(Vec<T>);
 
 impl<T, const MAX: usize> Default for AccessList<T, 0, MAX> {
@@ -37,19 +38,5 @@ impl<T, const MIN: usize, const MAX: usize> Deref for AccessList<T, MIN, MAX> {
 
     fn deref(&self) -> &[T] {
         &self.0
-    }
-}
-
-impl<T: Serialize, const MIN: usize, const MAX: usize> Serialize for AccessList<T, MIN, MAX> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(serializer)
-    }
-}
-
-impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'de>
-    for AccessList<T, MIN, MAX>
-{
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Vec::deserialize(deserializer)?.try_into().map_err(serde::de::Error::custom)
     }
 }

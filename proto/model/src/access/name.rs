@@ -2,12 +2,12 @@
 
 use super::sized_text;
 use crate::{Label, ParseError, ServiceName};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::str::FromStr;
 
 /// The name of a policy: `NAME.NAMESPACE`, two DNS labels like the name of a service.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub struct PolicyName(ServiceName);
 
@@ -21,19 +21,14 @@ impl FromStr for PolicyName {
     }
 }
 
-impl fmt::Display for PolicyName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// The services that a policy applies to.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub enum AccessTarget {
     /// One service: `payments.shop`.
     Service(ServiceName),
     /// All current and future services of a namespace: `*.shop`.
+    #[display("*.{_0}")]
     Namespace(Label),
 }
 
@@ -66,15 +61,6 @@ impl FromStr for AccessTarget {
             None => text.parse().map(Self::Service),
         };
         parsed.map_err(|_| ParseError::new("service", text, RULE))
-    }
-}
-
-impl fmt::Display for AccessTarget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Service(name) => name.fmt(f),
-            Self::Namespace(namespace) => write!(f, "*.{namespace}"),
-        }
     }
 }
 

@@ -5,6 +5,7 @@ use super::{
     plain_text,
 };
 use crate::{ParseError, PortKey, ServicePort};
+use derive_more::Display;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -15,7 +16,7 @@ type AnyOf<T> = Option<AccessList<T, 1, { AccessRule::MAX_ENTRIES }>>;
 
 /// Matches operations. At least one field is set, and each set field must match one of its values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "OperationMatchFields", into = "OperationMatchFields")]
+#[serde(try_from = "OperationMatchFields")]
 pub struct OperationMatch(OperationMatchFields);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,12 +69,6 @@ impl TryFrom<OperationMatchFields> for OperationMatch {
     }
 }
 
-impl From<OperationMatch> for OperationMatchFields {
-    fn from(operation: OperationMatch) -> Self {
-        operation.0
-    }
-}
-
 impl ApproxSize for OperationMatch {
     fn approx_size(&self) -> usize {
         let OperationMatchFields { ports, hosts, methods, paths, grpc } = &self.0;
@@ -89,7 +84,7 @@ impl ApproxSize for OperationMatch {
 
 /// A service port, regardless of application protocol. Documents write a TCP port as a number and a
 /// UDP port as `53/udp`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
 pub struct AccessPort(pub PortKey);
 
 impl FromStr for AccessPort {
@@ -104,12 +99,6 @@ impl FromStr for AccessPort {
             .flatten()
             .map(|port| Self(port.key()))
             .ok_or_else(|| ParseError::new("port", text, RULE))
-    }
-}
-
-impl fmt::Display for AccessPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

@@ -9,6 +9,7 @@
 
 use super::{checked_text, sized_text};
 use crate::ParseError;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt;
@@ -42,7 +43,8 @@ impl RequestPathError {
 }
 
 /// A normalized HTTP path. Rules match against this form, and proxies forward it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Display)]
+#[display("{text}")]
 pub struct RequestPath {
     text: Box<str>,
     /// The lenient form, if it differs from `text` without its trailing slash.
@@ -105,12 +107,6 @@ impl RequestPath {
     fn lenient_form(&self) -> &[u8] {
         let text = self.text.as_bytes();
         self.lenient.as_deref().unwrap_or_else(|| text.strip_suffix(b"/").unwrap_or(text))
-    }
-}
-
-impl fmt::Display for RequestPath {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 
@@ -178,8 +174,9 @@ fn lenient(text: &str) -> Option<Box<[u8]>> {
 
 /// A normalized path pattern. `/orders` matches exactly; `/orders/*` matches everything below it,
 /// but not `/orders` itself.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("{path}{}", if *below { "*" } else { "" })]
 pub struct PathPattern {
     path: RequestPath,
     below: bool,
@@ -221,12 +218,6 @@ impl FromStr for PathPattern {
         }
         let wildcard = text.ends_with("/*");
         RequestPath::parse(&path).map(|path| Self { path, below: wildcard }).map_err(|_| error())
-    }
-}
-
-impl fmt::Display for PathPattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.path, if self.below { "*" } else { "" })
     }
 }
 

@@ -2,10 +2,12 @@
 
 use super::ClaimValue;
 use crate::BoundedVec;
+use crate::text::string_conversions;
 use crate::{Label, ParseError, ServiceName};
+use derive_more::Display;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::fmt;
+use std::str::FromStr;
 
 /// The attested attributes of an instance, keyed by selector name.
 pub type InstanceAttributes = Vec<(&'static str, String)>;
@@ -167,63 +169,46 @@ impl Serialize for Admission {
 }
 
 /// A Kubernetes service account name, or a Google Cloud service account email.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 enum AdmissionAccount {
     Name(Label),
     Email(ClaimValue),
 }
 
-impl TryFrom<String> for AdmissionAccount {
-    type Error = ParseError;
+impl FromStr for AdmissionAccount {
+    type Err = ParseError;
 
-    fn try_from(text: String) -> Result<Self, ParseError> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         if text.contains('@') {
-            text.try_into().map(Self::Email)
+            text.parse().map(Self::Email)
         } else {
             text.parse().map(Self::Name)
         }
     }
 }
 
-impl From<AdmissionAccount> for String {
-    fn from(account: AdmissionAccount) -> Self {
-        match account {
-            AdmissionAccount::Name(name) => name.to_string(),
-            AdmissionAccount::Email(email) => email.into(),
-        }
-    }
-}
-
 /// A mesh identity without its trust domain: `NAMESPACE/ACCOUNT`.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("{namespace}/{account}")]
 struct AdmissionIdentity {
     namespace: Label,
     account: Label,
 }
 
-impl TryFrom<String> for AdmissionIdentity {
-    type Error = ParseError;
+impl FromStr for AdmissionIdentity {
+    type Err = ParseError;
 
-    fn try_from(text: String) -> Result<Self, ParseError> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let parts = text.split_once('/').and_then(|(namespace, account)| {
             Some(Self { namespace: namespace.parse().ok()?, account: account.parse().ok()? })
         });
         parts.ok_or_else(|| {
-            ParseError::new("identity", &text, "expected NAMESPACE/ACCOUNT, such as shop/web")
+            ParseError::new("identity", text, "expected NAMESPACE/ACCOUNT, such as shop/web")
         })
     }
 }
 
-impl From<AdmissionIdentity> for String {
-    fn from(identity: AdmissionIdentity) -> Self {
-        identity.to_string()
-    }
-}
-
-impl fmt::Display for AdmissionIdentity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.account)
-    }
-}
+string_conversions!(AdmissionAccount);
+string_conversions!(AdmissionIdentity);

@@ -1,12 +1,13 @@
 //! The value of a token claim or other attested attribute.
 
 use crate::ParseError;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
 /// 1 to 512 visible ASCII characters, such as a URL.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClaimValue(String);
 
@@ -44,12 +45,6 @@ impl FromStr for ClaimValue {
 impl From<ClaimValue> for String {
     fn from(value: ClaimValue) -> Self {
         value.0
-    }
-}
-
-impl fmt::Display for ClaimValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Percentages and durations in routes.
 
 use crate::ParseError;
+use crate::text::string_conversions;
+use derive_more::Display;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -8,7 +10,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// A percentage from 0 to 100, in steps of 0.0001.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{}%", f64::from(*_0) / 1e4)]
 pub struct Percent(u32);
 
 impl Percent {
@@ -42,12 +45,6 @@ impl TryFrom<f64> for Percent {
         }
         #[expect(clippy::cast_possible_truncation, reason = "a whole number from 0 to a million")]
         Ok(Self(steps as u32))
-    }
-}
-
-impl fmt::Display for Percent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}%", f64::from(self.0) / 1e4)
     }
 }
 
@@ -150,19 +147,7 @@ fn parse_millis(text: &str) -> Option<u32> {
     (1..=RouteDuration::MAX).contains(&total).then_some(total)
 }
 
-impl TryFrom<String> for RouteDuration {
-    type Error = ParseError;
-
-    fn try_from(s: String) -> Result<Self, ParseError> {
-        s.parse()
-    }
-}
-
-impl From<RouteDuration> for String {
-    fn from(span: RouteDuration) -> Self {
-        span.to_string()
-    }
-}
+string_conversions!(RouteDuration);
 
 impl fmt::Display for RouteDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

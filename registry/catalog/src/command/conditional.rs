@@ -58,7 +58,7 @@ pub struct LinkPrecondition {
 }
 
 /// A change to one resource.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
 pub enum ResourceChange {
     /// Declares a service's ports.
     DeclarePorts(DeclarePorts),
@@ -111,19 +111,4 @@ impl From<ResourceChange> for CommandBody {
             ResourceChange::DefineService(c) => c.into(),
         }
     }
-}
-
-macro_rules! changes {
-    ($($variant:ident)*) => {
-        $(impl From<$variant> for ResourceChange {
-            fn from(change: $variant) -> Self {
-                Self::$variant(change)
-            }
-        })*
-    };
-}
-
-changes! {
-    DeclarePorts Export Unexport SetLinkPolicy PauseLink SetAccessPolicy SetRoute
-    SetAttestor DefineService
 }

@@ -2,8 +2,8 @@
 
 use crate::{TokenId, TokenVerifier};
 use causeway_model::{GatewayRole, Label, NodeId, PortSet, ServiceName, SpiffeId, WorkloadId};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::str::FromStr;
 
 /// A service that the holder of a token may serve.
@@ -16,41 +16,35 @@ pub struct ServiceDeclaration {
 }
 
 /// An operator's permissions. Each role includes the previous ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 pub enum OperatorRole {
     /// Read-only access.
+    #[display("viewer")]
     Viewer,
     /// May change service configuration.
+    #[display("operator")]
     Operator,
     /// May change trust configuration.
+    #[display("admin")]
     Admin,
-}
-
-impl OperatorRole {
-    const ALL: [(Self, &'static str); 3] =
-        [(Self::Viewer, "viewer"), (Self::Operator, "operator"), (Self::Admin, "admin")];
-}
-
-impl fmt::Display for OperatorRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = Self::ALL.iter().find(|(role, _)| role == self).map(|(_, name)| *name);
-        f.write_str(name.unwrap_or_default())
-    }
 }
 
 impl FromStr for OperatorRole {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let role = Self::ALL.iter().find(|(_, name)| *name == text).map(|(role, _)| *role);
+        let role = [Self::Viewer, Self::Operator, Self::Admin]
+            .into_iter()
+            .find(|role| role.to_string() == text);
         role.ok_or_else(|| format!("invalid role {text:?}: use viewer, operator or admin"))
     }
 }
 
 /// What a token grants.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum TokenKind {
     /// A workload with this identity.
+    #[display("workload {identity}")]
     Workload {
         /// The identity, in the cluster's own trust domain.
         identity: SpiffeId,
@@ -58,27 +52,19 @@ pub enum TokenKind {
         services: Vec<ServiceDeclaration>,
     },
     /// A gateway of the cluster.
+    #[display("gateway with role {role}")]
     Gateway {
         /// Its role.
         role: GatewayRole,
     },
     /// Access to the admin API. Cannot be used to join.
+    #[display("operator {name} with role {role}")]
     Operator {
         /// The credential's owner.
         name: Label,
         /// The credential's permissions.
         role: OperatorRole,
     },
-}
-
-impl fmt::Display for TokenKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Workload { identity, .. } => write!(f, "workload {identity}"),
-            Self::Gateway { role } => write!(f, "gateway with role {role}"),
-            Self::Operator { name, role } => write!(f, "operator {name} with role {role}"),
-        }
-    }
 }
 
 /// Creates a join token. A workload token also creates missing services and allows the identity to
@@ -98,21 +84,14 @@ pub struct CreateToken {
 }
 
 /// The user of a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum TokenUser {
     /// A workload, identified by 64 bits of its key's hash.
+    #[display("workload {_0}")]
     Workload(WorkloadId),
     /// A gateway, identified by its node ID, which is also derived from its key.
+    #[display("gateway {_0}")]
     Gateway(NodeId),
-}
-
-impl fmt::Display for TokenUser {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Workload(id) => write!(f, "workload {id}"),
-            Self::Gateway(node) => write!(f, "gateway {node}"),
-        }
-    }
 }
 
 /// Consumes one use of a token whose secret the proposer has verified, and returns the token's

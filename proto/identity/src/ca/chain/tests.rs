@@ -122,7 +122,7 @@ fn svids_of_each_algorithm_carry_the_intermediates() {
             [signer.der.clone(), policy.der.clone()].map(CertificateDer::from)
         );
         assert_eq!(verdict(ca.bundle(), svid.chain()), "ok");
-        assert_eq!(svid.root_fingerprint(&ca.bundle()), Some(ca.root_fingerprint()));
+        assert_eq!(ca.bundle().root_of(svid.chain()), Some(ca.root_fingerprint()));
         assert_eq!(ca.intermediates().len(), 2);
         let stored = CaKey::from_der(&ca.export_key()).unwrap();
         let chain = ca.intermediates().iter().map(|der| der.to_vec()).collect();
