@@ -1,9 +1,8 @@
 //! The error type shown to operators: what failed, why, and what to try.
 
-use std::fmt;
-
 /// A command failure. `Display` shows only the message, and the error report adds the rest.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub(crate) struct CliError {
     /// Stable identifier, the same as in logs and API responses.
     pub(crate) reason: String,
@@ -32,17 +31,14 @@ impl CliError {
         self
     }
 
+    /// Adds several causes.
+    pub(crate) fn causes(self, causes: impl IntoIterator<Item: Into<String>>) -> Self {
+        causes.into_iter().fold(self, Self::cause)
+    }
+
     /// Adds a suggested fix.
     pub(crate) fn fix(mut self, fix: impl Into<String>) -> Self {
         self.fixes.push(fix.into());
         self
     }
 }
-
-impl fmt::Display for CliError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for CliError {}

@@ -6,7 +6,9 @@ mod units;
 
 pub(crate) use error_report::report_error;
 pub(crate) use table::TextTable;
-pub(crate) use units::{duration, instant, list, or_dash, relative, rtt, seconds, yes_no};
+pub(crate) use units::{
+    duration, instant, list, optional, or_dash, relative, rtt, seconds, yes_no,
+};
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;

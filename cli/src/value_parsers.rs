@@ -48,6 +48,11 @@ pub(crate) fn socket_addr(text: &str) -> Result<SocketAddr, &'static str> {
     )(text)
 }
 
+/// The name of `value` on the command line.
+pub(crate) fn value_name(value: &impl clap::ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use crate::args::CausewayCli;

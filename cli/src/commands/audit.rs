@@ -36,11 +36,11 @@ fn table(entries: &[AuditEntryInfo]) -> String {
     let mut table = TextTable::new(["TIME", "BY", "CHANGE", "OF", "REFUSED"]);
     for entry in entries {
         table.row([
-            instant(entry.at),
-            entry.by.clone(),
-            entry.command.clone(),
-            entry.subject.clone(),
-            entry.refused.clone().unwrap_or_default(),
+            &instant(entry.at),
+            &entry.by,
+            &entry.command,
+            &entry.subject,
+            &entry.refused.clone().unwrap_or_default(),
         ]);
     }
     table.to_string()

@@ -6,7 +6,7 @@ use crate::error::CliError;
 use crate::output::{self, instant};
 use anyhow::{Context, Result};
 use causeway_api::text::pluralize;
-use causeway_gateway::restore::{RestoreError, restore};
+use causeway_gateway::restore::restore;
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -108,7 +108,7 @@ impl RestoreArgs {
             .and_then(|file| read_backup(file, MAX_BACKUP_BYTES))
             .with_context(|| format!("cannot read {}", self.file.display()))?;
         let restored = restore(&bytes, &self.file, &self.data_dir, &self.seal_key_file)
-            .map_err(|error| failure(&error))?;
+            .map_err(|error| CliError::new(error.reason(), error.to_string()))?;
         output::print(&format!(
             "cluster {} is restored in {} as of {} (revision {}); the new gateway is {} and \
              replaces {}",
@@ -127,10 +127,6 @@ impl RestoreArgs {
         ));
         Ok(())
     }
-}
-
-fn failure(error: &RestoreError) -> CliError {
-    CliError::new(error.reason(), error.to_string())
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! `causeway ca`: the cluster's certificate authority.
 
-use crate::api::{AdminClient, AdminRequest};
+use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::error::CliError;
 use crate::output::{self, OutputArgs, TextTable, instant, yes_no};
@@ -70,25 +70,25 @@ impl CaShowArgs {
 
 fn details(ca: &CaInfo) -> String {
     let mut summary = TextTable::without_header();
-    summary.field("trust domain", ca.trust_domain.as_str());
+    summary.field("trust domain", &ca.trust_domain);
     summary.field("signing since", instant(ca.activated_at));
     if !ca.intermediates.is_empty() {
         summary.field("signer, SHA-256", ca.intermediates.join(", "));
     }
     summary.field("rotation", if ca.rotating { "in progress" } else { "none" });
     for waits_for in &ca.waits_for {
-        summary.field("waits for", waits_for.as_str());
+        summary.field("waits for", waits_for);
     }
     if let Some(warning) = &ca.warning {
-        summary.field("warning", warning.as_str());
+        summary.field("warning", warning);
     }
     let mut roots = TextTable::new(["ROOT, SHA-256", "STATE", "IN USE", "ENDS"]);
     for root in &ca.roots {
         roots.row([
-            root.fingerprint.clone(),
-            root.state.clone(),
-            yes_no(root.in_use).to_owned(),
-            root.not_after.map(instant).unwrap_or_default(),
+            &root.fingerprint,
+            &root.state,
+            &yes_no(root.in_use),
+            &root.not_after.map(instant).unwrap_or_default(),
         ]);
     }
     format!("{summary}\n\n{roots}")
@@ -187,15 +187,13 @@ impl CaRotateArgs {
                 return output::print("the rotation is complete");
             }
             if Instant::now() >= deadline {
-                let mut failure = CliError::new(
+                let failure = CliError::new(
                     "timeout",
                     format!("the rotation did not complete within {wait:?}"),
                 )
                 .fix("the rotation continues: check it with `causeway ca show`");
-                for waits_for in &ca.waits_for {
-                    failure = failure.cause(format!("waiting for {waits_for}"));
-                }
-                return Err(failure.into());
+                let causes = ca.waits_for.iter().map(|what| format!("waiting for {what}"));
+                return Err(failure.causes(causes).into());
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -222,7 +220,7 @@ impl CaActivateArgs {
     fn run(&self) -> Result<()> {
         let empty = serde_json::json!({});
         AdminClient::for_target(&self.target)?
-            .send::<serde_json::Value>(&AdminRequest::post("/v1/ca/activate", &empty)?)?;
+            .post::<serde_json::Value>("/v1/ca/activate", &empty)?;
         output::print("the announced root is now signing")
     }
 }

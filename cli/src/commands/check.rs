@@ -60,9 +60,7 @@ impl Args {
         output::note(&format!("# {failed} of {} failed", checks.len()));
         Ok(ExitCode::FAILURE)
     }
-}
 
-impl Args {
     /// Runs all checks for the selected cluster.
     fn run_checks(&self) -> Result<Vec<CheckResult>> {
         let access = || self.target.resolve(|name| std::env::var_os(name));
@@ -121,10 +119,10 @@ fn run_checks(access: AdminContext) -> Vec<CheckResult> {
 fn table(checks: &[CheckResult]) -> String {
     let mut table = TextTable::new(["STATE", "CHECK", "SEEN"]);
     for check in checks {
-        table.row([check.state.clone(), check.name.clone(), check.seen.clone()]);
+        table.row([&check.state, &check.name, &check.seen]);
         for (label, text) in [("cause", &check.cause), ("fix", &check.fix)] {
             if let Some(text) = text {
-                table.row([" ".to_owned(), format!("  {label}"), text.clone()]);
+                table.row([&" ", &format!("  {label}"), text]);
             }
         }
     }

@@ -5,6 +5,7 @@ use super::whole_seconds;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{self, TextTable, relative};
+use crate::value_parsers::value_name;
 use anyhow::Result;
 use causeway_api::context::ContextFile;
 use causeway_api::{CreateCredentialRequest, CreatedCredential, CredentialInfo};
@@ -20,7 +21,8 @@ pub(crate) enum Command {
     /// Create a credential for a person or program; it is printed once, as a context file
     Create(CredentialCreateArgs),
     /// List the credentials of this cluster, without their secrets
-    List(CredentialListArgs),
+    #[command(after_help = LIST_HELP)]
+    List(ListingArgs),
     /// Revoke a credential
     Revoke(CredentialRevokeArgs),
 }
@@ -29,7 +31,9 @@ impl Command {
     pub(crate) fn run(&self) -> Result<()> {
         match self {
             Self::Create(args) => args.run(),
-            Self::List(args) => args.run(),
+            Self::List(listing) => {
+                listing.show("/v1/credentials", |all| table(all, SystemTime::now()))
+            }
             Self::Revoke(args) => args.run(),
         }
     }
@@ -76,11 +80,7 @@ pub(crate) struct CredentialCreateArgs {
 
 impl CredentialCreateArgs {
     fn run(&self) -> Result<()> {
-        let role = self
-            .role
-            .to_possible_value()
-            .map(|role| role.get_name().to_owned())
-            .unwrap_or_default();
+        let role = value_name(&self.role);
         let ttl_seconds = Some(whole_seconds("--ttl", self.ttl)?);
         let body = CreateCredentialRequest { name: self.name.to_string(), role, ttl_seconds };
         let api = AdminClient::for_target(&self.target)?;
@@ -102,28 +102,15 @@ const LIST_HELP: &str = "`gateways` is the credential that gateways write to the
     hosts. It does not expire. If it is revoked, they write a new one.\n\nExamples:\n  causeway \
     credential list\n  causeway credential list -o json";
 
-#[derive(Debug, clap::Args)]
-#[command(after_help = LIST_HELP)]
-pub(crate) struct CredentialListArgs {
-    #[command(flatten)]
-    listing: ListingArgs,
-}
-
-impl CredentialListArgs {
-    fn run(&self) -> Result<()> {
-        self.listing.show("/v1/credentials", |all| table(all, SystemTime::now()))
-    }
-}
-
 fn table(credentials: &[CredentialInfo], now: SystemTime) -> String {
     let mut table = TextTable::new(["NAME", "ROLE", "STATE", "EXPIRES", "CREATED BY"]);
     for credential in credentials {
         table.row([
-            credential.name.clone(),
-            credential.role.clone(),
-            credential.state.clone(),
-            credential.expires_at.map(|at| relative(at, now)).unwrap_or_default(),
-            credential.created_by.clone().unwrap_or_default(),
+            &credential.name,
+            &credential.role,
+            &credential.state,
+            &credential.expires_at.map(|at| relative(at, now)).unwrap_or_default(),
+            &credential.created_by.clone().unwrap_or_default(),
         ]);
     }
     table.to_string()

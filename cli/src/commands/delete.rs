@@ -76,10 +76,7 @@ fn outcome(mut failed: Vec<(String, CliError)>, all: usize) -> Result<()> {
             let reason =
                 failed.first().map(|(_, failure)| failure.reason.clone()).unwrap_or_default();
             let failure = CliError::new(reason, format!("{count} of {all} were not deleted"));
-            let add_cause = |failure: CliError, (name, why): (String, CliError)| {
-                failure.cause(format!("{name}: {why}"))
-            };
-            Err(failed.into_iter().fold(failure, add_cause).into())
+            Err(failure.causes(failed.iter().map(|(name, why)| format!("{name}: {why}"))).into())
         }
     }
 }
@@ -105,7 +102,7 @@ fn subjects(documents: &[SourceDocument]) -> Result<Vec<(String, String)>> {
     }
     if !errors.is_empty() {
         let failure = CliError::new("invalid-documents", "nothing was deleted");
-        return Err(errors.into_iter().fold(failure, CliError::cause).into());
+        return Err(failure.causes(errors).into());
     }
     named.sort_by_key(|(kind, _)| Reverse(kinds.iter().position(|known| known == kind)));
     Ok(named)

@@ -42,7 +42,7 @@ impl Args {
 fn list(kinds: &[KindInfo]) -> String {
     let mut table = TextTable::new(["KIND", "PLURAL", "ABOUT"]);
     for kind in kinds {
-        table.row([kind.name.clone(), kind.plural.clone(), kind.about.clone()]);
+        table.row([&kind.name, &kind.plural, &kind.about]);
     }
     table.to_string()
 }

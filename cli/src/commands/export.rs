@@ -94,12 +94,7 @@ impl ExportListArgs {
 fn table(exports: &[Exported]) -> String {
     let mut table = TextTable::new(["SERVICE", "TO", "NOT-LINKED", "HANDLE"]);
     for export in exports {
-        table.row([
-            export.service.clone(),
-            list(&export.to),
-            list(&export.not_linked),
-            export.handle.clone(),
-        ]);
+        table.row([&export.service, &list(&export.to), &list(&export.not_linked), &export.handle]);
     }
     table.to_string()
 }

@@ -9,7 +9,7 @@ use causeway_gateway::config::{
 use causeway_runtime::ConfigDuration;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use toml::{Table, Value};
+use toml::{Table, Value, toml};
 
 const AFTER_HELP: &str = "Every flag is also a key in the configuration file, without the leading \
     dashes. Flags take precedence. All errors are reported together.\n\nThe first start of the \
@@ -188,28 +188,16 @@ fn effective_config(config: &GatewayConfig) -> Result<Table> {
     put("drain", Some(ConfigDuration(config.drain).to_string()));
     put("log", config.log.clone());
     put("log-format", Some(config.log_format.to_string()));
-    let strings =
-        |values: Vec<String>| Value::Array(values.into_iter().map(Value::String).collect());
-    table.insert("listen".into(), strings(config.listen.iter().map(ToString::to_string).collect()));
-    table.insert(
-        "advertise".into(),
-        strings(config.advertise.iter().map(format_advertise).collect()),
-    );
-    table.insert(
-        "admin-name".into(),
-        strings(config.admin_names.iter().map(ToString::to_string).collect()),
-    );
+    table.insert("listen".into(), strings(&config.listen));
+    table.insert("advertise".into(), strings(config.advertise.iter().map(format_advertise)));
+    table.insert("admin-name".into(), strings(&config.admin_names));
     if let Some(id) = config.cluster_id {
-        table.insert("cluster-id".into(), Value::Integer(id.get().into()));
+        table.insert("cluster-id".into(), id.get().into());
     }
-    let threads = Value::Integer(i64::try_from(config.threads)?);
-    table.insert(
-        "forwarder".into(),
-        Value::Table(Table::from_iter([("threads".to_owned(), threads)])),
-    );
-    let datagram_size = Value::Integer(config.transport.datagram_size.into());
-    let transport = Table::from_iter([("datagram-size".to_owned(), datagram_size)]);
-    table.insert("transport".into(), Value::Table(transport));
+    let (threads, size) =
+        (i64::try_from(config.threads)?, i64::from(config.transport.datagram_size));
+    table.insert("forwarder".into(), toml! { threads = threads }.into());
+    table.insert("transport".into(), toml! { datagram-size = size }.into());
     Ok(table)
 }
 
@@ -219,6 +207,10 @@ fn format_advertise(advertise: &AdvertisedAddr) -> String {
         AdvertiseScope::Cluster => format!("cluster={}", advertise.addr),
         AdvertiseScope::Link => format!("link={}", advertise.addr),
     }
+}
+
+fn strings(values: impl IntoIterator<Item: ToString>) -> Value {
+    Value::Array(values.into_iter().map(|value| value.to_string().into()).collect())
 }
 
 #[cfg(test)]

@@ -226,24 +226,24 @@ fn table(gateways: &[GatewayDetail]) -> String {
         "LINK-ADDRS",
     ];
     let mut table = TextTable::new(header);
-    let count = |value: Option<String>| value.unwrap_or_default();
+
     for gateway in gateways {
         table.row([
-            gateway.node.clone(),
-            gateway.name.clone().unwrap_or_default(),
-            gateway.role.clone(),
-            gateway.registry.clone(),
-            state(gateway).to_owned(),
-            gateway.zone.clone(),
-            gateway.alive.map_or_else(String::new, |answers_probes| {
+            &gateway.node,
+            &gateway.name.clone().unwrap_or_default(),
+            &gateway.role,
+            &gateway.registry,
+            &state(gateway),
+            &gateway.zone,
+            &gateway.alive.map_or_else(String::new, |answers_probes| {
                 yes_no(is_alive(gateway, answers_probes)).to_owned()
             }),
-            rtt(gateway.rtt_us),
-            count(gateway.lag.map(|lag| lag.to_string())),
-            count(gateway.attached.map(|attached| attached.to_string())),
-            count(gateway.packets_per_second.map(|rate| rate.to_string())),
-            list(&gateway.cluster_addrs),
-            list(&gateway.link_addrs),
+            &rtt(gateway.rtt_us),
+            &output::optional(gateway.lag),
+            &output::optional(gateway.attached),
+            &output::optional(gateway.packets_per_second),
+            &list(&gateway.cluster_addrs),
+            &list(&gateway.link_addrs),
         ]);
     }
     table.to_string()

@@ -11,7 +11,6 @@ use causeway_documents::kinds;
 use clap::ValueEnum;
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::str::FromStr;
 
 /// The argument that selects every kind.
@@ -55,7 +54,7 @@ enum GetFormat {
 }
 
 /// A URL path segment of letters, digits, hyphens and dots.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub(super) struct UrlSegment(String);
 
 impl FromStr for UrlSegment {
@@ -72,12 +71,6 @@ impl FromStr for UrlSegment {
         } else {
             Err("expected letters, digits, hyphens and dots, for example orders.shop")
         }
-    }
-}
-
-impl fmt::Display for UrlSegment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 
@@ -180,11 +173,7 @@ fn table(documents: &[ResourceDocument]) -> String {
                 .iter()
                 .map(|(field, value)| format!("{field}={}", cell(value)))
                 .collect();
-            table.row([
-                document.kind.to_lowercase(),
-                document.metadata.name.clone(),
-                fields.join(" "),
-            ]);
+            table.row([&document.kind.to_lowercase(), &document.metadata.name, &fields.join(" ")]);
         }
         return table.to_string();
     }

@@ -2,7 +2,7 @@
 
 mod installation;
 
-use super::documents::FileArgs;
+use super::documents::{FileArgs, SourceDocument};
 use crate::error::CliError;
 use crate::kube::Kubectl;
 use crate::output;
@@ -64,8 +64,7 @@ impl Args {
         let found = self.files.read_with_hint(
             "pass Kubernetes manifests, such as the output of `kubectl get deploy,svc -o yaml`",
         )?;
-        let mut manifests: Vec<Value> =
-            found.iter().map(super::documents::SourceDocument::value).collect();
+        let mut manifests: Vec<Value> = found.iter().map(SourceDocument::value).collect();
         let settings = self.settings()?;
         let inject = if self.kube_context.is_some() { inject_without_services } else { inject };
         let injected =

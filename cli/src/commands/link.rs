@@ -14,7 +14,7 @@ use causeway_api::text::pluralize;
 use causeway_api::{AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest};
 use causeway_model::{ClusterName, Label, StalePolicy};
 use causeway_runtime::ConfigDuration;
-use causeway_wire::join_token::{LinkToken, MAX_TOKEN};
+use causeway_wire::join_token::{LinkToken, MAX_TOKEN, TokenError};
 use std::io::Read;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -38,7 +38,8 @@ pub(crate) enum Command {
     /// Link to the cluster that issued a token
     Accept(LinkAcceptArgs),
     /// List the linked clusters
-    List(LinkListArgs),
+    #[command(after_help = LIST_HELP)]
+    List(ListingArgs),
     /// Show a link: gateways, paths, refused offers, root certificates
     Show(LinkShowArgs),
     /// Temporarily stop sharing services over a link; established connections continue
@@ -57,7 +58,7 @@ impl Command {
             Self::Create(args) => args.run(),
             Self::Invite(args) => args.run(),
             Self::Accept(args) => args.run(),
-            Self::List(args) => args.run(),
+            Self::List(listing) => listing.show("/v1/links", table),
             Self::Show(args) => args.run(),
             Self::Pause(args) => set_paused(&args.target, &args.cluster, true),
             Self::Resume(args) => set_paused(&args.target, &args.cluster, false),
@@ -130,11 +131,10 @@ impl LinkAcceptArgs {
     fn run(&self) -> Result<()> {
         let token =
             if self.token == "-" { read_token(std::io::stdin())? } else { self.token.clone() };
-        let parsed: LinkToken =
-            token.parse().map_err(|error: causeway_wire::join_token::TokenError| {
-                CliError::new(error.reason(), error.to_string())
-                    .fix("create a token with `causeway link invite` in the other cluster")
-            })?;
+        let parsed: LinkToken = token.parse().map_err(|error: TokenError| {
+            CliError::new(error.reason(), error.to_string())
+                .fix("create a token with `causeway link invite` in the other cluster")
+        })?;
         let namespaces: Vec<_> = self.merge_namespaces.iter().map(ToString::to_string).collect();
         let body = AcceptInviteRequest {
             token,
@@ -197,19 +197,6 @@ const LIST_HELP: &str = "STATE is up (with \"via\" if it goes through other clus
     `causeway link show` lists the pairs that do not.\n\nExamples:\n  causeway link list\n  \
     causeway link list -o json";
 
-#[derive(Debug, clap::Args)]
-#[command(after_help = LIST_HELP)]
-pub(crate) struct LinkListArgs {
-    #[command(flatten)]
-    listing: ListingArgs,
-}
-
-impl LinkListArgs {
-    fn run(&self) -> Result<()> {
-        self.listing.show("/v1/links", table)
-    }
-}
-
 fn table(links: &[LinkInfo]) -> String {
     let mut table = TextTable::new([
         "CLUSTER", "STATE", "STALE", "REGION", "GATEWAYS", "IMPORTS", "EXPORTS", "RELEASE",
@@ -217,14 +204,14 @@ fn table(links: &[LinkInfo]) -> String {
     for link in links {
         let answering = link.gateways.iter().filter(|gateway| gateway.ports.0 > 0).count();
         table.row([
-            link.cluster.clone(),
-            state(link),
-            seconds(link.stale_for),
-            link.region.clone(),
-            format!("{answering}/{}", link.gateways.len()),
-            link.imports.to_string(),
-            link.exports.to_string(),
-            link.release.clone().unwrap_or_default(),
+            &link.cluster,
+            &state(link),
+            &seconds(link.stale_for),
+            &link.region,
+            &format!("{answering}/{}", link.gateways.len()),
+            &link.imports,
+            &link.exports,
+            &link.release.clone().unwrap_or_default(),
         ]);
     }
     table.to_string()
@@ -271,9 +258,9 @@ impl LinkShowArgs {
 fn details(link: &LinkInfo) -> String {
     let mut summary = TextTable::without_header();
     summary.field("cluster", format!("{} (id {})", link.cluster, link.cluster_id));
-    summary.field("trust domain", link.trust_domain.as_str());
-    summary.field("region", link.region.as_str());
-    summary.field("state", link.state.as_str());
+    summary.field("trust domain", &link.trust_domain);
+    summary.field("region", &link.region);
+    summary.field("state", &link.state);
     summary.field("via", link.via.join(", "));
     summary.field("silent for", seconds(link.stale_for));
     summary.field("linked since", instant(link.established_at));
@@ -298,7 +285,7 @@ fn details(link: &LinkInfo) -> String {
         },
     );
     for refused in &link.refused {
-        summary.field("refused offer", refused.as_str());
+        summary.field("refused offer", refused);
     }
     let mut gateways = TextTable::new([
         "GATEWAY", "ADDRESS", "PORTS", "RTT", "CONTROL", "CTL RTT", "LOSS IN", "LOSS OUT",
@@ -307,15 +294,15 @@ fn details(link: &LinkInfo) -> String {
     for gateway in &link.gateways {
         let (answering, all) = gateway.ports;
         gateways.row([
-            gateway.node.clone(),
-            gateway.addr.clone(),
-            format!("{answering}/{all}"),
-            rtt(gateway.rtt_us),
-            yes_no(gateway.control).to_owned(),
-            rtt(gateway.rtt_control_us),
-            percent(gateway.loss_in),
-            percent(gateway.loss_out),
-            gateway.verdict.clone().unwrap_or_default(),
+            &gateway.node,
+            &gateway.addr,
+            &format!("{answering}/{all}"),
+            &rtt(gateway.rtt_us),
+            &yes_no(gateway.control),
+            &rtt(gateway.rtt_control_us),
+            &percent(gateway.loss_in),
+            &percent(gateway.loss_out),
+            &gateway.verdict.clone().unwrap_or_default(),
         ]);
     }
     format!("{summary}\n\n{gateways}")

@@ -114,8 +114,8 @@ fn parse_pairs(flag: &str, pairs: &[String]) -> Result<BTreeMap<String, Vec<Stri
 
 fn table(response: &AccessTestResponse) -> String {
     let mut table = TextTable::without_header();
-    table.field("from", response.from.clone());
-    table.field("to", response.to.clone());
+    table.field("from", &response.from);
+    table.field("to", &response.to);
     add_decision(&mut table, "answer", &response.ruling);
     if let Some(dry_run) = &response.dry_run {
         add_decision(&mut table, "dry run", dry_run);

@@ -9,12 +9,9 @@ use causeway_runtime::ConfigErrors;
 pub(super) fn config_error(command: &str, errors: &ConfigErrors) -> CliError {
     let count = errors.errors.len();
     let what = if count == 1 { "an error".to_owned() } else { format!("{count} errors") };
-    let mut failure = CliError::new(errors.reason(), format!("the configuration has {what}"));
+    let failure = CliError::new(errors.reason(), format!("the configuration has {what}"));
     // One error per line.
-    for mistake in errors.to_string().lines() {
-        failure = failure.cause(mistake);
-    }
-    failure.fix(format!(
+    failure.causes(errors.to_string().lines()).fix(format!(
         "see `causeway {command} --help` for all flags; the keys in the file have the same names"
     ))
 }

@@ -40,29 +40,19 @@ fn table(service: &ServiceInfo) -> String {
         let (cluster, origin, stale) = (&offer.cluster, &offer.origin, seconds(offer.stale_for));
         for endpoint in &offer.endpoints {
             table.row([
-                cluster.clone(),
-                endpoint.region.clone(),
-                endpoint.zone.clone(),
-                endpoint.workload.clone(),
-                endpoint.health.clone(),
-                endpoint.weight.to_string(),
-                origin.clone(),
-                stale.clone(),
+                cluster,
+                &endpoint.region,
+                &endpoint.zone,
+                &endpoint.workload,
+                &endpoint.health,
+                &endpoint.weight,
+                origin,
+                &stale,
             ]);
         }
         if offer.endpoints.is_empty() {
             let health = format!("{}/{} healthy", offer.healthy, offer.total);
-            let (region, none) = (offer.region.clone(), String::new);
-            table.row([
-                cluster.clone(),
-                region,
-                none(),
-                none(),
-                health,
-                none(),
-                origin.clone(),
-                stale,
-            ]);
+            table.row([cluster, &offer.region, &"", &"", &health, &"", origin, &stale]);
         }
     }
     table.to_string()

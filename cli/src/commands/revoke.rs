@@ -94,10 +94,10 @@ fn table(revocations: &[RevocationInfo]) -> String {
     let mut table = TextTable::new(["SUBJECT", "ISSUED UNTIL", "FORGOTTEN", "BY"]);
     for revocation in revocations {
         table.row([
-            revocation.subject.clone(),
-            instant(revocation.issued_before),
-            instant(revocation.ends_at),
-            revocation.by.clone(),
+            &revocation.subject,
+            &instant(revocation.issued_before),
+            &instant(revocation.ends_at),
+            &revocation.by,
         ]);
     }
     table.to_string()

@@ -11,7 +11,7 @@ mod watch;
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
 use crate::output::{ListFormat, ListOutputArgs};
-use crate::value_parsers::integer_in;
+use crate::value_parsers::{integer_in, value_name};
 use anyhow::Result;
 use causeway_api::ServiceOrder;
 use causeway_model::{ClusterName, Label, ServiceName, ServicePort};
@@ -167,11 +167,6 @@ fn port(text: &str) -> Result<String, causeway_model::ParseError> {
     text.parse::<ServicePort>().map(|_| text.to_owned())
 }
 
-/// The command line name of a value, which the admin API also uses.
-fn value_name(value: &impl ValueEnum) -> Option<String> {
-    value.to_possible_value().map(|value| value.get_name().to_owned())
-}
-
 impl ServiceFilterArgs {
     fn request(&self) -> AdminRequest {
         let name = self.name.as_ref().map(ToString::to_string).or_else(|| self.pattern.clone());
@@ -181,10 +176,10 @@ impl ServiceFilterArgs {
             .query("region", self.region.as_deref())
             .query("zone", self.zone.as_deref())
             .query("cluster", self.cluster.as_ref().map(ClusterName::as_str))
-            .query("health", self.health.as_ref().and_then(value_name).as_deref())
+            .query("health", self.health.as_ref().map(value_name).as_deref())
             .query("stale", self.stale.then_some("true"))
             .query("idle", self.idle.then_some("true"))
-            .query("origin", self.origin.as_ref().and_then(value_name).as_deref())
+            .query("origin", self.origin.as_ref().map(value_name).as_deref())
             .query("port", self.port.as_deref())
     }
 }

@@ -230,7 +230,7 @@ impl Args {
             health: self.health,
             log: self.log,
             log_format: self.log_format,
-            settings: self.settings.into(),
+            settings: self.settings.0,
         }
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn merge(specs: &[ServiceArg]) -> Result<Vec<ServiceArg>, ParseError>
 }
 
 /// A token id: 16 hexadecimal digits.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub(super) struct TokenIdArg(String);
 
 impl FromStr for TokenIdArg {
@@ -64,12 +64,6 @@ impl FromStr for TokenIdArg {
                 "expected 16 hexadecimal digits, as shown by `causeway token list`",
             )),
         }
-    }
-}
-
-impl fmt::Display for TokenIdArg {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

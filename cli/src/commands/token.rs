@@ -7,7 +7,7 @@ use super::whole_seconds;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{self, OutputArgs, TextTable, list, relative};
-use crate::value_parsers::integer_in;
+use crate::value_parsers::{integer_in, value_name};
 use anyhow::Result;
 use causeway_api::text::pluralize;
 use causeway_api::{CreateTokenRequest, CreatedToken, MAX_TOKEN_USES, TokenInfo};
@@ -22,7 +22,8 @@ pub(crate) enum Command {
     /// Create a token; it is printed once and not stored
     Create(TokenCreateArgs),
     /// List the tokens of this cluster, without their secrets
-    List(TokenListArgs),
+    #[command(after_help = LIST_HELP)]
+    List(ListingArgs),
     /// Revoke a token; processes that already joined with it are not affected
     Revoke(TokenRevokeArgs),
 }
@@ -31,7 +32,7 @@ impl Command {
     pub(crate) fn run(&self) -> Result<()> {
         match self {
             Self::Create(args) => args.run(),
-            Self::List(args) => args.run(),
+            Self::List(listing) => listing.show("/v1/tokens", |all| table(all, SystemTime::now())),
             Self::Revoke(args) => args.run(),
         }
     }
@@ -55,16 +56,6 @@ enum TokenRoleArg {
     Gateway,
     /// A gateway that only forwards
     Forwarder,
-}
-
-impl TokenRoleArg {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Workload => "workload",
-            Self::Gateway => "gateway",
-            Self::Forwarder => "forwarder",
-        }
-    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -110,7 +101,7 @@ impl TokenCreateArgs {
         }
         let services = merge(&self.services).map_err(usage_error)?;
         Ok(CreateTokenRequest {
-            role: self.role.as_str().to_owned(),
+            role: value_name(&self.role),
             services: services.iter().map(ToString::to_string).collect(),
             namespace: self.namespace.as_ref().map(ToString::to_string),
             account: self.account.as_ref().map(ToString::to_string),
@@ -145,31 +136,18 @@ Examples:
   causeway token list
   causeway token list -o json | jq '.[] | select(.state == \"valid\")'";
 
-#[derive(Debug, clap::Args)]
-#[command(after_help = LIST_HELP)]
-pub(crate) struct TokenListArgs {
-    #[command(flatten)]
-    listing: ListingArgs,
-}
-
-impl TokenListArgs {
-    fn run(&self) -> Result<()> {
-        self.listing.show("/v1/tokens", |tokens| table(tokens, SystemTime::now()))
-    }
-}
-
 fn table(tokens: &[TokenInfo], now: SystemTime) -> String {
     let mut table =
         TextTable::new(["ID", "ROLE", "STATE", "USES-LEFT", "EXPIRES", "IDENTITY", "SERVICES"]);
     for token in tokens {
         table.row([
-            token.id.clone(),
-            token.role.clone(),
-            token.state.clone(),
-            token.uses_left.to_string(),
-            relative(token.expires_at, now),
-            token.identity.clone().unwrap_or_default(),
-            list(&token.services),
+            &token.id,
+            &token.role,
+            &token.state,
+            &token.uses_left,
+            &relative(token.expires_at, now),
+            &token.identity.clone().unwrap_or_default(),
+            &list(&token.services),
         ]);
     }
     table.to_string()

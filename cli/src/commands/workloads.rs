@@ -29,14 +29,14 @@ fn table(workloads: &[WorkloadInfo]) -> String {
     ]);
     for workload in workloads {
         table.row([
-            workload.id.clone(),
-            workload.identity.clone(),
-            list(&workload.services),
-            workload.region.clone(),
-            workload.zone.clone(),
-            workload.health.clone(),
-            list(&workload.gateways),
-            workload.release.clone(),
+            &workload.id,
+            &workload.identity,
+            &list(&workload.services),
+            &workload.region,
+            &workload.zone,
+            &workload.health,
+            &list(&workload.gateways),
+            &workload.release,
         ]);
     }
     table.to_string()

@@ -10,7 +10,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ pub(super) struct DemoProcess {
     name: String,
     telemetry: SocketAddr,
     log: PathBuf,
-    process: Option<std::process::Child>,
+    process: Option<Child>,
     reaper: Arc<ProcessReaper>,
 }
 
@@ -73,15 +73,15 @@ impl DemoProcess {
 
     /// The process id, if it is running.
     pub(super) fn pid(&self) -> Option<u32> {
-        self.process.as_ref().map(std::process::Child::id)
+        self.process.as_ref().map(Child::id)
     }
 
     /// Starts the process, appending its output to the log.
     pub(super) fn start(&mut self, mut command: Command) -> Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
-        let log = log.with_context(|| format!("cannot write {}", self.log.display()))?;
-        let both =
-            log.try_clone().with_context(|| format!("cannot write {}", self.log.display()))?;
+        let unwritable = || format!("cannot write {}", self.log.display());
+        let log = log.with_context(unwritable)?;
+        let both = log.try_clone().with_context(unwritable)?;
         let process = command.stdout(log).stderr(both).spawn();
         let process = process.with_context(|| format!("cannot start {}", self.name))?;
         self.reaper.register(process.id());

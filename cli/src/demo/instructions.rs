@@ -2,17 +2,16 @@
 
 use super::mesh::DemoMesh;
 use super::topology::{DemoCluster, DemoGateway};
-use crate::output::TextTable;
+use crate::output::{TextTable, optional};
 use std::path::Path;
 
 /// Table of processes with their addresses and roles.
 pub(super) fn process_table(mesh: &DemoMesh) -> String {
-    let pid = |pid: Option<u32>| pid.map(|pid| pid.to_string()).unwrap_or_default();
     let mut table = TextTable::new(["PROCESS", "PID", "ADDRESS", "ROLE"]);
     for (plan, child) in &mesh.gateways {
         let role = if plan.is_voter() { "votes" } else { "joined with a token, registry learner" };
         let role = format!("gateway of {} ({}), {role}", plan.cluster, plan.cluster.region());
-        table.row([plan.name(), pid(child.pid()), plan.overlay().to_string(), role]);
+        table.row([&plan.name(), &optional(child.pid()), &plan.overlay(), &role]);
     }
     for (plan, child) in &mesh.sidecars {
         let role = format!("sidecar in {}, serves {}", plan.cluster, plan.cluster.service());
@@ -22,10 +21,10 @@ pub(super) fn process_table(mesh: &DemoMesh) -> String {
             None => role,
         };
         table.row([
-            plan.name(),
-            pid(child.pid()),
-            listen.map(|[addr, _]| addr.to_string()).unwrap_or_default(),
-            role,
+            &plan.name(),
+            &optional(child.pid()),
+            &optional(listen.map(|[addr, _]| addr)),
+            &role,
         ]);
     }
     table.to_string()
@@ -70,7 +69,7 @@ fn format_suggestions(exe_dir: &str, contexts: &str, victim: Option<(DemoGateway
     ];
     let mut table = TextTable::without_header();
     for (command, why) in suggestions {
-        table.row([format!("  {command}"), format!("# {why}")]);
+        table.row([&format!("  {command}"), &format!("# {why}")]);
     }
     format!(
         "Try, in another terminal:\n  export PATH=\"{exe_dir}:$PATH\" \

@@ -162,8 +162,8 @@ async fn request_loop(
 }
 
 async fn request(connection: &mut Option<DemoConnection>, to: SocketAddr) -> Result<()> {
-    let open = match connection.take() {
-        Some(open) => connection.insert(open),
+    let open = match connection {
+        Some(open) => open,
         None => connection.insert(DemoConnection::open(to).await?),
     };
     let response = open.get(&format!("/wait/{SERVICE_DELAY_MS}")).await?;

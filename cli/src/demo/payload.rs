@@ -1,7 +1,11 @@
 //! Download payload. Each byte is derived from its offset, so the receiver can verify all of it.
 
+use causeway_model::splitmix64;
+
 /// Bytes generated per step.
 const WORD_BYTES: usize = 8;
+/// The step between two states of the SplitMix64 generator.
+const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Fills `out` with the payload starting at `offset`.
 pub(super) fn fill(offset: u64, out: &mut [u8]) {
@@ -34,15 +38,7 @@ fn word_at(at: u64) -> ([u8; WORD_BYTES], usize) {
     let len = WORD_BYTES as u64;
     #[expect(clippy::cast_possible_truncation, reason = "the remainder is below 8")]
     let from = (at % len) as usize;
-    (splitmix64(at / len).to_le_bytes(), from)
-}
-
-/// SplitMix64 output for `index`. Adjacent indexes give uncorrelated values.
-fn splitmix64(index: u64) -> u64 {
-    let mut z = index.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
+    (splitmix64((at / len).wrapping_mul(GOLDEN_GAMMA)).to_le_bytes(), from)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use super::topology::{DemoGateway, DemoSidecar};
 use crate::error::CliError;
+use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
 /// # Errors
@@ -34,10 +35,10 @@ fn bind_error(protocol: &str, addr: SocketAddr, error: &std::io::Error) -> CliEr
         format!("the demo needs {protocol} {addr} on this machine: {error}"),
     );
     match error.kind() {
-        std::io::ErrorKind::AddrInUse => failure
+        ErrorKind::AddrInUse => failure
             .cause("another process is using it, most likely another demo")
             .fix("stop the other demo, or find the process with `ss -tulpn`"),
-        std::io::ErrorKind::AddrNotAvailable => failure
+        ErrorKind::AddrNotAvailable => failure
             .cause(
                 "this system assigns only 127.0.0.1 to loopback, not all of 127.0.0.0/8 as \
                 Linux does",

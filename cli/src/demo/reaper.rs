@@ -17,7 +17,7 @@ use std::sync::{Mutex, PoisonError};
 #[derive(Debug)]
 pub(super) struct ProcessReaper {
     input: Mutex<Option<ChildStdin>>,
-    process: Mutex<Child>,
+    process: Child,
 }
 
 impl ProcessReaper {
@@ -32,7 +32,7 @@ impl ProcessReaper {
         // Use a separate process group so that Ctrl-C does not reach the reaper.
         let mut process =
             command.process_group(0).spawn().context("cannot start the demo's cleanup process")?;
-        Ok(Self { input: Mutex::new(process.stdin.take()), process: Mutex::new(process) })
+        Ok(Self { input: Mutex::new(process.stdin.take()), process })
     }
 
     /// Registers a process to be killed when the demo exits.
@@ -57,7 +57,7 @@ impl ProcessReaper {
 impl Drop for ProcessReaper {
     fn drop(&mut self) {
         self.input.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let _ = self.process.lock().unwrap_or_else(PoisonError::into_inner).wait();
+        let _ = self.process.wait();
     }
 }
 

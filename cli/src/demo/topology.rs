@@ -1,6 +1,5 @@
 //! Names, addresses and command lines of the demo's processes. Performs no I/O.
 
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
@@ -22,7 +21,8 @@ const SERVICE_PORT: u16 = 80;
 const LOAD_PORT: u16 = 81;
 
 /// One of the two clusters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{}", self.name())]
 pub(super) enum DemoCluster {
     Iad,
     Phx,
@@ -94,12 +94,6 @@ impl DemoCluster {
             Self::Phx => 12,
         };
         Ipv4Addr::new(127, 0, net, host)
-    }
-}
-
-impl fmt::Display for DemoCluster {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

@@ -28,11 +28,8 @@ pub(super) fn read(kubectl: Kubectl<'_>, prefix: &str) -> Result<ContextFile> {
     let Kubectl { context, namespace } = kubectl;
     let what =
         format!("no readable credential in namespace {namespace} of Kubernetes context {context}");
-    let mut failure = CliError::new("credential-unreadable", what);
-    for line in String::from_utf8_lossy(&output.stderr).lines() {
-        failure = failure.cause(line);
-    }
-    Err(failure
+    Err(CliError::new("credential-unreadable", what)
+        .causes(String::from_utf8_lossy(&output.stderr).lines())
         .fix("if Causeway was just installed, wait for the gateways to start")
         .fix(format!(
             "ask for the Role {prefix}-viewer, {prefix}-operator or {prefix}-admin in {namespace}"

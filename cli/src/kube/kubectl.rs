@@ -2,7 +2,6 @@
 
 use crate::error::CliError;
 use serde_json::Value;
-use std::fmt;
 use std::io::{ErrorKind, Write as _};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -10,7 +9,10 @@ use std::process::{Child, Command, Output, Stdio};
 const UNKNOWN_CONTEXT: [&str; 2] = ["context was not found", "\" does not exist"];
 
 /// `kubectl` bound to a kubeconfig context and a namespace.
-#[derive(Clone, Copy, Debug)]
+///
+/// `Display` formats the command prefix as a user would type it.
+#[derive(Clone, Copy, Debug, derive_more::Display)]
+#[display("kubectl --context {context} -n {namespace}")]
 pub(crate) struct Kubectl<'a> {
     /// The kubeconfig context.
     pub(crate) context: &'a str,
@@ -39,20 +41,10 @@ pub(crate) enum KubectlError {
 #[derive(Debug)]
 pub(crate) struct KubectlProcess(Result<Child, KubectlError>);
 
-/// Formats the command prefix as a user would type it.
-impl fmt::Display for Kubectl<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "kubectl --context {} -n {}", self.context, self.namespace)
-    }
-}
-
 impl<'a> Kubectl<'a> {
     /// The same context with another namespace.
-    pub(crate) fn in_namespace<'b>(self, namespace: &'b str) -> Kubectl<'b>
-    where
-        'a: 'b,
-    {
-        Kubectl { context: self.context, namespace }
+    pub(crate) fn in_namespace(self, namespace: &'a str) -> Self {
+        Self { namespace, ..self }
     }
 
     /// Spawns `kubectl` with piped standard output and standard error.
@@ -77,15 +69,14 @@ impl<'a> Kubectl<'a> {
 
     /// Starts a command and writes `input` to its standard input.
     pub(crate) fn start_with_input(self, arguments: &[&str], input: &str) -> KubectlProcess {
-        let mut child = match self.spawn(arguments, Stdio::piped()) {
-            Ok(child) => child,
-            Err(error) => return KubectlProcess(Err(error)),
-        };
-        if let Some(mut stdin) = child.stdin.take() {
+        let mut child = self.spawn(arguments, Stdio::piped());
+        if let Ok(child) = &mut child
+            && let Some(mut stdin) = child.stdin.take()
+        {
             // If kubectl exits early, its standard error has the reason.
             let _ = stdin.write_all(input.as_bytes());
         }
-        KubectlProcess(Ok(child))
+        KubectlProcess(child)
     }
 
     /// Starts `kubectl get` with JSON output.

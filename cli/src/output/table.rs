@@ -47,8 +47,8 @@ impl TextTable {
     }
 
     /// Adds a row. Empty cells become a dash.
-    pub(crate) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        self.add(cells);
+    pub(crate) fn row<const N: usize>(&mut self, cells: [&dyn fmt::Display; N]) {
+        self.add(cells.map(ToString::to_string));
     }
 
     /// Adds a row whose length is determined at run time. Empty cells become a dash.
@@ -58,8 +58,8 @@ impl TextTable {
     }
 
     /// Adds a name and value row to a table without a header.
-    pub(crate) fn field(&mut self, name: &str, value: impl Into<String>) {
-        self.row([name.to_owned(), value.into()]);
+    pub(crate) fn field(&mut self, name: &str, value: impl fmt::Display) {
+        self.row([&name, &value]);
     }
 }
 
@@ -86,8 +86,8 @@ mod tests {
     #[test]
     fn columns_line_up_without_trailing_spaces() {
         let mut table = TextTable::new(["NAME", "PORTS", "STALE"]);
-        table.row(["payments.shop".into(), "80/http,81/tcp".into(), String::new()]);
-        table.row(["a.b".into(), String::new(), "12s".into()]);
+        table.row([&"payments.shop", &"80/http,81/tcp", &""]);
+        table.row([&"a.b", &"", &"12s"]);
         let expected = "\
 NAME           PORTS           STALE
 payments.shop  80/http,81/tcp  -
@@ -99,13 +99,13 @@ a.b            -               12s";
     fn portions_line_up() {
         let mut widths = Vec::new();
         let mut first = TextTable::new(["NAME", "PORTS", "STALE"]);
-        first.row(["payments.shop".into(), "80/http".into(), "1".into()]);
+        first.row([&"payments.shop", &"80/http", &"1"]);
         first.align(&mut widths);
         let mut second = TextTable::without_header();
-        second.row(["a.b".into(), "80/http,81/tcp".into(), String::new()]);
+        second.row([&"a.b", &"80/http,81/tcp", &""]);
         second.align(&mut widths);
         let mut third = TextTable::without_header();
-        third.row(["c.d".into(), "1".into(), "2".into()]);
+        third.row([&"c.d", &"1", &"2"]);
         third.align(&mut widths);
         let expected = "\
 NAME           PORTS    STALE

@@ -64,6 +64,11 @@ pub(crate) fn relative(seconds: u64, now: SystemTime) -> String {
     format!("{} ({distance})", instant(seconds))
 }
 
+/// The text of `value`, or nothing.
+pub(crate) fn optional(value: Option<impl ToString>) -> String {
+    value.map_or_else(String::new, |value| value.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

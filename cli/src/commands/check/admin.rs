@@ -5,7 +5,7 @@ use crate::api::{AdminClient, AdminRequest};
 use crate::output;
 use anyhow::Result;
 use causeway_api::{CheckResult, StatusResponse};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
@@ -64,7 +64,7 @@ fn check_clock(date: Option<&str>, now: SystemTime) -> CheckResult {
     };
     let seen = match gap.as_secs() {
         0 => "this machine and the gateway have the same time".to_owned(),
-        _ => format!("this machine is {} {ahead} the gateway", format_seconds(gap)),
+        _ => format!("this machine is {} {ahead} the gateway", output::duration(gap.as_secs())),
     };
     let fix = "synchronize both with NTP: `timedatectl` shows whether it is enabled";
     match gap.as_secs() {
@@ -83,11 +83,6 @@ fn check_clock(date: Option<&str>, now: SystemTime) -> CheckResult {
     }
 }
 
-/// Formats a duration, truncated to whole seconds.
-fn format_seconds(duration: Duration) -> String {
-    output::duration(duration.as_secs())
-}
-
 fn check_release(gateway_release: &str) -> CheckResult {
     let finding = CheckBuilder::new("release of this command");
     if gateway_release == RELEASE {
@@ -103,6 +98,7 @@ fn check_release(gateway_release: &str) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
     use std::time::UNIX_EPOCH;
 
     #[test]

@@ -2,6 +2,7 @@
 
 use crate::error::CliError;
 use causeway_api::CheckResult;
+use causeway_api::check;
 
 /// Number of names listed before the rest are only counted.
 const MAX_LISTED_NAMES: usize = 3;
@@ -19,13 +20,7 @@ impl CheckBuilder {
 
     /// The check passed.
     pub(super) fn ok(self, seen: impl Into<String>) -> CheckResult {
-        CheckResult {
-            name: self.name.to_owned(),
-            state: "ok".to_owned(),
-            seen: seen.into(),
-            cause: None,
-            fix: None,
-        }
+        check::ok(self.name, seen)
     }
 
     /// The check passed, with a caveat.
@@ -45,8 +40,7 @@ impl CheckBuilder {
         cause: impl Into<String>,
         fix: impl Into<String>,
     ) -> CheckResult {
-        let (cause, fix) = (Some(cause.into()), Some(fix.into()));
-        CheckResult { state: "warning".to_owned(), cause, fix, ..self.ok(seen) }
+        check::warning(self.name, seen, cause, fix)
     }
 
     /// The check failed.
@@ -56,7 +50,7 @@ impl CheckBuilder {
         cause: impl Into<String>,
         fix: impl Into<String>,
     ) -> CheckResult {
-        CheckResult { state: "failed".to_owned(), ..self.warning(seen, cause, fix) }
+        check::failed(self.name, seen, cause, fix)
     }
 
     /// The check failed with `error`, which supplies the cause and fix.

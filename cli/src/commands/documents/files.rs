@@ -101,7 +101,7 @@ fn parse_documents(texts: &[(String, String)]) -> Result<Vec<SourceDocument>> {
             "not-yaml",
             format!("{} of {} files are not valid YAML", errors.len(), texts.len()),
         );
-        return Err(errors.into_iter().fold(failure, CliError::cause).into());
+        return Err(failure.causes(errors).into());
     }
     if found.is_empty() {
         let names: Vec<&str> = texts.iter().map(|(name, _)| name.as_str()).collect();

@@ -120,7 +120,7 @@ fn apply_error(documents: &[SourceDocument], problem: ApplyProblem) -> CliError 
     });
     let mut causes = mistakes.chain(unapplied);
     let failure = CliError::new(problem.reason, problem.message);
-    let failure = causes.by_ref().take(MAX_CAUSES).fold(failure, CliError::cause);
+    let failure = failure.causes(causes.by_ref().take(MAX_CAUSES));
     match causes.count() {
         0 => failure,
         more => failure.cause(format!("and {more} more")),

@@ -44,13 +44,13 @@ fn table(report: &AccessReport) -> String {
         &report.refusals
     {
         table.row([
-            service.clone(),
-            list(policies),
-            rule.map(|rule| rule.to_string()).unwrap_or_default(),
-            caller.clone(),
-            count.to_string(),
-            instant(*last_at),
-            last.clone(),
+            service,
+            &list(policies),
+            &output::optional(*rule),
+            caller,
+            count,
+            &instant(*last_at),
+            last,
         ]);
     }
     table.to_string()

@@ -27,7 +27,7 @@ pub(super) struct ServiceLister<'a> {
 impl ServiceLister<'_> {
     /// Prints the first `limit` services.
     pub(super) fn first(&self, limit: u16) -> Result<()> {
-        let sort = value_name(&self.order).filter(|_| self.order != SortOrderArg::Name);
+        let sort = (self.order != SortOrderArg::Name).then(|| value_name(&self.order));
         let request = self.request.clone().query("sort", sort.as_deref());
         let mut page =
             page(self.api, &request, limit, self.after.map(ToString::to_string).as_deref())?;
@@ -48,16 +48,22 @@ impl ServiceLister<'_> {
     /// Prints all services, holding only one page in memory.
     pub(super) fn all(&self) -> Result<()> {
         let mut printer = ServicePrinter::new(self.format);
+        self.for_each_page(|services| printer.show(&services))?;
+        printer.finish()
+    }
+
+    /// Requests every page in name order.
+    fn for_each_page(&self, mut visit: impl FnMut(Vec<ServiceInfo>) -> Result<()>) -> Result<()> {
         let mut after = self.after.map(ToString::to_string);
         loop {
             let page = page(self.api, &self.request, MAX_PAGE_SIZE, after.as_deref())?;
-            printer.show(&page.services)?;
+            visit(page.services)?;
             match page.next {
                 // Stop if the cursor does not advance, to avoid an endless loop.
                 Some(next) if after.as_ref().is_none_or(|after| advances(after, &next)) => {
                     after = Some(next)
                 }
-                _ => return printer.finish(),
+                _ => return Ok(()),
             }
         }
     }
@@ -66,23 +72,16 @@ impl ServiceLister<'_> {
     pub(super) fn all_sorted(&self) -> Result<()> {
         let sort = ServiceOrder::from(self.order);
         let mut sorted: BTreeMap<_, ServiceInfo> = BTreeMap::new();
-        let mut after: Option<String> = None;
-        loop {
-            let page = page(self.api, &self.request, MAX_PAGE_SIZE, after.as_deref())?;
-            sorted.extend(page.services.into_iter().map(|service| (sort.key(&service), service)));
+        self.for_each_page(|services| {
+            sorted.extend(services.into_iter().map(|service| (sort.key(&service), service)));
             if sorted.len() > MAX_SORTED {
-                return Err(too_many_error(&value_name(&self.order).unwrap_or_default()).into());
+                return Err(too_many_error(&value_name(&self.order)).into());
             }
-            match page.next {
-                Some(next) if after.as_ref().is_none_or(|after| advances(after, &next)) => {
-                    after = Some(next)
-                }
-                _ => break,
-            }
-        }
+            Ok(())
+        })?;
         let mut printer = ServicePrinter::new(self.format);
-        for service in sorted.into_values() {
-            printer.push(service)?;
+        for services in sorted.into_values().collect::<Vec<_>>().chunks(MAX_PAGE_SIZE.into()) {
+            printer.show(services)?;
         }
         printer.finish()
     }
@@ -178,12 +177,11 @@ fn advances(after: &str, next: &str) -> bool {
 struct ServicePrinter {
     format: ListFormat,
     rows: Option<ServiceRows>,
-    buffered: Vec<ServiceInfo>,
 }
 
 impl ServicePrinter {
     fn new(format: ListFormat) -> Self {
-        Self { format, rows: table_width(format).map(ServiceRows::new), buffered: Vec::new() }
+        Self { format, rows: table_width(format).map(ServiceRows::new) }
     }
 
     fn show(&mut self, services: &[ServiceInfo]) -> Result<()> {
@@ -204,20 +202,8 @@ impl ServicePrinter {
         Ok(())
     }
 
-    /// Buffers `service` and prints the buffer when it is full.
-    fn push(&mut self, service: ServiceInfo) -> Result<()> {
-        self.buffered.push(service);
-        if self.buffered.len() < usize::from(MAX_PAGE_SIZE) {
-            return Ok(());
-        }
-        let buffered = std::mem::take(&mut self.buffered);
-        self.show(&buffered)
-    }
-
-    /// Prints the remaining services. An empty table still gets its header.
+    /// Prints the header of an empty table.
     fn finish(mut self) -> Result<()> {
-        let buffered = std::mem::take(&mut self.buffered);
-        self.show(&buffered)?;
         match &mut self.rows {
             Some(rows) => output::print(&rows.render_batch("", &[])),
             None => Ok(()),

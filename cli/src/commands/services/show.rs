@@ -40,7 +40,7 @@ fn text(detail: &ServiceDetail) -> String {
     if !detail.left_out.is_empty() {
         let mut table = TextTable::new(["LEFT OUT", "REASON", "WHY"]);
         for left_out in &detail.left_out {
-            table.row([left_out.cluster.clone(), left_out.reason.clone(), left_out.why.clone()]);
+            table.row([&left_out.cluster, &left_out.reason, &left_out.why]);
         }
         parts.push(table.to_string());
     }
@@ -54,7 +54,7 @@ fn summary(detail: &ServiceDetail) -> String {
     let clusters: Vec<String> =
         detail.offers.iter().map(|detail| detail.offer.cluster.clone()).collect();
     let mut table = TextTable::without_header();
-    table.field("service", detail.name.clone());
+    table.field("service", &detail.name);
     table.field("clusters", list(&clusters));
     table.field("healthy", format!("{healthy} of {total}"));
     for vip in &detail.vips {
@@ -72,7 +72,7 @@ fn offer(detail: &OfferDetail) -> String {
     let offer = &detail.offer;
     let mut table = TextTable::without_header();
     table.field("cluster", format!("{} ({})", offer.cluster, offer.origin));
-    table.field("region", offer.region.clone());
+    table.field("region", &offer.region);
     table.field("zones", list(&offer.zones));
     table.field("ports", list(&offer.ports));
     table.field("identities", list(&offer.identities));
@@ -96,10 +96,10 @@ fn gateways(detail: &OfferDetail) -> Option<String> {
     let mut table = TextTable::new(["  GATEWAY", "ADDRESS", "ANSWERS", "RTT"]);
     for gateway in &detail.gateways {
         table.row([
-            format!("  {}", gateway.node),
-            gateway.addr.clone().unwrap_or_default(),
-            yes_no(gateway.answers).to_owned(),
-            rtt(gateway.rtt_us),
+            &format!("  {}", gateway.node),
+            &gateway.addr.clone().unwrap_or_default(),
+            &yes_no(gateway.answers),
+            &rtt(gateway.rtt_us),
         ]);
     }
     (!detail.gateways.is_empty()).then(|| table.to_string())
@@ -110,11 +110,11 @@ fn endpoints(detail: &OfferDetail) -> Option<String> {
     let mut table = TextTable::new(["  ENDPOINT", "REGION", "ZONE", "HEALTH", "WEIGHT"]);
     for endpoint in known {
         table.row([
-            format!("  {}", endpoint.workload),
-            endpoint.region.clone(),
-            endpoint.zone.clone(),
-            endpoint.health.clone(),
-            endpoint.weight.to_string(),
+            &format!("  {}", endpoint.workload),
+            &endpoint.region,
+            &endpoint.zone,
+            &endpoint.health,
+            &endpoint.weight,
         ]);
     }
     let more =

@@ -263,7 +263,7 @@ fn report(findings: &[CaptureFinding]) -> Result<ExitCode> {
     }
     let mut table = TextTable::new(["STATE", "WHAT"]);
     for finding in findings {
-        table.row([state(finding).to_owned(), finding.what.clone()]);
+        table.row([&state(finding), &finding.what]);
     }
     output::print(&table.to_string())?;
     let wrong = findings.iter().filter(|finding| finding.wanted != finding.installed).count();
@@ -298,8 +298,7 @@ fn usage_error(errors: &ConfigErrors) -> anyhow::Error {
 }
 
 fn capture_error(error: &CaptureError) -> anyhow::Error {
-    let reason = error.reason();
-    CliError::new(reason, error.to_string()).into()
+    CliError::new(error.reason(), error.to_string()).into()
 }
 
 #[cfg(test)]

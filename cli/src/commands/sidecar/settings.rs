@@ -155,13 +155,7 @@ fn all() -> impl Iterator<Item = (&'static str, &'static SettingFlag)> {
 
 /// The settings given on the command line, as keys and values.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SettingArgs(Vec<(String, String)>);
-
-impl From<SettingArgs> for Vec<(String, String)> {
-    fn from(SettingArgs(given): SettingArgs) -> Self {
-        given
-    }
-}
+pub(super) struct SettingArgs(pub(super) Vec<(String, String)>);
 
 impl clap::Args for SettingArgs {
     fn augment_args(command: Command) -> Command {
