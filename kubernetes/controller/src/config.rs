@@ -6,24 +6,38 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// Settings shared by the `run` and `prepare` commands.
+#[derive(clap::Args)]
 pub struct Installation {
-    /// The namespace of the gateways.
+    /// The namespace of the gateways
+    #[arg(long, env = "POD_NAMESPACE")]
     pub namespace: String,
-    /// The prefix of all object names.
-    pub prefix: String,
-    /// The name of this pod.
+    /// The name of this pod
+    #[arg(long, env = "POD_NAME")]
     pub pod: String,
-    /// The name of its node.
+    /// The name of this pod's node
+    #[arg(long, env = "NODE_NAME")]
     pub node: String,
-    /// How gateways are reached from outside.
+    /// The addresses of this pod, separated by commas
+    #[arg(long, env = "POD_IPS", value_delimiter = ',', required = true)]
+    pub pod_ips: Vec<IpAddr>,
+    /// The prefix of all object names
+    #[arg(long, default_value = "causeway")]
+    pub prefix: String,
+    /// How gateways are reached from outside the Kubernetes cluster
+    #[arg(long, value_enum, default_value = "node-port")]
     pub exposure: GatewayExposure,
-    /// The overlay port on nodes, for [`GatewayExposure::HostPort`].
+    /// The overlay port on nodes, for --exposure host-port
+    #[arg(long, default_value_t = 7443)]
     pub host_port: u16,
-    /// The type of node address to advertise; `None` prefers external addresses.
+    /// The type of node address advertised to other clusters [default: external if the node has
+    /// one, else internal]
+    #[arg(long, value_enum)]
     pub node_address: Option<NodeAddressType>,
-    /// The log filter.
+    /// The log filter
+    #[arg(long)]
     pub log: Option<String>,
-    /// The log format.
+    /// The log format: text or json
+    #[arg(long, default_value = "text")]
     pub log_format: LogFormat,
 }
 

@@ -5,7 +5,7 @@ use crate::error_chain::with_causes;
 use crate::install_scope::InstallScope;
 use causeway_api::AdvertiseRequest;
 use http::Method;
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service, ServicePort};
 use kube::{Api, Client};
 use serde_json::Value;
 use std::time::Duration;
@@ -145,7 +145,7 @@ impl ExternalAddresses {
     }
 }
 
-fn overlay(service: &Service) -> Option<k8s_openapi::api::core::v1::ServicePort> {
+fn overlay(service: &Service) -> Option<ServicePort> {
     let ports = service.spec.as_ref()?.ports.as_ref()?;
     ports.iter().find(|port| port.protocol.as_deref() == Some("UDP")).cloned()
 }
@@ -178,7 +178,7 @@ fn load_balancer_addresses(service: &Service) -> Vec<String> {
     let port = overlay(service).and_then(|port| u16::try_from(port.port).ok()).unwrap_or_default();
     let ingress =
         service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-    let address = |ingress: &k8s_openapi::api::core::v1::LoadBalancerIngress| {
+    let address = |ingress: &LoadBalancerIngress| {
         let host = ingress.ip.as_deref().or(ingress.hostname.as_deref())?;
         Some(host_and_port(host, port))
     };

@@ -4,6 +4,7 @@
 
 mod join_request;
 
+use crate::config::Installation;
 use crate::error_chain::with_causes;
 use crate::external_addresses::ExternalAddresses;
 use crate::install_scope::InstallScope;
@@ -12,7 +13,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use std::io::Write;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -28,18 +29,25 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 const DEFAULT_ZONE: &str = "default";
 
 /// Settings of the `prepare` command.
+#[derive(clap::Args)]
 pub struct PrepareConfig {
-    /// The gateway's data directory.
+    /// Settings shared with the `run` command.
+    #[command(flatten)]
+    pub installation: Installation,
+    /// The gateway's data directory
+    #[arg(long)]
     pub data_dir: PathBuf,
-    /// The pod-local directory for its configuration.
+    /// The directory to write the gateway's configuration to
+    #[arg(long)]
     pub run_dir: PathBuf,
-    /// The region; defaults to the node's label.
+    /// The region [default: the node's label topology.kubernetes.io/region]
+    #[arg(long)]
     pub region: Option<String>,
-    /// The file with the service-account token for the join request.
+    /// The file with the service-account token for the join request
+    #[arg(long)]
     pub token_file: PathBuf,
-    /// The addresses of the pod.
-    pub pod_ips: Vec<IpAddr>,
-    /// Whether gateways keep their data when their pods are replaced.
+    /// Gateways keep their data when their pods are replaced
+    #[arg(long)]
     pub persistent: bool,
 }
 
@@ -99,7 +107,8 @@ pub(crate) async fn run(
     let seal_file = prepare.run_dir.join(SEAL_KEY);
     write_private(&seal_file, seal_key.as_bytes())?;
     let start = start_mode(prepare, client, install, &secrets, &seal_file).await?;
-    let (region, zone) = locality(client, &external.node, prepare.region.as_deref()).await?;
+    let region = prepare.region.as_deref().filter(|region| !region.is_empty());
+    let (region, zone) = locality(client, &external.node, region).await?;
     // A load balancer may take minutes. The controller sends its address later.
     let link = external.addresses().await.unwrap_or_else(|error| {
         tracing::info!(
@@ -112,9 +121,13 @@ pub(crate) async fn run(
     if let GatewayStartMode::Join(token) = &start {
         write_private(&join_file, token.as_bytes())?;
     }
-    let listen: Vec<String> =
-        prepare.pod_ips.iter().map(|ip| SocketAddr::new(*ip, OVERLAY_PORT).to_string()).collect();
-    let telemetry = prepare.pod_ips.first().ok_or(GatewayPrepareError::NoAddress)?;
+    let listen: Vec<String> = prepare
+        .installation
+        .pod_ips
+        .iter()
+        .map(|ip| SocketAddr::new(*ip, OVERLAY_PORT).to_string())
+        .collect();
+    let telemetry = prepare.installation.pod_ips.first().ok_or(GatewayPrepareError::NoAddress)?;
     // The DNS name survives pod replacement.
     let name = format!(
         "{}.{}.{}.svc:{OVERLAY_PORT}",

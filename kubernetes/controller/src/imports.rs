@@ -247,7 +247,7 @@ where
 }
 
 impl Reconcile for ImportReconciler {
-    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
+    async fn reconcile(&mut self, _: &LeaderContext) -> Result<(), ReconcileError> {
         let imports = Api::<DynamicObject>::all_with(self.client.clone(), &resource());
         let existing = match imports.list(&ListParams::default()).await {
             Ok(existing) => existing,

@@ -1,12 +1,11 @@
 //! The namespace, object names and owner references of an installation.
 
 use k8s_openapi::Resource as _;
-use k8s_openapi::api::core::v1::ServiceAccount;
+use k8s_openapi::api::core::v1::{ConfigMap, ServiceAccount};
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, Resource, ResourceExt};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 
 /// The field manager name for server-side apply.
@@ -40,11 +39,7 @@ impl InstallScope {
     /// An API handle for the installation's namespace.
     pub(crate) fn api<K>(&self, client: &Client) -> Api<K>
     where
-        K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
-            + Clone
-            + DeserializeOwned
-            + Debug
-            + Serialize,
+        K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
     {
         Api::namespaced(client.clone(), &self.namespace)
     }
@@ -94,5 +89,24 @@ impl InstallScope {
             ),
             ..ObjectMeta::default()
         })
+    }
+
+    /// Creates or updates this installation's ConfigMap `what`, which holds one `key`.
+    pub(crate) async fn apply_config_map(
+        &self,
+        client: &Client,
+        what: &str,
+        key: &str,
+        value: String,
+    ) -> kube::Result<()> {
+        let name = self.object_name(what);
+        let metadata = self.owned_metadata(client, name.clone()).await?;
+        let map = ConfigMap {
+            metadata,
+            data: Some([(key.to_owned(), value)].into()),
+            ..ConfigMap::default()
+        };
+        let params = PatchParams::apply(FIELD_MANAGER).force();
+        self.api::<ConfigMap>(client).patch(&name, &params, &Patch::Apply(map)).await.map(drop)
     }
 }

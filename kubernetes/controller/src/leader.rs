@@ -68,36 +68,43 @@ async fn lead(leader: &LeaderContext) {
     let (conflicts, conflicting) = watch::channel(ExportConflicts::default());
     tokio::join!(
         reconcile_every(
+            leader,
             Duration::from_secs(10),
             "the service-account signing keys",
-            attestor::AttestorReconciler::new(leader)
+            attestor::AttestorReconciler::default()
         ),
         reconcile_every(
+            leader,
             Duration::from_secs(5),
             "the registry backup",
-            registry_backup::BackupReconciler::new(leader)
+            registry_backup::BackupReconciler::default()
         ),
         reconcile_every(
+            leader,
             Duration::from_secs(60),
             "the operator credentials",
-            credentials::CredentialReconciler::new(leader)
+            credentials::CredentialReconciler
         ),
         reconcile_every(
+            leader,
             Duration::from_secs(1),
             "the gateway membership",
-            gateway_removal::GatewayRemovalReconciler::new(leader)
+            gateway_removal::GatewayRemovalReconciler
         ),
         reconcile_every(
+            leader,
             Duration::from_secs(5),
             "pods that missed sidecar injection",
-            missed_injection::MissedInjectionReconciler::new(leader)
+            missed_injection::MissedInjectionReconciler::default()
         ),
         reconcile_every(
+            leader,
             Duration::from_secs(30),
             "the pin for the proxies",
-            pin::PinReconciler::new(leader)
+            pin::PinReconciler::default()
         ),
         reconcile_every(
+            leader,
             Duration::from_secs(3),
             "the service imports",
             imports::ImportReconciler::new(leader, conflicts)
@@ -107,11 +114,16 @@ async fn lead(leader: &LeaderContext) {
 }
 
 /// Runs `reconciler` periodically. Retries failures quickly and logs only the first of a series.
-async fn reconcile_every(interval: Duration, what: &str, mut reconciler: impl Reconcile) {
+async fn reconcile_every(
+    leader: &LeaderContext,
+    interval: Duration,
+    what: &str,
+    mut reconciler: impl Reconcile,
+) {
     const RETRY_DELAY: Duration = Duration::from_secs(1);
     let mut failed = false;
     loop {
-        match reconciler.reconcile().await {
+        match reconciler.reconcile(leader).await {
             Ok(()) => {
                 if std::mem::take(&mut failed) {
                     tracing::info!("updating {what} succeeded after earlier failures");

@@ -3,8 +3,7 @@
 #![forbid(unsafe_code)]
 
 use causeway_controller::{
-    ControllerConfig, ControllerError, GatewayExposure, GrantPolicy, Installation, NodeAddressType,
-    PrepareConfig, cluster_domain,
+    ControllerConfig, ControllerError, GrantPolicy, Installation, PrepareConfig, cluster_domain,
 };
 use causeway_inject::InjectionSettings;
 use causeway_runtime::LogFormat;
@@ -27,7 +26,7 @@ enum Command {
     /// Assigns services to pods, injects sidecars, and syncs Kubernetes objects to the registry
     Run(Box<ControllerRunArgs>),
     /// Writes the configuration of this pod's gateway, which joins, resumes or creates the cluster
-    Prepare(Box<PrepareArgs>),
+    Prepare(Box<PrepareConfig>),
     /// Installs capture rules for the unprivileged pods of this node
     Agent(AgentArgs),
     /// Sleeps, so that clients can move away before a pod stops
@@ -52,44 +51,9 @@ struct AgentArgs {
 }
 
 #[derive(clap::Args)]
-struct InstallationArgs {
-    /// The namespace of the gateways
-    #[arg(long, env = "POD_NAMESPACE")]
-    namespace: String,
-    /// The name of this pod
-    #[arg(long, env = "POD_NAME")]
-    pod: String,
-    /// The name of this pod's node
-    #[arg(long, env = "NODE_NAME")]
-    node: String,
-    /// The addresses of this pod, separated by commas
-    #[arg(long, env = "POD_IPS", value_delimiter = ',', required = true)]
-    pod_ips: Vec<IpAddr>,
-    /// The prefix of all object names
-    #[arg(long, default_value = "causeway")]
-    prefix: String,
-    /// How gateways are reached from outside the Kubernetes cluster
-    #[arg(long, value_enum, default_value = "node-port")]
-    exposure: GatewayExposure,
-    /// The overlay port on nodes, for --exposure host-port
-    #[arg(long, default_value_t = 7443)]
-    host_port: u16,
-    /// The type of node address advertised to other clusters [default: external if the node has
-    /// one, else internal]
-    #[arg(long, value_enum)]
-    node_address: Option<NodeAddressType>,
-    /// The log filter
-    #[arg(long)]
-    log: Option<String>,
-    /// The log format: text or json
-    #[arg(long, default_value = "text")]
-    log_format: LogFormat,
-}
-
-#[derive(clap::Args)]
 struct ControllerRunArgs {
     #[command(flatten)]
-    common: InstallationArgs,
+    common: Installation,
     /// The context file that the gateway writes
     #[arg(long)]
     context: PathBuf,
@@ -131,47 +95,10 @@ struct ControllerRunArgs {
     reference_grants: GrantPolicy,
 }
 
-#[derive(clap::Args)]
-struct PrepareArgs {
-    #[command(flatten)]
-    common: InstallationArgs,
-    /// The gateway's data directory
-    #[arg(long)]
-    data_dir: PathBuf,
-    /// The directory to write the gateway's configuration to
-    #[arg(long)]
-    run_dir: PathBuf,
-    /// The region [default: the node's label topology.kubernetes.io/region]
-    #[arg(long)]
-    region: Option<String>,
-    /// The file with the service-account token for the join request
-    #[arg(long)]
-    token_file: PathBuf,
-    /// Gateways keep their data when their pods are replaced
-    #[arg(long)]
-    persistent: bool,
-}
-
-impl InstallationArgs {
-    fn installation(self) -> Installation {
-        Installation {
-            namespace: self.namespace,
-            prefix: self.prefix,
-            pod: self.pod,
-            node: self.node,
-            exposure: self.exposure,
-            host_port: self.host_port,
-            node_address: self.node_address,
-            log: self.log,
-            log_format: self.log_format,
-        }
-    }
-}
-
 fn main() -> ExitCode {
     let done = match ControllerCli::parse().command {
         Command::Run(args) => run(*args),
-        Command::Prepare(args) => prepare(*args),
+        Command::Prepare(args) => causeway_controller::prepare(&args),
         Command::Pause { seconds } => {
             std::thread::sleep(Duration::from_secs(seconds));
             Ok(())
@@ -210,17 +137,5 @@ fn run(args: ControllerRunArgs) -> Result<(), ControllerError> {
         persistent: args.persistent,
         agents: args.agents,
     };
-    causeway_controller::run(&args.common.installation(), config)
-}
-
-fn prepare(args: PrepareArgs) -> Result<(), ControllerError> {
-    let prepare = PrepareConfig {
-        data_dir: args.data_dir,
-        run_dir: args.run_dir,
-        region: args.region.filter(|region| !region.is_empty()),
-        token_file: args.token_file,
-        pod_ips: args.common.pod_ips.clone(),
-        persistent: args.persistent,
-    };
-    causeway_controller::prepare(&args.common.installation(), &prepare)
+    causeway_controller::run(&args.common, config)
 }

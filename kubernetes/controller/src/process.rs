@@ -14,6 +14,7 @@ use causeway_runtime::{
     BindError, LogError, LogFormat, Metrics, Readiness, TaskFailure, Tasks, TelemetryServer,
     all_addresses, bind_tcp, control_runtime, init_logs, serve_https, shutdown_signal,
 };
+use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::Service;
 use kube::Client;
 use std::net::{IpAddr, SocketAddr};
@@ -88,12 +89,9 @@ impl Installation {
 ///
 /// # Errors
 /// A request to the API server or a file operation fails.
-pub fn prepare(
-    installation: &Installation,
-    prepare: &PrepareConfig,
-) -> Result<(), ControllerError> {
-    installation.init_runtime()?.block_on(async {
-        let external = installation.external_addresses().await?;
+pub fn prepare(prepare: &PrepareConfig) -> Result<(), ControllerError> {
+    prepare.installation.init_runtime()?.block_on(async {
+        let external = prepare.installation.external_addresses().await?;
         Ok(gateway_startup::run(prepare, &external).await?)
     })
 }
@@ -209,28 +207,19 @@ async fn start(
         "webhook",
         serve_https(listener, tls, server::router(served), stop.clone()),
     );
-    let until_stopped = |task: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
-        let stop = stop.clone();
-        async move {
-            tokio::select! {
-                () = task => {}
-                () = stop.cancelled() => {}
-            }
-        }
-    };
-    tasks.spawn("events", until_stopped(Box::pin(sending)));
-    tasks.spawn("certificate", until_stopped(Box::pin(manager.run())));
-    tasks.spawn("pin", until_stopped(Box::pin(server::watch_pin(admin.clone(), pin, pinned))));
-    tasks.spawn("votes", until_stopped(Box::pin(quorum::wait(admin.clone(), settled))));
+    spawn_until_stopped(&tasks, "events", sending);
+    spawn_until_stopped(&tasks, "certificate", manager.run());
+    spawn_until_stopped(&tasks, "pin", server::watch_pin(admin.clone(), pin, pinned));
+    spawn_until_stopped(&tasks, "votes", quorum::wait(admin.clone(), settled));
     let (declared, services) = watch::channel(None);
     let (exports, exported) = watch::channel(clusterset::ExportedSnapshot::default());
     let assignments = assignments::run(client.clone(), admin.clone(), declared, exports, assigned);
-    tasks.spawn("assignments", until_stopped(Box::pin(assignments)));
+    spawn_until_stopped(&tasks, "assignments", assignments);
     // Bind each pod address, because an answer must come from the address that was queried.
     let listen = config.ips.into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT)).collect();
     let zone = clusterset::serve(client.clone(), imports::resource(), listen, tasks.clone());
     tasks.spawn_critical("cluster set DNS", zone);
-    tasks.spawn("addresses", until_stopped(Box::pin(external.advertise(admin.clone()))));
+    spawn_until_stopped(&tasks, "addresses", external.advertise(admin.clone()));
     let leader = LeaderContext {
         client,
         install,
@@ -244,4 +233,10 @@ async fn start(
     };
     Box::pin(leader::run(&leader, tasks.cancelled())).await;
     Ok(())
+}
+
+/// Runs `task` until it ends or `tasks` is cancelled.
+fn spawn_until_stopped(tasks: &Tasks, name: &str, task: impl Future<Output = ()> + Send + 'static) {
+    let task = tasks.token().run_until_cancelled_owned(Box::pin(task));
+    tasks.spawn(name, task.map(drop));
 }

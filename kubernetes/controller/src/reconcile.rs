@@ -31,7 +31,10 @@ pub(crate) struct LeaderContext {
 
 /// A task that periodically brings the actual state in line with the desired state.
 pub(crate) trait Reconcile {
-    fn reconcile(&mut self) -> impl Future<Output = Result<(), ReconcileError>> + Send;
+    fn reconcile(
+        &mut self,
+        leader: &LeaderContext,
+    ) -> impl Future<Output = Result<(), ReconcileError>> + Send;
 }
 
 /// Why a round of a leader's task failed. The task retries.

@@ -223,10 +223,9 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
 
 impl ResourceReconciler {
     fn new(leader: &LeaderContext) -> Self {
-        let (client, install, admin) =
-            (leader.client.clone(), leader.install.clone(), leader.admin.clone());
+        let LeaderContext { client, install, admin, events, .. } = leader.clone();
         Self {
-            events: leader.events.clone(),
+            events,
             objects: BTreeMap::new(),
             lists: BTreeMap::new(),
             complete: BTreeSet::new(),
@@ -309,14 +308,10 @@ impl ResourceReconciler {
                 claims.entry(document).or_insert_with(|| id.clone());
                 continue;
             };
-            let spec = match spec(source, &object) {
+            let Some(spec) = spec(source, &object).transpose() else {
                 // A route without usable parents still needs its status updated.
-                Ok(None) => {
-                    outcomes.extend(is_due.then(|| (id.clone(), ObjectOutcome::default())));
-                    continue;
-                }
-                Ok(Some(spec)) => Ok(spec),
-                Err(rejection) => Err(rejection),
+                outcomes.extend(is_due.then(|| (id.clone(), ObjectOutcome::default())));
+                continue;
             };
             let spec = match claims.get(&document) {
                 None => self.check_exportable(id).and(spec),
@@ -331,10 +326,7 @@ impl ResourceReconciler {
                     });
                 }
                 Err(rejection) if is_due => {
-                    outcomes.push((
-                        id.clone(),
-                        ObjectOutcome { rejection: Some(rejection), ..ObjectOutcome::default() },
-                    ));
+                    outcomes.push((id.clone(), rejection.into()));
                 }
                 _ => {}
             }

@@ -84,11 +84,7 @@ impl WebhookCa {
     }
 
     fn expires_soon(&self) -> bool {
-        self.ca
-            .expires()
-            .duration_since(SystemTime::now())
-            .is_ok_and(|left| left < REPLACE_CA_BEFORE)
-            || self.ca.expires() < SystemTime::now()
+        self.ca.expires() < SystemTime::now() + REPLACE_CA_BEFORE
     }
 
     fn data(&self) -> SecretData {
@@ -112,7 +108,7 @@ impl WebhookCa {
 async fn authority(secrets: &SecretStore) -> Result<WebhookCa, WebhookCertificateError> {
     loop {
         let stored = secrets.get(SECRET).await?;
-        let known = match &stored {
+        let mut known = match &stored {
             Some(stored) => match WebhookCa::read(|key| stored.get(key).map(<[u8]>::to_vec)) {
                 Ok(known) => Some(known),
                 Err(error) => {
@@ -126,8 +122,8 @@ async fn authority(secrets: &SecretStore) -> Result<WebhookCa, WebhookCertificat
             },
             None => None,
         };
-        if let Some(known) = known.as_ref().filter(|known| !known.expires_soon()) {
-            return WebhookCa::read(|key| known.data().remove(key));
+        if let Some(known) = known.take_if(|known| !known.expires_soon()) {
+            return Ok(known);
         }
         let new = WebhookCa::create(known.as_ref())?;
         if secrets.put(SECRET, stored, new.data()).await? {

@@ -131,7 +131,7 @@ fn read<'a>(
                  application, or write rules"
             }
         };
-        findings.refuse("spec.action", &json!(action), advice);
+        findings.refuse("spec.action", &action, advice);
         return None;
     }
     let rules = spec
@@ -216,7 +216,7 @@ impl IstioPolicy<'_> {
             IstioPolicyTarget::Mesh => {
                 let advice = "an access policy applies to at most one namespace: copy it into each \
                     namespace of the mesh";
-                findings.refuse("metadata.namespace", &json!(self.object.namespace), advice);
+                findings.refuse("metadata.namespace", &self.object.namespace, advice);
                 Vec::new()
             }
             IstioPolicyTarget::Services(services) => {
@@ -287,7 +287,7 @@ impl IstioPolicy<'_> {
             ConvertedDocument::for_service("AccessPolicy", self.object.name, service, spec)
         }));
         if documents.len() > 1 {
-            findings.note("spec.action", &json!("DENY"), ALLOW_OTHERS_NOTE);
+            findings.note("spec.action", &"DENY", ALLOW_OTHERS_NOTE);
         }
         documents
     }
@@ -314,7 +314,7 @@ impl IstioPolicy<'_> {
                  be converted",
                 other.object.namespace, other.object.name
             );
-            findings.refuse("spec.action", &json!("DENY"), advice);
+            findings.refuse("spec.action", &"DENY", advice);
         }
         unclear.is_some()
     }
@@ -353,7 +353,7 @@ impl IstioPolicy<'_> {
         }
         if allows_others {
             rules.push(json!({ "action": "allow" }));
-            findings.note("spec.action", &json!("DENY"), ALLOW_OTHERS_NOTE);
+            findings.note("spec.action", &"DENY", ALLOW_OTHERS_NOTE);
         }
         let jwt: Vec<Value> =
             issuers.iter().filter(|_| needs_claims).map(|issuer| issuer.value.clone()).collect();

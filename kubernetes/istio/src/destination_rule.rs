@@ -136,7 +136,7 @@ fn destination(
     spec.refuse_rest("unknown field", findings);
     if service.is_none() && !(policy.is_empty() && subsets.is_empty()) {
         let advice = "routes apply to individual mesh services: write a DestinationRule for each";
-        findings.refuse("spec.host", &Value::from(host), advice);
+        findings.refuse("spec.host", &host, advice);
     }
     let destination = DestinationRule { name: object.name.to_owned(), policy, subsets };
     service.filter(|_| !findings.is_refused()).map(|service| (service, destination))

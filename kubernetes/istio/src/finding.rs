@@ -1,31 +1,25 @@
 //! Findings about objects that were not converted exactly.
 
 use crate::object::{ManifestObject, ObjectLocation};
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 use std::fmt;
 
 /// Maximum number of characters shown of a value.
 const MAX_VALUE: usize = 128;
 
 /// What a finding means for its object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub enum FindingEffect {
     /// The object was not converted.
+    #[display("not converted")]
     Refused,
     /// The field was dropped and the rest was converted.
+    #[display("left out")]
     LeftOut,
     /// Informational; nothing was lost.
+    #[display("note")]
     Note,
-}
-
-impl fmt::Display for FindingEffect {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Refused => "not converted",
-            Self::LeftOut => "left out",
-            Self::Note => "note",
-        })
-    }
 }
 
 /// A finding about one field, displayed as `KIND NAMESPACE/NAME: PATH VALUE: EFFECT: ADVICE`.
@@ -69,26 +63,31 @@ impl<'a> ObjectFindings<'a> {
     }
 
     /// Records that `value` at `path` prevents the conversion.
-    pub(crate) fn refuse(&mut self, path: &str, value: &Value, advice: impl Into<String>) {
+    pub(crate) fn refuse(&mut self, path: &str, value: &impl Serialize, advice: impl Into<String>) {
         self.add(FindingEffect::Refused, path, value, advice.into());
     }
 
     /// Records that `value` at `path` has no equivalent and is dropped.
-    pub(crate) fn leave_out(&mut self, path: &str, value: &Value, advice: impl Into<String>) {
+    pub(crate) fn leave_out(
+        &mut self,
+        path: &str,
+        value: &impl Serialize,
+        advice: impl Into<String>,
+    ) {
         self.add(FindingEffect::LeftOut, path, value, advice.into());
     }
 
-    pub(crate) fn note(&mut self, path: &str, value: &Value, text: impl Into<String>) {
+    pub(crate) fn note(&mut self, path: &str, value: &impl Serialize, text: impl Into<String>) {
         self.add(FindingEffect::Note, path, value, text.into());
     }
 
-    fn add(&mut self, effect: FindingEffect, path: &str, value: &Value, advice: String) {
+    fn add(&mut self, effect: FindingEffect, path: &str, value: &impl Serialize, advice: String) {
         self.list.push(ConversionFinding {
             location: self.object.location,
             kind: self.object.kind.to_owned(),
             name: format!("{}/{}", self.object.namespace, self.object.name),
             path: path.to_owned(),
-            value: value.clone(),
+            value: json!(value),
             effect,
             advice,
         });

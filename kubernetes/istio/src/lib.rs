@@ -123,7 +123,7 @@ fn unsupported_kind(object: &ManifestObject<'_>) -> Option<ConversionFinding> {
         _ => "Causeway has no equivalent",
     };
     let mut findings = ObjectFindings::of(object);
-    findings.refuse("kind", &Value::from(object.kind), advice);
+    findings.refuse("kind", &object.kind, advice);
     findings.list.pop()
 }
 

@@ -109,11 +109,11 @@ fn gateways(spec: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
     if !gateways.contains(&"mesh") {
         let advice = "it is for ingress gateways, which the mesh does not have: keep this gateway, \
             or use an HTTPRoute with your ingress controller";
-        findings.refuse(&path, &json!(gateways), advice);
+        findings.refuse(&path, &gateways, advice);
     } else if gateways.len() > 1 {
         findings.leave_out(
             &path,
-            &json!(gateways),
+            &gateways,
             "routes apply only to traffic within the mesh: keep this object for the other gateways",
         );
     }
@@ -148,7 +148,7 @@ fn parents(
         }
     }
     if parents.is_empty() && !findings.is_refused() {
-        findings.refuse(&path, &json!(hosts), "none of the hosts is a mesh service");
+        findings.refuse(&path, &hosts, "none of the hosts is a mesh service");
     }
     parents
 }
@@ -286,7 +286,7 @@ fn scopes(
     if known.is_none() {
         let advice = "some rules apply to one port and some to all others, so the Service ports \
             must be known: add the Services to the files";
-        findings.refuse("spec.hosts", &json!(parents), advice);
+        findings.refuse("spec.hosts", &parents, advice);
     }
     let others: BTreeSet<u16> =
         known.into_iter().flatten().flatten().filter(|port| !named.contains(port)).collect();
@@ -312,7 +312,7 @@ fn rules(
             "its rules need more than {} matches in a route: split it into several services",
             Route::MAX_MATCHES
         );
-        findings.refuse("spec.http", &json!(http.len()), advice);
+        findings.refuse("spec.http", &http.len(), advice);
         return Vec::new();
     };
     let (mut rules, mut names) = (Vec::new(), BTreeSet::new());
@@ -327,7 +327,7 @@ fn rules(
         {
             let advice = "another rule matches paths below this prefix, and a route would rewrite \
                 those differently: write this route by hand";
-            findings.refuse(&format!("{}.rewrite.uri", rule.path), &json!(rule.prefix), advice);
+            findings.refuse(&format!("{}.rewrite.uri", rule.path), &rule.prefix, advice);
         }
         let not_found = || Map::from_iter([("filters".to_owned(), json!([abort_filter(404)]))]);
         let mut rule = group

@@ -9,7 +9,7 @@ use crate::object_key::ObjectKey;
 use causeway_runtime::Tasks;
 use futures_util::{Stream, StreamExt};
 use hickory_server::net::runtime::Time;
-use hickory_server::proto::op::{Metadata, OpCode, ResponseCode};
+use hickory_server::proto::op::{Header, HeaderCounts, Metadata, OpCode, ResponseCode};
 use hickory_server::proto::rr::rdata::{A, AAAA, SRV};
 use hickory_server::proto::rr::{Name, RData, Record, RecordType};
 use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo, Server};
@@ -194,8 +194,8 @@ impl RequestHandler for ClusterSetZone {
             Ok(info) => info,
             Err(error) => {
                 tracing::debug!(target: LOG_TARGET, %error, "cannot send a DNS answer for {ZONE}");
-                let counts = hickory_server::proto::op::HeaderCounts::default();
-                hickory_server::proto::op::Header { metadata, counts }.into()
+                let counts = HeaderCounts::default();
+                Header { metadata, counts }.into()
             }
         }
     }

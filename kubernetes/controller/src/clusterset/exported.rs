@@ -1,7 +1,7 @@
 //! The description of an exported Service, which other clusters receive as JSON.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -139,11 +139,11 @@ pub(crate) fn endpoints(slice: &EndpointSlice) -> Vec<ExportedEndpoint> {
     if !slice.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(HEADLESS)) {
         return Vec::new();
     }
-    let is_ready = |endpoint: &&k8s_openapi::api::discovery::v1::Endpoint| {
+    let is_ready = |endpoint: &&Endpoint| {
         endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) != Some(false)
     };
     let ready = slice.endpoints.iter().filter(is_ready);
-    let endpoint = |endpoint: &k8s_openapi::api::discovery::v1::Endpoint| ExportedEndpoint {
+    let endpoint = |endpoint: &Endpoint| ExportedEndpoint {
         hostname: endpoint.hostname.clone(),
         addresses: endpoint.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
     };

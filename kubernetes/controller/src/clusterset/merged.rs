@@ -23,16 +23,15 @@ pub(crate) struct ClusterSetService {
 pub(crate) fn merge_by_export_age(
     clusters: BTreeMap<String, ExportedService>,
 ) -> Option<ClusterSetService> {
-    let (first, _) =
-        clusters.iter().min_by_key(|(cluster, service)| (service.since, (*cluster).clone()))?;
-    let first = clusters.get(first)?.clone();
+    let mut by_age: Vec<&ExportedService> = clusters.values().collect();
+    // The sort is stable, so the cluster name breaks ties.
+    by_age.sort_by_key(|service| service.since);
+    let first = (*by_age.first()?).clone();
     let mut service = first.clone();
-    let mut by_age: Vec<(&String, &ExportedService)> = clusters.iter().collect();
-    by_age.sort_by_key(|(cluster, service)| (service.since, *cluster));
     for port in by_age
         .iter()
-        .filter(|(_, other)| other.headless == first.headless)
-        .flat_map(|(_, other)| &other.ports)
+        .filter(|other| other.headless == first.headless)
+        .flat_map(|other| &other.ports)
     {
         let is_taken = |known: &ExportedPort| {
             known.name == port.name || (&known.protocol, known.port) == (&port.protocol, port.port)

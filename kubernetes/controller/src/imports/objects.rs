@@ -1,6 +1,8 @@
 //! Builds the Kubernetes objects for an import.
 
-use crate::clusterset::{ClusterSetService, ExportedPort, ExportedService, SERVICE_ANNOTATION};
+use crate::clusterset::{
+    ClusterSetService, ExportedEndpoint, ExportedPort, ExportedService, SERVICE_ANNOTATION,
+};
 use crate::install_scope::FIELD_MANAGER;
 use crate::labels::{IMPORT_NAME, SERVICE_NAME, SOURCE_CLUSTER};
 use causeway_api::{ListenerAssignment, OfferInfo};
@@ -313,7 +315,7 @@ impl SliceFamily {
 
 /// The EndpointSlice for the pods of a headless Service.
 fn pods(metadata: ObjectMeta, exported: &ExportedService, family: SliceFamily) -> EndpointSlice {
-    let endpoint = |endpoint: &crate::clusterset::ExportedEndpoint| {
+    let endpoint = |endpoint: &ExportedEndpoint| {
         let of_family: Vec<IpAddr> = family.select(&endpoint.addresses).collect();
         (!of_family.is_empty()).then(|| ready_endpoint(&of_family, endpoint.hostname.clone()))
     };

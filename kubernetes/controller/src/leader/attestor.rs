@@ -1,56 +1,43 @@
 //! Maintains the attestor through which pods join the mesh, with the API server's issuer and
 //! current signing keys.
 
-use crate::admin::GatewayAdminApi;
 use crate::install_scope::POD_ATTESTOR;
 use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_api::{API_VERSION, ApplyResponse};
 use http::{Method, Request, Uri};
-use kube::Client;
 use serde_json::{Value, json};
 
 const LOG_TARGET: &str = "causeway_controller::attestor";
 
+#[derive(Default)]
 pub(crate) struct AttestorReconciler {
-    client: Client,
-    admin: GatewayAdminApi,
-    audience: &'static str,
     applied: Option<Value>,
 }
 
-impl AttestorReconciler {
-    pub(crate) fn new(leader: &LeaderContext) -> Self {
-        Self {
-            client: leader.client.clone(),
-            admin: leader.admin.clone(),
-            audience: "causeway",
-            applied: None,
-        }
-    }
-
-    async fn fetch_json(&self, path: &'static str) -> Result<Value, ReconcileError> {
-        let mut request = Request::new(Vec::new());
-        *request.uri_mut() = Uri::from_static(path);
-        self.client.request(request).await.map_err(|source| ReconcileError::Fetch { path, source })
-    }
+async fn fetch_json(leader: &LeaderContext, path: &'static str) -> Result<Value, ReconcileError> {
+    let mut request = Request::new(Vec::new());
+    *request.uri_mut() = Uri::from_static(path);
+    leader.client.request(request).await.map_err(|source| ReconcileError::Fetch { path, source })
 }
 
 impl Reconcile for AttestorReconciler {
-    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
-        let discovery = self.fetch_json("/.well-known/openid-configuration").await?;
+    async fn reconcile(&mut self, leader: &LeaderContext) -> Result<(), ReconcileError> {
+        let discovery = fetch_json(leader, "/.well-known/openid-configuration").await?;
         let issuer = discovery["issuer"].as_str().ok_or(ReconcileError::NoIssuer)?;
-        let keys = self.fetch_json("/openid/v1/jwks").await?;
+        let keys = fetch_json(leader, "/openid/v1/jwks").await?;
         let document = json!({
             "apiVersion": API_VERSION,
             "kind": "Attestor",
             "metadata": { "name": POD_ATTESTOR },
-            "spec": { "kubernetes": { "issuer": issuer, "audience": self.audience, "jwks": keys } },
+            "spec": { "kubernetes": { "issuer": issuer, "audience": "causeway", "jwks": keys } },
         });
         if self.applied.as_ref() == Some(&document) {
             return Ok(());
         }
-        let _: ApplyResponse =
-            self.admin.call(Method::POST, "/v1/apply", &json!({ "documents": [document] })).await?;
+        let _: ApplyResponse = leader
+            .admin
+            .call(Method::POST, "/v1/apply", &json!({ "documents": [document] }))
+            .await?;
         tracing::info!(
             target: LOG_TARGET, issuer,
             "updated the service-account signing keys in the attestor"

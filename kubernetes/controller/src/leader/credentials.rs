@@ -1,7 +1,6 @@
 //! Stores operator credentials in Secrets. Anyone who can read such a Secret has its role in the
 //! mesh cluster (`causeway --kube-context`).
 
-use crate::admin::GatewayAdminApi;
 use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use crate::secrets::SecretStore;
 use causeway_api::context::ContextFile;
@@ -18,59 +17,49 @@ const RENEW_BEFORE: u64 = 30 * 24 * 3600;
 /// The admin API as reached through a port forward.
 const ADMIN_URL: &str = "https://127.0.0.1:7444";
 
-pub(crate) struct CredentialReconciler {
-    admin: GatewayAdminApi,
-    secrets: SecretStore,
-}
+pub(crate) struct CredentialReconciler;
 
-impl CredentialReconciler {
-    pub(crate) fn new(leader: &LeaderContext) -> Self {
-        Self {
-            admin: leader.admin.clone(),
-            secrets: SecretStore::new(&leader.client, &leader.install),
-        }
+async fn renew(
+    leader: &LeaderContext,
+    role: &str,
+    name: &str,
+    known: Option<&CredentialInfo>,
+    ca: &str,
+) -> Result<(), ReconcileError> {
+    let secrets = SecretStore::new(&leader.client, &leader.install);
+    if known.is_some() {
+        leader.admin.send(Method::DELETE, &format!("/v1/credentials/{name}"), Vec::new()).await?;
     }
-
-    async fn renew(
-        &self,
-        role: &str,
-        name: &str,
-        known: Option<&CredentialInfo>,
-        ca: &str,
-    ) -> Result<(), ReconcileError> {
-        if known.is_some() {
-            self.admin.send(Method::DELETE, &format!("/v1/credentials/{name}"), Vec::new()).await?;
-        }
-        let request = CreateCredentialRequest {
-            name: name.to_owned(),
-            role: role.to_owned(),
-            ttl_seconds: Some(TTL),
-        };
-        let created: CreatedCredential =
-            self.admin.call(Method::POST, "/v1/credentials", &request).await?;
-        let context = ContextFile {
-            admin: ADMIN_URL.to_owned(),
-            credential: created.credential,
-            ca: ca.to_owned(),
-            also: Vec::new(),
-        };
-        let data = [(CONTEXT_KEY.to_owned(), context.to_toml()?.into_bytes())].into();
-        self.secrets.put(role, self.secrets.get(role).await?, data).await?;
-        Ok(())
-    }
+    let request = CreateCredentialRequest {
+        name: name.to_owned(),
+        role: role.to_owned(),
+        ttl_seconds: Some(TTL),
+    };
+    let created: CreatedCredential =
+        leader.admin.call(Method::POST, "/v1/credentials", &request).await?;
+    let context = ContextFile {
+        admin: ADMIN_URL.to_owned(),
+        credential: created.credential,
+        ca: ca.to_owned(),
+        also: Vec::new(),
+    };
+    let data = [(CONTEXT_KEY.to_owned(), context.to_toml()?.into_bytes())].into();
+    secrets.put(role, secrets.get(role).await?, data).await?;
+    Ok(())
 }
 
 impl Reconcile for CredentialReconciler {
-    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
-        let ca: CaInfo = self.admin.get("/v1/ca").await?;
+    async fn reconcile(&mut self, leader: &LeaderContext) -> Result<(), ReconcileError> {
+        let secrets = SecretStore::new(&leader.client, &leader.install);
+        let ca: CaInfo = leader.admin.get("/v1/ca").await?;
         let ca: String = ca.roots.into_iter().map(|root| root.pem).collect();
-        let credentials: Vec<CredentialInfo> = self.admin.get("/v1/credentials").await?;
+        let credentials: Vec<CredentialInfo> = leader.admin.get("/v1/credentials").await?;
         let soon = causeway_runtime::clock::unix_now() + RENEW_BEFORE;
         for role in ROLES {
             let name = format!("kubernetes-{role}");
             let known =
                 credentials.iter().find(|known| known.name == name && known.state == "valid");
-            let stored = self.secrets.get(role).await?;
+            let stored = secrets.get(role).await?;
             let stored = stored
                 .as_ref()
                 .and_then(|stored| std::str::from_utf8(stored.get(CONTEXT_KEY)?).ok());
@@ -85,7 +74,7 @@ impl Reconcile for CredentialReconciler {
                     && known.expires_at.is_none_or(|end| end > soon)
             });
             if !is_stored || stored.is_none_or(|stored| stored.ca != ca) {
-                self.renew(role, &name, known, &ca).await?;
+                renew(leader, role, &name, known, &ca).await?;
             }
         }
         Ok(())

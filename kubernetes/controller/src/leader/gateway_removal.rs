@@ -1,14 +1,12 @@
 //! Removes gateways from the cluster when their pods are gone for good or have restarted without
 //! their data.
 
-use crate::admin::GatewayAdminApi;
-use crate::install_scope::InstallScope;
 use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_api::GatewayDetail;
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
 use kube::api::ListParams;
-use kube::{Client, ResourceExt};
 use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "causeway_controller::members";
@@ -16,20 +14,7 @@ const LOG_TARGET: &str = "causeway_controller::members";
 /// How long a gateway without a pod must be unresponsive before it is removed.
 const MIN_UNRESPONSIVE_MS: u64 = 10_000;
 
-pub(crate) struct GatewayRemovalReconciler {
-    client: Client,
-    install: InstallScope,
-    admin: GatewayAdminApi,
-    persistent: bool,
-}
-
-impl GatewayRemovalReconciler {
-    pub(crate) fn new(leader: &LeaderContext) -> Self {
-        let (client, install, admin) =
-            (leader.client.clone(), leader.install.clone(), leader.admin.clone());
-        Self { client, install, admin, persistent: leader.persistent }
-    }
-}
+pub(crate) struct GatewayRemovalReconciler;
 
 /// The `gateways` that will not return, given the existing `pods`. With persistent storage, a
 /// gateway without a pod may still return.
@@ -61,16 +46,16 @@ fn gone_gateways<'a>(
 }
 
 impl Reconcile for GatewayRemovalReconciler {
-    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
-        let gateways: Vec<GatewayDetail> = self.admin.get("/v1/gateways").await?;
+    async fn reconcile(&mut self, leader: &LeaderContext) -> Result<(), ReconcileError> {
+        let gateways: Vec<GatewayDetail> = leader.admin.get("/v1/gateways").await?;
         if gateways.iter().all(|gateway| gateway.alive != Some(false)) {
             return Ok(());
         }
         let pods =
-            self.install.api::<Pod>(&self.client).list_metadata(&ListParams::default()).await?;
+            leader.install.api::<Pod>(&leader.client).list_metadata(&ListParams::default()).await?;
         let pods = pods.items.iter().map(ResourceExt::name_any).collect();
-        for node in gone_gateways(&gateways, &pods, self.persistent) {
-            self.admin.send(Method::DELETE, &format!("/v1/gateways/{node}"), Vec::new()).await?;
+        for node in gone_gateways(&gateways, &pods, leader.persistent) {
+            leader.admin.send(Method::DELETE, &format!("/v1/gateways/{node}"), Vec::new()).await?;
             tracing::info!(
                 target: LOG_TARGET,
                 node,

@@ -1,7 +1,6 @@
 //! Evicts pods that were created while the webhook was being installed. `helm install` does not
 //! wait for the webhook, so pods in a namespace labeled right afterwards would have no sidecar.
 
-use crate::install_scope::InstallScope;
 use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_inject::{INJECT, INJECTS_SINCE, InjectionSettings, SIDECAR, inject_pod};
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
@@ -9,7 +8,7 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{EvictParams, ListParams, Patch, PatchParams};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, ResourceExt};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -23,34 +22,25 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(300);
 /// Owner kinds that recreate an evicted pod.
 const OWNER_KINDS: [&str; 3] = ["ReplicaSet", "StatefulSet", "DaemonSet"];
 
+#[derive(Default)]
 pub(crate) struct MissedInjectionReconciler {
-    client: Client,
-    install: InstallScope,
-    sidecar: InjectionSettings,
     /// When this controller first saw the CA bundle in the webhook configuration.
     trusted: Option<Instant>,
     is_done: bool,
 }
 
-impl MissedInjectionReconciler {
-    pub(crate) fn new(leader: &LeaderContext) -> Self {
-        let (client, install) = (leader.client.clone(), leader.install.clone());
-        Self { client, install, sidecar: leader.sidecar.clone(), trusted: None, is_done: false }
+/// Pods that should have a sidecar but do not.
+async fn without_sidecar(leader: &LeaderContext) -> Result<Vec<Pod>, ReconcileError> {
+    let none = format!("!{SIDECAR},{INJECT}!=disabled");
+    let wanted = ListParams::default().labels(&format!("{INJECT}=enabled"));
+    let mut pods = Vec::new();
+    for namespace in Api::<Namespace>::all(leader.client.clone()).list_metadata(&wanted).await? {
+        let api = Api::<Pod>::namespaced(leader.client.clone(), &namespace.name_any());
+        pods.extend(api.list(&ListParams::default().labels(&none)).await?);
     }
-
-    /// Pods that should have a sidecar but do not.
-    async fn without_sidecar(&self) -> Result<Vec<Pod>, ReconcileError> {
-        let none = format!("!{SIDECAR},{INJECT}!=disabled");
-        let wanted = ListParams::default().labels(&format!("{INJECT}=enabled"));
-        let mut pods = Vec::new();
-        for namespace in Api::<Namespace>::all(self.client.clone()).list_metadata(&wanted).await? {
-            let api = Api::<Pod>::namespaced(self.client.clone(), &namespace.name_any());
-            pods.extend(api.list(&ListParams::default().labels(&none)).await?);
-        }
-        let by_label = ListParams::default().labels(&format!("!{SIDECAR},{INJECT}=enabled"));
-        pods.extend(Api::<Pod>::all(self.client.clone()).list(&by_label).await?);
-        Ok(pods)
-    }
+    let by_label = ListParams::default().labels(&format!("!{SIDECAR},{INJECT}=enabled"));
+    pods.extend(Api::<Pod>::all(leader.client.clone()).list(&by_label).await?);
+    Ok(pods)
 }
 
 /// Whether `pod` was created after `installed` and would be recreated with a sidecar.
@@ -67,12 +57,12 @@ fn is_missed(pod: &Pod, installed: &Time, sidecar: &InjectionSettings) -> bool {
 }
 
 impl Reconcile for MissedInjectionReconciler {
-    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
+    async fn reconcile(&mut self, leader: &LeaderContext) -> Result<(), ReconcileError> {
         if self.is_done {
             return Ok(());
         }
-        let name = format!("{}-{}", self.install.prefix, self.install.namespace);
-        let api = Api::<MutatingWebhookConfiguration>::all(self.client.clone());
+        let name = format!("{}-{}", leader.install.prefix, leader.install.namespace);
+        let api = Api::<MutatingWebhookConfiguration>::all(leader.client.clone());
         let Some(configuration) = api.get_opt(&name).await? else { return Ok(()) };
         if configuration.annotations().contains_key(INJECTS_SINCE) {
             self.is_done = true;
@@ -85,14 +75,13 @@ impl Reconcile for MissedInjectionReconciler {
         let trusted = *self.trusted.get_or_insert_with(Instant::now);
         let installed = configuration.creation_timestamp().ok_or(ReconcileError::NoCreationTime)?;
         let mut is_refused = false;
-        for pod in self
-            .without_sidecar()
+        for pod in without_sidecar(leader)
             .await?
             .iter()
-            .filter(|pod| is_missed(pod, &installed, &self.sidecar))
+            .filter(|pod| is_missed(pod, &installed, &leader.sidecar))
         {
             let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
-            let api = Api::<Pod>::namespaced(self.client.clone(), &namespace);
+            let api = Api::<Pod>::namespaced(leader.client.clone(), &namespace);
             if let Err(error) = api.evict(&name, &EvictParams::default()).await {
                 tracing::debug!(
                     target: LOG_TARGET, namespace, pod = name, %error,

@@ -70,22 +70,16 @@ fn record_outcomes(
         let mistakes: Vec<&DocumentError> =
             problem.mistakes.iter().filter(|mistake| mistake.document == position).collect();
         let document = problem.documents.get(position);
-        let rejection = match document.map(|document| document.state) {
-            _ if !mistakes.is_empty() => Some(rejected(&mistakes)),
-            Some(ApplyProgress::Failed) => {
-                Some(ObjectRejection::new(&problem.reason, problem.message.clone()))
+        outcomes[*index] = match document {
+            _ if !mistakes.is_empty() => rejected(&mistakes).into(),
+            Some(document) if document.state == ApplyProgress::Failed => {
+                ObjectRejection::new(&problem.reason, problem.message.clone()).into()
             }
-            Some(ApplyProgress::Done) => None,
+            Some(document) if document.state == ApplyProgress::Done => accepted(document.clone()),
             _ => {
                 undecided.push(*index);
                 continue;
             }
-        };
-        outcomes[*index] = match rejection {
-            Some(rejection) => {
-                ObjectOutcome { rejection: Some(rejection), ..ObjectOutcome::default() }
-            }
-            None => document.cloned().map(accepted).unwrap_or_default(),
         };
     }
     undecided

@@ -25,6 +25,12 @@ pub(crate) struct ObjectOutcome {
     pub(crate) unresolved: UnresolvedRefs,
 }
 
+impl From<ObjectRejection> for ObjectOutcome {
+    fn from(rejection: ObjectRejection) -> Self {
+        Self { rejection: Some(rejection), ..Self::default() }
+    }
+}
+
 impl ObjectOutcome {
     /// Whether nothing is left to do or to wait for.
     pub(crate) fn is_settled(&self) -> bool {
@@ -103,11 +109,9 @@ pub(crate) fn status(
 
 fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition> {
     let (rejection, warning) = (outcome.rejection.as_ref(), outcome.warnings.first());
-    let refused = |name, reason: Option<&str>| {
-        let refusal = |rejection: &ObjectRejection| {
-            StatusCondition::unmet(name, reason.unwrap_or(&rejection.reason), &rejection.message)
-        };
-        rejection.map(refusal)
+    let accepted = |name| match rejection {
+        Some(rejection) => StatusCondition::unmet(name, &rejection.reason, &rejection.message),
+        None => StatusCondition::met(name, name),
     };
     let resolved = || match (&outcome.unresolved.backend, warning) {
         (Some(problem), _) => {
@@ -120,8 +124,6 @@ fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition>
     };
     match form {
         SourceForm::Document => {
-            let accepted = refused("Accepted", None)
-                .unwrap_or_else(|| StatusCondition::met("Accepted", "Accepted"));
             let programmed = match (rejection, &outcome.pending) {
                 (Some(_), _) => StatusCondition::unmet(
                     "Programmed",
@@ -131,11 +133,9 @@ fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition>
                 (None, Some(pending)) => StatusCondition::unmet("Programmed", "Pending", pending),
                 (None, None) => StatusCondition::met("Programmed", "Programmed"),
             };
-            vec![accepted, programmed, resolved()]
+            vec![accepted("Accepted"), programmed, resolved()]
         }
         SourceForm::ServiceExport => {
-            let valid =
-                refused("Valid", None).unwrap_or_else(|| StatusCondition::met("Valid", "Valid"));
             let ready = match (rejection, &outcome.pending, warning) {
                 (Some(_), ..) => StatusCondition::unmet("Ready", "Failed", ""),
                 (None, Some(pending), _) => StatusCondition::unmet("Ready", "Pending", pending),
@@ -153,7 +153,7 @@ fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition>
                     ..StatusCondition::met("Conflict", &all.join(","))
                 },
             };
-            vec![valid, ready, conflict]
+            vec![accepted("Valid"), ready, conflict]
         }
         SourceForm::Service | SourceForm::GatewayRoute => Vec::new(),
     }

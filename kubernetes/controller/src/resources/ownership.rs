@@ -2,10 +2,9 @@
 //! object; documents that operators apply directly are left alone.
 
 use super::translate::DocumentId;
-use crate::install_scope::{FIELD_MANAGER, InstallScope};
+use crate::install_scope::InstallScope;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Client;
-use kube::api::{Patch, PatchParams};
 use std::collections::BTreeMap;
 
 /// The ConfigMap and its key. Each line has the source kind of a document, then its kind and name.
@@ -44,13 +43,7 @@ impl OwnershipRecord {
         if self.cached.as_ref() == Some(&origins) {
             return Ok(());
         }
-        let name = self.install.object_name(RECORD);
-        let metadata = self.install.owned_metadata(&self.client, name.clone()).await?;
-        let data = Some([(KEY.to_owned(), serialize(&origins))].into());
-        let record = ConfigMap { metadata, data, ..ConfigMap::default() };
-        let api = self.install.api::<ConfigMap>(&self.client);
-        api.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&record))
-            .await?;
+        self.install.apply_config_map(&self.client, RECORD, KEY, serialize(&origins)).await?;
         self.cached = Some(origins);
         Ok(())
     }

@@ -5,7 +5,7 @@ use crate::ConversionContext;
 use crate::fields::UnreadFields;
 use crate::finding::{ConversionFinding, ObjectFindings};
 use crate::object::ManifestObject;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 /// An issuer and the services that trust it.
 pub(super) struct IstioIssuer<'a> {
@@ -88,7 +88,7 @@ pub(super) fn unused(
         let advice = "no AuthorizationPolicy in the files uses its tokens: to reject invalid ones, \
             write an AccessPolicy with `jwt` and an allow-all rule";
         let mut found = ObjectFindings::of(issuer.object);
-        found.refuse("spec.jwtRules", &json!(issuer.name), advice);
+        found.refuse("spec.jwtRules", &issuer.name, advice);
         list.append(&mut found.list);
     }
     list

@@ -57,7 +57,7 @@ pub(super) fn operation(
     if let Some(ports) = fields.texts("ports", findings) {
         match service_ports(&ports, scope) {
             Ok(ports) => possible = operation.restrict(&ports),
-            Err(advice) => findings.refuse(&ports_path, &json!(ports), advice),
+            Err(advice) => findings.refuse(&ports_path, &ports, advice),
         }
     }
     let mut any = false;
@@ -79,11 +79,11 @@ pub(super) fn operation(
                 _ => convert(value, scope),
             };
             let ConvertedPatterns { patterns, lost } = converted.unwrap_or_else(|advice| {
-                findings.refuse(&path, &json!(value), advice);
+                findings.refuse(&path, &value, advice);
                 ConvertedPatterns::default()
             });
             all.extend(patterns);
-            lost.into_iter().for_each(|lost| findings.leave_out(&path, &json!(value), lost));
+            lost.into_iter().for_each(|lost| findings.leave_out(&path, &value, lost));
         }
         // `HOST` and `HOST:*` convert to the same pattern.
         all.dedup();

@@ -83,7 +83,7 @@ fn source(
         if let Some(values) = fields.texts(name, findings) {
             named = true;
             sources = narrow(&sources, name, &values, scope).unwrap_or_else(|advice| {
-                findings.refuse(&path, &json!(values), advice);
+                findings.refuse(&path, &values, advice);
                 Vec::new()
             });
         }

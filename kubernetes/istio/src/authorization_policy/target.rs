@@ -111,7 +111,7 @@ pub(super) fn target(
     match selected_services(&context.inventory, labels, namespace.as_deref()) {
         Ok(services) => IstioPolicyTarget::Services(services),
         Err(advice) => {
-            findings.refuse("spec.selector.matchLabels", &json!(labels), advice);
+            findings.refuse("spec.selector.matchLabels", &labels, advice);
             IstioPolicyTarget::Unclear(namespace)
         }
     }

@@ -6,7 +6,7 @@ use crate::ConversionContext;
 use crate::destination_rule::TrafficPolicy;
 use crate::fields::UnreadFields;
 use crate::finding::ObjectFindings;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The backends of a rule.
 #[derive(Default)]
@@ -60,7 +60,7 @@ pub(super) fn backends(
     } else {
         let advice = "the DestinationRules of these services differ, but a rule has only one \
             circuitBreaker and sessionAffinity: add them to the rule by hand";
-        findings.leave_out(&path, &json!(policies), advice);
+        findings.leave_out(&path, &policies, advice);
     }
     backends
 }

@@ -94,7 +94,7 @@ pub(super) fn conditions(
     {
         findings.leave_out(
             &fields.path_of("gateways"),
-            &json!(gateways),
+            &gateways,
             "the mesh has no ingress: keep this gateway",
         );
         return Vec::new();

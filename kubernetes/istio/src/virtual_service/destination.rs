@@ -21,16 +21,12 @@ pub(super) fn to_backend(
     let port = fields.fields("port", findings).and_then(|mut port| port.number("number", findings));
     fields.refuse_rest("unknown field", findings);
     let Some(service) = context.inventory.resolve_host(host, namespace) else {
-        findings.refuse(
-            &format!("{path}.host"),
-            &Value::from(host),
-            "routes can only forward to mesh services",
-        );
+        findings.refuse(&format!("{path}.host"), &host, "routes can only forward to mesh services");
         return None;
     };
     let name = match subset {
         Some(subset) => subset_service(&service, subset, context).map_err(|advice| {
-            findings.refuse(&format!("{path}.subset"), &Value::from(subset), advice);
+            findings.refuse(&format!("{path}.subset"), &subset, advice);
         }),
         None => Ok(service.clone()),
     };

@@ -136,9 +136,7 @@ impl FilterBuilder {
                             new.as_ref().and_then(|new| new.get("replacePrefixMatch").cloned());
                         rewrite.extend(new.map(|new| ("path".to_owned(), new)));
                     }
-                    Err(advice) => {
-                        findings.refuse(&given.path_of("uri"), &Value::from(uri), advice)
-                    }
+                    Err(advice) => findings.refuse(&given.path_of("uri"), &uri, advice),
                 }
             }
             given.refuse_rest(
@@ -190,7 +188,7 @@ impl FilterBuilder {
             Some("FROM_REQUEST_PORT") if redirect.contains_key("scheme") => {
                 findings.refuse(
                     &given.path_of("derivePort"),
-                    &json!("FROM_REQUEST_PORT"),
+                    &"FROM_REQUEST_PORT",
                     "specify the port",
                 );
             }
@@ -216,7 +214,7 @@ impl FilterBuilder {
         } else {
             findings.refuse(
                 &given.path_of("status"),
-                &json!(status),
+                &status,
                 "routes can only respond with 400 to 599: let a service send this response",
             );
         }

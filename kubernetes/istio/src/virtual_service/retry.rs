@@ -46,7 +46,7 @@ pub(super) fn span(
         None => {
             findings.refuse(
                 &fields.path_of(name),
-                &Value::from(text),
+                &text,
                 "write whole milliseconds up to 24h, for example 1.5s",
             );
             None
@@ -79,7 +79,7 @@ fn retry(mut fields: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Opt
     if attempts == 0 {
         findings.note(
             &path,
-            &json!(0),
+            &0,
             "a request that never reached an application is still retried on another endpoint",
         );
         return None;
@@ -87,7 +87,7 @@ fn retry(mut fields: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Opt
     if attempts > MAX_ATTEMPTS {
         findings.leave_out(
             &path,
-            &json!(attempts),
+            &attempts,
             format!("a route retries at most {MAX_ATTEMPTS} times"),
         );
     }
@@ -123,11 +123,7 @@ impl IstioRetryOn {
                 }
                 other => match other.parse() {
                     Ok(code @ 400..=599) => causes.codes.push(code),
-                    _ => findings.leave_out(
-                        path,
-                        &Value::from(other),
-                        "routes do not retry on this condition",
-                    ),
+                    _ => findings.leave_out(path, &other, "routes do not retry on this condition"),
                 },
             }
         }
