@@ -105,9 +105,8 @@ fn check_node(node: &Result<NodeFile, String>) -> CheckResult {
 fn check_identity(dir: &Path, node: Option<&NodeFile>) -> CheckResult {
     const NAME: &str = "identity.pem";
     let path = dir.join(NAME);
-    let svid = read(&path)
-        .and_then(|bytes| String::from_utf8(bytes).map_err(|error| error.to_string()))
-        .and_then(|text| Svid::from_pem(&text).map_err(|error| error.to_string()));
+    let svid =
+        read_text(&path).and_then(|text| Svid::from_pem(&text).map_err(|error| error.to_string()));
     let svid = match svid {
         Ok(svid) => svid,
         Err(cause) => return failed(NAME, "cannot be used", cause, RESTORE_HINT),
@@ -132,8 +131,7 @@ fn check_identity(dir: &Path, node: Option<&NodeFile>) -> CheckResult {
 fn check_seal_key(dir: &Path) -> CheckResult {
     const NAME: &str = "seal.key";
     let path = dir.join(NAME);
-    let key = read(&path)
-        .and_then(|bytes| String::from_utf8(bytes).map_err(|error| error.to_string()))
+    let key = read_text(&path)
         .and_then(|text| SealKey::from_hex(text.trim()).map_err(|error| error.to_string()));
     let fix = "copy it from the data directory of another signing gateway (64 hexadecimal digits, \
         mode 0600); ignore this if the gateway uses --seal-key-file";
@@ -208,6 +206,10 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
             _ => error.to_string(),
         }
     })
+}
+
+fn read_text(path: &Path) -> Result<String, String> {
+    String::from_utf8(read(path)?).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

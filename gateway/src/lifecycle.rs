@@ -17,9 +17,9 @@ use causeway_runtime::{
 use causeway_store::{Registry, StoreConfig};
 use causeway_transport::gateway::GatewayEndpoint;
 use causeway_wire::{CloseCode, alpn};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 const LOG_TARGET: &str = "causeway_gateway::start";
 
@@ -41,9 +41,6 @@ pub struct Gateway {
     state: GatewayState,
     drain: DrainTrigger,
     readiness: Readiness,
-    listen: Vec<SocketAddr>,
-    admin: Option<SocketAddr>,
-    telemetry: Option<SocketAddr>,
 }
 
 /// Runs a gateway until it receives a shutdown signal.
@@ -122,12 +119,12 @@ impl Gateway {
         disk::check_writable(&node.registry_dir())?;
         let (drain, drained) = Drain::new();
         let state = GatewayState::new(node, registry, forwarder, endpoint, tasks, drained);
-        let gateway = Self { state, drain, readiness, listen, admin: None, telemetry: None };
+        let gateway = Self { state, drain, readiness };
         gateway.serve(&config, &metrics, &peers, booting).await
     }
 
     async fn serve(
-        mut self,
+        self,
         config: &GatewayConfig,
         metrics: &Metrics,
         peers: &ClusterPeers,
@@ -155,7 +152,6 @@ impl Gateway {
         });
         if let Some(addr) = config.telemetry {
             let server = TelemetryServer::bind(addr, metrics.clone(), self.readiness.clone())?;
-            self.telemetry = Some(server.local_addr());
             tasks.spawn_critical("telemetry", server.serve(tasks.token()));
         }
         wait_for_registry(state).await?;
@@ -165,7 +161,7 @@ impl Gateway {
             tasks.spawn("record name", record_name(state.clone()));
         }
         if let Some(addr) = config.admin {
-            self.admin = operator_access::serve(state, peers, config, addr)?;
+            operator_access::serve(state, peers, config, addr)?;
         }
         self.become_ready(booting);
         Ok(self)
@@ -178,12 +174,12 @@ impl Gateway {
         let tasks = state.tasks.clone();
         tasks.spawn("readiness", async move {
             let stop = state.tasks.token();
-            let mut since = tokio::time::Instant::now();
+            let mut since = Instant::now();
             state.tables_work.notify_one();
             while !stop.is_cancelled() {
                 tokio::time::sleep(Duration::from_millis(25)).await;
                 if !state.forwarder.has_tables() {
-                    since = tokio::time::Instant::now();
+                    since = Instant::now();
                     continue;
                 }
                 let paths = state.forwarder.paths();
@@ -201,21 +197,6 @@ impl Gateway {
                 "the gateway is ready"
             );
         });
-    }
-
-    /// The overlay's addresses.
-    pub fn listen_addrs(&self) -> &[SocketAddr] {
-        &self.listen
-    }
-
-    /// The admin API's address.
-    pub fn admin_addr(&self) -> Option<SocketAddr> {
-        self.admin
-    }
-
-    /// Address of the metrics and readiness endpoints.
-    pub fn telemetry_addr(&self) -> Option<SocketAddr> {
-        self.telemetry
     }
 
     /// Notifies sidecars and gateways, gives them up to `grace` to move elsewhere, then shuts down.
@@ -249,12 +230,12 @@ async fn wait_until_idle(state: &GatewayState, grace: Duration) -> bool {
     if grace.is_zero() {
         return false;
     }
-    let deadline = tokio::time::Instant::now() + grace;
+    let deadline = Instant::now() + grace;
     let mut before = state.forwarder.totals().packets_out;
     loop {
         tokio::time::sleep(DRAIN_IDLE_TIME).await;
         let now = state.forwarder.totals().packets_out;
-        if now == before || tokio::time::Instant::now() >= deadline {
+        if now == before || Instant::now() >= deadline {
             return now == before;
         }
         before = now;

@@ -4,6 +4,7 @@
 mod admin_addresses;
 
 use crate::error::GatewayError;
+use crate::svid_renewal::signer_revision;
 use admin_addresses::AdminAddresses;
 use causeway_api::context::{
     ContextError, ContextFile, MAX_FALLBACK_ADDRS, context_dir, context_path,
@@ -37,14 +38,14 @@ pub(crate) fn serve(
     peers: &ClusterPeers,
     config: &GatewayConfig,
     addr: SocketAddr,
-) -> Result<Option<SocketAddr>, GatewayError> {
+) -> Result<(), GatewayError> {
     let (Some(credential), GatewayRole::Gateway) = (state.node.credential(), state.node.role())
     else {
         tracing::warn!(
             target: LOG_TARGET,
             "a forwarder holds no signing key and serves no admin API: --admin is ignored"
         );
-        return Ok(None);
+        return Ok(());
     };
     let listener = bind_tcp("admin API (HTTPS)", "--admin", addr)?;
     let local = listener.local_addr()?;
@@ -54,7 +55,7 @@ pub(crate) fn serve(
         let _ = state.admin.set(reached.clone());
     }
     // Read before issuing the certificate, so that no change is missed.
-    let signed_by = signer_revision(state);
+    let signed_by = signer_revision(&state.catalog());
     let (tls, reloads) = watch::channel(issue_tls_config(state, &names.cert_names)?);
     let router = admin::router(state.clone(), peers.clone(), credential.clone());
     state
@@ -67,7 +68,7 @@ pub(crate) fn serve(
         "operator access",
         run(state.clone(), names.cert_names, tls, signed_by, context),
     );
-    Ok(Some(local))
+    Ok(())
 }
 
 /// Builds a TLS configuration with a new certificate for `names` from the active root.
@@ -78,11 +79,6 @@ fn issue_tls_config(
     let key = KeyPair::generate()?;
     let chain = state.ca()?.sign_web(&key.csr()?, names, SystemTime::now(), CERT_TTL)?;
     Ok(web_server_config(chain, &key)?)
-}
-
-/// The revision that activated the current root.
-fn signer_revision(state: &GatewayState) -> Option<Revision> {
-    state.catalog().cluster().map(|cluster| cluster.ca.activated)
 }
 
 /// Updates the certificate and the context until shutdown. `signed_by` is the revision that
@@ -102,7 +98,7 @@ async fn run(
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
-        let signs = signer_revision(&state);
+        let signs = signer_revision(&state.catalog());
         if signs == signed_by && signed.elapsed() < CERT_RENEW_AFTER {
             continue;
         }

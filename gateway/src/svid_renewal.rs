@@ -61,7 +61,7 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
 }
 
 /// The revision that activated the current root.
-fn signer_revision(catalog: &Catalog) -> Option<Revision> {
+pub(crate) fn signer_revision(catalog: &Catalog) -> Option<Revision> {
     catalog.cluster().map(|cluster| cluster.ca.activated)
 }
 

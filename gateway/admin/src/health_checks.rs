@@ -81,11 +81,10 @@ fn check_registry(
     now: Instant,
 ) -> Vec<CheckResult> {
     let (status, catalog) = (state.registry.status(), state.catalog());
-    let able = |node: NodeId| {
-        let facts = catalog.gateway(node);
-        facts.is_some_and(|facts| facts.role == GatewayRole::Gateway) && !catalog.is_draining(node)
-    };
-    let able = catalog.gateways().filter(|facts| able(facts.node)).count();
+    let able = catalog
+        .gateways()
+        .filter(|facts| facts.role == GatewayRole::Gateway && !catalog.is_draining(facts.node))
+        .count();
     let (unresponsive, recover) =
         (unresponsive_members(state, &status, now), state.node.recover_command());
     let lag = state.soft().lag.lag(now, status.applied);

@@ -37,13 +37,13 @@ pub enum ResourceError {
 /// A resource kind: how its documents are decoded, compared with the catalog and applied.
 pub(crate) trait ResourceKind: 'static {
     /// Name in documents, such as `Export`.
-    const NAME: &'static str;
+    const NAME: &str;
     /// Plural name, such as `exports`.
-    const PLURAL: &'static str;
+    const PLURAL: &str;
     /// One-sentence description.
-    const DESCRIPTION: &'static str;
+    const DESCRIPTION: &str;
     /// Example document, in YAML.
-    const EXAMPLE: &'static str;
+    const EXAMPLE: &str;
     /// Paths of fields that must never appear in a response. [`ResourceKind::Spec`] does not
     /// serialize them.
     const SECRET_PATHS: &'static [&'static str] = &[];

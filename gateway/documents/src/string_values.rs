@@ -18,29 +18,29 @@ const LABEL_PATTERN: &str = "^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$";
 /// A type with a string format.
 pub(crate) trait StringFormat {
     /// Its title in schemas.
-    const NAME: &'static str;
+    const NAME: &str;
     /// Its format, as an ECMA-262 regular expression.
-    const PATTERN: &'static str;
+    const PATTERN: &str;
 }
 
 impl StringFormat for ClusterName {
-    const NAME: &'static str = "cluster name";
-    const PATTERN: &'static str = LABEL_PATTERN;
+    const NAME: &str = "cluster name";
+    const PATTERN: &str = LABEL_PATTERN;
 }
 
 impl StringFormat for Label {
-    const NAME: &'static str = "namespace";
-    const PATTERN: &'static str = LABEL_PATTERN;
+    const NAME: &str = "namespace";
+    const PATTERN: &str = LABEL_PATTERN;
 }
 
 impl StringFormat for ServicePort {
-    const NAME: &'static str = "port";
-    const PATTERN: &'static str = "^[0-9]{1,5}(/(tcp|udp|http|grpc|opaque))?$";
+    const NAME: &str = "port";
+    const PATTERN: &str = "^[0-9]{1,5}(/(tcp|udp|http|grpc|opaque))?$";
 }
 
 impl StringFormat for WholeSeconds {
-    const NAME: &'static str = "duration";
-    const PATTERN: &'static str = "^([0-9]+ ?[a-z]+ ?)+$";
+    const NAME: &str = "duration";
+    const PATTERN: &str = "^([0-9]+ ?[a-z]+ ?)+$";
 }
 
 /// Serializes a `T` as a string.
@@ -89,7 +89,8 @@ impl<T: StringFormat> JsonSchema for AsString<T> {
 }
 
 /// Whole seconds, at least one, written as a duration: `30s`, `1m 30s`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{}", ConfigDuration::from_secs(u64::from(*_0)))]
 pub(crate) struct WholeSeconds(pub(crate) u32);
 
 impl FromStr for WholeSeconds {
@@ -103,12 +104,6 @@ impl FromStr for WholeSeconds {
         seconds.map(Self).ok_or_else(|| {
             format!("{text} is out of range: expected whole seconds from 1s to {}s", u32::MAX)
         })
-    }
-}
-
-impl Display for WholeSeconds {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        ConfigDuration::from_secs(u64::from(self.0)).fmt(f)
     }
 }
 

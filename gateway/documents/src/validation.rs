@@ -24,18 +24,9 @@ pub struct ValidationReport {
 impl ValidationReport {
     /// Adds the errors of one document.
     pub(crate) fn add(&mut self, errors: FieldErrors) {
-        let FieldErrors { document, kind, name, list, .. } = errors;
-        self.count += list.len();
+        self.count += errors.count();
         let room = MAX_REPORTED.saturating_sub(self.errors.len());
-        self.errors.extend(list.into_iter().take(room).map(|error| DocumentError {
-            document,
-            kind: kind.clone(),
-            name: name.clone(),
-            path: error.path,
-            value: error.value,
-            reason: error.reason.to_owned(),
-            rule: error.rule,
-        }));
+        self.errors.extend(errors.list.into_iter().take(room));
     }
 }
 
@@ -47,15 +38,7 @@ pub(crate) struct FieldErrors {
     name: Option<String>,
     /// Paths whose values are masked.
     secrets: &'static [&'static str],
-    list: Vec<FieldError>,
-}
-
-#[derive(Debug)]
-struct FieldError {
-    path: String,
-    value: Option<String>,
-    reason: &'static str,
-    rule: String,
+    list: Vec<DocumentError>,
 }
 
 impl FieldErrors {
@@ -100,7 +83,15 @@ impl FieldErrors {
         } else {
             rule.into()
         };
-        self.list.push(FieldError { path: path.to_owned(), value, reason, rule });
+        self.list.push(DocumentError {
+            document: self.document,
+            kind: self.kind.clone(),
+            name: self.name.clone(),
+            path: path.to_owned(),
+            value,
+            reason: reason.to_owned(),
+            rule,
+        });
     }
 }
 

@@ -70,7 +70,7 @@ fn candidates(state: &GatewayState, now: Instant) -> Vec<VoterCandidate> {
             draining: catalog.is_draining(facts.node),
             behind: last_status
                 .map(|status| catalog.revision().0.saturating_sub(status.revision.0)),
-            zone: format!("{}/{}", facts.locality.region, facts.locality.zone),
+            zone: facts.locality.to_string(),
             dead_for,
         }
     };

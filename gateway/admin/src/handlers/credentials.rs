@@ -18,6 +18,7 @@ use causeway_catalog::{
 };
 use causeway_gateway_state::GatewayState;
 use causeway_model::Label;
+use causeway_runtime::clock::unix_now;
 use serde_json::{Value, json};
 
 const LOG_TARGET: &str = "causeway_gateway::admin::credentials";
@@ -28,7 +29,7 @@ const DEFAULT_TTL_SECS: u64 = 90 * 24 * 3600;
 const MAX_TTL_SECS: u64 = 366 * 24 * 3600;
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<CredentialInfo>> {
-    let (catalog, now) = (state.catalog(), causeway_runtime::clock::unix_now());
+    let (catalog, now) = (state.catalog(), unix_now());
     let shared = CredentialInfo {
         name: SHARED_NAME.to_owned(),
         id: shared_token(&catalog).map(|token| token.id.to_string()),
@@ -66,7 +67,7 @@ pub(super) async fn create(
     let name: Label = parse_field("name", &request.name)?;
     let role: OperatorRole = parse_field("role", &request.role)?;
     let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_TTL_SECS, MAX_TTL_SECS)?;
-    let now = causeway_runtime::clock::unix_now();
+    let now = unix_now();
     if name.as_str() == SHARED_NAME
         || valid_credentials(&state.catalog(), &name, now).next().is_some()
     {
@@ -110,9 +111,7 @@ pub(super) async fn revoke(
         return replace_shared(&state, &actor, &operator).await;
     }
     let ids: Vec<TokenId> =
-        valid_credentials(&state.catalog(), &name, causeway_runtime::clock::unix_now())
-            .map(|token| token.id)
-            .collect();
+        valid_credentials(&state.catalog(), &name, unix_now()).map(|token| token.id).collect();
     if ids.is_empty() {
         let message = format!(
             "there is no valid credential for {:?}: see `causeway credential list`",

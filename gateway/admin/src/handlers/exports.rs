@@ -9,7 +9,7 @@ use crate::propose::propose_change;
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{ExportInfo, ExportRequest};
-use causeway_catalog::{Catalog, CommandOutcome, ExportRecord, Unexport};
+use causeway_catalog::{Catalog, CommandOutcome, ExportRecord, ExportTo, Unexport};
 use causeway_documents::{ALL_CLUSTERS, target_clusters};
 use causeway_gateway_state::GatewayState;
 use causeway_model::{ClusterName, ServiceHandle, ServiceName};
@@ -112,18 +112,18 @@ fn export_command(
 ) -> Result<causeway_catalog::Export, ApiError> {
     let service = parse_field("service", service)?;
     let to = match request.to.as_deref() {
-        None => causeway_catalog::ExportTo::All,
+        None => ExportTo::All,
         Some([]) => {
             return Err(ApiError::invalid(
                 "to",
                 "the list is empty: name clusters, or omit it to export to every linked cluster",
             ));
         }
-        Some([all]) if all == ALL_CLUSTERS => causeway_catalog::ExportTo::All,
+        Some([all]) if all == ALL_CLUSTERS => ExportTo::All,
         Some(named) => {
             let named: Result<_, ApiError> =
                 named.iter().map(|name| parse_field("to", name)).collect();
-            causeway_catalog::ExportTo::Clusters(named?)
+            ExportTo::Clusters(named?)
         }
     };
     Ok(causeway_catalog::Export { service, handle, to })
@@ -131,8 +131,8 @@ fn export_command(
 
 fn export_to_api(catalog: &Catalog, export: &ExportRecord) -> ExportInfo {
     let not_linked = match &export.to {
-        causeway_catalog::ExportTo::All => Vec::new(),
-        causeway_catalog::ExportTo::Clusters(named) => {
+        ExportTo::All => Vec::new(),
+        ExportTo::Clusters(named) => {
             cluster_names(named.iter().filter(|cluster| catalog.link(cluster).is_none()))
         }
     };

@@ -14,7 +14,9 @@ use causeway_api::{
     AcceptInviteRequest, ApiWarning, CreatedToken, InviteRequest, LinkGatewayInfo, LinkInfo,
     LinkPolicyRequest, LinkSummary, PauseRequest,
 };
-use causeway_catalog::{ChangeIf, MergeRule, PauseLink, RemoveLink, SetLinkPolicy};
+use causeway_catalog::{
+    Catalog, ChangeIf, CommandRefusal, LinkRecord, MergeRule, PauseLink, RemoveLink, SetLinkPolicy,
+};
 use causeway_federation::OfferConflict;
 use causeway_forwarder::PathStatus;
 use causeway_gateway_links as linking;
@@ -53,8 +55,7 @@ pub(super) async fn show(
 ) -> Result<Json<LinkInfo>, ApiError> {
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     let catalog = state.catalog();
-    let link =
-        catalog.link(&cluster).ok_or(causeway_catalog::CommandRefusal::LinkUnknown { cluster })?;
+    let link = require_link(&catalog, &cluster)?;
     Ok(Json(link_to_api(
         &state,
         link,
@@ -101,9 +102,7 @@ pub(super) async fn policy(
     // update.
     let catalog = state.registry.current().await?;
     let was = catalog.link_precondition(&cluster);
-    let link = catalog
-        .link(&cluster)
-        .ok_or(causeway_catalog::CommandRefusal::LinkUnknown { cluster: cluster.clone() })?;
+    let link = require_link(&catalog, &cluster)?;
     let namespaces = request.merge_namespaces.as_deref();
     let merge_namespaces = match namespaces {
         Some([all]) if all == "*" => MergeRule::All,
@@ -171,8 +170,7 @@ pub(super) async fn accept(
         catalog = state.registry.current().await?;
     }
     tracing::info!(target: LOG_TARGET, %cluster, by = actor.0, "linked");
-    let link =
-        catalog.link(&cluster).ok_or(causeway_catalog::CommandRefusal::LinkUnknown { cluster })?;
+    let link = require_link(&catalog, &cluster)?;
     let warnings = namespace_warnings(&state, request.merge_namespaces.as_deref());
     Ok(Json(LinkInfo {
         warnings,
@@ -192,10 +190,7 @@ fn merge_rule(namespaces: Option<&[String]>) -> Result<MergeRule, ApiError> {
 }
 
 /// Summarizes the state of a link.
-pub(super) fn link_summary(
-    gateway_state: &GatewayState,
-    link: &causeway_catalog::LinkRecord,
-) -> LinkSummary {
+pub(super) fn link_summary(gateway_state: &GatewayState, link: &LinkRecord) -> LinkSummary {
     let (state, stale_for) = linking::link_state(gateway_state, link);
     LinkSummary {
         cluster: link.peer.name.to_string(),
@@ -206,7 +201,7 @@ pub(super) fn link_summary(
 
 fn link_to_api(
     state: &GatewayState,
-    link: &causeway_catalog::LinkRecord,
+    link: &LinkRecord,
     paths: &[PathStatus],
     refused: Vec<String>,
 ) -> LinkInfo {
@@ -341,6 +336,13 @@ async fn refused(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
 
 fn describe_conflict(conflict: &OfferConflict) -> String {
     format!("{}: {}", conflict.service, conflict.reason)
+}
+
+fn require_link<'c>(
+    catalog: &'c Catalog,
+    cluster: &ClusterName,
+) -> Result<&'c LinkRecord, CommandRefusal> {
+    catalog.link(cluster).ok_or_else(|| CommandRefusal::LinkUnknown { cluster: cluster.clone() })
 }
 
 #[cfg(test)]

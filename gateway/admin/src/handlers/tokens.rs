@@ -11,10 +11,11 @@ use axum::{Extension, Json};
 use causeway_api::{ApiWarning, CreateTokenRequest, CreatedToken, TokenInfo};
 use causeway_catalog::{
     Catalog, CommandRefusal, InviteId, InviteRecord, OperatorRole, RevokeInvite, RevokeToken,
-    ServiceDeclaration, TokenId, TokenKind,
+    ServiceDeclaration, TokenId, TokenKind, TokenRecord,
 };
 use causeway_gateway_state::{GatewayState, protocol_mismatch};
 use causeway_model::{PortSet, ServicePort};
+use causeway_runtime::clock::unix_now;
 use serde_json::{Value, json};
 
 const LOG_TARGET: &str = "causeway_gateway::admin::tokens";
@@ -36,11 +37,7 @@ pub(super) async fn create(
         causeway_identity::fingerprint(root)
     };
     let gateways = addresses(state.node.id(), &state.gateways());
-    let fresh = TokenSeed {
-        id: rand::random(),
-        secret: rand::random(),
-        now: causeway_runtime::clock::unix_now(),
-    };
+    let fresh = TokenSeed { id: rand::random(), secret: rand::random(), now: unix_now() };
     let (token, mut command) = mint(&plan, &cluster, fingerprint, gateways, &fresh)?;
     if matches!(command.kind, TokenKind::Gateway { .. }) {
         operator.require_role(OperatorRole::Admin, "creating a token for a gateway")?;
@@ -102,7 +99,7 @@ fn protocol_warnings(services: &[ServiceDeclaration], catalog: &Catalog) -> Vec<
 }
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<TokenInfo>> {
-    Json(tokens(&state.catalog(), causeway_runtime::clock::unix_now()))
+    Json(tokens(&state.catalog(), unix_now()))
 }
 
 pub(super) async fn revoke(
@@ -115,7 +112,7 @@ pub(super) async fn revoke(
     // The local replica may not have the token yet.
     let catalog = state.registry.current().await?;
     match (catalog.token(id), catalog.invite(invite)) {
-        (Some(causeway_catalog::TokenRecord { kind: TokenKind::Operator { name, .. }, .. }), _) => {
+        (Some(TokenRecord { kind: TokenKind::Operator { name, .. }, .. }), _) => {
             let message =
                 format!("{id} is the credential of {name}: use causeway credential revoke {name}");
             return Err(ApiError::from_reason("token-kind", message));
@@ -164,7 +161,7 @@ fn tokens(catalog: &Catalog, now: u64) -> Vec<TokenInfo> {
     all.into_iter().map(|(_, token)| token).collect()
 }
 
-fn join_token(token: &causeway_catalog::TokenRecord, now: u64) -> Option<TokenInfo> {
+fn join_token(token: &TokenRecord, now: u64) -> Option<TokenInfo> {
     let (role, identity, services) = match &token.kind {
         TokenKind::Workload { identity, services } => (
             "workload".to_owned(),

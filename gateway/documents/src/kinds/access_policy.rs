@@ -50,11 +50,11 @@ fn prune(value: &mut Value) {
 }
 
 impl ResourceKind for AccessPolicyKind {
-    const NAME: &'static str = "AccessPolicy";
-    const PLURAL: &'static str = "accesspolicies";
-    const DESCRIPTION: &'static str = "Controls access to a service or to all services in a \
+    const NAME: &str = "AccessPolicy";
+    const PLURAL: &str = "accesspolicies";
+    const DESCRIPTION: &str = "Controls access to a service or to all services in a \
         namespace; once a policy is enforced, anything not allowed is denied.";
-    const EXAMPLE: &'static str = "\
+    const EXAMPLE: &str = "\
 apiVersion: causeway/v1
 kind: AccessPolicy
 metadata:

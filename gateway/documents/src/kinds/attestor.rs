@@ -24,11 +24,11 @@ pub(super) struct AttestorKind;
 pub(super) struct AttestorSpec(#[schemars(schema_with = "schema::spec")] Arc<Attestor>);
 
 impl ResourceKind for AttestorKind {
-    const NAME: &'static str = "Attestor";
-    const PLURAL: &'static str = "attestors";
-    const DESCRIPTION: &'static str = "A platform that attests workloads so that they can join \
+    const NAME: &str = "Attestor";
+    const PLURAL: &str = "attestors";
+    const DESCRIPTION: &str = "A platform that attests workloads so that they can join \
         without a token (causeway sidecar --join-with), and the services they may serve.";
-    const EXAMPLE: &'static str = "\
+    const EXAMPLE: &str = "\
 apiVersion: causeway/v1
 kind: Attestor
 metadata:

@@ -14,7 +14,6 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-use std::fmt;
 use std::str::FromStr;
 
 pub(super) struct ExportKind;
@@ -51,8 +50,9 @@ impl Default for ExportTargets {
 }
 
 /// One cluster, or all of them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 enum ExportTarget {
+    #[display("{ALL_CLUSTERS}")]
     All,
     Cluster(ClusterName),
 }
@@ -67,15 +67,6 @@ impl FromStr for ExportTarget {
         text.parse()
             .map(Self::Cluster)
             .map_err(|error| format!("{error}; \"*\" means every linked cluster"))
-    }
-}
-
-impl fmt::Display for ExportTarget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::All => f.write_str(ALL_CLUSTERS),
-            Self::Cluster(name) => name.fmt(f),
-        }
     }
 }
 
@@ -121,11 +112,11 @@ fn targets_schema(generator: &mut SchemaGenerator) -> Schema {
 }
 
 impl ResourceKind for ExportKind {
-    const NAME: &'static str = "Export";
-    const PLURAL: &'static str = "exports";
-    const DESCRIPTION: &'static str =
+    const NAME: &str = "Export";
+    const PLURAL: &str = "exports";
+    const DESCRIPTION: &str =
         "Offers a service of this cluster to linked clusters. It has the same name as the service.";
-    const EXAMPLE: &'static str = "\
+    const EXAMPLE: &str = "\
 apiVersion: causeway/v1
 kind: Export
 metadata:

@@ -221,22 +221,15 @@ impl LinkSpec {
             errors.add(TOKEN_PATH, None, "link-unknown", rule);
             return None;
         };
-        let mut refuse =
-            |reason, rule: String| errors.add(TOKEN_PATH, Some(&Value::Null), reason, rule);
-        let token: LinkToken = match token.parse::<LinkToken>() {
-            Ok(token) => token,
-            Err(error) => {
-                refuse(error.reason(), error.to_string());
-                return None;
-            }
+        let (reason, rule) = match token.parse::<LinkToken>() {
+            Ok(token) => match token_mismatch(&token, context, cluster) {
+                None => return Some(token),
+                Some(mismatch) => mismatch,
+            },
+            Err(error) => (error.reason(), error.to_string()),
         };
-        match token_mismatch(&token, context, cluster) {
-            None => Some(token),
-            Some((reason, rule)) => {
-                refuse(reason, rule);
-                None
-            }
-        }
+        errors.add(TOKEN_PATH, Some(&Value::Null), reason, rule);
+        None
     }
 }
 
@@ -264,11 +257,11 @@ fn token_mismatch(
 }
 
 impl ResourceKind for LinkKind {
-    const NAME: &'static str = "Link";
-    const PLURAL: &'static str = "links";
-    const DESCRIPTION: &'static str = "A link for exchanging traffic and sharing services with \
+    const NAME: &str = "Link";
+    const PLURAL: &str = "links";
+    const DESCRIPTION: &str = "A link for exchanging traffic and sharing services with \
         another cluster. It has the same name as that cluster.";
-    const EXAMPLE: &'static str = "\
+    const EXAMPLE: &str = "\
 apiVersion: causeway/v1
 kind: Link
 metadata:

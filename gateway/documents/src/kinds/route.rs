@@ -21,11 +21,11 @@ pub(super) struct RouteKind;
 pub(super) struct RouteSpec(#[schemars(schema_with = "schema::spec")] Arc<Route>);
 
 impl ResourceKind for RouteKind {
-    const NAME: &'static str = "Route";
-    const PLURAL: &'static str = "routes";
-    const DESCRIPTION: &'static str =
+    const NAME: &str = "Route";
+    const PLURAL: &str = "routes";
+    const DESCRIPTION: &str =
         "Routing rules for requests to a service, modeled on the Gateway API's HTTPRoute.";
-    const EXAMPLE: &'static str = "\
+    const EXAMPLE: &str = "\
 apiVersion: causeway/v1
 kind: Route
 metadata:

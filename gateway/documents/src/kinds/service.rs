@@ -49,11 +49,11 @@ impl<'de> Deserialize<'de> for PortsSpec {
 }
 
 impl ResourceKind for ServiceKind {
-    const NAME: &'static str = "Service";
-    const PLURAL: &'static str = "services";
-    const DESCRIPTION: &'static str = "A service of this cluster and its ports. Tokens determine \
+    const NAME: &str = "Service";
+    const PLURAL: &str = "services";
+    const DESCRIPTION: &str = "A service of this cluster and its ports. Tokens determine \
         who may serve it (causeway token create --service).";
-    const EXAMPLE: &'static str = "\
+    const EXAMPLE: &str = "\
 apiVersion: causeway/v1
 kind: Service
 metadata:
