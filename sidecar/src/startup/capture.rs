@@ -216,6 +216,7 @@ async fn warm_up(outbound: Arc<OutboundProxy>, mut names: mpsc::Receiver<Arc<Act
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::SocketAddr;
 
     #[test]
     fn without_the_privilege_only_datagrams_are_not_captured() {
