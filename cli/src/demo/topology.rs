@@ -22,9 +22,10 @@ const LOAD_PORT: u16 = 81;
 
 /// One of the two clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-#[display("{}", self.name())]
 pub(super) enum DemoCluster {
+    #[display("iad")]
     Iad,
+    #[display("phx")]
     Phx,
 }
 

@@ -40,7 +40,7 @@ pub fn impure_calls(folder: &Path) -> io::Result<Vec<String>> {
     Ok(found)
 }
 
-/// The Rust sources under `folder`, but for those of tests.
+/// The Rust sources under `folder`, except those of tests.
 ///
 /// # Errors
 /// If a folder cannot be read.
@@ -48,9 +48,12 @@ pub fn rust_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
+        if path.ends_with("tests") || path.ends_with("tests.rs") {
+            continue;
+        }
         if path.is_dir() {
             files.extend(rust_files(&path)?);
-        } else if path.extension().is_some_and(|e| e == "rs") && !path.ends_with("tests.rs") {
+        } else if path.extension().is_some_and(|e| e == "rs") {
             files.push(path);
         }
     }
