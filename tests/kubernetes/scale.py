@@ -161,6 +161,8 @@ def main() -> None:
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda number: create_service(api, number), range(SERVICES)))
     time.sleep(5)
+    # The API server closes a connection that has been idle for 90 s.
+    api.local.connection.close()
     before, began = controller_usage(cluster), time.monotonic()
     for number in range(CHANGES_PER_SECOND * SECONDS):
         toggle_readiness(api, number)
