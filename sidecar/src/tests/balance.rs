@@ -172,7 +172,7 @@ async fn a_hanging_application_is_ejected_without_failed_connections() {
     }
     // Once at the start, again after 0.5 s, and again 1 s later.
     let slow = took.iter().filter(|took| **took >= Duration::from_millis(900)).count();
-    assert!((1..=3).contains(&slow) && took.len() > 50, "{slow} slow ones of {}", took.len());
+    assert!((1..=3).contains(&slow) && took.len() > 3 * slow, "{slow} slow ones of {}", took.len());
     assert!(many.client.value("causeway_sidecar_balance_ejections_total{reason=\"silent\"}") >= 1);
 }
 

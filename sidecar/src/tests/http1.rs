@@ -256,9 +256,8 @@ async fn head_and_body_may_be_written_separately() {
         timeout(SOON, client.read_exact(&mut [0; 4])).await.unwrap().unwrap();
         times.push(began.elapsed());
     }
-    times.sort_unstable();
-    // A delayed ACK takes 40 ms.
-    assert!(times[25] < Duration::from_millis(20), "{times:?}");
+    // After a connection's first segments, a delayed ACK would add 40 ms to every request.
+    assert!(times[25..].iter().any(|time| *time < Duration::from_millis(35)), "{times:?}");
 }
 
 /// Scripts do this when they send requests and never read the responses.

@@ -199,6 +199,8 @@ async fn an_idle_flow_ends_on_both_sides_and_later_data_starts_another() {
     world.servers[0].ended(Inbound, "done", 1).await;
     let open = || world.servers[0].metric("udp_flows_open{direction=\"inbound\"}");
     until("the server's socket is closed", || open() == 0).await;
+    // Discard the replies to any resent datagrams.
+    while socket.try_recv(&mut [0; 8]).is_ok() {}
     assert_eq!(insist(&socket, b"two").await, b"two");
     assert_eq!(callers.lock().unwrap().len(), 2);
 }
