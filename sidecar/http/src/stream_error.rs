@@ -21,7 +21,7 @@ pub enum HttpFrameError {
         max: usize,
     },
     /// The stream ended within a frame.
-    #[error("the stream ended within a frame")]
+    #[error("truncated HTTP message from the other sidecar")]
     Truncated,
 }
 
@@ -38,16 +38,19 @@ pub enum BodyError {
     #[error("the application reset the stream with HTTP/2 error code {0}")]
     ResetStream(u32),
     /// The connection was lost.
-    #[error("connection lost: {}", CloseCode::from_reason(.0).map_or(*.0, CloseCode::meaning))]
+    #[error(
+        "lost the connection to the other sidecar: {}",
+        CloseCode::from_reason(.0).map_or(*.0, CloseCode::meaning)
+    )]
     ConnectionLost(&'static str),
     /// A frame is invalid.
     #[error(transparent)]
     Frame(#[from] HttpFrameError),
     /// A head or the trailers are invalid.
-    #[error("the peer sent an invalid message: {0}")]
+    #[error("invalid HTTP message from the other sidecar: {0}")]
     Head(#[from] HeadError),
     /// A frame arrived out of order.
-    #[error("the peer sent an invalid message: {0}")]
+    #[error("invalid HTTP message from the other sidecar: {0}")]
     UnexpectedFrame(&'static str),
 }
 
@@ -99,7 +102,7 @@ pub enum MessageWriteError<E> {
     #[error("the peer stopped reading")]
     Stopped(u64),
     /// The connection was lost.
-    #[error("connection lost: {0}")]
+    #[error("lost the connection to the other sidecar: {0}")]
     ConnectionLost(&'static str),
     /// The body returned an error.
     #[error("the application's message was truncated")]

@@ -13,7 +13,7 @@ pub(super) enum LinkCloseReason {
     #[error("this cluster removed the link")]
     RemovedLocally,
     /// The link was recreated with a new key. The next connection uses the new link.
-    #[error("the link was recreated")]
+    #[error("the link was recreated with a new key; reconnecting")]
     LinkReplaced,
     /// The connection uses transit, and a direct one is now open.
     #[error("a direct connection replaced this one through other clusters")]
@@ -22,7 +22,7 @@ pub(super) enum LinkCloseReason {
     #[error("this gateway is shutting down")]
     Stopping,
     /// The peer finished the stream.
-    #[error("the peer ended the stream")]
+    #[error("the other gateway closed the link's control stream")]
     Finished,
     /// The peer's hello did not arrive.
     #[error("the peer's hello did not arrive in time")]
@@ -37,13 +37,13 @@ pub(super) enum LinkCloseReason {
     #[error("timed out waiting for a message from the peer")]
     IdleTimeout,
     /// The peer read nothing for too long.
-    #[error("timed out writing to the peer")]
+    #[error("write timeout: the other gateway stopped reading link messages")]
     WriteTimeout,
     /// The stream or the connection failed.
     #[error("{0}")]
     Lost(FrameError),
-    /// This gateway's state lost track of the connection. Reconnecting fixes it.
-    #[error("this gateway lost track of the connection")]
+    /// This gateway has no session state for the link. Reconnecting fixes it.
+    #[error("this gateway has no session state for the link; reconnecting")]
     Inconsistent,
 }
 
