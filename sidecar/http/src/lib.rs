@@ -40,7 +40,7 @@ pub use replay::ReplayBody;
 pub use stream::{
     ChunkSource, MeshBody, MessageReader, MessageWriter, PeerBody, StallTracker, TunnelSource,
 };
-pub use stream_error::{BodyError, HeadError, HttpFrameError, MessageWriteError};
+pub use stream_error::{HeadError, HttpFrameError, MessageReadError, MessageWriteError};
 
 /// The body of a message that an application sends, over either HTTP version.
 pub type AppBody = http_body_util::combinators::BoxBody<bytes::Bytes, AppError>;

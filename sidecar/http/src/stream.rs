@@ -2,7 +2,7 @@
 
 use crate::frame::{HeadCodec, HttpFrameDecoder, MessagePiece, part, read_trailers};
 use crate::headers::content_length;
-use crate::stream_error::{BodyError, HttpFrameError, MessageWriteError};
+use crate::stream_error::{HttpFrameError, MessageReadError, MessageWriteError};
 use bytes::Bytes;
 use causeway_transport::{RecvStream, SendStream, VarInt, WriteError};
 use causeway_wire::CloseCode;
@@ -142,7 +142,8 @@ impl Drop for MessageWriter {
 /// A source of stream data.
 pub trait ChunkSource: Send + 'static {
     /// The next chunk; `None` at the end.
-    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BodyError>>;
+    fn poll_chunk(&mut self, cx: &mut Context<'_>)
+    -> Poll<Result<Option<Bytes>, MessageReadError>>;
 }
 
 thread_local! {
@@ -152,7 +153,10 @@ thread_local! {
 impl ChunkSource for RecvStream {
     /// quinn usually returns one chunk per packet, and each body piece costs a poll and part of a
     /// write. Copying them into one buffer is cheaper.
-    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BodyError>> {
+    fn poll_chunk(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, MessageReadError>> {
         BUFFER.with_borrow_mut(|buffer| {
             let count = ready!(self.poll_read(cx, buffer))?;
             Poll::Ready(Ok((count > 0).then(|| Bytes::copy_from_slice(&buffer[..count]))))
@@ -179,7 +183,7 @@ impl<C: ChunkSource> MessageReader<C> {
     fn poll_piece(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Option<MessagePiece>, BodyError>> {
+    ) -> Poll<Result<Option<MessagePiece>, MessageReadError>> {
         loop {
             if let Some(piece) = self.decoder.next()? {
                 return Poll::Ready(Ok(Some(piece)));
@@ -200,7 +204,7 @@ impl<C: ChunkSource> MessageReader<C> {
     }
 
     /// Checks without waiting whether the stream has ended, which saves the caller another poll.
-    fn check_eof(&mut self, cx: &mut Context<'_>) -> Result<(), BodyError> {
+    fn check_eof(&mut self, cx: &mut Context<'_>) -> Result<(), MessageReadError> {
         if !self.eof && self.decoder.is_at_boundary() {
             match self.chunks.poll_chunk(cx)? {
                 Poll::Ready(Some(chunk)) => self.decoder.push(chunk),
@@ -215,11 +219,11 @@ impl<C: ChunkSource> MessageReader<C> {
     ///
     /// # Errors
     /// The stream ended, or the peer sent something else.
-    pub async fn head<H: HeadCodec>(&mut self) -> Result<H, BodyError> {
+    pub async fn head<H: HeadCodec>(&mut self) -> Result<H, MessageReadError> {
         match poll_fn(|cx| self.poll_piece(cx)).await? {
             Some(MessagePiece::Head(bytes)) => Ok(H::read(bytes)?),
-            Some(MessagePiece::Reset(code)) => Err(BodyError::ResetStream(code)),
-            Some(_) => Err(BodyError::UnexpectedFrame("a body without a head")),
+            Some(MessagePiece::Reset(code)) => Err(MessageReadError::ResetStream(code)),
+            Some(_) => Err(MessageReadError::UnexpectedFrame("a body without a head")),
             None => Err(HttpFrameError::Truncated.into()),
         }
     }
@@ -240,11 +244,14 @@ pub struct PeerBody<C> {
     /// Nothing follows.
     ended: bool,
     /// An error found while reading ahead, returned by the next poll.
-    deferred_error: Option<BodyError>,
+    deferred_error: Option<MessageReadError>,
 }
 
 impl<C: ChunkSource + Unpin> PeerBody<C> {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, BodyError>> {
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<Frame<Bytes>>, MessageReadError>> {
         if let Some(error) = self.deferred_error.take() {
             self.ended = true;
             return Poll::Ready(Err(error));
@@ -256,10 +263,10 @@ impl<C: ChunkSource + Unpin> PeerBody<C> {
             Some(MessagePiece::Data(data)) => Some(Frame::data(data)),
             Some(MessagePiece::Trailers(bytes)) => Some(Frame::trailers(read_trailers(bytes)?)),
             Some(MessagePiece::Reset(code)) => {
-                return Poll::Ready(Err(BodyError::ResetStream(code)));
+                return Poll::Ready(Err(MessageReadError::ResetStream(code)));
             }
             Some(MessagePiece::Head(_)) => {
-                return Poll::Ready(Err(BodyError::UnexpectedFrame("a head within a body")));
+                return Poll::Ready(Err(MessageReadError::UnexpectedFrame("a head within a body")));
             }
             None => None,
         };
@@ -271,12 +278,12 @@ impl<C: ChunkSource + Unpin> PeerBody<C> {
 
 impl<C: ChunkSource + Unpin> Body for PeerBody<C> {
     type Data = Bytes;
-    type Error = BodyError;
+    type Error = MessageReadError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, MessageReadError>>> {
         let polled = ready!(self.poll(cx));
         if polled.is_err() {
             self.ended = true;
@@ -297,7 +304,7 @@ impl<C: ChunkSource + Unpin> Body for PeerBody<C> {
     }
 }
 
-type BodyFrameResult = Result<Frame<Bytes>, BodyError>;
+type BodyFrameResult = Result<Frame<Bytes>, MessageReadError>;
 
 enum MeshBodySource {
     Stream(Box<PeerBody<RecvStream>>),
@@ -458,7 +465,7 @@ async fn read_body(
 
 impl<P: StallTracker> Body for MeshBody<P> {
     type Data = Bytes;
-    type Error = BodyError;
+    type Error = MessageReadError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyFrameResult>> {
         let polled = self.poll(cx);

@@ -27,7 +27,7 @@ pub enum HttpFrameError {
 
 /// Why a message could not be read to its end.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BodyError {
+pub enum MessageReadError {
     /// The peer reset the stream with a [`CloseCode`], possibly from a newer release.
     #[error(
         "the peer reset the stream: {}",
@@ -54,7 +54,7 @@ pub enum BodyError {
     UnexpectedFrame(&'static str),
 }
 
-impl BodyError {
+impl MessageReadError {
     /// The stable reason for logs, metrics and responses.
     pub fn reason(&self) -> &'static str {
         match self {
@@ -76,7 +76,7 @@ impl BodyError {
     }
 }
 
-impl ResetCode for BodyError {
+impl ResetCode for MessageReadError {
     fn reset_code(&self) -> u32 {
         match self {
             Self::ResetStream(code) => *code,
@@ -85,7 +85,7 @@ impl ResetCode for BodyError {
     }
 }
 
-impl From<ReadError> for BodyError {
+impl From<ReadError> for MessageReadError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Reset(code) => Self::Reset(code.into_inner()),

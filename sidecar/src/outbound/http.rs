@@ -29,7 +29,7 @@ use causeway_policy::route::{Deadline, time_left};
 use causeway_runtime::clock::since_epoch;
 use causeway_wire::CloseCode;
 use error_response::{failure_response, read_denial_text, refuse_request};
-use exchange::{DeadlineHead, ProxyResponseBody, RequestOpener, relay_response};
+use exchange::{HeadWithDeadline, ProxyResponseBody, RequestOpener, relay_response};
 use half_close::HalfCloseNotifier;
 use http::header::TRANSFER_ENCODING;
 use http::uri::Authority;
@@ -254,7 +254,7 @@ impl OutboundProxy {
         let mut opener = RequestOpener::new(&head, request.into_body(), interim, half_close)
             .map_err(|error| LocalResponse::new("head-too-large", &error))?;
         let (method, version) = (head.method.clone(), head.version);
-        opener.set_deadline_head(DeadlineHead::new(head, deadline));
+        opener.set_deadline_head(HeadWithDeadline::new(head, deadline));
         Ok(PreparedRequest { opener, method, version, until: deadline.at() })
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::access_log::ByteMeter;
 use causeway_http::{
-    BodyError, Http1Tunnel, MessageWriteError, MessageWriter, PeerBody, TunnelReader, TunnelWriter,
-    data,
+    Http1Tunnel, MessageReadError, MessageWriteError, MessageWriter, PeerBody, TunnelReader,
+    TunnelWriter, data,
 };
 use causeway_transport::RecvStream;
 use causeway_wire::CloseCode;
@@ -18,7 +18,7 @@ pub(crate) enum TunnelError {
     Application(#[from] io::Error),
     /// Receiving from the peer failed.
     #[error(transparent)]
-    Receive(#[from] BodyError),
+    Receive(#[from] MessageReadError),
     /// Sending to the peer failed.
     #[error(transparent)]
     Send(#[from] MessageWriteError<io::Error>),

@@ -8,15 +8,17 @@ use http_body_util::BodyExt;
 use proptest::prelude::*;
 use std::collections::VecDeque;
 
-struct Script(VecDeque<Result<Bytes, BodyError>>);
+struct Script(VecDeque<Result<Bytes, MessageReadError>>);
 
 impl ChunkSource for Script {
-    fn poll_chunk(&mut self, _: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BodyError>> {
+    fn poll_chunk(&mut self, _: &mut Context<'_>) -> Poll<Result<Option<Bytes>, MessageReadError>> {
         Poll::Ready(self.0.pop_front().transpose())
     }
 }
 
-fn script(chunks: impl IntoIterator<Item = Result<Bytes, BodyError>>) -> MessageReader<Script> {
+fn script(
+    chunks: impl IntoIterator<Item = Result<Bytes, MessageReadError>>,
+) -> MessageReader<Script> {
     MessageReader::new(Script(chunks.into_iter().collect()))
 }
 
@@ -59,8 +61,8 @@ async fn a_truncated_message_is_an_error() {
     let cut = data(b"hello".to_vec().into()).concat();
     for (last, reason) in [
         (None, "stream-closed"),
-        (Some(BodyError::Reset(32)), "tcp-reset"),
-        (Some(BodyError::ConnectionLost("timed-out")), "timed-out"),
+        (Some(MessageReadError::Reset(32)), "tcp-reset"),
+        (Some(MessageReadError::ConnectionLost("timed-out")), "timed-out"),
     ] {
         let chunks = [Ok(Bytes::from(cut.clone()).slice(..6))].into_iter().chain(last.map(Err));
         let error = script(chunks).body(&HeaderMap::new(), false).collect().await.unwrap_err();

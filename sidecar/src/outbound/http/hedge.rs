@@ -8,7 +8,7 @@ use crate::load_balancing::EndpointPick;
 use crate::outbound::OutboundProxy;
 use crate::outbound::open_stream::StreamOpener;
 use crate::routing::{OutboundRoute, RoutedRequest};
-use causeway_http::{BodyError, ResponseHead, is_denied, is_rate_limited};
+use causeway_http::{MessageReadError, ResponseHead, is_denied, is_rate_limited};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 /// Which response is used.
 pub(super) enum HedgeWinner {
     /// The first endpoint's response or error.
-    First(Result<ResponseHead, BodyError>),
+    First(Result<ResponseHead, MessageReadError>),
     /// The hedge's response.
     Second(AcceptedRequest, ResponseHead),
 }
@@ -33,7 +33,7 @@ impl OutboundProxy {
     /// than `after`. `access` becomes the winner's log entry.
     pub(super) async fn hedged(
         &self,
-        mut first: Pin<&mut (impl Future<Output = Result<ResponseHead, BodyError>> + Send)>,
+        mut first: Pin<&mut (impl Future<Output = Result<ResponseHead, MessageReadError>> + Send)>,
         routed: &RoutedRequest,
         after: Duration,
         opener: &RequestOpener,

@@ -46,7 +46,7 @@ impl OutboundProxy {
         };
         match drained.await {
             Ok(()) => access.set_reason(CloseCode::Done.reason()),
-            Err::<_, causeway_http::BodyError>(error) => {
+            Err::<_, causeway_http::MessageReadError>(error) => {
                 access.record_failure(error.reason(), &error)
             }
         }

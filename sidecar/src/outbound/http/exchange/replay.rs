@@ -16,12 +16,12 @@ use std::time::Instant;
 
 /// A request head with its deadline.
 #[derive(Clone)]
-pub(crate) struct DeadlineHead {
+pub(crate) struct HeadWithDeadline {
     head: RequestHead,
     deadline: Deadline,
 }
 
-impl DeadlineHead {
+impl HeadWithDeadline {
     /// Returns `None` if the request has no deadline.
     pub(crate) fn new(head: RequestHead, deadline: Deadline) -> Option<Self> {
         deadline.at().map(|_| Self { head, deadline })
@@ -46,7 +46,7 @@ pub(crate) struct BufferedRequest {
     idempotent: bool,
     /// Endpoints to avoid while others are available.
     tried: Vec<PeerTarget>,
-    deadline_head: Option<DeadlineHead>,
+    deadline_head: Option<HeadWithDeadline>,
 }
 
 impl BufferedRequest {
@@ -54,7 +54,7 @@ impl BufferedRequest {
     pub(crate) fn new(
         frames: &[Bytes],
         idempotent: bool,
-        deadline_head: Option<DeadlineHead>,
+        deadline_head: Option<HeadWithDeadline>,
     ) -> Self {
         Self { frames: frames.to_vec(), idempotent, tried: Vec::new(), deadline_head }
     }

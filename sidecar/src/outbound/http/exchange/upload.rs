@@ -9,7 +9,7 @@ use crate::outbound::error::{OpenAttemptError, OutboundError};
 use crate::outbound::http::response_error::response_error;
 use crate::outbound::open_stream::{EarlyData, MAX_REPLAY_BYTES};
 use bytes::Bytes;
-use causeway_http::{BodyError, MessageWriter, ResponseHead};
+use causeway_http::{MessageReadError, MessageWriter, ResponseHead};
 use causeway_wire::CloseCode;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) type UploadFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) async fn upload(
     opener: RequestOpener,
     accepted: AcceptedRequest,
-) -> Result<ReceivedResponse, BodyError> {
+) -> Result<ReceivedResponse, MessageReadError> {
     let AcceptedRequest { writer, mut reader, lease, rest } = accepted;
     let interim = opener.interim.clone();
     let (mut upload, bytes) = upload_remainder(opener, writer, rest);
