@@ -74,11 +74,14 @@ fn all_sources(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The regular files that Git tracks, relative to the root.
+/// The regular files that Git tracks, relative to the root. Without Git, the Rust sources.
 #[cfg(test)]
 fn tracked_files() -> BTreeSet<String> {
-    let output = Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output().unwrap();
-    assert!(output.status.success(), "git ls-files: {}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output();
+    let Some(output) = output.ok().filter(|output| output.status.success()) else {
+        println!("SKIPPED: not a Git checkout, so only Rust files are checked");
+        return all_sources(&root()).iter().map(|file| relative(file)).collect();
+    };
     let is_regular = |file: &&str| root().join(file).symlink_metadata().is_ok_and(|m| m.is_file());
     let names = String::from_utf8(output.stdout).unwrap();
     names.split_terminator('\0').filter(is_regular).map(str::to_owned).collect()
