@@ -48,10 +48,11 @@ impl GatewayDataDir {
     pub(crate) fn open(dir: &Path) -> Result<Self, NodeError> {
         create_private_dir(dir)?;
         check_owner(dir)?;
-        let lock = lock_dir(dir)?;
+        // Created first, so that an error below unlocks the directory too.
+        let opened = Self { dir: dir.to_owned(), lock: lock_dir(dir)? };
         // The directory itself may be a symlink, since the operator chose it.
         OWNED_ENTRIES.iter().try_for_each(|name| reject_symlink(dir.join(name)))?;
-        Ok(Self { dir: dir.to_owned(), lock })
+        Ok(opened)
     }
 
     fn path(&self, name: &str) -> PathBuf {
