@@ -9,6 +9,7 @@ mod capsules;
 mod first_bytes;
 mod plain;
 mod reset;
+mod stop_check;
 mod tunnel;
 
 pub(crate) use capsules::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
@@ -20,8 +21,7 @@ pub(crate) use tunnel::relay_tunnel;
 use crate::access_log::ByteMeter;
 use crate::peer::StalledReaders;
 use crate::quic_stream::{
-    AfterChunks, ChunkReader, ChunksResult, MAX_IO_SLICES, RelayEnd, RelayStream, check_writable,
-    is_reset,
+    AfterChunks, ChunkReader, ChunksResult, MAX_IO_SLICES, RelayEnd, RelayStream, is_reset,
 };
 use crate::wake_filter::poll_when_woken;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -36,6 +36,7 @@ use std::net::Shutdown;
 use std::pin::pin;
 use std::slice::from_mut;
 use std::time::Duration;
+use stop_check::StopCheck;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
@@ -44,8 +45,6 @@ use tokio::time::sleep;
 const BULK_THRESHOLD: u64 = 1 << 20;
 /// The priority of such a stream; the default is 0.
 const BULK_PRIORITY: i32 = -1;
-/// How often an idle stream is checked for a stop once the peer has finished.
-const STOP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The peer's TCP connection was reset.
 const PEER_RESET: RelayEnd = RelayEnd::Stream(CloseCode::TcpReset.code() as u64);
 /// A relay yields after this many bytes.
@@ -111,7 +110,9 @@ pub(crate) async fn relay(
     idle: Duration,
 ) -> RelayEnd {
     let received = prelude.as_mut().and_then(|prelude| prelude.received.take());
-    let (mut to_peer, mut from_peer) = (ToPeerCopier::new(prelude), FromPeerCopier::new(received));
+    let stop_check = StopCheck::default();
+    let mut to_peer = ToPeerCopier::new(prelude, &stop_check);
+    let mut from_peer = FromPeerCopier::new(received, &stop_check);
     let end = relay_both_ways(tcp, stream, &mut to_peer, &mut from_peer, context, idle).await;
     // boxed, because most relays end normally
     match end {
@@ -159,8 +160,8 @@ enum RelayStep {
 async fn relay_both_ways(
     tcp: &TcpStream,
     stream: &mut RelayStream,
-    to_peer: &mut ToPeerCopier,
-    from_peer: &mut FromPeerCopier,
+    to_peer: &mut ToPeerCopier<'_>,
+    from_peer: &mut FromPeerCopier<'_>,
     context: RelayContext<'_>,
     idle: Duration,
 ) -> RelayEnd {
@@ -170,11 +171,6 @@ async fn relay_both_ways(
     let mut aborted = pin!(poll_when_woken(aborted));
     let (mut to_peer_open, mut state) = (true, FromPeerState::Open);
     while to_peer_open || state != FromPeerState::Done {
-        let peer = if state == FromPeerState::Done {
-            PeerSendState::Finished
-        } else {
-            PeerSendState::Open
-        };
         let copy_from_peer = async {
             match state {
                 FromPeerState::Open => from_peer.copy(&mut reader, tcp, context).await,
@@ -186,8 +182,7 @@ async fn relay_both_ways(
         let step = tokio::select! {
             biased;
             end = &mut aborted => return end,
-            end = to_peer.copy(tcp, send, context.meter, peer),
-            if to_peer_open => RelayStep::ToPeer(end),
+            end = to_peer.copy(tcp, send, context.meter), if to_peer_open => RelayStep::ToPeer(end),
             end = copy_from_peer, if state != FromPeerState::Done => RelayStep::FromPeer(end),
         };
         match step {
@@ -206,6 +201,7 @@ async fn relay_both_ways(
             RelayStep::FromPeer(Ok(())) => {
                 state = FromPeerState::Done;
                 finish_tcp(tcp);
+                from_peer.stop_check.set_peer_finished();
                 if to_peer_open {
                     context.meter.peer_finished_first();
                 }
@@ -227,17 +223,11 @@ async fn maybe_yield(since_yield: &mut usize, count: usize) {
     }
 }
 
-/// Whether the peer may still send.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PeerSendState {
-    Open,
-    Finished,
-}
-
 /// Holds TCP data not yet written to the stream. It outlives the copy futures, so dropping them
 /// loses nothing.
 #[derive(Debug)]
-struct ToPeerCopier {
+struct ToPeerCopier<'a> {
+    stop_check: &'a StopCheck,
     prelude: Option<Box<RelayPrelude>>,
     chunk: Bytes,
     total_bytes: u64,
@@ -246,9 +236,16 @@ struct ToPeerCopier {
     eof: bool,
 }
 
-impl ToPeerCopier {
-    fn new(prelude: Option<Box<RelayPrelude>>) -> Self {
-        Self { prelude, chunk: Bytes::new(), total_bytes: 0, since_yield: 0, eof: false }
+impl<'a> ToPeerCopier<'a> {
+    fn new(prelude: Option<Box<RelayPrelude>>, stop_check: &'a StopCheck) -> Self {
+        Self {
+            stop_check,
+            prelude,
+            chunk: Bytes::new(),
+            total_bytes: 0,
+            since_yield: 0,
+            eof: false,
+        }
     }
 
     /// Copies until the TCP side finishes. Cancel safe.
@@ -260,7 +257,6 @@ impl ToPeerCopier {
         tcp: &TcpStream,
         send: &mut SendStream,
         meter: &ByteMeter,
-        peer: PeerSendState,
     ) -> Result<(), RelayEnd> {
         self.write_prelude(tcp, send).await?;
         loop {
@@ -275,7 +271,7 @@ impl ToPeerCopier {
             let read = tokio::select! {
                 biased;
                 read = read_tcp(tcp) => read,
-                end = stopped(send), if peer == PeerSendState::Finished => return Err(end),
+                end = self.stop_check.stopped(send) => return Err(end),
             };
             self.eof = read.as_ref().map_or(true, Bytes::is_empty);
             self.chunk = read?;
@@ -314,24 +310,11 @@ impl ToPeerCopier {
     }
 }
 
-/// Resolves when the peer stops the stream or is gone. Needed only after the peer has finished;
-/// before that, the reader notices a reset.
-///
-/// This polls, because quinn's `stopped` keeps an entry for every locally reset stream until the
-/// connection closes.
-async fn stopped(send: &mut SendStream) -> RelayEnd {
-    loop {
-        sleep(STOP_CHECK_INTERVAL).await;
-        if let Err(error) = check_writable(send).await {
-            return error.into();
-        }
-    }
-}
-
 /// Holds stream data not yet written to TCP. It outlives the copy futures, so dropping them loses
 /// nothing.
 #[derive(Debug)]
-struct FromPeerCopier {
+struct FromPeerCopier<'a> {
+    stop_check: &'a StopCheck,
     received: Option<Box<ChunksResult>>,
     chunks: Vec<Bytes>,
     /// The size of `chunks` when they were read.
@@ -340,9 +323,10 @@ struct FromPeerCopier {
     since_yield: usize,
 }
 
-impl FromPeerCopier {
-    fn new(received: Option<ChunksResult>) -> Self {
+impl<'a> FromPeerCopier<'a> {
+    fn new(received: Option<ChunksResult>, stop_check: &'a StopCheck) -> Self {
         Self {
+            stop_check,
             received: received.map(Box::new),
             chunks: Vec::new(),
             count: 0,
@@ -424,11 +408,18 @@ impl FromPeerCopier {
         more: WriteHint,
         RelayContext { meter, readers }: RelayContext<'_>,
     ) -> Result<(), RelayEnd> {
+        let blocked = async {
+            self.stop_check.set_write_blocked(true);
+            // lets the other direction see that
+            tokio::task::yield_now().await;
+            readers.track_stall().await
+        };
         tokio::select! {
             biased;
             written = write_tcp(tcp, &mut self.chunks, more) => written?,
-            never = readers.track_stall() => match never {},
+            never = blocked => match never {},
         }
+        self.stop_check.set_write_blocked(false);
         self.chunks.clear();
         let count = std::mem::take(&mut self.count);
         meter.add_from_mesh(count);

@@ -1,6 +1,6 @@
 //! Reset propagation. Data sent before a reset is delivered first.
 
-use super::{FromPeerCopier, PeerSendState, RelayContext, ToPeerCopier, WriteHint};
+use super::{FromPeerCopier, RelayContext, ToPeerCopier, WriteHint};
 use crate::access_log::wait_unchanged;
 use crate::quic_stream::{ChunkReader, RelayEnd, RelayStream};
 use causeway_transport::VarInt;
@@ -29,14 +29,14 @@ const ARRIVAL_DELAY: Duration = Duration::from_millis(250);
 pub(super) async fn flush_and_reset_stream(
     tcp: &TcpStream,
     stream: &mut RelayStream,
-    to_peer: &mut ToPeerCopier,
+    to_peer: &mut ToPeerCopier<'_>,
     RelayContext { meter, readers }: RelayContext<'_>,
 ) {
     let stopped = stream.stop_reading(CloseCode::TcpReset);
     let flushed = tokio::select! {
-        end = to_peer.copy(
-            tcp, stream.halves().0, meter, PeerSendState::Open
-        ) => matches!(end, Ok(()) | Err(RelayEnd::TcpReset)),
+        end = to_peer.copy(tcp, stream.halves().0, meter) => {
+            matches!(end, Ok(()) | Err(RelayEnd::TcpReset))
+        }
         () = wait_unchanged(PEER_FLUSH_TIMEOUT, || meter.bytes()) => false,
     };
     if flushed && stopped {
@@ -63,7 +63,7 @@ pub(super) async fn flush_and_reset_stream(
 pub(super) async fn flush_and_reset_tcp(
     tcp: &TcpStream,
     stream: &mut RelayStream,
-    from_peer: &mut FromPeerCopier,
+    from_peer: &mut FromPeerCopier<'_>,
     context: RelayContext<'_>,
 ) {
     let (send, recv) = stream.halves();

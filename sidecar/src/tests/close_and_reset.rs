@@ -8,6 +8,7 @@ use crate::peer::{PeerConnection, PeerTarget};
 use crate::quic_stream::{RelayEnd, RelayStream};
 use crate::relay::{RelayContext, RelayPrelude, relay};
 use causeway_model::WorkloadId;
+use causeway_wire::CloseCode;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -204,6 +205,36 @@ async fn a_close_is_noticed_while_the_other_application_is_not_reading() {
     fill(&mut server).await;
     pair.server.crash();
     pair.client.ended(Outbound, "going-away", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reset_behind_unread_data_is_noticed() {
+    let (listener, addr) = application().await;
+    let mut pair = pair(addr).await;
+    let _streams = connected(&listener, pair.listen).await;
+    let (peer, _unused) = opened(&pair).await;
+    // The test owns both ends of this stream, so it can finish the stream when the window is full.
+    let endpoint = pair.server.endpoint.clone();
+    let _inbound = pair.server.stop_accepting().await;
+    let accepted = async { endpoint.accept().await.unwrap().accept().unwrap().await.unwrap() };
+    let (client, server) =
+        tokio::join!(pair.client.connect_without_hello(&pair.cluster, 2), accepted);
+    let mut sender = RelayStream::new(client.open_bi().await.unwrap());
+    let sent = async {
+        let (chunk, send) = (vec![7; 256 << 10], sender.halves().0);
+        while timeout(Duration::from_millis(500), send.write(&chunk)).await.is_ok() {}
+        sender.stop_and_finish(CloseCode::TcpReset);
+    };
+    let relayed = async {
+        let mut stream = RelayStream::new(server.accept_bi().await.unwrap());
+        let never_read = TcpStream::connect(addr).await.unwrap();
+        let (metrics, guard) = (SidecarMetrics::new(), pair.client.drain().guard());
+        let access = AccessLogEntry::for_connection(Inbound, &metrics, guard);
+        let context = RelayContext { meter: &access.meter, readers: &peer.readers };
+        timeout(SOON, relay(&never_read, &mut stream, None, context, Duration::ZERO)).await
+    };
+    let ((), end) = tokio::join!(sent, relayed);
+    assert_eq!(end.map(RelayEnd::reason), Ok("tcp-reset"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
