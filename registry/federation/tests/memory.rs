@@ -127,9 +127,9 @@ struct Measured {
     sync: Duration,
 }
 
-/// Imports `clusters` clusters, each with `services` services and `tellers` gateways that send
+/// Imports `clusters` clusters, each with `services` services and `gateways` gateways that send
 /// them.
-fn measure(clusters: u32, services: u64, tellers: u64) -> Measured {
+fn measure(clusters: u32, services: u64, gateways: u64) -> Measured {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let mut all = Vec::with_capacity(clusters as usize);
     let (mut sync, mut bytes) = (Duration::ZERO, 0);
@@ -138,7 +138,7 @@ fn measure(clusters: u32, services: u64, tellers: u64) -> Measured {
         let before = IN_USE.load(Ordering::Relaxed);
         let (start, begun) = (Instant::now(), worked());
         let mut imports = PeerImports::new(ImportRules::new(facts(cluster)));
-        let nodes: Vec<NodeId> = (1..=tellers).map(NodeId).collect();
+        let nodes: Vec<NodeId> = (1..=gateways).map(NodeId).collect();
         // Half of the gateways send concurrently at first, and the rest later.
         let (first, later) = nodes.split_at(nodes.len().div_ceil(2));
         hear(&mut imports, start, first, &told);
@@ -151,8 +151,8 @@ fn measure(clusters: u32, services: u64, tellers: u64) -> Measured {
     let count = clusters as usize * usize::try_from(services).unwrap();
     let measured = Measured { bytes_per_service: bytes / count, sync };
     println!(
-        "{clusters} clusters x {services} services told by {tellers}: {} bytes a service, cold \
-         sync in {:?}",
+        "{clusters} clusters x {services} services from {gateways} gateways: {} bytes a service, \
+         cold sync in {:?}",
         measured.bytes_per_service, measured.sync
     );
     measured
@@ -171,8 +171,8 @@ fn an_import_from_three_gateways_is_small() {
 #[test]
 #[ignore = "a measurement of a minute without optimisation"]
 fn five_hundred_thousand_services_are_synced_within_half_a_minute() {
-    for tellers in [1, 3] {
-        let measured = measure(100, 5_000, tellers);
+    for gateways in [1, 3] {
+        let measured = measure(100, 5_000, gateways);
         assert!(measured.bytes_per_service < LIMIT);
         assert!(measured.sync < Duration::from_secs(30), "{:?}", measured.sync);
     }

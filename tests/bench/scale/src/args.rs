@@ -54,7 +54,7 @@ pub(crate) struct Args {
         long, value_delimiter = ',', default_values_t = [1, 3],
         value_parser = clap::value_parser!(u64).range(1..=16)
     )]
-    pub(crate) tellers: Vec<u64>,
+    pub(crate) gateways: Vec<u64>,
     /// Seconds over which the gateways of linked clusters connect; 0 means all at once
     #[arg(long, default_value_t = 0)]
     pub(crate) spread: u64,
@@ -118,11 +118,11 @@ impl Args {
 
     /// The arguments of a child process that runs one scenario and writes its results to `file`.
     pub(crate) fn again(&self, scenario: Scenario, file: &Path) -> Vec<String> {
-        let tellers: Vec<String> = self.tellers.iter().map(ToString::to_string).collect();
+        let gateways: Vec<String> = self.gateways.iter().map(ToString::to_string).collect();
         [
             ("--clusters", self.clusters.to_string()),
             ("--services", self.services.to_string()),
-            ("--tellers", tellers.join(",")),
+            ("--gateways", gateways.join(",")),
             ("--spread", self.spread.to_string()),
             ("--workloads", self.workloads.to_string()),
             ("--sidecars", self.sidecars.to_string()),
@@ -150,7 +150,7 @@ mod tests {
             "7",
             "--kills",
             "3",
-            "--tellers",
+            "--gateways",
             "2",
             "--only",
             "writes,election",
@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(args.scenarios(), [Scenario::Writes, Scenario::Election]);
         let again = args.again(Scenario::Writes, Path::new("/x"));
         let inner = Args::parse_from(std::iter::once("bench".to_owned()).chain(again));
-        assert_eq!((inner.clusters, inner.kills, inner.tellers), (7, 3, vec![2]));
+        assert_eq!((inner.clusters, inner.kills, inner.gateways), (7, 3, vec![2]));
         assert_eq!((inner.inside, inner.workloads), (Some(Scenario::Writes), args.workloads));
     }
 }

@@ -31,13 +31,9 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     }
     writes.stop();
     let verdict = writes.judge(&wait_equal(&fleet.admins(), SOON).exports);
-    gaps.note(
-        figures,
-        &format!("{} kills of the leader: no write acknowledged for", args.kills),
-        Some(GOAL),
-    );
-    figures.note("writes acknowledged", verdict.acknowledged as f64, "");
-    figures.hold("acknowledged writes lost", verdict.lost.len() as f64, "", 1.0);
+    gaps.record(figures, &format!("{} leader kills: write pause", args.kills), Some(GOAL));
+    figures.record("writes acknowledged", verdict.acknowledged as f64, "");
+    figures.record_with_goal("acknowledged writes lost", verdict.lost.len() as f64, "", 1.0);
 }
 
 /// Waits for `more` further writes to be acknowledged.

@@ -49,9 +49,9 @@ pub(crate) struct Peer {
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     /// Services whose endpoints were sent.
-    pub(crate) told: AtomicU64,
+    pub(crate) endpoint_lists: AtomicU64,
     /// Open connections that sent all exports, or whose peer already had them.
-    pub(crate) standing: AtomicU64,
+    pub(crate) kept: AtomicU64,
     /// Snapshots requested.
     pub(crate) snapshots: AtomicU64,
     /// Connections lost and reestablished.
@@ -100,7 +100,7 @@ impl Peer {
 
     /// Runs gateway `node`: connects, sends its exports and replies to requests. Reconnects
     /// whenever the connection is lost, as real gateways do.
-    pub(crate) async fn speak(self: Arc<Self>, node: u64, gateway: SocketAddr) {
+    pub(crate) async fn stay_connected(self: Arc<Self>, node: u64, gateway: SocketAddr) {
         while self.once(node, gateway).await.is_none() {
             self.counts.lost.fetch_add(1, Relaxed);
             tokio::time::sleep(CALL_AGAIN).await;
@@ -123,7 +123,7 @@ impl Peer {
         writer.send(&LinkMessage::from(hello)).await.ok()?;
         match reader.next::<LinkMessage>().await.ok()?? {
             LinkMessage::Hello(_) => {}
-            other => panic!("{}: no hello but {other:?}", self.cluster.name),
+            other => panic!("{}: expected a hello, got {other:?}", self.cluster.name),
         }
         writer.get_mut().write_chunk(self.digest.clone()).await.ok()?;
         self.answer(writer, reader).await
@@ -146,24 +146,24 @@ impl Peer {
 
     async fn answer(&self, mut writer: FrameWriter, mut reader: FrameReader) -> Option<Never> {
         let mut beat = tokio::time::interval(DIGEST_INTERVAL);
-        let mut standing = None;
+        let mut kept = None;
         loop {
             tokio::select! {
                 _ = beat.tick() => writer.get_mut().write_chunk(self.digest.clone()).await.ok()?,
                 message = reader.next::<LinkMessage>() => match message.ok()?? {
                     LinkMessage::HaveExports(_) => {
-                        standing.get_or_insert_with(|| LinkSession::new(&self.counts));
+                        kept.get_or_insert_with(|| LinkSession::new(&self.counts));
                     }
                     LinkMessage::SendSnapshot(_) => {
                         self.counts.snapshots.fetch_add(1, Relaxed);
-                        standing.get_or_insert_with(|| LinkSession::new(&self.counts));
+                        kept.get_or_insert_with(|| LinkSession::new(&self.counts));
                         writer.get_mut().write_chunk(self.snapshot.clone()).await.ok()?;
                         writer.get_mut().write_chunk(self.digest.clone()).await.ok()?;
                     }
                     LinkMessage::UseServices(UseServices { handles }) => {
                         for handle in handles {
                             writer.send(&LinkMessage::from(self.endpoints(handle))).await.ok()?;
-                            self.counts.told.fetch_add(1, Relaxed);
+                            self.counts.endpoint_lists.fetch_add(1, Relaxed);
                         }
                     }
                     _ => {}
@@ -190,14 +190,14 @@ struct LinkSession<'c>(&'c Counts);
 
 impl<'c> LinkSession<'c> {
     fn new(counts: &'c Counts) -> Self {
-        counts.standing.fetch_add(1, Relaxed);
+        counts.kept.fetch_add(1, Relaxed);
         Self(counts)
     }
 }
 
 impl Drop for LinkSession<'_> {
     fn drop(&mut self) {
-        self.0.standing.fetch_sub(1, Relaxed);
+        self.0.kept.fetch_sub(1, Relaxed);
     }
 }
 
@@ -239,7 +239,7 @@ async fn pair(
     writer
         .send(&LinkMessage::from(Pair { token: core.id, proof, introduction: own }))
         .await
-        .expect("it is sent");
+        .expect("the frame is sent");
     writer.finish().unwrap();
     match FrameReader::new(receive).next().await {
         Ok(Some(LinkMessage::Paired(paired))) => paired.introduction,

@@ -68,13 +68,16 @@ impl Identity {
         let connection = connecting.await.expect("a connection to join");
         let proven = exporter(&connection, EXPORTER_LABEL, &[]).unwrap();
         let mut session = open(connection).await.expect("a stream");
-        session.hello(None).await.expect("it is heard");
+        session.hello(None).await.expect("the message is sent");
         let key = KeyPair::generate().unwrap();
         let csr = key.csr().unwrap();
         let proof = join_proof(&core.verifier(), &proven, &csr);
-        session.say(Join { request: 1, token: core.id, proof, csr }).await.expect("it is heard");
+        session
+            .send(Join { request: 1, token: core.id, proof, csr })
+            .await
+            .expect("the message is sent");
         let issued = loop {
-            match session.hear().await.expect("an answer") {
+            match session.receive().await.expect("an answer") {
                 ToSidecar::Issued(issued) => break issued,
                 ToSidecar::Refused(refused) => panic!("no SVID: {refused:?}"),
                 _ => {}
@@ -105,9 +108,9 @@ impl Identity {
     pub(crate) async fn attach(&self, endpoint: &BootstrapEndpoint) -> Option<Attached> {
         let mut session = self.connect(endpoint).await?;
         session.hello(None).await?;
-        session.say(Attach { request: 1 }).await?;
+        session.send(Attach { request: 1 }).await?;
         loop {
-            match session.hear().await? {
+            match session.receive().await? {
                 ToSidecar::Attached(attached) => return Some(attached),
                 ToSidecar::Refused(refused) => panic!("not attached: {refused:?}"),
                 _ => {}
@@ -141,7 +144,7 @@ impl Identity {
         };
         let services = services.iter().map(served).collect();
         session
-            .say(Register {
+            .send(Register {
                 request: 2,
                 services,
                 locality: None,
@@ -150,7 +153,7 @@ impl Identity {
             })
             .await?;
         loop {
-            match session.hear().await? {
+            match session.receive().await? {
                 ToSidecar::Registered(_) => return Some(session),
                 ToSidecar::Refused(refused) => panic!("not registered: {refused:?}"),
                 _ => {}
@@ -161,31 +164,31 @@ impl Identity {
 
 impl Session {
     async fn hello(&mut self, workload: Option<WorkloadId>) -> Option<()> {
-        self.say(Hello { version: VersionInfo::current(), workload }).await
+        self.send(Hello { version: VersionInfo::current(), workload }).await
     }
 
-    async fn say(&mut self, message: impl Into<ToGateway>) -> Option<()> {
+    async fn send(&mut self, message: impl Into<ToGateway>) -> Option<()> {
         self.writer.send(&message.into()).await.ok()
     }
 
-    async fn hear(&mut self) -> Option<ToSidecar> {
+    async fn receive(&mut self) -> Option<ToSidecar> {
         self.reader.next().await.ok().flatten()
     }
 
     /// Subscribes to services.
     pub(crate) async fn subscribe(&mut self, services: Vec<ServiceName>) -> Option<()> {
-        self.say(Subscribe { services }).await
+        self.send(Subscribe { services }).await
     }
 
     /// Reports the health of a service.
     pub(crate) async fn report(&mut self, service: ServiceName, health: Health) -> Option<()> {
-        self.say(ReportHealth { service, health }).await
+        self.send(ReportHealth { service, health }).await
     }
 
     /// Receives the next service update.
-    pub(crate) async fn told(&mut self) -> Option<ServiceView> {
+    pub(crate) async fn next_view(&mut self) -> Option<ServiceView> {
         loop {
-            if let ToSidecar::Service(view) = self.hear().await? {
+            if let ToSidecar::Service(view) = self.receive().await? {
                 return Some(view);
             }
         }
@@ -214,7 +217,7 @@ impl User {
                 None => lose(&lost).await,
             }
         };
-        probing.send(self.identity.probed(&attached)).expect("probes go on");
+        probing.send(self.identity.probed(&attached)).expect("the probe task is running");
         let workload = attached.workload;
         let mut session = loop {
             match self.session(workload).await {
@@ -224,7 +227,7 @@ impl User {
         };
         tokio::spawn(async move {
             loop {
-                while let Some(view) = session.told().await {
+                while let Some(view) = session.next_view().await {
                     if self.sender.send((self.number, Instant::now(), view)).is_err() {
                         return;
                     }

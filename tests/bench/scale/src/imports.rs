@@ -13,60 +13,65 @@ use std::time::{Duration, Instant};
 
 /// The memory goal per imported service, in bytes.
 pub(crate) const SERVICE_BYTES: f64 = 400.0;
-/// The goal for a cold sync of all services, in seconds.
-pub(crate) const COLD_SYNC_S: f64 = 30.0;
+/// The goal for a full sync of all services, in seconds.
+pub(crate) const FULL_SYNC_S: f64 = 30.0;
 
 /// Runs once for each number of sending gateways.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let of = format!("{} x {}", args.clusters, args.services);
-    for &tellers in &args.tellers {
-        cold(args, tellers, &format!("{of}, told by {tellers}"), figures);
+    for &gateways in &args.gateways {
+        full_sync(args, gateways, &format!("{of}, {gateways} gateways each"), figures);
     }
     changes(args, figures);
 }
 
-fn cold(args: &Args, tellers: u64, of: &str, figures: &mut Figures) {
+fn full_sync(args: &Args, gateways: u64, of: &str, figures: &mut Figures) {
     let resident = process::resident(std::process::id());
     let mut peers = Vec::with_capacity(args.clusters as usize);
-    let (mut sync, mut bytes, mut told_bytes) = (Duration::ZERO, 0, 0);
+    let (mut sync, mut bytes, mut sent_bytes) = (Duration::ZERO, 0, 0);
     for cluster in 0..args.clusters {
         let exporter = exporter(cluster, args.services);
-        let mut told = encoded(exporter.snapshot()).to_vec();
-        told.extend_from_slice(&encoded([exporter.digest()]));
-        told_bytes += told.len();
+        let mut frames = encoded(exporter.snapshot()).to_vec();
+        frames.extend_from_slice(&encoded([exporter.digest()]));
+        sent_bytes += frames.len();
         drop(exporter);
         let (before, begun) = (memory::in_use(), process::thread_worked());
         let mut imports = PeerImports::new(ImportRules::new(facts(cluster)));
-        let nodes: Vec<NodeId> = (1..=tellers).map(NodeId).collect();
+        let nodes: Vec<NodeId> = (1..=gateways).map(NodeId).collect();
         // Half of the senders connect at once, the rest later.
         let (first, later) = nodes.split_at(nodes.len().div_ceil(2));
         let now = Instant::now();
-        hear(&mut imports, now, first, &told);
-        hear(&mut imports, now, later, &told);
+        receive(&mut imports, now, first, &frames);
+        receive(&mut imports, now, later, &frames);
         sync += process::thread_worked() - begun;
         bytes += memory::in_use() - before;
         assert_eq!(imports.len() as u64, args.services);
         peers.push(imports);
     }
     let count = f64::from(args.clusters) * args.services as f64;
-    figures.hold(
-        format!("{of}: allocated for each service"),
+    figures.record_with_goal(
+        format!("{of}: heap per service"),
         bytes as f64 / count,
         "bytes",
         SERVICE_BYTES,
     );
     let resident = process::resident(std::process::id()) - resident;
-    if tellers == args.tellers[0] {
+    if gateways == args.gateways[0] {
         // Later runs reuse the pages that the first one freed.
-        figures.note(format!("{of}: resident for each service"), resident / count, "bytes");
+        figures.record(format!("{of}: RSS per service"), resident / count, "bytes");
     }
-    figures.hold(format!("{of}: CPU time of a cold sync"), sync.as_secs_f64(), "s", COLD_SYNC_S);
-    figures.note(format!("{of}: a service in a snapshot"), told_bytes as f64 / count, "bytes");
+    figures.record_with_goal(
+        format!("{of}: CPU time of a full sync"),
+        sync.as_secs_f64(),
+        "s",
+        FULL_SYNC_S,
+    );
+    figures.record(format!("{of}: snapshot size per service"), sent_bytes as f64 / count, "bytes");
     drop(peers);
 }
 
 /// Delivers `bytes` from all `nodes` concurrently, in chunks, as streams do.
-fn hear(imports: &mut PeerImports, now: Instant, nodes: &[NodeId], bytes: &[u8]) {
+fn receive(imports: &mut PeerImports, now: Instant, nodes: &[NodeId], bytes: &[u8]) {
     let mut decoders: Vec<_> = nodes.iter().map(|node| (*node, FrameDecoder::new())).collect();
     for node in nodes {
         imports.handle_open(now, *node).unwrap();
@@ -102,7 +107,7 @@ fn changes(args: &Args, figures: &mut Figures) {
     let mut exporter = exporter(0, args.services);
     let mut imports = PeerImports::new(ImportRules::new(facts(0)));
     let (now, node) = (Instant::now(), NodeId(1));
-    hear(&mut imports, now, &[node], &encoded(exporter.snapshot()));
+    receive(&mut imports, now, &[node], &encoded(exporter.snapshot()));
     let (mut adding, mut taking, mut size) = (Duration::ZERO, Duration::ZERO, 0);
     for round in 0..ROUNDS {
         let (_, have) = exporter.position();
@@ -126,13 +131,13 @@ fn changes(args: &Args, figures: &mut Figures) {
         }
         taking += process::thread_worked() - begun;
     }
-    figures.note("delta of one service, on the wire", size as f64, "bytes");
-    figures.note(
+    figures.record("delta of one service, on the wire", size as f64, "bytes");
+    figures.record(
         format!("comparing {} exports, one of which changed", args.services),
         millis(adding / ROUNDS),
         "ms",
     );
-    figures.note("taking a delta of two services", millis(taking / ROUNDS) * 1e3, "us");
+    figures.record("applying a delta of two services", millis(taking / ROUNDS) * 1e3, "us");
     digests(&exporter, &mut imports, figures);
 }
 
@@ -149,6 +154,6 @@ fn digests(exporter: &Exporter, imports: &mut PeerImports, figures: &mut Figures
         take(imports, now, NodeId(1), LinkMessage::from_frame(&frame).unwrap().unwrap());
     }
     let each = (process::thread_worked() - begun) / ROUNDS;
-    figures.note("digest, made, sent and compared", millis(each) * 1e3, "us");
-    figures.note("digest, on the wire", bytes.len() as f64, "bytes");
+    figures.record("creating, sending and comparing a digest", millis(each) * 1e3, "us");
+    figures.record("digest, on the wire", bytes.len() as f64, "bytes");
 }

@@ -31,21 +31,21 @@ impl Latencies {
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
-            reason = "a place in the list"
+            reason = "an index into the list"
         )]
         let place = (sorted.len() as f64 * share).ceil() as usize;
         millis(sorted[place.clamp(1, sorted.len()) - 1])
     }
 
     /// Records the median, the 99th percentile (with an optional goal) and the maximum.
-    pub(crate) fn note(&self, figures: &mut Figures, what: &str, goal: Option<f64>) {
-        figures.note(format!("{what}, p50 of {}", self.len()), self.quantile(0.5), "ms");
+    pub(crate) fn record(&self, figures: &mut Figures, what: &str, goal: Option<f64>) {
+        figures.record(format!("{what}, p50 of {}", self.len()), self.quantile(0.5), "ms");
         let what_p99 = format!("{what}, p99");
         match goal {
-            Some(goal) => figures.hold(what_p99, self.quantile(0.99), "ms", goal),
-            None => figures.note(what_p99, self.quantile(0.99), "ms"),
+            Some(goal) => figures.record_with_goal(what_p99, self.quantile(0.99), "ms", goal),
+            None => figures.record(what_p99, self.quantile(0.99), "ms"),
         }
-        figures.note(format!("{what}, max"), self.quantile(1.0), "ms");
+        figures.record(format!("{what}, max"), self.quantile(1.0), "ms");
     }
 }
 

@@ -9,7 +9,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    reason = "a benchmark: what cannot go on ends the scenario and says where"
+    reason = "a panic ends only the scenario, and shows where it failed"
 )]
 
 mod args;

@@ -2,7 +2,7 @@
 
 use crate::args::Args;
 use crate::fake_cluster::{Counts, Peer};
-use crate::imports::{COLD_SYNC_S, SERVICE_BYTES};
+use crate::imports::{FULL_SYNC_S, SERVICE_BYTES};
 use crate::results::Figures;
 use crate::{process, services};
 use causeway_test_chaos::{Admin, Answer};
@@ -26,32 +26,32 @@ const QUIET: Duration = Duration::from_secs(5);
 
 /// Runs once for each number of sending gateways.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
-    for &tellers in &args.tellers {
-        one(args, tellers, figures);
+    for &gateways in &args.gateways {
+        one(args, gateways, figures);
     }
 }
 
-fn one(args: &Args, tellers: u64, figures: &mut Figures) {
+fn one(args: &Args, gateways: u64, figures: &mut Figures) {
     let (mesh, runtime) = (Mesh::new("scale-gateway"), Runtime::new().unwrap());
     let cluster = mesh.cluster("iad").flag("--log", "warn").start();
     let admin = Admin::of("iad", &mesh.path("contexts/iad.toml"));
     let pid = cluster.gateways[0].process.pid();
     let called = if args.spread > 0 { format!(" within {} s", args.spread) } else { String::new() };
-    let of = format!("{} x {}, told by {tellers}{called}", args.clusters, args.services);
+    let of = format!("{} x {}, {gateways} gateways each{called}", args.clusters, args.services);
     let count = f64::from(args.clusters) * args.services as f64;
     let counts = Arc::new(Counts::default());
-    let peers = link(args, tellers, &runtime, &cluster, &admin, &counts);
+    let peers = link(args, gateways, &runtime, &cluster, &admin, &counts);
     std::thread::sleep(QUIET);
 
     let (resident, worked, begun) = (process::resident(pid), process::worked(pid), Instant::now());
     let gateway = cluster.gateways[0].overlay();
     let apart = Duration::from_secs(args.spread) / args.clusters;
     for (peer, turn) in peers.iter().zip(0..) {
-        for node in 1..=tellers {
-            let speaking = peer.clone().speak(node, gateway);
+        for node in 1..=gateways {
+            let connection = peer.clone().stay_connected(node, gateway);
             runtime.spawn(async move {
                 tokio::time::sleep(apart * turn).await;
-                speaking.await;
+                connection.await;
             });
         }
     }
@@ -60,41 +60,46 @@ fn one(args: &Args, tellers: u64, figures: &mut Figures) {
     });
     let synced = begun.elapsed().as_secs_f64();
     let busy = process::worked(pid).saturating_sub(worked).as_secs_f64();
-    let settled = settle(&counts, u64::from(args.clusters) * tellers);
+    let settled = settle(&counts, u64::from(args.clusters) * gateways);
     let worked = process::worked(pid);
     std::thread::sleep(QUIET);
     let rest = (process::worked(pid) - worked).as_secs_f64() / QUIET.as_secs_f64();
-    assert!((imports(&admin) as f64 - count).abs() < 0.5, "imports come and go");
+    assert!((imports(&admin) as f64 - count).abs() < 0.5, "the number of imports changed");
     let each = (process::resident(pid) - resident) / count;
-    figures.hold(format!("{of}: cold sync, from the first call"), synced, "s", COLD_SYNC_S);
-    figures.note(format!("{of}: CPU time of the gateway meanwhile"), busy, "s");
-    figures.note(
-        format!("{of}: until every gateway is heard out"),
+    figures.record_with_goal(
+        format!("{of}: full sync, from the first connection"),
+        synced,
+        "s",
+        FULL_SYNC_S,
+    );
+    figures.record(format!("{of}: gateway CPU time for the sync"), busy, "s");
+    figures.record(
+        format!("{of}: until all linked gateways are in sync"),
         (settled - begun).as_secs_f64(),
         "s",
     );
-    figures.note(
+    figures.record(
         format!("{of}: link connections lost until then"),
         counts.lost.load(Relaxed) as f64,
         "",
     );
-    figures.note(format!("{of}: snapshots asked for"), counts.snapshots.load(Relaxed) as f64, "");
-    figures.note(format!("{of}: packets that found its queue full"), queue_full(&admin), "");
-    let what = format!("{of}: resident for each service");
+    figures.record(format!("{of}: snapshots requested"), counts.snapshots.load(Relaxed) as f64, "");
+    figures.record(format!("{of}: packets dropped by a full queue"), queue_full(&admin), "");
+    let what = format!("{of}: RSS per service");
     if count >= MANY {
-        figures.hold(what, each, "bytes", SERVICE_BYTES)
+        figures.record_with_goal(what, each, "bytes", SERVICE_BYTES)
     } else {
-        figures.note(what, each, "bytes")
+        figures.record(what, each, "bytes")
     }
-    figures.note(format!("{of}: gateway, resident"), process::resident(pid) / 1e6, "MB");
-    figures.note(format!("{of}: gateway at rest, of a core"), rest * 1e2, "%");
+    figures.record(format!("{of}: gateway RSS"), process::resident(pid) / 1e6, "MB");
+    figures.record(format!("{of}: idle gateway CPU"), rest * 1e2, "%");
     sidecar(args, &mesh, &cluster, &counts, &of, figures);
 }
 
 /// Creates and links the simulated clusters.
 fn link(
     args: &Args,
-    tellers: u64,
+    gateways: u64,
     runtime: &Runtime,
     cluster: &Cluster,
     admin: &Admin,
@@ -105,7 +110,7 @@ fn link(
         let made = admin.post("/v1/links/invite", &json!({})).done();
         let token: LinkToken =
             made["token"].as_str().expect("a token").parse().expect("a link token");
-        let linking = Peer::link(number, args.services, tellers, gateway, &token, counts.clone());
+        let linking = Peer::link(number, args.services, gateways, gateway, &token, counts.clone());
         Arc::new(runtime.block_on(linking))
     };
     (0..args.clusters).map(one).collect()
@@ -115,9 +120,9 @@ fn link(
 /// began.
 fn settle(counts: &Counts, connections: u64) -> Instant {
     let mut since = (Instant::now(), u64::MAX);
-    wait_until(Duration::from_secs(300), "every connection stands", || {
+    wait_until(Duration::from_secs(300), "all links are connected", || {
         let lost = counts.lost.load(Relaxed);
-        if counts.standing.load(Relaxed) < connections || lost != since.1 {
+        if counts.kept.load(Relaxed) < connections || lost != since.1 {
             since = (Instant::now(), lost);
         }
         since.0.elapsed() > QUIET
@@ -152,13 +157,20 @@ fn sidecar(
     }
     let sidecar = sidecar.start();
     let most = USED * u64::from(services::SHARED.min(args.clusters));
-    wait_until(Duration::from_secs(60), "endpoints are told", || counts.told.load(Relaxed) >= most);
+    wait_until(Duration::from_secs(60), "endpoints are sent", || {
+        counts.endpoint_lists.load(Relaxed) >= most
+    });
     std::thread::sleep(QUIET);
     let resident = process::resident(sidecar.process.pid()) / 1e6;
-    figures.hold(format!("{of}: a sidecar that uses {USED} of them"), resident, "MB", SIDECAR_MB);
-    figures.note(
-        format!("{of}: services of which endpoints were told"),
-        counts.told.load(Relaxed) as f64,
+    figures.record_with_goal(
+        format!("{of}: RSS of a sidecar that uses {USED} services"),
+        resident,
+        "MB",
+        SIDECAR_MB,
+    );
+    figures.record(
+        format!("{of}: endpoint lists sent"),
+        counts.endpoint_lists.load(Relaxed) as f64,
         "",
     );
 }

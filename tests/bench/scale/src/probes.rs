@@ -59,7 +59,7 @@ impl Prober {
         let ip = Ipv4Addr::new(127, 18, octet(number / 250), octet(1 + number % 250));
         let socket = UdpSocket::bind((ip, 0)).expect("a free port");
         socket.connect(of.gateway).expect("the gateway's address");
-        socket.set_nonblocking(true).expect("a socket that does not wait");
+        socket.set_nonblocking(true).expect("a non-blocking socket");
         Self { socket, of, seq: 0, cookie: [0; 16], due: now }
     }
 

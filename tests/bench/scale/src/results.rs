@@ -55,12 +55,18 @@ impl Figures {
     }
 
     /// Records a result.
-    pub(crate) fn note(&mut self, what: impl Into<String>, value: f64, unit: &str) {
+    pub(crate) fn record(&mut self, what: impl Into<String>, value: f64, unit: &str) {
         self.add(what.into(), value, unit, None);
     }
 
     /// Records a result that should be below `goal`.
-    pub(crate) fn hold(&mut self, what: impl Into<String>, value: f64, unit: &str, goal: f64) {
+    pub(crate) fn record_with_goal(
+        &mut self,
+        what: impl Into<String>,
+        value: f64,
+        unit: &str,
+        goal: f64,
+    ) {
         self.add(what.into(), value, unit, Some(goal));
     }
 
@@ -121,9 +127,9 @@ mod tests {
     #[test]
     fn a_goal_is_an_exclusive_upper_limit() {
         let mut figures = Figures::of("x");
-        figures.hold("a", 399.4, "bytes", 400.0);
-        figures.hold("b", 400.0, "bytes", 400.0);
-        figures.note("c", 0.1234, "s");
+        figures.record_with_goal("a", 399.4, "bytes", 400.0);
+        figures.record_with_goal("b", 400.0, "bytes", 400.0);
+        figures.record("c", 0.1234, "s");
         assert_eq!(
             figures.missed().iter().map(ToString::to_string).collect::<Vec<_>>(),
             ["x: b: 400 bytes, goal < 400"]

@@ -71,17 +71,17 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
         let identity = Identity::join(&endpoint, gateway, &serving).await;
         let mut sessions = Vec::new();
         for _ in 0..2 {
-            let attached = identity.attach(&endpoint).await.expect("it attaches");
+            let attached = identity.attach(&endpoint).await.expect("the sidecar attaches");
             probing.send(identity.probed(&attached)).unwrap();
             let session = identity.session(&endpoint, attached.workload, &services).await;
-            sessions.push(session.expect("it registers"));
+            sessions.push(session.expect("the sidecar registers"));
         }
         sessions
     });
     std::thread::sleep(QUIET);
     let (resident, worked, begun) = (process::resident(pid), process::worked(pid), Instant::now());
     let using = token(&admin, &[], "web");
-    let ((sender, told), lost) = (channel(), Arc::new(AtomicU64::new(0)));
+    let ((sender, updates), lost) = (channel(), Arc::new(AtomicU64::new(0)));
     let sinks = Sinks { probing: &probing, sender: &sender, lost: &lost };
     attach(args.sidecars, &runtime, gateway, &using, &services, sinks);
     wait_until(Duration::from_secs(120), "every sidecar is attached", || {
@@ -94,44 +94,40 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     });
     let took = begun.elapsed().as_secs_f64();
     let busy = (process::worked(pid) - worked).as_secs_f64();
-    figures.note(format!("{of}: attached, registered and subscribed"), took, "s");
-    figures.note(
-        format!("{of}: CPU time of the gateway for each"),
+    figures.record(format!("{of}: attached, registered and subscribed"), took, "s");
+    figures.record(
+        format!("{of}: gateway CPU time per sidecar"),
         busy * 1e3 / f64::from(args.sidecars),
         "ms",
     );
-    figures.note(
-        format!("{of}: connections lost meanwhile, and made again"),
+    figures.record(
+        format!("{of}: reconnections during the attach"),
         lost.swap(0, Relaxed) as f64,
         "",
     );
-    drain(&told);
+    drain(&updates);
     let alive = admin.get("/v1/status").done()["workloads"].as_u64().unwrap_or(0);
-    figures.note(
-        format!("{of}: attached and not alive, for a lease lapsed"),
+    figures.record(
+        format!("{of}: expired leases"),
         f64::from(args.sidecars) + 2.0 - alive as f64,
         "",
     );
     let worked = process::worked(pid);
     std::thread::sleep(QUIET);
     let rest = (process::worked(pid) - worked).as_secs_f64() / QUIET.as_secs_f64();
-    figures.note(
-        format!("{of}: gateway at rest (probes, keep-alives), of a core"),
-        rest * 1e2,
-        "%",
-    );
+    figures.record(format!("{of}: idle gateway CPU"), rest * 1e2, "%");
     let each = (process::resident(pid) - resident) / f64::from(args.sidecars);
-    figures.note(format!("{of}: gateway, resident for each"), each / 1e3, "kB");
+    figures.record(format!("{of}: gateway RSS per sidecar"), each / 1e3, "kB");
     fan_out(
         args,
         &runtime,
         &mut changing[1],
         &services[0],
         MeasuredGateway { pid, rest },
-        &told,
+        &updates,
         figures,
     );
-    figures.note(format!("{of}: connections lost later"), lost.load(Relaxed) as f64, "");
+    figures.record(format!("{of}: connections lost later"), lost.load(Relaxed) as f64, "");
 }
 
 /// Where simulated sidecars report.
@@ -187,8 +183,8 @@ fn attach(
     });
 }
 
-fn drain(told: &Receiver<Update>) {
-    while told.recv_timeout(Duration::from_millis(500)).is_ok() {}
+fn drain(updates: &Receiver<Update>) {
+    while updates.recv_timeout(Duration::from_millis(500)).is_ok() {}
 }
 
 /// How many endpoints of the cluster's own offer are healthy.
@@ -202,7 +198,7 @@ fn fan_out(
     session: &mut Session,
     service: &ServiceName,
     MeasuredGateway { pid, rest }: MeasuredGateway,
-    told: &Receiver<Update>,
+    updates: &Receiver<Update>,
     figures: &mut Figures,
 ) {
     let (mut delays, mut lasts, mut work) = (Latencies::default(), Latencies::default(), 0.0);
@@ -211,14 +207,18 @@ fn fan_out(
         let (health, want) =
             if round % 2 == 0 { (Health::Unhealthy, 1) } else { (Health::Healthy, 2) };
         let (worked, begun) = (process::worked(pid), Instant::now());
-        runtime.block_on(session.report(service.clone(), health)).expect("it is heard");
-        let (mut heard, mut last) = (BTreeSet::new(), begun);
-        while heard.len() < args.sidecars as usize {
+        runtime.block_on(session.report(service.clone(), health)).expect("the message is sent");
+        let (mut notified, mut last) = (BTreeSet::new(), begun);
+        while notified.len() < args.sidecars as usize {
             let left = PATIENCE.saturating_sub(begun.elapsed());
-            let (sidecar, at, view) = told.recv_timeout(left).unwrap_or_else(|_| {
-                panic!("{} of {} were told in time", heard.len(), args.sidecars)
+            let (sidecar, at, view) = updates.recv_timeout(left).unwrap_or_else(|_| {
+                panic!(
+                    "{} of {} sidecars received the change in time",
+                    notified.len(),
+                    args.sidecars
+                )
             });
-            if view.name == *service && healthy(&view) == Some(want) && heard.insert(sidecar) {
+            if view.name == *service && healthy(&view) == Some(want) && notified.insert(sidecar) {
                 last = last.max(at);
                 delays.add(at - begun);
             }
@@ -229,10 +229,10 @@ fn fan_out(
         work +=
             (process::worked(pid) - worked).as_secs_f64() - rest * begun.elapsed().as_secs_f64();
     }
-    let of = format!("a change told to {} sidecars", args.sidecars);
-    delays.note(figures, &format!("{of}: to one of them"), None);
-    lasts.note(figures, &format!("{of}: to the last"), None);
-    figures.note(
+    let of = format!("a change sent to {} sidecars", args.sidecars);
+    delays.record(figures, &format!("{of}: delay per sidecar"), None);
+    lasts.record(figures, &format!("{of}: delay of the last sidecar"), None);
+    figures.record(
         format!("{of}: CPU time of the gateway"),
         (work / f64::from(rounds)).max(0.0) * 1e3,
         "ms",

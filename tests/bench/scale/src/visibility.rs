@@ -57,10 +57,14 @@ fn one(args: &Args, delay: Duration, of: &str, figures: &mut Figures) {
     let [near, far] =
         ["iad", "phx"].map(|name| Admin::of(name, &mesh.path(&format!("contexts/{name}.toml"))));
     let mut world = World::start(&runtime, &iad, &near, &phx, &far);
-    world.health(args, &runtime).note(figures, &format!("{of}: health of a workload"), Some(GOAL));
+    world.health(args, &runtime).record(
+        figures,
+        &format!("{of}: health of a workload"),
+        Some(GOAL),
+    );
     let (exports, withdrawals) = world.exports(args, &near);
-    exports.note(figures, &format!("{of}: a new export"), Some(GOAL));
-    withdrawals.note(figures, &format!("{of}: an export withdrawn"), Some(GOAL));
+    exports.record(figures, &format!("{of}: a new export"), Some(GOAL));
+    withdrawals.record(figures, &format!("{of}: an export withdrawn"), Some(GOAL));
 }
 
 /// Workloads in one cluster, and a sidecar in the other one that uses their services.
@@ -70,7 +74,7 @@ struct World {
     coming: ServiceName,
     /// Two workloads serve everything; the second one's health changes.
     serving: Vec<Session>,
-    told: Receiver<Update>,
+    updates: Receiver<Update>,
     known: BTreeMap<ServiceName, ServiceView>,
     _probing: std::sync::mpsc::Sender<probes::Probed>,
 }
@@ -82,16 +86,19 @@ impl World {
         let coming: ServiceName = "coming.shop".parse().unwrap();
         let all: Vec<ServiceName> = services.iter().chain([&coming]).cloned().collect();
         let (serving_token, using_token) = (token(near, &all, "pay"), token(far, &[], "web"));
-        let (probing, (sender, told)) = (probes::start(), channel());
+        let (probing, (sender, updates)) = (probes::start(), channel());
         let serving = runtime.block_on(async {
             let (here, there) = (endpoint(0), endpoint(1));
             let identity = Identity::join(&here, iad.gateways[0].overlay(), &serving_token).await;
             let mut serving = Vec::new();
             for _ in 0..2 {
-                let attached = identity.attach(&here).await.expect("it attaches");
+                let attached = identity.attach(&here).await.expect("the sidecar attaches");
                 probing.send(identity.probed(&attached)).unwrap();
                 serving.push(
-                    identity.session(&here, attached.workload, &all).await.expect("it registers"),
+                    identity
+                        .session(&here, attached.workload, &all)
+                        .await
+                        .expect("the sidecar registers"),
                 );
             }
             let identity = Identity::join(&there, phx.gateways[0].overlay(), &using_token).await;
@@ -103,7 +110,7 @@ impl World {
             near.put(&format!("/v1/exports/{service}"), &json!({})).done();
         }
         let mut world =
-            Self { services, coming, serving, told, known: BTreeMap::new(), _probing: probing };
+            Self { services, coming, serving, updates, known: BTreeMap::new(), _probing: probing };
         for service in world.services.clone() {
             world.wait(&service, Instant::now(), |view| offered(view) == Some((2, 2)));
         }
@@ -124,8 +131,8 @@ impl World {
         }
         loop {
             let left = PATIENCE.saturating_sub(begun.elapsed());
-            let (_, at, view) = self.told.recv_timeout(left).unwrap_or_else(|_| {
-                panic!("not told in time of {service}: {:?}", self.known.get(service))
+            let (_, at, view) = self.updates.recv_timeout(left).unwrap_or_else(|_| {
+                panic!("no update in time for {service}: {:?}", self.known.get(service))
             });
             let found = view.name == *service && wanted(&view);
             self.known.insert(view.name.clone(), view);
@@ -145,7 +152,9 @@ impl World {
                 if is_even { (Health::Unhealthy, 1) } else { (Health::Healthy, 2) };
             pause();
             let begun = Instant::now();
-            runtime.block_on(self.serving[1].report(service.clone(), health)).expect("it is heard");
+            runtime
+                .block_on(self.serving[1].report(service.clone(), health))
+                .expect("the message is sent");
             times.add(self.wait(&service, begun, |view| offered(view) == Some((want, want))));
         }
         times

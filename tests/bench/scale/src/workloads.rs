@@ -47,7 +47,7 @@ struct Pair {
     messages: u64,
 }
 
-/// Measures a cold sync and a full repair.
+/// Measures a full sync and a full repair.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let now = Instant::now();
     // the sidecars of this test do not probe
@@ -61,8 +61,8 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
         pair.owner.handle_attach(now, row(number, 100)).unwrap();
         while pair.owner.poll_event().is_some() {}
     }
-    figures.note(
-        format!("{of} workloads: allocated for each, their own gateway"),
+    figures.record(
+        format!("{of} workloads: heap per local workload"),
         (memory::in_use() - before) as f64 / count,
         "bytes",
     );
@@ -74,24 +74,24 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     pair.pump();
     let synced = process::thread_worked() - begun;
     assert_eq!(pair.other.workload_count() as u64, args.workloads);
-    figures.note(
-        format!("{of} workloads: allocated for each, another gateway"),
+    figures.record(
+        format!("{of} workloads: heap per replicated workload"),
         (memory::in_use() - before) as f64 / count,
         "bytes",
     );
     let resident = (process::resident(std::process::id()) - resident) / count;
-    figures.note(format!("{of} workloads: resident for each, another gateway"), resident, "bytes");
-    figures.note(
-        format!("{of} workloads: CPU time of a cold sync, both gateways"),
+    figures.record(format!("{of} workloads: RSS per replicated workload"), resident, "bytes");
+    figures.record(
+        format!("{of} workloads: CPU time of a full sync, both gateways"),
         synced.as_secs_f64(),
         "s",
     );
-    figures.note(
-        format!("{of} workloads: a workload in a cold sync, on the wire"),
+    figures.record(
+        format!("{of} workloads: full sync size per workload"),
         pair.bytes as f64 / count,
         "bytes",
     );
-    figures.note(format!("{of} workloads: messages of a cold sync"), pair.messages as f64, "");
+    figures.record(format!("{of} workloads: messages of a full sync"), pair.messages as f64, "");
     repair(&mut pair, args, figures);
 }
 
@@ -104,7 +104,7 @@ fn repair(pair: &mut Pair, args: &Args, figures: &mut Figures) {
     let Some(PresenceMessage::Deltas { incarnation, from, to, changes }) =
         pair.owner.poll_transmit_to(OTHER)
     else {
-        panic!("a change is told");
+        panic!("expected a message for the change");
     };
     let wrong = RowChange::Gone { workload: row(2, 0).workload, seq: changes[0].seq() };
     pair.other
@@ -124,20 +124,20 @@ fn repair(pair: &mut Pair, args: &Args, figures: &mut Figures) {
         pair.other.handle_timeout(pair.now);
         pair.pump();
         steps += 1;
-        assert!(steps < 100, "the other gateway does not find out");
+        assert!(steps < 100, "the other gateway did not detect the difference");
     }
     let took = process::thread_worked() - begun;
-    figures.note(
-        format!("{of} workloads: CPU time of a repair of everything, both gateways"),
+    figures.record(
+        format!("{of} workloads: CPU time of a full repair, both gateways"),
         took.as_secs_f64(),
         "s",
     );
-    figures.note(
-        format!("{of} workloads: a repair of everything, on the wire"),
+    figures.record(
+        format!("{of} workloads: a full repair, on the wire"),
         pair.bytes as f64 / 1e6,
         "MB",
     );
-    figures.note("found out after at most", f64::from(steps) * 0.1, "s");
+    figures.record("time to detect a difference, at most", f64::from(steps) * 0.1, "s");
 }
 
 impl Pair {

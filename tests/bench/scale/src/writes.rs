@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// How many clients write at the same time.
 const CLIENTS: [usize; 2] = [1, 16];
 /// How many exports a client keeps.
-const STANDING: u64 = 8;
+const KEPT_EXPORTS: u64 = 8;
 
 /// Measures writes through the leader and through a follower.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
@@ -36,12 +36,12 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
             let (times, took) = load(&path, clients, Duration::from_secs(args.seconds));
             let of =
                 format!("{clients} clients through {through}").replace("1 clients", "1 client");
-            figures.note(
-                format!("{of}: writes in a second"),
+            figures.record(
+                format!("{of}: writes per second"),
                 times.len() as f64 / took.as_secs_f64(),
                 "1/s",
             );
-            times.note(figures, &format!("{of}: a write"), None);
+            times.record(figures, &format!("{of}: a write"), None);
         }
         assert_eq!(fleet.wait_leader(), leader, "the leader changed meanwhile");
     }
@@ -64,7 +64,7 @@ fn load(context: &Path, clients: usize, lasts: Duration) -> (Latencies, Duration
             );
             // Use unique names in each load, because repeating an existing export changes nothing.
             let value = |number: u64| format!("c{}-{number}", begun.elapsed().as_nanos());
-            let mut standing = std::collections::VecDeque::new();
+            let mut kept = std::collections::VecDeque::new();
             for number in 0.. {
                 if begun.elapsed() > lasts {
                     break;
@@ -73,9 +73,9 @@ fn load(context: &Path, clients: usize, lasts: Duration) -> (Latencies, Duration
                 let at = Instant::now();
                 operator.put(&path, &json!({"to": [named]}));
                 times.add(at.elapsed());
-                standing.push_back(named);
-                if standing.len() as u64 > STANDING {
-                    let oldest = standing.pop_front().expect("one more than those that stay");
+                kept.push_back(named);
+                if kept.len() as u64 > KEPT_EXPORTS {
+                    let oldest = kept.pop_front().expect("the queue is not empty");
                     let at = Instant::now();
                     operator.delete(&format!("{path}?from={oldest}"));
                     times.add(at.elapsed());
@@ -87,7 +87,7 @@ fn load(context: &Path, clients: usize, lasts: Duration) -> (Latencies, Duration
     let threads: Vec<_> =
         (0..clients).map(|client| std::thread::spawn(write(client, context.to_owned()))).collect();
     let mut all = Latencies::default();
-    threads.into_iter().for_each(|thread| all.extend(thread.join().expect("a client ends well")));
+    threads.into_iter().for_each(|thread| all.extend(thread.join().expect("no client failed")));
     (all, begun.elapsed())
 }
 
@@ -101,5 +101,5 @@ fn disk(folder: &Path, figures: &mut Figures) {
         file.sync_data().expect("fdatasync");
         times.add(begun.elapsed());
     }
-    figures.note("fdatasync of 4 KiB on this disk, p50", times.quantile(0.5), "ms");
+    figures.record("fdatasync of 4 KiB on this disk, p50", times.quantile(0.5), "ms");
 }
