@@ -8,9 +8,9 @@ use http_body_util::BodyExt;
 use proptest::prelude::*;
 use std::collections::VecDeque;
 
-struct Script(VecDeque<Result<Bytes, MessageReadError>>);
+struct ScriptedChunks(VecDeque<Result<Bytes, MessageReadError>>);
 
-impl ChunkSource for Script {
+impl ChunkSource for ScriptedChunks {
     fn poll_chunk(&mut self, _: &mut Context<'_>) -> Poll<Result<Option<Bytes>, MessageReadError>> {
         Poll::Ready(self.0.pop_front().transpose())
     }
@@ -18,8 +18,8 @@ impl ChunkSource for Script {
 
 fn script(
     chunks: impl IntoIterator<Item = Result<Bytes, MessageReadError>>,
-) -> MessageReader<Script> {
-    MessageReader::new(Script(chunks.into_iter().collect()))
+) -> MessageReader<ScriptedChunks> {
+    MessageReader::new(ScriptedChunks(chunks.into_iter().collect()))
 }
 
 fn head(empty: bool) -> Bytes {
