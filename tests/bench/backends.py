@@ -40,15 +40,15 @@ http {{
 class Web(ProcessSet):
     """nginx, which runs for the whole benchmark."""
 
-    def __init__(self, workdir):
+    def __init__(self, workdir, host=HOST):
         super().__init__()
-        self.workdir = Path(workdir)
+        self.workdir, self.host = Path(workdir), host
 
     def up(self):
         require_free([(HOST, WEB_PORT), (HOST, IPERF_PORT)])
         config = self.workdir / "nginx.conf"
         config.write_text(
-            NGINX.format(dir=self.workdir, host=HOST, port=WEB_PORT, body="x" * BODY_BYTES)
+            NGINX.format(dir=self.workdir, host=self.host, port=WEB_PORT, body="x" * BODY_BYTES)
         )
         self.start(
             "nginx", ["nginx", "-p", self.workdir, "-c", config, "-e", "stderr"], self.workdir
@@ -60,13 +60,13 @@ class Web(ProcessSet):
 
 
 class IperfServer(ProcessSet):
-    """An iperf3 server for one client. Each measurement starts its own, because the previous one
-    may still be busy."""
+    """An iperf3 server. Each measurement starts its own, because the previous one may still be
+    busy. It does not stop after one client, which could be a sidecar's health check."""
 
     def __init__(self, workdir):
         super().__init__()
-        argv = ["iperf3", "-s", "-1", "-B", HOST, "-p", IPERF_PORT]
-        self.server = self.start("iperf3-server", argv, workdir)
+        argv = ["iperf3", "-s", "-B", HOST, "-p", IPERF_PORT]
+        self.start("iperf3-server", argv, workdir)
         self.wait_until(
             lambda: listening((HOST, IPERF_PORT)), f"iperf3 on {HOST}:{IPERF_PORT}", deadline=10
         )

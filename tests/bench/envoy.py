@@ -92,6 +92,7 @@ class Envoy(Path):
 
     name = "envoy"
     chain: tuple[str, ...] = PROXIES
+    addresses = ADDRESS
     # Whether the web service is routed by HTTP request.
     http = False
     web = (ADDRESS["sidecar-iad"], PORTS["web"][0])
@@ -107,7 +108,7 @@ class Envoy(Path):
     def up(self):
         require_free(
             {
-                (ADDRESS[p], _port(ports, i))
+                (self.addresses[p], _port(ports, i))
                 for ports in PORTS.values()
                 for i, p in enumerate(self.chain)
             }
@@ -117,11 +118,7 @@ class Envoy(Path):
         for position in reversed(range(len(self.chain))):
             name = self.chain[position]
             config = self.workdir / f"{name}.json"
-            config.write_text(
-                json.dumps(
-                    _bootstrap(self.chain, position, self.workdir, self.tls, self.http), indent=1
-                )
-            )
+            config.write_text(json.dumps(_bootstrap(self, position), indent=1))
             argv = [
                 self.binary,
                 "-c",
@@ -214,12 +211,13 @@ def _spiffe(name):
     return f"spiffe://{TRUST_DOMAIN}/ns/bench/sa/{name}"
 
 
-def _bootstrap(chain, position, workdir, version, http):
-    """The static configuration of the process at `position` in `chain`."""
+def _bootstrap(setup, position):
+    """The static configuration of the process at `position` in the chain."""
+    chain, workdir, version = setup.chain, setup.workdir, setup.tls
     own, last = chain[position], position + 1 == len(chain)
     upstream = None if last else chain[position + 1]
     downstream = chain[position - 1] if position else None
-    host = backends.HOST if last else ADDRESS[upstream]
+    host = backends.HOST if last else setup.addresses[upstream]
     listeners, clusters = [], []
     for service, ports in PORTS.items():
         downstream_tls = _tls(workdir, own, downstream, "Downstream", version)
@@ -227,10 +225,10 @@ def _bootstrap(chain, position, workdir, version, http):
         listeners.append(
             _listener(
                 service,
-                ADDRESS[own],
+                setup.addresses[own],
                 _port(ports, position),
                 downstream_tls,
-                http and service == "web",
+                setup.http and service == "web",
             )
         )
         clusters.append(_cluster(service, host, ports[2] if last else ports[1], upstream_tls))

@@ -131,7 +131,7 @@ def _warm_up_iperf(path, workdir, deadline=30.0):
 def _iperf(path, streams, seconds, workdir):
     """Returns (bytes, seconds) as measured by the server."""
     host, port = path.iperf
-    with backends.IperfServer(workdir) as server:
+    with backends.IperfServer(workdir):
         argv = [
             "iperf3",
             "-c",
@@ -153,7 +153,6 @@ def _iperf(path, streams, seconds, workdir):
             raise BenchError(f"{path.name}: iperf3 printed no JSON: {out[:200]!r}") from error
         if "error" in result:
             raise BenchError(f"{path.name}: iperf3: {result['error']}\n{path.logs()}")
-        server.server.wait(5)
         total = result["end"]["sum_received"]
         return total["bytes"], total["seconds"]
 

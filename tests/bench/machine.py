@@ -11,7 +11,14 @@ from pathlib import Path
 from processes import BenchError
 
 # Maps each program to its Debian package.
-TOOLS = {"iperf3": "iperf3", "wrk": "wrk", "nginx": "nginx-light", "openssl": "openssl"}
+TOOLS = {
+    "iperf3": "iperf3",
+    "wrk": "wrk",
+    "nginx": "nginx-light",
+    "openssl": "openssl",
+    "ip": "iproute2",
+    "nft": "nftables",
+}
 
 
 def require_tools(install):

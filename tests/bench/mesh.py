@@ -65,8 +65,8 @@ def sidecar_name(cluster, number=0):
 
 
 class Mesh(Path):
-    """Two linked clusters with one gateway each and datagrams of `size` bytes. Subclasses add the
-    sidecars."""
+    """Two linked clusters with one gateway each and datagrams of `size` bytes, or the default
+    settings if it is None. Subclasses add the sidecars."""
 
     clusters: tuple[Cluster, ...] = (IAD, PHX)
 
@@ -77,6 +77,8 @@ class Mesh(Path):
         # Start without state from the previous run, so that recovery is not measured.
         self.workdir = _fresh(self.workdir)
         self.binary, self.size = File(binary), size
+        # Further TOML by process name.
+        self.settings: dict[str, str] = {}
         self.env = {"CAUSEWAY_CONTEXT_DIR": str(self.workdir / "contexts")}
 
     def start_clusters(self):
@@ -85,21 +87,20 @@ class Mesh(Path):
             {(c.gateway, p) for c in self.clusters for p in (ADMIN_PORT, GATEWAY_TELEMETRY)}
         )
         for cluster in self.clusters:
-            self._start_gateway(cluster)
+            place = ["--cluster", cluster.name, "--region", cluster.region, "--zone", cluster.zone]
+            self.start_gateway(f"gateway-{cluster.name}", cluster.gateway, place)
         for cluster in self.clusters:
             url = f"http://{cluster.gateway}:{GATEWAY_TELEMETRY}/ready"
             self.wait_until(
-                lambda url=url: _ok(url), f"gateway-{cluster.name}: {url}", READY_SECONDS
+                lambda url=url: is_ok(url), f"gateway-{cluster.name}: {url}", READY_SECONDS
             )
         if len(self.clusters) > 1:
             invitation = self.run_cli("link", "invite", "--context", IAD.name)
             self.run_cli("link", "accept", "--context", PHX.name, invitation)
 
-    def _start_gateway(self, cluster):
-        name, at = f"gateway-{cluster.name}", cluster.gateway
+    def start_gateway(self, name, at, flags):
         argv = [
-            *("gateway", "--config", self._config(name), "--log", LOG),
-            *("--cluster", cluster.name, "--region", cluster.region, "--zone", cluster.zone),
+            *("gateway", "--config", self._config(name), "--log", LOG, *flags),
             *("--data-dir", self.workdir / name, "--listen", f"{at}:{GATEWAY_PORT}"),
             *("--admin", f"{at}:{ADMIN_PORT}", "--telemetry", f"{at}:{GATEWAY_TELEMETRY}"),
         ]
@@ -161,7 +162,8 @@ class Mesh(Path):
         file = self.workdir / f"{name}.toml"
         # UDP capture needs privileges, and the benchmark does not use it.
         capture = "capture-udp = false\n" if name.startswith("sidecar") else ""
-        file.write_text(f"{capture}[transport]\ndatagram-size = {self.size}\n")
+        size = f"[transport]\ndatagram-size = {self.size}\n" if self.size else ""
+        file.write_text(capture + self.settings.get(name, "") + size)
         return file
 
 
@@ -178,13 +180,13 @@ class Causeway(Mesh):
         self.start_clusters()
         self.start_server()
         listen = [f"{self.web[0]}:{self.web[1]}={WEB}", f"{self.iperf[0]}:{self.iperf[1]}={IPERF}"]
-        self.start_sidecar(IAD, self.token(IAD), listen=listen)
+        self.start_sidecar(self.clusters[0], self.token(IAD), listen=listen)
         self.wait_for_response(READY_SECONDS)
         return self
 
     def start_server(self):
         """Starts the sidecar of the services and exports them."""
-        self.serve(PHX)
+        self.serve(self.clusters[1])
         for service in (WEB, IPERF):
             self.export(PHX, service)
 
@@ -332,7 +334,7 @@ def version(binary):
     return out.stdout.strip() or "unknown"
 
 
-def _ok(url):
+def is_ok(url):
     try:
         with urllib.request.urlopen(url, timeout=2) as response:
             return response.status == 200

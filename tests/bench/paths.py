@@ -11,6 +11,8 @@ SIDECARS = ("sidecar-iad", "sidecar-phx")
 SAME_CLUSTER = ("sidecar-iad", "sidecar-iad-1")
 # The kinds of path: between clusters, within one, and within one with per-request HTTP routing.
 CROSS, SAME, HTTP = KINDS = ("cross", "same", "http")
+# Between clusters over an emulated link. It has its own measurements.
+WAN = "wan"
 
 
 def suffix(kind):

@@ -24,7 +24,7 @@ class BenchError(Exception):
 class Process:
     """A child and its log file. `cpu` and `memory` read /proc, so it must not fork workers."""
 
-    def __init__(self, name, argv, workdir, env=None):
+    def __init__(self, name, argv, workdir, env=None, new_session=True):
         self.name = name
         self.log = Path(workdir) / f"{name}.log"
         with open(self.log, "ab") as log:
@@ -34,8 +34,8 @@ class Process:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 env={**os.environ, **(env or {})},
-                start_new_session=True,
-                preexec_fn=_die_with_parent,  # noqa: PLW1509 (the benchmark has no threads)
+                start_new_session=new_session,
+                preexec_fn=die_with_parent,  # noqa: PLW1509 (no threads are running)
             )
 
     def running(self):
@@ -74,6 +74,10 @@ class Process:
         except subprocess.TimeoutExpired:
             return False
 
+    def kill(self):
+        self._child.kill()
+        self._child.wait()
+
     def stop(self, grace=3.0):
         """SIGTERM to the group, SIGKILL after `grace` seconds."""
         if not self.running():
@@ -88,7 +92,7 @@ class Process:
                 return
 
 
-def _die_with_parent():
+def die_with_parent():
     _libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
 
 
@@ -98,8 +102,8 @@ class ProcessSet:
     def __init__(self):
         self.processes = {}
 
-    def start(self, name, argv, workdir, env=None):
-        self.processes[name] = Process(name, argv, workdir, env)
+    def start(self, name, argv, workdir, env=None, new_session=True):
+        self.processes[name] = Process(name, argv, workdir, env, new_session)
         return self.processes[name]
 
     def __getitem__(self, name):
@@ -158,7 +162,8 @@ def listening(*addresses):
 
     Does not connect, because iperf3 would treat the connection as its one client.
     """
-    lines = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
+    table = Path("/proc/thread-self/net/tcp").read_text()
+    lines = (line.split() for line in table.splitlines()[1:])
     found = {fields[1] for fields in lines if fields[3] == "0A"}
     return all(
         "{:08X}:{:04X}".format(int.from_bytes(socket.inet_aton(h), "little"), p) in found

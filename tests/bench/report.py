@@ -125,7 +125,7 @@ def write_json(file, machine, results, failures):
 
 def markdown(machine, results, failures):
     by_setup = medians(results)
-    parts = [_machine(machine)]
+    parts = []
     for k, where, proxies in (
         (CROSS, "", PROXIES),
         (SAME, " within a cluster", SAME_CLUSTER),
@@ -140,8 +140,11 @@ def markdown(machine, results, failures):
             _cpu(f"CPU time{where}", figures, cpu),
             _memory(f"Memory{where}", figures, proxies),
         ]
-    parts += [_connections(by_setup), _goals(by_setup), _failures(failures)]
-    return "\n\n".join(part for part in parts if part)
+    return with_conditions(machine, [*parts, _connections(by_setup), _goals(by_setup)], failures)
+
+
+def with_conditions(machine: dict[str, str], tables: list[str], failures: list[str]) -> str:
+    return "\n\n".join(part for part in (_machine(machine), *tables, _failures(failures)) if part)
 
 
 def _machine(machine):
@@ -173,7 +176,7 @@ def _traffic(title, by_setup):
         cells = [_number(figures.get(key), scale, digits) for _, key, scale, digits in columns]
         errors = sum(int(figures.get(f"{key}.errors", 0)) for key in ("rps64", "rps1", "newconn"))
         rows.append([name, *cells, str(errors)])
-    return _table(title, ["path", *(c[0] for c in columns), "errors"], rows)
+    return table(title, ["path", *(c[0] for c in columns), "errors"], rows)
 
 
 def _cpu(title, by_setup, processes):
@@ -208,7 +211,7 @@ def _cpu(title, by_setup, processes):
                         *(_number(figures.get(f"{key}.{column}"), 1, digits) for column in columns),
                     ]
                 )
-    return _table(title, head, rows)
+    return table(title, head, rows)
 
 
 def _memory(title, by_setup, processes):
@@ -228,7 +231,7 @@ def _memory(title, by_setup, processes):
                         *(_number(figures.get(f"{key}.{p}"), scale, digits) for p in processes),
                     ]
                 )
-    return _table(title, ["path", "of", *processes], rows)
+    return table(title, ["path", "of", *processes], rows)
 
 
 def _connections(by_setup):
@@ -252,7 +255,7 @@ def _connections(by_setup):
         "each at the client, KiB",
         "each at the server, KiB",
     ]
-    return _table("Many end-to-end connections", head, rows)
+    return table("Many end-to-end connections", head, rows)
 
 
 def _goals(by_setup):
@@ -261,9 +264,9 @@ def _goals(by_setup):
     rows = []
     for g in goals(by_setup):
         met = {True: "yes", False: "**no**", None: "not measured"}[g["met"]]
-        figures = [_significant(g[k]) for k in ("ours", "envoy", "ratio")]
+        figures = [significant(g[k]) for k in ("ours", "envoy", "ratio")]
         rows.append([g["what"], g["path"], str(g["size"]), *figures, g["goal"], met])
-    return _table(
+    return table(
         "Ours against Envoy",
         ["", "path", "datagrams", "ours", "Envoy", "ratio", "goal", "met"],
         rows,
@@ -280,11 +283,11 @@ def _number(value, scale, digits):
     return "" if value is None else f"{value * scale:,.{digits}f}"
 
 
-def _significant(value):
+def significant(value):
     return "" if value is None else f"{value:,.0f}" if abs(value) >= 1000 else f"{value:.3g}"
 
 
-def _table(title, head, rows):
+def table(title, head, rows):
     if not rows:
         return ""
     lines = [

@@ -1,5 +1,4 @@
-//! Batched UDP I/O: receives with `recvmmsg` and GRO, and sends with GSO. This is the crate's only
-//! module with `unsafe` code.
+//! Batched UDP I/O: receives with `recvmmsg` and GRO, and sends with GSO.
 #![allow(unsafe_code)]
 
 use socket2::{SockAddr, SockAddrStorage};

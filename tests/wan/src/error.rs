@@ -1,9 +1,10 @@
-//! Relay startup errors.
+//! Startup errors of relays and links.
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
-/// Why a relay did not start.
+/// Why a relay or link did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum RelayError {
     /// The listening socket could not be created or bound.
@@ -11,6 +12,15 @@ pub enum RelayError {
     Bind {
         /// The requested address.
         address: SocketAddr,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// A link's TUN device could not be created.
+    #[error("cannot create a TUN device in {}: {source}; create the namespace with \
+         `ip netns add`, and run as root", namespace.display())]
+    Device {
+        /// The namespace's file.
+        namespace: PathBuf,
         /// The system's error.
         source: io::Error,
     },
@@ -29,6 +39,7 @@ impl RelayError {
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Bind { .. } => "bind-failed",
+            Self::Device { .. } => "device-failed",
             Self::Setup { .. } => "setup-failed",
         }
     }

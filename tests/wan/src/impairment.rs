@@ -3,16 +3,17 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// A direction of a relay.
+/// A direction of a relay or link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Direction {
-    /// From the clients to the target.
+    /// From the clients to the target, or from the first namespace to the second.
     Forward,
-    /// From the target to the clients.
+    /// The opposite direction.
     Back,
 }
 
-/// The impairments of one direction, applied in this order: cut, random loss, bottleneck, delay.
+/// The impairments of one direction, applied in this order: cut, blocked UDP, MTU, loss,
+/// bottleneck, delay.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Impairment {
     /// One-way delay, added after the bottleneck.
@@ -21,6 +22,16 @@ pub struct Impairment {
     pub jitter: Duration,
     /// The share of datagrams lost at random: 0 none, 1 all.
     pub loss: f64,
+    /// The mean number of consecutive losses (Gilbert model). 1 makes losses independent.
+    pub burst: f64,
+    /// The share of packets that are held back by `reorder_delay`.
+    pub reorder: f64,
+    /// The extra delay of those packets.
+    pub reorder_delay: Duration,
+    /// The largest IP packet in bytes. Larger ones are dropped without an ICMP error.
+    pub mtu: Option<u16>,
+    /// Drops UDP and passes other protocols.
+    pub block_udp: bool,
     /// The bottleneck rate in bits per second, including 28 header bytes per datagram. `None` means
     /// unlimited.
     pub rate: Option<NonZeroU64>,
@@ -37,6 +48,11 @@ impl Impairment {
         delay: Duration::ZERO,
         jitter: Duration::ZERO,
         loss: 0.0,
+        burst: 1.0,
+        reorder: 0.0,
+        reorder_delay: Duration::from_millis(1),
+        mtu: None,
+        block_udp: false,
         rate: None,
         queue: 4 << 20,
         cut: false,

@@ -142,3 +142,38 @@ fn the_slowest_rate_does_not_overflow() {
     (0..10).for_each(|n| pipe.offer(start, packet(n, 65_000)));
     assert!(pipe.next_due().unwrap() > start + 86_400_000 * MS / 1000);
 }
+
+#[test]
+fn burst_loss_keeps_the_share_and_has_the_mean_length() {
+    let start = Instant::now();
+    let mut pipe: Pipe =
+        Pipe::new(Impairment { burst: 5.0, ..Impairment::CLEAR.with_loss(0.02) }, 3);
+    let lost: Vec<bool> =
+        (0..200_000).map(|_| pipe.admit(start, 100, IpProtocol::Udp).is_none()).collect();
+    let bursts = lost.chunk_by(|a, b| a == b).filter(|run| run[0]).count();
+    let total = lost.iter().filter(|lost| **lost).count();
+    assert!((3_500..4_500).contains(&total), "{total}");
+    assert!((45..55).contains(&(total * 10 / bursts)), "{total} in {bursts} bursts");
+}
+
+#[test]
+fn reordering_holds_back_its_share() {
+    let start = Instant::now();
+    let mut pipe =
+        Pipe::new(Impairment { reorder: 0.1, reorder_delay: 3 * MS, ..Impairment::CLEAR }, 3);
+    (0..10_000).for_each(|n| pipe.offer(start, packet(n, 100)));
+    let on_time = drain(&mut pipe, start + 2 * MS).len();
+    assert!((8_850..9_150).contains(&on_time), "{on_time}");
+    assert_eq!(drain(&mut pipe, start + 3 * MS).len(), 10_000 - on_time);
+}
+
+#[test]
+fn filters_drop_only_udp_and_oversized_packets() {
+    let start = Instant::now();
+    let mut pipe: Pipe =
+        Pipe::new(Impairment { mtu: Some(1500), block_udp: true, ..Impairment::CLEAR }, 1);
+    assert_eq!(pipe.admit(start, 1500, IpProtocol::Other), Some(start));
+    assert_eq!(pipe.admit(start, 1501, IpProtocol::Other), None);
+    assert_eq!(pipe.admit(start, 100, IpProtocol::Udp), None);
+    assert_eq!(pipe.counters().filtered, 2);
+}
