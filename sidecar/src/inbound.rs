@@ -103,7 +103,7 @@ impl InboundProxy {
                 tokio::task::yield_now().await;
             }
             let halves = match peer.connection.accept_bi().await {
-                Ok(halves) => halves,
+                Ok(halves) => peer.readers.flow_control().wrap(halves),
                 Err(error) => return error,
             };
             let lease = peer.lease();

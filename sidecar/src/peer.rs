@@ -22,7 +22,7 @@ use causeway_model::{ClusterId, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
 use causeway_transport::{Connection, ConnectionError, close_reason, peer_chain};
 use causeway_wire::CloseCode;
-use causeway_wire::data::{DataHello, HTTP_SIGNALS};
+use causeway_wire::data::{DataHello, HTTP_SIGNALS, STRIPES};
 use half_closed::HalfClosedStreams;
 use liveness::ConnectionLiveness;
 use std::convert::Infallible;
@@ -100,7 +100,8 @@ impl PeerConnection {
         spare: &SpareWindows,
     ) -> Self {
         let now = Instant::now();
-        let readers = StalledReaders::new(connection.clone(), spare);
+        let readers =
+            StalledReaders::new(connection.clone(), spare, hello.version.protocol >= STRIPES);
         let liveness = ConnectionLiveness::new(connection.stats().udp_rx.datagrams, now);
         Self {
             connection,
@@ -249,6 +250,8 @@ impl PeerConnection {
         direct: &[SocketAddr],
         idle: Option<Duration>,
     ) -> ConnectionError {
+        // a task of its own, because it delivers what arrived before the connection closed
+        tokio::spawn(Arc::clone(self.readers.flow_control()).run());
         let same = self.cluster == membership.cluster && self.instance != membership.instance;
         let guard = same.then(|| {
             membership.direct_paths.add(self.instance, &self.identity, &self.connection, direct)

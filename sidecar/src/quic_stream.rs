@@ -4,7 +4,7 @@
 use crate::wake_filter::WakeFilter;
 use bytes::Bytes;
 use causeway_transport::{
-    ConnectionError, ReadError, RecvStream, ResetError, SendStream, VarInt, WriteError,
+    ConnectionError, DataRecvStream, DataSendStream, ReadError, ResetError, VarInt, WriteError,
     close_reason,
 };
 use causeway_wire::CloseCode;
@@ -24,8 +24,8 @@ const MAX_DISCARD_READS: usize = 256;
 /// the stream, making truncated data look complete.
 #[derive(Debug)]
 pub(crate) struct RelayStream {
-    send: SendStream,
-    recv: RecvStream,
+    send: DataSendStream,
+    recv: DataRecvStream,
     ended: bool,
 }
 
@@ -34,7 +34,7 @@ impl RelayStream {
         Self { send, recv, ended: false }
     }
 
-    pub(crate) fn halves(&mut self) -> (&mut SendStream, &mut RecvStream) {
+    pub(crate) fn halves(&mut self) -> (&mut DataSendStream, &mut DataRecvStream) {
         (&mut self.send, &mut self.recv)
     }
 
@@ -71,7 +71,7 @@ impl RelayStream {
     /// Asks the peer to stop sending, with `code`. Returns `false` if it has already finished and
     /// would not see the code.
     pub(crate) fn stop_reading(&mut self, code: CloseCode) -> bool {
-        // the unread data may include the end; a window holds fewer chunks than these reads consume
+        // the unread data may include the end; a stream window has fewer chunks than these reads
         let _ = (0..MAX_DISCARD_READS)
             .take_while(|_| matches!(self.try_read(), Some(Ok(Some(_)))))
             .count();
@@ -115,7 +115,7 @@ thread_local! {
 pub(crate) type ChunksResult = Result<Option<Vec<Bytes>>, ReadError>;
 
 /// Reads the next chunks. Cancel safe.
-pub(crate) async fn read_ready(recv: &mut RecvStream) -> ChunksResult {
+pub(crate) async fn read_ready(recv: &mut DataRecvStream) -> ChunksResult {
     poll_fn(|cx| {
         SCRATCH.with_borrow_mut(|scratch| {
             // the future holds only two borrows, so dropping it while pending loses nothing
@@ -142,12 +142,12 @@ pub(crate) enum AfterChunks {
 /// Reads a stream, skipping polls that cannot make progress.
 #[derive(Debug)]
 pub(crate) struct ChunkReader<'a> {
-    recv: &'a mut RecvStream,
+    recv: &'a mut DataRecvStream,
     wake_filter: WakeFilter,
 }
 
 impl<'a> ChunkReader<'a> {
-    pub(crate) fn new(recv: &'a mut RecvStream) -> Self {
+    pub(crate) fn new(recv: &'a mut DataRecvStream) -> Self {
         Self { recv, wake_filter: WakeFilter::new() }
     }
 
@@ -191,7 +191,7 @@ impl<'a> ChunkReader<'a> {
 }
 
 /// Checks without waiting that the peer has not stopped the stream.
-pub(crate) async fn check_writable(send: &mut SendStream) -> Result<(), WriteError> {
+pub(crate) async fn check_writable(send: &mut DataSendStream) -> Result<(), WriteError> {
     poll_fn(|cx| match pin!(send.write_chunks(&mut [])).poll(cx) {
         Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
         // blocked by flow control, or an empty write
@@ -202,7 +202,7 @@ pub(crate) async fn check_writable(send: &mut SendStream) -> Result<(), WriteErr
 
 /// Whether the peer stopped the stream because its TCP side was reset. Call after reading to the
 /// end.
-pub(crate) async fn is_reset(send: &mut SendStream) -> bool {
+pub(crate) async fn is_reset(send: &mut DataSendStream) -> bool {
     let code = match check_writable(send).await {
         Err(WriteError::Stopped(code)) => Some(code),
         // quinn frees the state for this call once all data is acknowledged
@@ -278,7 +278,7 @@ impl From<WriteError> for RelayEnd {
 }
 
 /// Both halves of a new stream.
-pub(crate) type StreamHalves = (SendStream, RecvStream);
+pub(crate) type StreamHalves = (DataSendStream, DataRecvStream);
 
 #[cfg(test)]
 mod tests {
@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn reads_may_move_between_threads() {
         // Compiles only if the scratch buffer is not borrowed across polls.
-        fn check(recv: &mut RecvStream) {
+        fn check(recv: &mut DataRecvStream) {
             sendable(&read_ready(recv));
         }
         let _ = check;

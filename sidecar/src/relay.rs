@@ -25,7 +25,7 @@ use crate::quic_stream::{
 };
 use crate::wake_filter::poll_when_woken;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use causeway_transport::SendStream;
+use causeway_transport::DataSendStream;
 use causeway_wire::CloseCode;
 use libc::MSG_MORE;
 use reset::{flush_and_reset_stream, flush_and_reset_tcp};
@@ -41,10 +41,6 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// After this many bytes, a stream gets lower priority than short or interactive ones.
-const BULK_THRESHOLD: u64 = 1 << 20;
-/// The priority of such a stream; the default is 0.
-const BULK_PRIORITY: i32 = -1;
 /// The peer's TCP connection was reset.
 const PEER_RESET: RelayEnd = RelayEnd::Stream(CloseCode::TcpReset.code() as u64);
 /// A relay yields after this many bytes.
@@ -230,7 +226,6 @@ struct ToPeerCopier<'a> {
     stop_check: &'a StopCheck,
     prelude: Option<Box<RelayPrelude>>,
     chunk: Bytes,
-    total_bytes: u64,
     since_yield: usize,
     /// Nothing more will be read.
     eof: bool,
@@ -238,14 +233,7 @@ struct ToPeerCopier<'a> {
 
 impl<'a> ToPeerCopier<'a> {
     fn new(prelude: Option<Box<RelayPrelude>>, stop_check: &'a StopCheck) -> Self {
-        Self {
-            stop_check,
-            prelude,
-            chunk: Bytes::new(),
-            total_bytes: 0,
-            since_yield: 0,
-            eof: false,
-        }
+        Self { stop_check, prelude, chunk: Bytes::new(), since_yield: 0, eof: false }
     }
 
     /// Copies until the TCP side finishes. Cancel safe.
@@ -255,14 +243,14 @@ impl<'a> ToPeerCopier<'a> {
     async fn copy(
         &mut self,
         tcp: &TcpStream,
-        send: &mut SendStream,
+        send: &mut DataSendStream,
         meter: &ByteMeter,
     ) -> Result<(), RelayEnd> {
         self.write_prelude(tcp, send).await?;
         loop {
             while !self.chunk.is_empty() {
                 let written = send.write_chunks(from_mut(&mut self.chunk)).await?;
-                self.count(written.bytes, send, meter);
+                meter.add_to_mesh(written.bytes);
                 maybe_yield(&mut self.since_yield, written.bytes).await;
             }
             if self.eof {
@@ -282,7 +270,7 @@ impl<'a> ToPeerCopier<'a> {
     async fn write_prelude(
         &mut self,
         tcp: &TcpStream,
-        send: &mut SendStream,
+        send: &mut DataSendStream,
     ) -> Result<(), RelayEnd> {
         let Some(prelude) = &mut self.prelude else { return Ok(()) };
         if prelude.may_delay {
@@ -297,16 +285,6 @@ impl<'a> ToPeerCopier<'a> {
         self.eof = prelude.eof;
         self.prelude = None;
         Ok(())
-    }
-
-    fn count(&mut self, bytes: usize, send: &SendStream, meter: &ByteMeter) {
-        meter.add_to_mesh(bytes);
-        let before = self.total_bytes;
-        self.total_bytes += bytes as u64;
-        if before <= BULK_THRESHOLD && self.total_bytes > BULK_THRESHOLD {
-            // fails only if the stream is closed
-            let _ = send.set_priority(BULK_PRIORITY);
-        }
     }
 }
 

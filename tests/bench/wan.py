@@ -159,7 +159,7 @@ class Round:
     def first_bytes(self, setup: ManyEndpoints) -> dict[str, list[float]]:
         def wait_for_peers(count: int) -> None:
             setup.wait_until(
-                lambda: setup.metric(setup.client, "sidecar_peers") == count, f"{count} peers"
+                lambda: setup.metric(setup.client, "sidecar_peers_open") == count, f"{count} peers"
             )
 
         lazy = setup.add_client('preconnect = false\n[limits]\npeer-idle-timeout = "1s"\n')

@@ -7,9 +7,12 @@ use causeway_transport::path_liveness::PathState;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 /// A gateway is probed at the fast interval if packets were sent to it within this time.
 pub(super) const IN_USE_MS: u64 = 100;
+/// How long after its last reply an unresponsive gateway remains the last resort.
+const OVERDUE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The path from one source port of this gateway to another gateway.
 #[derive(Debug, Default)]
@@ -19,6 +22,9 @@ pub(super) struct PortPath {
     /// Whether the gateway answers probes but requests no traffic, because it is starting or
     /// stopping.
     pub draining: AtomicBool,
+    /// Whether the gateway has missed probes only briefly. A growing queue on the path has the same
+    /// effect, so it is used if nothing else responds.
+    pub overdue: AtomicBool,
     /// Smoothed round-trip time in microseconds; 0 before the first reply.
     pub srtt_us: AtomicU32,
     /// When a packet was last sent on the path, in milliseconds since the forwarder started.
@@ -29,7 +35,10 @@ pub(super) struct PortPath {
 
 impl PortPath {
     /// Copies the liveness from the probe state.
-    pub(super) fn update(&self, state: &PathState) {
+    pub(super) fn update(&self, state: &PathState, now: Instant) {
+        let is_recent = |at| now.saturating_duration_since(at) < OVERDUE_TIMEOUT;
+        self.overdue
+            .store(state.is_unanswered() && state.last_answer().is_some_and(is_recent), Relaxed);
         self.alive.store(state.is_alive(), Relaxed);
         self.draining.store(state.is_draining(), Relaxed);
     }

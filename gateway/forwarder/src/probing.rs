@@ -8,13 +8,13 @@ use super::gateway_paths::{ForwardTarget, IN_USE_MS, LinkSockets};
 use super::source::SourceClass;
 use super::tables::ForwardingTables;
 use causeway_model::{NodeId, WorkloadId};
-use causeway_transport::path_liveness::{PathState, ProbeTiming};
+use causeway_transport::path_liveness::{PathState, PathTransition, ProbeTiming};
 use causeway_wire::mac_tag;
 use causeway_wire::probe::{self, PROBE_LEN, Probe, ProbeReply, ProbeScope, ResponderState};
 use rustc_hash::FxHashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// A probe that passed verification.
@@ -29,6 +29,13 @@ pub(super) struct VerifiedProbe {
     pub(super) misses_replies: bool,
 }
 
+/// What a reply reports besides the tables' state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ResponderStatus {
+    pub(super) interval_ms: u32,
+    pub(super) failovers: u8,
+}
+
 /// Verifies a probe. Returns `None` if it is malformed, the sender is unknown or the tag is
 /// invalid.
 pub(super) fn verify_probe(
@@ -36,7 +43,7 @@ pub(super) fn verify_probe(
     cookie_secret: &[u8; 32],
     datagram: &[u8; PROBE_LEN],
     from: SocketAddr,
-    interval_ms: u32,
+    status: ResponderStatus,
 ) -> Option<VerifiedProbe> {
     let probe = Probe::decode(datagram)?;
     let (class, key) = sender(tables, &probe)?;
@@ -52,7 +59,8 @@ pub(super) fn verify_probe(
     let answer = ProbeReply {
         scope: probe.scope,
         state,
-        interval_ms,
+        interval_ms: status.interval_ms,
+        failovers: status.failovers,
         responder: tables.node.0,
         seq: probe.seq,
         cookie,
@@ -154,12 +162,14 @@ impl ProbeThrottle {
 /// Probes other gateways for one thread.
 pub(super) struct GatewayProber {
     port: usize,
+    /// Counts the changes that move traffic to another path.
+    failovers: Arc<AtomicU8>,
     states: FxHashMap<(SourceClass, SocketAddr), (Arc<ForwardTarget>, PathState)>,
 }
 
 impl GatewayProber {
-    pub(super) fn new(port: usize) -> Self {
-        Self { port, states: FxHashMap::default() }
+    pub(super) fn new(port: usize, failovers: Arc<AtomicU8>) -> Self {
+        Self { port, failovers, states: FxHashMap::default() }
     }
 
     /// Updates the probed targets after a table change.
@@ -183,10 +193,13 @@ impl GatewayProber {
         let mut wait = Duration::from_millis(50);
         for (target, state) in self.states.values_mut() {
             let Some(path) = target.ports.get(self.port) else { continue };
-            state.on_timeout(now);
-            path.update(state);
-            path.missed.store(state.missed(), Relaxed);
             let in_use = now_ms.saturating_sub(path.last_sent_ms.load(Relaxed)) < IN_USE_MS;
+            let has_failed = state.on_timeout(now).is_some();
+            path.update(state, now);
+            if has_failed && in_use {
+                self.failovers.fetch_add(1, Relaxed);
+            }
+            path.missed.store(state.missed(), Relaxed);
             if let Some(seq) = state.poll_probe(now, in_use) {
                 counts.probes_sent += 1;
                 send_probe(tables, links, target, self.port, seq, state.cookie(), in_use);
@@ -214,9 +227,13 @@ impl GatewayProber {
         };
         let (target, state) =
             self.states.values_mut().find(from_target).ok_or(DropReason::BadProbe)?;
-        let _ = state.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
+        let change =
+            state.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
         if let Some(path) = target.ports.get(self.port) {
-            path.update(state);
+            path.update(state, now);
+            if change == Some(PathTransition::Alive) {
+                self.failovers.fetch_add(1, Relaxed);
+            }
             let srtt =
                 state.srtt().map_or(0, |srtt| u32::try_from(srtt.as_micros()).unwrap_or(u32::MAX));
             path.srtt_us.store(srtt, Relaxed);
@@ -289,28 +306,41 @@ mod tests {
             };
             probe.encode(&probe::link_key(&[5; 32], peer, NodeId(node)))
         };
-        let first = verify_probe(&tables, &[3; 32], &probe(7, [0; 16]), from, 0).unwrap();
+        let first =
+            verify_probe(&tables, &[3; 32], &probe(7, [0; 16]), from, ResponderStatus::default())
+                .unwrap();
         assert!(!first.cookie_echoed, "nobody is admitted before the cookie came back");
         let answer = ProbeReply::decode(&first.reply).unwrap();
         assert_eq!(answer.state, ResponderState::NotReady);
-        let second = verify_probe(&tables, &[3; 32], &probe(7, answer.cookie), from, 0).unwrap();
+        let second = verify_probe(
+            &tables,
+            &[3; 32],
+            &probe(7, answer.cookie),
+            from,
+            ResponderStatus::default(),
+        )
+        .unwrap();
         assert!(second.cookie_echoed);
         let elsewhere = verify_probe(
             &tables,
             &[3; 32],
             &probe(7, answer.cookie),
             "127.0.0.1:10".parse().unwrap(),
-            0,
+            ResponderStatus::default(),
         )
         .unwrap();
         assert!(!elsewhere.cookie_echoed, "a cookie is worth nothing from another address");
         assert!(
-            verify_probe(&tables, &[3; 32], &probe(8, [0; 16]), from, 0).is_none(),
+            verify_probe(&tables, &[3; 32], &probe(8, [0; 16]), from, ResponderStatus::default())
+                .is_none(),
             "no such gateway"
         );
         let mut forged = probe(7, answer.cookie);
         forged[20] ^= 1;
-        assert!(verify_probe(&tables, &[3; 32], &forged, from, 0).is_none(), "a tag that is wrong");
+        assert!(
+            verify_probe(&tables, &[3; 32], &forged, from, ResponderStatus::default()).is_none(),
+            "a tag that is wrong"
+        );
     }
 
     #[test]

@@ -163,7 +163,7 @@ fn to_cluster<'a>(
     }
 }
 
-/// Last resort: a draining gateway of `cluster`, which forwards until it stops.
+/// Last resort: a draining gateway of `cluster`, which forwards until it stops, or an overdue one.
 fn to_draining<'a>(
     tables: &'a ForwardingTables,
     cluster: ClusterId,
@@ -267,13 +267,14 @@ pub(super) fn select_path(
     select_path_where(targets, key, ports, |path| path.alive.load(Relaxed))
 }
 
-/// Like [`select_path`], among draining gateways. Used as a last resort.
+/// Like [`select_path`], among draining gateways and then overdue ones. Used as a last resort.
 fn select_draining_path(
     targets: &[Arc<ForwardTarget>],
     key: u64,
     ports: usize,
 ) -> Option<GatewayPath<'_>> {
     select_path_where(targets, key, ports, |path| path.draining.load(Relaxed))
+        .or_else(|| select_path_where(targets, key, ports, |path| path.overdue.load(Relaxed)))
 }
 
 fn select_path_where(

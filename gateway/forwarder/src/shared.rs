@@ -5,7 +5,7 @@ use super::source::{SourceClass, UnknownSourceLimiter};
 use super::tables::{ForwarderInputs, ForwarderParams, ForwardingTables};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc};
@@ -45,6 +45,8 @@ pub(super) struct ForwarderShared {
     pub(super) receive_errors: AtomicU64,
     pub(super) receive_failing: AtomicBool,
     pub(super) admitted: AtomicU64,
+    /// Reported in probe replies, so that sidecars check their connections for loss at once.
+    pub(super) failovers: Arc<AtomicU8>,
     pub(super) sockets: ForwarderSocketInfo,
 }
 

@@ -99,6 +99,7 @@ impl BoundForwarder {
             receive_errors: AtomicU64::new(0),
             receive_failing: AtomicBool::new(false),
             admitted: AtomicU64::new(0),
+            failovers: Arc::default(),
             sockets,
             params,
         });

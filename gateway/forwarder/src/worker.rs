@@ -4,7 +4,7 @@ use super::config::{MAX_LISTENERS, MAX_THREADS};
 use super::counters::{BatchCounters, DropReason, SharedCounters};
 use super::envelope_arena::{ArenaCursor, EnvelopeArena};
 use super::gateway_paths::{GatewayPath, LinkSockets};
-use super::probing::{GatewayProber, ProbeThrottle, verify_probe};
+use super::probing::{GatewayProber, ProbeThrottle, ResponderStatus, verify_probe};
 use super::route::{PacketAction, route};
 use super::shared::{ForwarderShared, SourceAdmission};
 use super::source::{AdmittedSource, SourceClass};
@@ -81,7 +81,7 @@ impl ForwarderWorker {
         let mut state = WorkerState {
             queues: (0..egress).map(|_| SendQueue::new()).collect(),
             arena: EnvelopeArena::new(),
-            prober: GatewayProber::new(self.index),
+            prober: GatewayProber::new(self.index, Arc::clone(&self.shared.failovers)),
             throttle: ProbeThrottle::new(),
             counts: BatchCounters::default(),
         };
@@ -435,9 +435,12 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         if known.is_some_and(|source| !source.probes.try_acquire(self.now_ns, 1)) {
             return Err(DropReason::RateLimit);
         }
-        let interval = self.throttle.interval();
+        let status = ResponderStatus {
+            interval_ms: self.throttle.interval(),
+            failovers: shared.failovers.load(Relaxed),
+        };
         let verified =
-            verify_probe(self.tables, &shared.cookie_secret, bytes, message.from, interval)
+            verify_probe(self.tables, &shared.cookie_secret, bytes, message.from, status)
                 .ok_or(DropReason::BadProbe)?;
         if verified.cookie_echoed {
             self.throttle.record_reply(now_ms);

@@ -4,13 +4,14 @@
 
 mod bootstrap;
 
+use crate::congestion::{CongestionHandle, KnownPaths};
 use crate::error::ConnectError;
 use crate::overlay::{Overlay, virtual_addr};
 use crate::quinn_config::{client_config, endpoint_config, server_config};
 use crate::settings::TransportSettings;
 use causeway_model::{ClusterId, NodeId, ServiceHandle};
 use causeway_wire::{Cid, CidKind, CloseCode};
-use quinn::{Connecting, EndpointConfig, Incoming, ServerConfig, TransportConfig};
+use quinn::{Connecting, Connection, EndpointConfig, Incoming, ServerConfig, TransportConfig};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,9 @@ pub use bootstrap::BootstrapEndpoint;
 /// and would keep idle connections alive. Finite, because an epoch's key can be retired only when
 /// no connection uses it.
 const CID_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// The lowest initial RTT derived from a known path. It leaves the server time for its handshake.
+const MIN_KNOWN_RTT: Duration = Duration::from_millis(20);
 
 /// Maximum number of handshakes waiting to be accepted. Further ones are refused.
 const MAX_INCOMING: usize = 1024;
@@ -82,7 +86,8 @@ pub enum ConnectionKind {
 pub struct OverlayEndpoint {
     endpoint: quinn::Endpoint,
     overlay: Overlay,
-    data_client: Arc<TransportConfig>,
+    settings: Arc<TransportSettings>,
+    paths: Arc<KnownPaths>,
     control: Arc<TransportConfig>,
 }
 
@@ -118,7 +123,8 @@ impl OverlayEndpoint {
         Ok(Self {
             endpoint,
             overlay: overlay.clone(),
-            data_client: Arc::new(settings.data_client()),
+            settings: Arc::new(settings.clone()),
+            paths: Arc::default(),
             control: Arc::new(settings.control()),
         })
     }
@@ -141,11 +147,28 @@ impl OverlayEndpoint {
             return Err(ConnectError::NotAttached);
         }
         let transport = match kind {
-            ConnectionKind::Data => &self.data_client,
+            ConnectionKind::Data => &Arc::new(self.data_client(destination)),
             ConnectionKind::Control => &self.control,
         };
         let config = client_config(tls, transport, move || destination.cid())?;
         Ok(self.endpoint.connect_with(config, virtual_addr(), server_name)?)
+    }
+
+    fn data_client(&self, destination: OverlayDestination) -> TransportConfig {
+        let mut config = self.settings.data_client();
+        let known = destination.cid().cluster().and_then(|cluster| self.paths.rtt(cluster));
+        if let Some(rtt) = known {
+            // quinn repeats the first flight after three times this value
+            config
+                .initial_rtt((rtt / 2).max(self.settings.clamped().initial_rtt.min(MIN_KNOWN_RTT)));
+        }
+        config
+    }
+
+    /// Lets an authenticated `connection` to `cluster` start with the bandwidth that earlier ones
+    /// measured, and record its own measurements for later ones.
+    pub fn share_path(&self, connection: &Connection, cluster: ClusterId) {
+        CongestionHandle::of(connection).set_path(self.paths.entry(cluster));
     }
 
     /// The next incoming handshake; `None` once the endpoint is closed.

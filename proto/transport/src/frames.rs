@@ -3,22 +3,58 @@
 //! `causeway-wire` defines the frame layout and the 1 MiB limit.
 
 use crate::error::FrameError;
+use crate::stream::DataRecvStream;
 use bytes::{Bytes, BytesMut};
 use causeway_wire::codec::{FRAME_HEADER, MAX_FRAME};
 use causeway_wire::{CodecError, Frame, FrameDecoder, Message};
-use quinn::{ReadExactError, RecvStream, SendStream};
+use quinn::{ReadError, RecvStream, SendStream};
+use std::future::poll_fn;
+use std::task::{Context, Poll};
 
 /// Maximum bytes read from quinn at once.
 const READ_SIZE: usize = 64 << 10;
 /// Maximum number of unknown frames skipped before giving up.
 const MAX_SKIPPED_FRAMES: usize = 8;
 
+/// The receiving half of a stream.
+pub trait FrameSource {
+    /// Copies data into `buffer`. Returns the number of bytes; 0 at the end.
+    fn poll_bytes(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<Result<usize, ReadError>>;
+}
+
+impl FrameSource for RecvStream {
+    fn poll_bytes(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<Result<usize, ReadError>> {
+        self.poll_read(cx, buffer)
+    }
+}
+
+impl FrameSource for DataRecvStream {
+    fn poll_bytes(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<Result<usize, ReadError>> {
+        self.poll_read(cx, buffer)
+    }
+}
+
 /// Reads exactly one message of at most `most` bytes, including its header, and leaves the rest of
 /// the stream unread. Not cancel safe.
 ///
 /// # Errors
 /// The stream ended or failed, or the frame is invalid.
-pub async fn read_frame<M: Message>(recv: &mut RecvStream, most: usize) -> Result<M, FrameError> {
+pub async fn read_frame<M: Message>(
+    recv: &mut impl FrameSource,
+    most: usize,
+) -> Result<M, FrameError> {
     for _ in 0..MAX_SKIPPED_FRAMES {
         let mut head = [0; 4];
         read_exact(recv, &mut head).await?;
@@ -36,11 +72,14 @@ pub async fn read_frame<M: Message>(recv: &mut RecvStream, most: usize) -> Resul
     Err(FrameError::Truncated)
 }
 
-async fn read_exact(recv: &mut RecvStream, buffer: &mut [u8]) -> Result<(), FrameError> {
-    recv.read_exact(buffer).await.map_err(|error| match error {
-        ReadExactError::FinishedEarly(_) => FrameError::Truncated,
-        ReadExactError::ReadError(error) => error.into(),
-    })
+async fn read_exact(recv: &mut impl FrameSource, mut buffer: &mut [u8]) -> Result<(), FrameError> {
+    while !buffer.is_empty() {
+        match poll_fn(|cx| recv.poll_bytes(cx, buffer)).await? {
+            0 => return Err(FrameError::Truncated),
+            count => buffer = &mut buffer[count..],
+        }
+    }
+    Ok(())
 }
 
 /// Reads messages from a stream. Buffers at most one frame plus 64 KiB.

@@ -13,6 +13,7 @@ mod congestion;
 mod connection;
 pub mod endpoint;
 pub mod error;
+mod flow_control;
 pub mod forward;
 pub mod frames;
 pub mod gateway;
@@ -22,13 +23,15 @@ pub mod overlay;
 pub mod path_liveness;
 mod quinn_config;
 pub mod settings;
+mod stream;
 mod udp;
 
 pub use close_reason::{close_reason, close_reason_text, is_revoked_close};
 pub use connection::{alpn, close, exporter, peer_chain, peer_identity};
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
-pub use frames::{FrameReader, FrameWriter, read_frame};
+pub use flow_control::{FlowControl, WindowBudget};
+pub use frames::{FrameReader, FrameSource, FrameWriter, read_frame};
 pub use happy_eyeballs::{race_connect, race_targets, resolve};
 pub use metrics::OverlayMetrics;
 pub use overlay::{
@@ -37,6 +40,7 @@ pub use overlay::{
 };
 pub use path_liveness::{PathState, PathTransition, ProbeTiming};
 pub use settings::{HELLO_WINDOW, TransportSettings};
+pub use stream::{DataRecvStream, DataSendStream};
 
 pub use quinn::{
     AcceptBi, Chunk, ClosedStream, Connecting, Connection, ConnectionError, ConnectionStats,

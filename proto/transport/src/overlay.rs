@@ -125,6 +125,8 @@ struct Inner {
     wake: Notify,
     any_alive: watch::Sender<bool>,
     switches: AtomicU64,
+    /// Changes when packets in flight were probably lost with a path.
+    failovers: watch::Sender<()>,
     metrics: OverlayMetrics,
 }
 
@@ -175,6 +177,7 @@ impl Overlay {
             wake: Notify::new(),
             any_alive: watch::Sender::new(false),
             switches: AtomicU64::new(0),
+            failovers: watch::Sender::new(()),
             metrics: OverlayMetrics::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -214,6 +217,11 @@ impl Overlay {
     /// Whether any gateway is responsive.
     pub fn any_alive(&self) -> watch::Receiver<bool> {
         self.inner.any_alive.subscribe()
+    }
+
+    /// Changes when this sidecar, or a gateway that it uses, has moved traffic to another path.
+    pub fn failovers(&self) -> watch::Receiver<()> {
+        self.inner.failovers.subscribe()
     }
 
     /// How often a gateway in use has stopped responding.

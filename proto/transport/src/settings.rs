@@ -1,9 +1,7 @@
 //! QUIC settings and the quinn configurations derived from them.
-//!
-//! The defaults are based on measurements. The flow control windows also bound the congestion
-//! controller: unchecked, BBR's window grows to hundreds of megabytes.
 
-use crate::congestion::FlooredBbrFactory;
+use crate::congestion::CongestionFactory;
+use crate::flow_control::UNI_STREAMS;
 use quinn::{Connection, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
@@ -56,8 +54,12 @@ pub struct TransportSettings {
     /// stream window, so the default of 256 MiB allows 128 paused downloads without blocking other
     /// streams.
     pub stalled_receive_window: u32,
-    /// Maximum unacknowledged data per data connection, in bytes.
+    /// Unacknowledged data that every data connection may have, in bytes.
     pub send_window: u32,
+    /// Extra window for fast transfers over long paths, shared by all data connections, in bytes;
+    /// at most 1 GiB. Applies to sending and to receiving separately. One transfer gets at most
+    /// half, and needs four times the path's bandwidth-delay product under loss.
+    pub bulk_window: u32,
     /// Idle timeout of a data connection. A connection survives a shorter outage, although timer
     /// backoff may delay recovery by as long again. This is only a fallback: the control plane
     /// reports peers that are gone.
@@ -90,6 +92,7 @@ impl Default for TransportSettings {
             connection_receive_window: 32 << 20,
             stalled_receive_window: 256 << 20,
             send_window: 16 << 20,
+            bulk_window: 256 << 20,
             idle_timeout: Duration::from_secs(30),
             keep_alive: Duration::from_secs(2),
             initial_rtt: Duration::from_millis(50),
@@ -131,6 +134,8 @@ impl TransportSettings {
         );
         let stalled = self.stalled_receive_window;
         demand(stalled <= 1 << 30, format!("stalled_receive_window: {stalled} is more than 1 GiB"));
+        let bulk = self.bulk_window;
+        demand(bulk <= 1 << 30, format!("bulk_window: {bulk} is more than 1 GiB"));
         let send = self.send_window;
         demand(
             (64 << 10..=1 << 30).contains(&send),
@@ -187,6 +192,7 @@ impl TransportSettings {
             connection_receive_window: self.connection_receive_window.clamp(stream, 1 << 30),
             stalled_receive_window: self.stalled_receive_window.min(1 << 30),
             send_window: self.send_window.clamp(64 << 10, 1 << 30),
+            bulk_window: self.bulk_window.min(1 << 30),
             idle_timeout: idle,
             keep_alive: self.keep_alive.clamp(Duration::from_millis(100), idle / 2),
             initial_rtt: self.initial_rtt.clamp(Duration::from_millis(1), Duration::from_secs(2)),
@@ -196,8 +202,7 @@ impl TransportSettings {
         }
     }
 
-    /// The server configuration for connections between sidecars. Uses BBR, bounded by flow
-    /// control, because loss-based controllers collapse on a lossy WAN and delay every stream.
+    /// The server configuration for connections between sidecars.
     ///
     /// The client opens all streams. Until it is [admitted](Self::admit), it is limited to one
     /// stream and [`HELLO_WINDOW`] bytes.
@@ -217,15 +222,6 @@ impl TransportSettings {
         connection.set_max_concurrent_bi_streams(settings.max_streams.into());
     }
 
-    /// Sets the receive window of an admitted data connection to the configured size plus `streams`
-    /// stream windows.
-    pub fn extend_receive_window(&self, connection: &Connection, streams: u32) {
-        let settings = self.clamped();
-        let more = u64::from(streams) * u64::from(settings.stream_receive_window);
-        let window = u64::from(settings.connection_receive_window) + more;
-        connection.set_receive_window(VarInt::from_u64(window).unwrap_or(VarInt::MAX));
-    }
-
     /// The client counterpart of [`data_server`](Self::data_server). The server may not open
     /// streams.
     pub fn data_client(&self) -> TransportConfig {
@@ -242,7 +238,7 @@ impl TransportSettings {
             .stream_receive_window(self.stream_receive_window.into())
             .receive_window(self.connection_receive_window.into())
             .send_window(self.send_window.into())
-            .max_concurrent_uni_streams(0u32.into())
+            .max_concurrent_uni_streams(UNI_STREAMS.into())
             .datagram_receive_buffer_size(Some(self.datagram_receive_buffer as usize))
             .datagram_send_buffer_size(self.datagram_send_buffer as usize);
         config
@@ -273,7 +269,7 @@ impl TransportSettings {
         let idle = u32::try_from(self.idle_timeout.as_millis()).unwrap_or(30_000);
         let mut config = TransportConfig::default();
         config
-            .congestion_controller_factory(Arc::new(FlooredBbrFactory::default()))
+            .congestion_controller_factory(Arc::new(CongestionFactory))
             .initial_mtu(MIN_DATAGRAM)
             .mtu_discovery_config(Some(mtu))
             .initial_rtt(self.initial_rtt)
@@ -321,6 +317,7 @@ mod tests {
             connection_receive_window: 1 << 20,
             stalled_receive_window: u32::MAX,
             send_window: 0,
+            bulk_window: u32::MAX,
             idle_timeout: Duration::ZERO,
             keep_alive: Duration::from_secs(60),
             initial_rtt: Duration::from_secs(60),
@@ -329,7 +326,7 @@ mod tests {
             datagram_send_buffer: u32::MAX,
         };
         let errors = wrong.check();
-        assert_eq!(errors.len(), 11, "{errors:?}");
+        assert_eq!(errors.len(), 12, "{errors:?}");
         assert!(errors[0].starts_with("datagram_size: 12000"), "{errors:?}");
         assert_eq!(wrong.clamped().check(), Vec::<String>::new());
     }

@@ -5,6 +5,9 @@
 //! [`StreamHeader`] followed by application data, and the server sends [`StreamAnswer`] followed by
 //! application data if it accepts.
 //!
+//! A long transfer may continue on stripes: unidirectional streams with the next part of its data.
+//! Each side controls them with messages on a unidirectional stream of its own.
+//!
 //! A UDP stream carries one flow. [`FlowStart`] follows the header, and payloads travel in capsules
 //! on the stream or in DATAGRAM frames ([`crate::datagram`]). The flow ends with the stream.
 
@@ -22,9 +25,12 @@ pub const MAX_STREAM_HEADER: usize = 1024;
 /// [`HalfClosed`].
 pub const HTTP_SIGNALS: u16 = 2;
 
+/// The first protocol version that supports stripes.
+pub const STRIPES: u16 = 3;
+
 /// The version that this release sends in [`DataHello`].
 pub fn own_version() -> VersionInfo {
-    VersionInfo { protocol: HTTP_SIGNALS, ..VersionInfo::current() }
+    VersionInfo { protocol: STRIPES, ..VersionInfo::current() }
 }
 
 /// Identifies the sender, once per connection.
@@ -80,6 +86,43 @@ pub enum StreamAnswer {
     Refused(u32),
 }
 
+/// The reader of `stream` allows stripes. Replaces earlier grants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StripeGrant {
+    /// The bidirectional QUIC stream that the transfer started on.
+    pub stream: u64,
+    /// How many of its stripes have been read.
+    pub read: u64,
+    /// How many more may be opened. The writer may always have two unread stripes.
+    pub window: u32,
+}
+
+/// The writer's next unidirectional stream is a stripe of `stream`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StripeStart {
+    /// The stream that the transfer started on.
+    pub stream: u64,
+    /// The position of the stripe's first byte. For the first stripe, it is a multiple of 4,096,
+    /// and the stream itself has no data beyond it.
+    pub offset: u64,
+}
+
+/// The writer opens no further stripes. Also the reply to a grant for a stream that has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StripeEnd {
+    /// The stream that the transfer started on.
+    pub stream: u64,
+}
+
+/// The reader needs nothing more about `stream`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StripeClose {
+    /// The stream that the transfer started on.
+    pub stream: u64,
+    /// The code with which it stopped reading; `None` if all stripes have arrived.
+    pub code: Option<u64>,
+}
+
 messages! {
     /// Messages between sidecars, sent before any application data.
     DataMessage {
@@ -93,5 +136,13 @@ messages! {
         4 = Flow(FlowStart),
         /// The client of a request has closed its half of the connection.
         5 = HalfClosed(HalfClosed),
+        /// Allows stripes.
+        6 = StripeGrant(StripeGrant),
+        /// Announces a stripe.
+        7 = StripeStart(StripeStart),
+        /// Ends the announcements.
+        8 = StripeEnd(StripeEnd),
+        /// Confirms that end, or stops the transfer.
+        9 = StripeClose(StripeClose),
     }
 }

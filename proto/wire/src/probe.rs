@@ -6,7 +6,7 @@
 //! ```text
 //! bytes  1     1        1      1      4            8          8         16      8      16
 //! probe  0x01  version  scope  epoch  cluster id   sender     sequence  cookie  flags  tag
-//! reply  0x02  version  scope  state  interval ms  responder  sequence  cookie  zero   tag
+//! reply  0x02  version  scope  state  interval ms  responder  sequence  cookie  count  tag
 //! ```
 
 use crate::mac::{derive_key, mac_tag, verify_tag};
@@ -116,6 +116,9 @@ pub struct ProbeReply {
     pub seq: u64,
     /// To be echoed in the next probe from the same source address.
     pub cookie: [u8; 16],
+    /// How often a gateway has moved traffic to another path, modulo 256. Always 0 from the first
+    /// release.
+    pub failovers: u8,
 }
 
 fn u64_at(bytes: &[u8; PROBE_LEN], at: usize) -> u64 {
@@ -190,6 +193,7 @@ impl ProbeReply {
         b[8..16].copy_from_slice(&self.responder.to_be_bytes());
         b[16..24].copy_from_slice(&self.seq.to_be_bytes());
         b[24..40].copy_from_slice(&self.cookie);
+        b[47] = self.failovers;
         sign(&mut b, key);
         b
     }
@@ -207,6 +211,7 @@ impl ProbeReply {
             responder: u64_at(bytes, 8),
             seq: u64_at(bytes, 16),
             cookie: cookie_at(bytes),
+            failovers: bytes[47],
         })
     }
 }
@@ -263,6 +268,7 @@ mod tests {
             responder: 8,
             seq: 1,
             cookie: [4; 16],
+            failovers: 0,
         };
         let bytes = answer.encode(&[3; 32]);
         assert_eq!(ProbeReply::decode(&bytes), Some(answer));

@@ -90,7 +90,7 @@ impl ControlClient {
         let token = tasks.token();
         tasks.spawn_critical(
             "control-outages",
-            outage_recovery::run(endpoint.clone(), overlay.any_alive(), token.clone()),
+            outage_recovery::run(endpoint.clone(), overlay.clone(), token.clone()),
         );
         tasks.spawn_critical(
             "control-directory",

@@ -4,7 +4,7 @@ use crate::frame::{HeadCodec, HttpFrameDecoder, MessagePiece, part, read_trailer
 use crate::headers::content_length;
 use crate::stream_error::{HttpFrameError, MessageReadError, MessageWriteError};
 use bytes::Bytes;
-use causeway_transport::{RecvStream, SendStream, VarInt, WriteError};
+use causeway_transport::{DataRecvStream, DataSendStream, VarInt, WriteError};
 use causeway_wire::CloseCode;
 use http::HeaderMap;
 use http_body_util::BodyExt;
@@ -28,13 +28,13 @@ const MAX_INLINE_BYTES: u64 = 64 << 10;
 /// quinn would finish it, and the peer would take a partial message as complete.
 #[derive(Debug)]
 pub struct MessageWriter {
-    send: SendStream,
+    send: DataSendStream,
     ended: bool,
 }
 
 impl MessageWriter {
     /// Wraps `send`.
-    pub fn new(send: SendStream) -> Self {
+    pub fn new(send: DataSendStream) -> Self {
         Self { send, ended: false }
     }
 
@@ -150,7 +150,7 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; MAX_READ]);
 }
 
-impl ChunkSource for RecvStream {
+impl ChunkSource for DataRecvStream {
     /// quinn usually returns one chunk per packet, and each body piece costs a poll and part of a
     /// write. Copying them into one buffer is cheaper.
     fn poll_chunk(
@@ -307,7 +307,7 @@ impl<C: ChunkSource + Unpin> Body for PeerBody<C> {
 type BodyFrameResult = Result<Frame<Bytes>, MessageReadError>;
 
 enum MeshBodySource {
-    Stream(Box<PeerBody<RecvStream>>),
+    Stream(Box<PeerBody<DataRecvStream>>),
     Task(mpsc::Receiver<BodyFrameResult>),
     /// The body has been fully read.
     End,
@@ -316,14 +316,14 @@ enum MeshBodySource {
 /// The source of tunneled bytes after a protocol upgrade.
 pub enum TunnelSource {
     /// The stream, directly after the head.
-    Head(PeerBody<RecvStream>),
+    Head(PeerBody<DataRecvStream>),
     /// The stream, once the body has ended.
-    Body(oneshot::Receiver<Box<PeerBody<RecvStream>>>),
+    Body(oneshot::Receiver<Box<PeerBody<DataRecvStream>>>),
 }
 
 impl TunnelSource {
     /// Returns the stream; `None` if the body was truncated.
-    pub async fn stream(self) -> Option<PeerBody<RecvStream>> {
+    pub async fn stream(self) -> Option<PeerBody<DataRecvStream>> {
         match self {
             Self::Head(body) => Some(body),
             Self::Body(stream) => stream.await.ok().map(|body| *body),
@@ -345,12 +345,12 @@ pub struct MeshBody<P> {
     bytes: Arc<AtomicU64>,
     peer: Arc<P>,
     /// Receives the stream after the body, if a tunnel follows.
-    tunnel_sender: Option<oneshot::Sender<Box<PeerBody<RecvStream>>>>,
+    tunnel_sender: Option<oneshot::Sender<Box<PeerBody<DataRecvStream>>>>,
 }
 
 impl<P: StallTracker> MeshBody<P> {
     /// Wraps `body`, received from `peer`.
-    pub fn new(body: PeerBody<RecvStream>, peer: &Arc<P>) -> Self {
+    pub fn new(body: PeerBody<DataRecvStream>, peer: &Arc<P>) -> Self {
         let hint = body.size_hint();
         let source = if body.is_end_stream() {
             MeshBodySource::End
@@ -361,7 +361,7 @@ impl<P: StallTracker> MeshBody<P> {
     }
 
     /// Wraps a body that precedes a tunnel, and returns the tunnel's source.
-    pub fn before_tunnel(body: PeerBody<RecvStream>, peer: &Arc<P>) -> (Self, TunnelSource) {
+    pub fn before_tunnel(body: PeerBody<DataRecvStream>, peer: &Arc<P>) -> (Self, TunnelSource) {
         let (tunnel_sender, stream) = oneshot::channel();
         (
             Self { tunnel_sender: Some(tunnel_sender), ..Self::new(body, peer) },
@@ -441,7 +441,7 @@ impl<P: StallTracker> MeshBody<P> {
 
 /// Reads `body` as fast as `frames` is drained.
 async fn read_body(
-    mut body: Box<PeerBody<RecvStream>>,
+    mut body: Box<PeerBody<DataRecvStream>>,
     frames: mpsc::Sender<BodyFrameResult>,
     peer: Arc<impl StallTracker>,
 ) {

@@ -159,6 +159,7 @@ fn transport(section: &ConfigSection) -> TransportSettings {
         stalled_receive_window: section
             .or("stalled-receive-window", defaults.stalled_receive_window),
         send_window: section.or("send-window", defaults.send_window),
+        bulk_window: section.or("bulk-window", defaults.bulk_window),
         idle_timeout: duration("idle-timeout", defaults.idle_timeout),
         keep_alive: duration("keep-alive", defaults.keep_alive),
         initial_rtt: duration("initial-rtt", defaults.initial_rtt),

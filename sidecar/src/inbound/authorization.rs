@@ -14,7 +14,7 @@ use causeway_model::{PortKey, ServiceName};
 use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
 use causeway_policy::{AccessOutcome, AccessRequest, Claims, InboundPolicy, Operation};
 use causeway_runtime::clock::{since_epoch, unix_now};
-use causeway_transport::RecvStream;
+use causeway_transport::DataRecvStream;
 use causeway_wire::CloseCode;
 use causeway_wire::data::StreamHeader;
 use http::{HeaderValue, Uri};
@@ -181,7 +181,7 @@ pub(super) async fn authorize_request(
     inbound: &InboundProxy,
     peer: &PeerConnection,
     header: &StreamHeader,
-    reader: &mut MessageReader<RecvStream>,
+    reader: &mut MessageReader<DataRecvStream>,
     access: &mut AccessLogEntry,
 ) -> Result<AdmittedRequest, RequestRejection> {
     let (service, port) = (&header.service, PortKey::tcp(header.port));

@@ -16,7 +16,7 @@ use causeway_http::{
     MeshBody, MessageReader, MessageWriteError, ReplayBody, RequestHead, ResponseHead,
     SendRequestError, TunnelSource, binds_connection, frame, is_grpc,
 };
-use causeway_transport::{RecvStream, VarInt};
+use causeway_transport::{DataRecvStream, VarInt};
 use causeway_wire::CloseCode;
 use causeway_wire::data::StreamHeader;
 use http::{Response, Version};
@@ -113,7 +113,7 @@ async fn forward_request(
     inbound: &InboundProxy,
     peer: &Arc<PeerConnection>,
     responder: &mut PeerResponder,
-    reader: MessageReader<RecvStream>,
+    reader: MessageReader<DataRecvStream>,
     header: &StreamHeader,
     head: &RequestHead,
     half_close: &watch::Sender<Option<HalfCloseHandle>>,

@@ -25,15 +25,15 @@ impl InboundProxy {
                 incoming.refuse();
                 continue;
             };
-            let this = Arc::clone(&self);
+            let (this, endpoint) = (Arc::clone(&self), endpoint.clone());
             self.tasks.spawn("inbound peer", async move {
                 let _permit = permit;
-                this.handle_peer(incoming).await;
+                this.handle_peer(&endpoint, incoming).await;
             });
         }
     }
 
-    async fn handle_peer(self: Arc<Self>, incoming: Incoming) {
+    async fn handle_peer(self: Arc<Self>, endpoint: &OverlayEndpoint, incoming: Incoming) {
         let connection = match timeout(HANDSHAKE_TIMEOUT, async { incoming.accept()?.await }).await
         {
             Ok(Ok(connection)) => connection,
@@ -80,7 +80,7 @@ impl InboundProxy {
         match hello {
             Ok(hello) => {
                 let until = valid_until(&connection);
-
+                endpoint.share_path(&connection, hello.cluster);
                 let peer = PeerConnection::new(
                     connection,
                     &hello,

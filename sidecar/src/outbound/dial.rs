@@ -122,6 +122,7 @@ impl PeerConnector {
         let identity = self.verify_peer(dial, &connection, &hello).map_err(refused)?;
         self.metrics.connect_seconds.observe(began.elapsed().as_secs_f64());
         let until = valid_until(&connection).min(own);
+        self.endpoint.share_path(&connection, hello.cluster);
 
         let peer = PeerConnection::new(
             connection,

@@ -21,7 +21,7 @@ use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
 use causeway_balance::EndpointFault;
 use causeway_model::Protocol;
-use causeway_transport::{FrameError, SendStream, close_reason, close_reason_text, read_frame};
+use causeway_transport::{DataSendStream, FrameError, close_reason, close_reason_text, read_frame};
 use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
 use causeway_wire::{CloseCode, Message};
 use std::future::pending;
@@ -246,7 +246,7 @@ async fn open_halves(
         failure: connection_lost(peer, close_reason(&error), close_reason_text(&error)),
         retryable: true,
     })?;
-    Ok((halves, lease))
+    Ok((peer.readers.flow_control().wrap(halves), lease))
 }
 
 fn millis_until(deadline: Instant) -> u32 {
@@ -381,10 +381,10 @@ impl<'a> TcpOpener<'a> {
 }
 
 impl EarlyData for TcpOpener<'_> {
-    type Writer = SendStream;
+    type Writer = DataSendStream;
     type Chunks = Option<Bytes>;
 
-    async fn write(send: &mut SendStream, rest: &mut Vec<Bytes>) -> bool {
+    async fn write(send: &mut DataSendStream, rest: &mut Vec<Bytes>) -> bool {
         send.write_chunks(rest).await.map(|written| drop(rest.drain(..written.chunks))).is_ok()
     }
 
@@ -423,7 +423,7 @@ impl EarlyData for TcpOpener<'_> {
         Ok(None)
     }
 
-    fn finish_if_complete(&self, send: &mut SendStream) {
+    fn finish_if_complete(&self, send: &mut DataSendStream) {
         if self.sent.eof {
             // fails only if already finished, or if the peer stopped reading
             let _ = send.finish();

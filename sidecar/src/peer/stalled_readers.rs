@@ -4,7 +4,7 @@
 //! it. They may use half of it. Each further stalled reader widens the window, drawing on a
 //! process-wide budget.
 
-use causeway_transport::{Connection, TransportSettings};
+use causeway_transport::{Connection, FlowControl, TransportSettings, WindowBudget};
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,22 +13,29 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 /// A reader that consumes nothing for this long is stalled.
-const STALL_THRESHOLD: Duration = Duration::from_millis(200);
+const STALL_THRESHOLD: Duration = Duration::from_millis(50);
 /// How often a stalled reader retries when no spare window is left.
 const WINDOW_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The process-wide budget of extra stream windows. Clones share state.
+/// The process-wide budgets of extra windows. Clones share state.
 #[derive(Clone, Debug)]
 pub(crate) struct SpareWindows {
     transport: TransportSettings,
+    /// Stream windows for stalled readers.
     left: Arc<Semaphore>,
+    /// For fast transfers.
+    bulk: WindowBudget,
 }
 
 impl SpareWindows {
     /// Sizes the budget from `transport`.
     pub(crate) fn new(transport: &TransportSettings) -> Self {
         let windows = transport.stalled_receive_window / transport.stream_receive_window.max(1);
-        Self { transport: transport.clone(), left: Arc::new(Semaphore::new(windows as usize)) }
+        Self {
+            transport: transport.clone(),
+            left: Arc::new(Semaphore::new(windows as usize)),
+            bulk: WindowBudget::new(transport.bulk_window),
+        }
     }
 
     /// How many readers may stall on one connection before it needs extra windows.
@@ -48,7 +55,7 @@ struct StallCounts {
 /// Tracks the stalled readers of one connection.
 #[derive(Debug)]
 pub(crate) struct StalledReaders {
-    connection: Connection,
+    flow_control: Arc<FlowControl>,
     spare: SpareWindows,
     stalls: Mutex<StallCounts>,
 }
@@ -57,13 +64,20 @@ pub(crate) struct StalledReaders {
 struct StallGuard<'a>(&'a StalledReaders);
 
 impl StalledReaders {
-    pub(super) fn new(connection: Connection, spare: &SpareWindows) -> Self {
-        Self { connection, spare: spare.clone(), stalls: Mutex::default() }
+    pub(super) fn new(connection: Connection, spare: &SpareWindows, peer_stripes: bool) -> Self {
+        let flow_control =
+            FlowControl::new(connection, &spare.transport, &spare.bulk, peer_stripes);
+        Self { flow_control, spare: spare.clone(), stalls: Mutex::default() }
     }
 
     /// The connection.
     pub(crate) fn connection(&self) -> &Connection {
-        &self.connection
+        self.flow_control.connection()
+    }
+
+    /// The connection's windows.
+    pub(crate) fn flow_control(&self) -> &Arc<FlowControl> {
+        &self.flow_control
     }
 
     /// Poll this while a reader is blocked, and drop it when the reader resumes. Widens the
@@ -102,7 +116,8 @@ impl StalledReaders {
             stalls.windows = wanted;
         }
         if stalls.windows != before {
-            self.spare.transport.extend_receive_window(&self.connection, stalls.windows);
+            let window = u64::from(self.spare.transport.stream_receive_window);
+            self.flow_control.set_stalled_window(u64::from(stalls.windows) * window);
         }
     }
 

@@ -6,7 +6,7 @@ use crate::quic_stream::{RelayEnd, RelayStream};
 use crate::udp::{FlowOutbox, FlowSink};
 use bytes::Bytes;
 use causeway_runtime::Drain;
-use causeway_transport::{RecvStream, SendStream};
+use causeway_transport::{DataRecvStream, DataSendStream};
 use causeway_wire::CloseCode;
 use causeway_wire::datagram::CapsuleDecoder;
 use std::pin::pin;
@@ -55,7 +55,7 @@ impl CapsuleWriter {
     }
 
     /// Writes queued payloads until the stream fails. Cancel safe.
-    pub(crate) async fn run(&mut self, send: &mut SendStream, outbox: &FlowOutbox) -> RelayEnd {
+    pub(crate) async fn run(&mut self, send: &mut DataSendStream, outbox: &FlowOutbox) -> RelayEnd {
         loop {
             let capsules = outbox.capsules();
             if !capsules.is_empty() {
@@ -104,15 +104,15 @@ pub(crate) async fn relay_capsules(
     end
 }
 
-async fn read(recv: &mut RecvStream, sink: &FlowSink) -> FlowEnd {
+async fn read(recv: &mut DataRecvStream, sink: &FlowSink) -> FlowEnd {
     let mut decoder = CapsuleDecoder::new();
     loop {
-        let chunk = match recv.read_chunk(READ_CHUNK_BYTES, true).await {
+        let chunk = match recv.read_chunk(READ_CHUNK_BYTES).await {
             Ok(Some(chunk)) => chunk,
             Ok(None) => return FlowEnd::Done,
             Err(error) => return FlowEnd::of(error.into()),
         };
-        decoder.push(&chunk.bytes);
+        decoder.push(&chunk);
         let now = Instant::now();
         loop {
             match decoder.next_payload() {

@@ -5,7 +5,7 @@
 //! application does not accept the data before the end.
 
 use crate::quic_stream::{RelayEnd, check_writable};
-use causeway_transport::{SendStream, WriteError};
+use causeway_transport::{DataSendStream, WriteError};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::Poll;
@@ -37,7 +37,7 @@ impl StopCheck {
     ///
     /// This polls, because quinn's `stopped` keeps an entry for every locally reset stream until
     /// the connection closes.
-    pub(super) async fn stopped(&self, send: &mut SendStream) -> RelayEnd {
+    pub(super) async fn stopped(&self, send: &mut DataSendStream) -> RelayEnd {
         loop {
             // needs no waker, because the same task sets the flags
             poll_fn(|_| if self.is_needed() { Poll::Ready(()) } else { Poll::Pending }).await;

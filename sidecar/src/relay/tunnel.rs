@@ -5,7 +5,7 @@ use causeway_http::{
     Http1Tunnel, MessageReadError, MessageWriteError, MessageWriter, PeerBody, TunnelReader,
     TunnelWriter, data,
 };
-use causeway_transport::RecvStream;
+use causeway_transport::DataRecvStream;
 use causeway_wire::CloseCode;
 use http_body_util::BodyExt;
 use std::io;
@@ -39,7 +39,7 @@ impl TunnelError {
 pub(crate) async fn relay_tunnel(
     tunnel: Http1Tunnel,
     writer: &mut MessageWriter,
-    body: PeerBody<RecvStream>,
+    body: PeerBody<DataRecvStream>,
     meter: &ByteMeter,
 ) -> Result<(), TunnelError> {
     let (read, write) = tunnel.split();
@@ -65,7 +65,7 @@ async fn copy_to_peer(
 }
 
 async fn copy_from_peer(
-    mut body: PeerBody<RecvStream>,
+    mut body: PeerBody<DataRecvStream>,
     mut to: TunnelWriter,
     meter: &ByteMeter,
 ) -> Result<(), TunnelError> {

@@ -137,6 +137,11 @@ const SETTINGS: [(&str, &[SettingFlag]); 5] = [
                 "Extra receive window for stalled readers, across all connections",
             ),
             ("transport.send-window", "BYTES", "Maximum unacknowledged data per connection"),
+            (
+                "transport.bulk-window",
+                "BYTES",
+                "Extra window for fast transfers over long paths, across all connections",
+            ),
             ("transport.idle-timeout", "DURATION", "Idle timeout for QUIC connections"),
             ("transport.keep-alive", "DURATION", "Keep-alive interval"),
             ("transport.initial-rtt", "DURATION", "Initial round-trip time estimate"),

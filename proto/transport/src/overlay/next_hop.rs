@@ -6,13 +6,15 @@ use crate::udp::canonical;
 use causeway_model::{NodeId, WorkloadId};
 use causeway_wire::probe::{Probe, ProbeReply, ProbeScope};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long a hop counts as in use after a packet, in milliseconds. Several RTTs, so that a request
 /// and the ACK of its response count as one use.
 const IN_USE_MS: u64 = 100;
+/// Covers the pauses between a connection's retransmissions in the first seconds of an outage.
+const RECENT_USE_MS: u64 = 2_000;
 /// Probe interval for idle direct peers. A sidecar may have a thousand of them, and new traffic
 /// triggers a probe immediately.
 const DIRECT_IDLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,6 +37,8 @@ pub(super) struct NextHop {
     last_sent: AtomicU64,
     /// When the last probe reply arrived, on the same clock.
     last_answer: AtomicU64,
+    /// The gateway's count of failovers in that reply.
+    failovers: AtomicU8,
 }
 
 impl NextHop {
@@ -50,6 +54,7 @@ impl NextHop {
             alive: AtomicBool::new(false),
             last_sent: AtomicU64::new(0),
             last_answer: AtomicU64::new(0),
+            failovers: AtomicU8::new(0),
         }
     }
 
@@ -85,6 +90,17 @@ impl NextHop {
     pub(super) fn in_use(&self, clock: u64) -> bool {
         let last = self.last_sent.load(Ordering::Relaxed);
         last != 0 && clock.saturating_sub(last) <= IN_USE_MS
+    }
+
+    /// Whether connections may still wait for packets that they sent here.
+    pub(super) fn was_used_recently(&self, clock: u64) -> bool {
+        let last = self.last_sent.load(Ordering::Relaxed);
+        last != 0 && clock.saturating_sub(last) <= RECENT_USE_MS
+    }
+
+    /// Records the gateway's count of failovers, and returns whether it has changed.
+    pub(super) fn has_new_failovers(&self, count: u8) -> bool {
+        self.failovers.swap(count, Ordering::Relaxed) != count
     }
 
     /// Runs a closure on the path state and publishes the resulting liveness.

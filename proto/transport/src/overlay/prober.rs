@@ -146,6 +146,9 @@ impl Inner {
             self.metrics.probes_answered.inc();
             let (change, due) = hop.answer(Instant::now(), clock, answer);
             self.on_change(hop, change, clock);
+            if hop.has_new_failovers(answer.failovers) && hop.was_used_recently(clock) {
+                self.failovers.send_replace(());
+            }
             if due {
                 self.wake.notify_one();
             }
@@ -171,6 +174,7 @@ impl Inner {
             responder: attached.attachment.workload.0,
             seq: probe.seq,
             cookie: [0; 16],
+            failovers: 0,
         };
         let bytes = answer.encode(key);
         let transmit = Transmit {
@@ -200,6 +204,7 @@ impl Inner {
         if change == PathTransition::Dead && !hop.is_direct() && hop.in_use(clock) {
             self.switches.fetch_add(1, Ordering::Relaxed);
             self.metrics.gateway_switches.inc();
+            self.failovers.send_replace(());
         }
         self.publish_liveness();
         let (peer, addr) = (hop.peer_name(), canonical(hop.addr));

@@ -164,6 +164,7 @@ impl FakeGateway {
             responder: self.node.0,
             seq: probe.seq,
             cookie,
+            failovers: 0,
         };
         Some(answer.encode(&key))
     }

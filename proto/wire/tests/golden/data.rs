@@ -24,6 +24,10 @@ pub(crate) fn messages() -> Examples<DataMessage> {
         .with("answer-refused", StreamAnswer::Refused(CloseCode::PortUnknown.code()))
         .with("flow", FlowStart { id: FlowId(0x1234) })
         .with("half-closed", HalfClosed { stream: 0x1234 })
+        .with("stripe-grant", StripeGrant { stream: 0x1234, read: 300, window: 40 })
+        .with("stripe-start", StripeStart { stream: 0x1234, offset: 5 << 20 })
+        .with("stripe-end", StripeEnd { stream: 0x1234 })
+        .with("stripe-close", StripeClose { stream: 0x1234, code: Some(7) })
 }
 
 fn header(protocol: Protocol) -> StreamHeader {

@@ -100,6 +100,7 @@ fn answers() -> Vec<Sample> {
             responder: 2,
             seq: 0x1000,
             cookie: [0xc1; 16],
+            failovers: 0,
         };
         Sample::bytes(file, answer.encode(&KEY), move |bytes| {
             same(&ProbeReply::decode(datagram(bytes)?), &Some(answer))

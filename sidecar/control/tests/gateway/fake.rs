@@ -351,6 +351,7 @@ fn answer(datagram: &[u8], node: NodeId, cookie: [u8; 16]) -> Option<[u8; PROBE_
         responder: node.0,
         seq: probe.seq,
         cookie,
+        failovers: 0,
     };
     Some(answer.encode(&key))
 }

@@ -6,7 +6,7 @@ use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::PeerConnection;
 use bytes::Bytes;
 use causeway_http::{MessageWriter, RefusingHop, RequestHead, ResponseHead, encode_reset, frame};
-use causeway_transport::SendStream;
+use causeway_transport::DataSendStream;
 use causeway_wire::data::{DataMessage, StreamAnswer};
 use causeway_wire::{CloseCode, Message};
 use http_body_util::Full;
@@ -22,7 +22,7 @@ pub(super) struct PeerResponder {
 
 impl PeerResponder {
     /// Wraps a stream on which nothing has been sent.
-    pub(super) fn new(send: SendStream) -> Self {
+    pub(super) fn new(send: DataSendStream) -> Self {
         Self { writer: MessageWriter::new(send), accepted: false, responded: false }
     }
 

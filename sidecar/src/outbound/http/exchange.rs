@@ -28,7 +28,7 @@ use causeway_http::{
     ReasonPhrase, RequestHead, ResponseHead, frame, part,
 };
 use causeway_model::Protocol;
-use causeway_transport::{RecvStream, VarInt, read_frame};
+use causeway_transport::{DataRecvStream, VarInt, read_frame};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{MAX_STREAM_HEADER, StreamHeader};
 use http::header::EXPECT;
@@ -122,7 +122,7 @@ pub(crate) struct RequestOpener {
 /// A request that a peer has accepted.
 pub(crate) struct AcceptedRequest {
     pub(super) writer: MessageWriter,
-    pub(super) reader: MessageReader<RecvStream>,
+    pub(super) reader: MessageReader<DataRecvStream>,
     pub(super) lease: StreamLease,
     /// Frames to send before the rest of the body.
     pub(super) rest: Vec<Bytes>,
@@ -315,7 +315,7 @@ impl StreamOpener for RequestOpener {
 
 /// Reads the final response head, forwarding interim ones to the application.
 pub(super) async fn read_final_head(
-    reader: &mut MessageReader<RecvStream>,
+    reader: &mut MessageReader<DataRecvStream>,
     interim: &InterimForwarder,
 ) -> Result<ResponseHead, MessageReadError> {
     for _ in 0..=MAX_INTERIM {
@@ -331,7 +331,7 @@ pub(super) async fn read_final_head(
 /// A response head from an endpoint, with its stream.
 pub(crate) struct ReceivedResponse {
     pub(super) head: ResponseHead,
-    pub(super) reader: MessageReader<RecvStream>,
+    pub(super) reader: MessageReader<DataRecvStream>,
     pub(super) lease: StreamLease,
     /// The unsent part of the request.
     pub(super) rest: RequestRemainder,

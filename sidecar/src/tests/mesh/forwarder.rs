@@ -97,8 +97,16 @@ impl Tables {
         let (scope, seq) = (probe.scope, probe.seq);
         let state = ResponderState::Ready;
         Some(
-            ProbeReply { scope, state, interval_ms: 0, responder: 1, seq, cookie: [1; 16] }
-                .encode(&key),
+            ProbeReply {
+                scope,
+                state,
+                interval_ms: 0,
+                responder: 1,
+                seq,
+                cookie: [1; 16],
+                failovers: 0,
+            }
+            .encode(&key),
         )
     }
 

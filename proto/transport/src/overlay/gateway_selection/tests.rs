@@ -44,6 +44,7 @@ fn revive(link: &NextHop) {
         responder: 0,
         seq,
         cookie: [0; 16],
+        failovers: 0,
     };
     link.answer(Instant::now(), 1, &answer);
     assert!(link.is_alive());

@@ -1,0 +1,294 @@
+//! Model-based congestion control, after BBR. Pure: no I/O or clock.
+//!
+//! The model measures the path's bandwidth and minimum RTT, and sets the window to their product.
+//! Random loss does not reduce it. quinn derives its pacing rate from the window, so the model
+//! probes and drains by changing the window, where BBR would change the rate.
+//!
+//! Time is divided into rounds. A round ends when a packet sent in it is acknowledged.
+
+use super::loss_filter::LossFilter;
+use std::time::{Duration, Instant};
+
+#[cfg(test)]
+mod tests;
+
+/// The window of a new connection in bytes, enough for most requests and responses.
+pub(super) const INITIAL_WINDOW: u64 = 240_000;
+/// The smallest window without congestion, in bytes. Delayed ACKs would stall a smaller one.
+const MIN_WINDOW: u64 = 46_000;
+/// The smallest window under congestion, in packets.
+const MIN_CONGESTED_PACKETS: u64 = 4;
+/// Added to the RTT for the scheduling delays of the hosts. Also the shortest round.
+const HOST_DELAY: Duration = Duration::from_millis(2);
+/// How long the minimum RTT is valid.
+const MIN_RTT_TTL: Duration = Duration::from_secs(10);
+/// The bandwidth is the maximum of the last one to two periods of this many rounds.
+const BANDWIDTH_PERIOD: u32 = 8;
+/// Rounds between draining and the next probe.
+const CRUISE_ROUNDS: u8 = 5;
+/// The time without an ACK after which packets may exceed the window. Shorter than a failover.
+const OUTAGE_THRESHOLD: Duration = Duration::from_millis(25);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CongestionPhase {
+    /// Doubles the window each round, until the bandwidth stops growing or a queue builds.
+    Startup { flat_rounds: u8 },
+    /// Empties the queue that the previous phase built.
+    Drain,
+    /// Sends at the measured bandwidth.
+    Cruise { rounds_left: u8 },
+    /// Sends a quarter more. The result is known after the second round.
+    Probe { rounds_left: u8, before: u64, successes: u8 },
+    /// Halves the window, so that the minimum RTT can be measured again.
+    ProbeRtt,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct CongestionRound {
+    began: Instant,
+    delivered: u64,
+    min_rtt: Duration,
+    /// The sender ran out of data at some point, so the round may understate the bandwidth.
+    app_limited: bool,
+}
+
+impl CongestionRound {
+    fn new(began: Instant) -> Self {
+        Self { began, delivered: 0, min_rtt: Duration::MAX, app_limited: false }
+    }
+}
+
+/// The result of a round.
+pub(super) struct EndedRound {
+    /// The bandwidth in bytes per second, if the sender had data throughout.
+    pub(super) bandwidth: Option<u64>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct CongestionModel {
+    mtu: u64,
+    phase: CongestionPhase,
+    /// The window before `ceiling` and the minimum apply.
+    target: u64,
+    /// A limit set by congestion loss. Probes raise it again.
+    ceiling: u64,
+    reduced_at: Instant,
+    loss: LossFilter,
+    /// The highest delivery rates of the previous and the current period, in bytes per second.
+    bandwidths: [u64; 2],
+    period_rounds: u32,
+    min_rtt: Duration,
+    min_rtt_at: Instant,
+    round: CongestionRound,
+    previous: CongestionRound,
+    /// When the newest acknowledged packet was sent.
+    newest_acked: Instant,
+    last_ack: Instant,
+}
+
+impl CongestionModel {
+    pub(super) fn new(now: Instant, mtu: u16) -> Self {
+        Self {
+            mtu: mtu.into(),
+            phase: CongestionPhase::Startup { flat_rounds: 0 },
+            target: INITIAL_WINDOW,
+            ceiling: u64::MAX,
+            reduced_at: now,
+            loss: LossFilter::new(),
+            bandwidths: [0; 2],
+            period_rounds: 0,
+            min_rtt: Duration::MAX,
+            min_rtt_at: now,
+            round: CongestionRound::new(now),
+            previous: CongestionRound::new(now),
+            newest_acked: now,
+            last_ack: now,
+        }
+    }
+
+    /// The bytes that may be in flight.
+    pub(super) fn window(&self) -> u64 {
+        self.target.max(MIN_WINDOW).min(self.ceiling).max(MIN_CONGESTED_PACKETS * self.mtu)
+    }
+
+    /// Further bytes that may be in flight while no ACK arrives. After a failover or an outage, the
+    /// window is full of lost packets, and only a new packet's ACK reveals that.
+    pub(super) fn outage_allowance(&self, now: Instant) -> u64 {
+        let silence = now.saturating_duration_since(self.last_ack);
+        if silence < OUTAGE_THRESHOLD {
+            return 0;
+        }
+        let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX >> 16);
+        (millis.min(300) / 5 + millis / 50) * self.mtu
+    }
+
+    pub(super) fn mtu(&self) -> u64 {
+        self.mtu
+    }
+
+    pub(super) fn set_mtu(&mut self, mtu: u16) {
+        self.mtu = mtu.into();
+    }
+
+    pub(super) fn min_rtt(&self) -> Option<Duration> {
+        (self.min_rtt != Duration::MAX).then_some(self.min_rtt)
+    }
+
+    /// Continues the startup from `window` bytes, if that is more.
+    pub(super) fn seed(&mut self, window: u64) {
+        if matches!(self.phase, CongestionPhase::Startup { .. }) {
+            self.target = self.target.max(window);
+        }
+    }
+
+    pub(super) fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool) {
+        let rtt = now.saturating_duration_since(sent);
+        (self.last_ack, self.newest_acked) = (now, self.newest_acked.max(sent));
+        self.round.delivered += bytes;
+        self.round.min_rtt = self.round.min_rtt.min(rtt);
+        self.round.app_limited |= app_limited;
+        if rtt <= self.min_rtt {
+            (self.min_rtt, self.min_rtt_at) = (rtt, now);
+        }
+        if matches!(self.phase, CongestionPhase::Startup { .. })
+            && !app_limited
+            && !self.is_queued(rtt)
+            && self.target < 4 * bytes_in(self.bandwidth(), self.base_rtt()).max(INITIAL_WINDOW)
+        {
+            self.target += bytes;
+        }
+    }
+
+    /// Call after the packets of an ACK. Ends the round if it is complete.
+    pub(super) fn on_end_acks(&mut self, now: Instant) -> Option<EndedRound> {
+        let length = now.saturating_duration_since(self.round.began);
+        if self.newest_acked < self.round.began || length < HOST_DELAY || self.round.delivered == 0
+        {
+            return None;
+        }
+        let round = std::mem::replace(&mut self.round, CongestionRound::new(now));
+        // the data was sent during the previous round, and ACKs can arrive faster than that
+        let interval = length.max(round.began.saturating_duration_since(self.previous.began));
+        let before = self.bandwidth();
+        let rate = u128::from(round.delivered) * 1_000_000 / interval.as_micros();
+        self.record_rate(u64::try_from(rate).unwrap_or(u64::MAX >> 8), round.app_limited);
+        self.loss.end_round(round.delivered, self.mtu);
+        let recent_rtt = round.min_rtt.min(self.previous.min_rtt);
+        self.previous = round;
+        self.advance(now, before, recent_rtt);
+        Some(EndedRound { bandwidth: (!round.app_limited).then(|| self.bandwidth()) })
+    }
+
+    /// Records a loss of packets, the newest of which was `sent` then. No bytes mean an ECN mark.
+    pub(super) fn on_loss(&mut self, now: Instant, sent: Instant, bytes: u64) {
+        let (is_stale, window) = (sent < self.reduced_at, self.window());
+        let is_marked = bytes == 0 && !is_stale;
+        if self.loss.on_loss(bytes, is_stale, window, self.mtu) || is_marked {
+            (self.ceiling, self.reduced_at) = (window * 7 / 10, now);
+            if matches!(self.phase, CongestionPhase::Startup { .. } | CongestionPhase::Probe { .. })
+            {
+                self.phase = CongestionPhase::Cruise { rounds_left: 1 };
+            }
+        }
+    }
+
+    fn bandwidth(&self) -> u64 {
+        self.bandwidths[0].max(self.bandwidths[1])
+    }
+
+    /// Rounds without enough data can raise the bandwidth, but do not age it.
+    fn record_rate(&mut self, rate: u64, app_limited: bool) {
+        self.period_rounds += u32::from(!app_limited);
+        if self.period_rounds > BANDWIDTH_PERIOD {
+            (self.bandwidths, self.period_rounds) = ([self.bandwidths[1], 0], 1);
+        }
+        self.bandwidths[1] = self.bandwidths[1].max(rate);
+    }
+
+    /// The RTT that the window covers without other traffic.
+    fn base_rtt(&self) -> Duration {
+        self.min_rtt + self.min_rtt / 16 + HOST_DELAY
+    }
+
+    fn is_queued(&self, rtt: Duration) -> bool {
+        rtt > self.base_rtt() + self.min_rtt / 8 + HOST_DELAY
+    }
+
+    /// Selects the phase and the window for the next round. `before` is the previous bandwidth.
+    fn advance(&mut self, now: Instant, before: u64, recent_rtt: Duration) {
+        let is_expired = now.saturating_duration_since(self.min_rtt_at) > MIN_RTT_TTL;
+        let next = match self.phase {
+            CongestionPhase::ProbeRtt => {
+                (self.min_rtt, self.min_rtt_at) = (recent_rtt, now);
+                CongestionPhase::Cruise { rounds_left: 1 }
+            }
+            // a sender without enough data builds no queue
+            _ if is_expired && self.previous.app_limited => {
+                (self.min_rtt, self.min_rtt_at) = (recent_rtt, now);
+                self.next_phase(before)
+            }
+            CongestionPhase::Drain | CongestionPhase::Cruise { .. } if is_expired => {
+                CongestionPhase::ProbeRtt
+            }
+            _ => self.next_phase(before),
+        };
+        // Follow most of a queue that others have built, or loss-based TCP would take the path.
+        let base = self.base_rtt();
+        let rtt = base + (recent_rtt.clamp(base, base * 2) - base) * 3 / 4;
+        let (steady, unqueued) =
+            (bytes_in(self.bandwidth(), rtt), bytes_in(self.bandwidth(), base));
+        self.target = match next {
+            CongestionPhase::Startup { .. } => self.target.max(steady),
+            CongestionPhase::Probe { rounds_left: 0, .. } => self.target,
+            CongestionPhase::Probe { .. } => steady + steady / 4,
+            CongestionPhase::Drain => (steady * 3 / 4).max(unqueued * 7 / 8),
+            CongestionPhase::Cruise { .. } => steady,
+            CongestionPhase::ProbeRtt => unqueued / 2,
+        };
+        match next {
+            CongestionPhase::Startup { .. } => self.ceiling = u64::MAX,
+            CongestionPhase::Probe { rounds_left: 1, .. } => {
+                self.ceiling = self.ceiling.saturating_add(self.ceiling / 4 + self.mtu);
+            }
+            _ => {}
+        }
+        self.phase = next;
+    }
+
+    fn next_phase(&self, previous_bandwidth: u64) -> CongestionPhase {
+        use CongestionPhase::{Cruise, Drain, Probe, ProbeRtt, Startup};
+        let bandwidth = self.bandwidth();
+        let has_grown = |before: u64| bandwidth >= before + before / 8;
+        let probe = |successes| Probe { rounds_left: 1, before: bandwidth, successes };
+        match self.phase {
+            Startup { .. } if self.previous.app_limited => self.phase,
+            Startup { .. } if has_grown(previous_bandwidth) => Startup { flat_rounds: 0 },
+            Startup { flat_rounds }
+                if flat_rounds >= 2 || self.is_queued(self.previous.min_rtt) =>
+            {
+                Drain
+            }
+            Startup { flat_rounds } => Startup { flat_rounds: flat_rounds + 1 },
+            Drain | ProbeRtt => Cruise { rounds_left: CRUISE_ROUNDS - 1 },
+            Cruise { rounds_left: 0 } => probe(0),
+            Cruise { rounds_left } => Cruise { rounds_left: rounds_left - 1 },
+            Probe { rounds_left: 1.., before, successes } => {
+                Probe { rounds_left: 0, before, successes }
+            }
+            Probe { before, successes: successes @ 0..2, .. } if has_grown(before) => {
+                probe(successes + 1)
+            }
+            Probe { before, .. } if has_grown(before) => Startup { flat_rounds: 1 },
+            // the ceiling, not the path, kept the probe from finding more
+            Probe { .. } if self.ceiling < self.target && !self.previous.app_limited => probe(0),
+            Probe { .. } => Drain,
+        }
+    }
+}
+
+/// The bytes that `bandwidth` bytes per second carry in `time`.
+pub(super) fn bytes_in(bandwidth: u64, time: Duration) -> u64 {
+    // far below the maximum, so that the window arithmetic cannot overflow
+    let bytes = u128::from(bandwidth) * time.as_micros().min(u64::MAX.into()) / 1_000_000;
+    u64::try_from(bytes).unwrap_or(u64::MAX).min(1 << 40)
+}

@@ -1,0 +1,234 @@
+//! The flow control windows of one connection between sidecars. They grow with the path.
+//!
+//! quinn's stream window is fixed, and must stay small: it closes a connection if one stream has
+//! more than 1,024 gaps. A transfer that needs more therefore continues on *stripes*:
+//! unidirectional streams that each carry the next MiB. The reader grants as many as it consumes in
+//! four round trips, so a slow reader gets none. Both sides draw on a process-wide
+//! [`WindowBudget`].
+//!
+//! `control` exchanges the messages, and `writer` and `reader` are the two ends of a transfer.
+
+mod budget;
+mod control;
+mod demand;
+mod reader;
+mod writer;
+
+pub use budget::WindowBudget;
+pub(crate) use reader::StripeReader;
+pub(crate) use writer::StripeWriter;
+
+use crate::congestion::CongestionHandle;
+use crate::settings::TransportSettings;
+use budget::WindowReservation;
+use causeway_wire::data::DataMessage;
+use demand::WindowDemand;
+use quinn::{Connection, VarInt};
+use reader::InboundTransfer;
+use rustc_hash::FxHashMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+use tokio::sync::Notify;
+use writer::OutboundTransfer;
+
+/// The size of a stripe in bytes. Even at the smallest packet size, it has too few packets for
+/// 1,024 gaps.
+const STRIPE: u64 = 1 << 20;
+/// Stripes that replace a stream's own window, and so need no budget.
+const FREE_STRIPES: u64 = 2;
+/// A stream can be striped after this many bytes. Shorter ones have no state here.
+pub(crate) const STRIPING_THRESHOLD: u64 = 256 << 10;
+/// The first stripe starts at a multiple of this offset. A stream that ends elsewhere is thus
+/// complete, without a message that says so.
+const FIRST_STRIPE_ALIGNMENT: u64 = 4096;
+/// Unidirectional streams that a peer may always open: one for its hello, one for control.
+pub(crate) const UNI_STREAMS: u32 = 2;
+/// The connection's windows are reviewed after this many bytes outside of stripes.
+const REVIEW_BYTES: u64 = 2 << 20;
+
+/// The windows of a connection. [`run`](Self::run) must be spawned for them to grow.
+#[derive(Debug)]
+pub struct FlowControl {
+    connection: Connection,
+    congestion: Arc<CongestionHandle>,
+    budget: WindowBudget,
+    /// Whether the peer supports stripes.
+    peer_stripes: bool,
+    /// Bytes written and read outside of stripes.
+    written: AtomicU64,
+    read: AtomicU64,
+    state: Mutex<FlowControlState>,
+    /// Wakes `run` to send messages, or to review the windows.
+    outbox_filled: Notify,
+    review_due: Notify,
+}
+
+#[derive(Debug)]
+struct FlowControlState {
+    /// Transfers by the ID of their stream.
+    outbound: FxHashMap<u64, OutboundTransfer>,
+    inbound: FxHashMap<u64, InboundTransfer>,
+    /// Messages for the control stream.
+    outbox: Vec<DataMessage>,
+    send: ConnectionWindow,
+    receive: ConnectionWindow,
+    /// Receive window for stalled readers, in bytes.
+    stalled: u64,
+    uni_streams: u64,
+    /// The position in the send order that is being served. See `writer::next_position`.
+    virtual_time: i32,
+    /// This side's control stream is open, so stripes may follow.
+    has_control_stream: bool,
+    /// The connection has closed.
+    closed: bool,
+}
+
+/// One direction's window for all streams, in bytes.
+#[derive(Debug)]
+struct ConnectionWindow {
+    configured: u64,
+    /// The value that quinn has.
+    applied: u64,
+    /// What the streams without stripes need beyond `configured`.
+    extra: WindowReservation,
+    demand: WindowDemand,
+}
+
+impl ConnectionWindow {
+    fn new(configured: u32, extra: WindowReservation) -> Self {
+        let configured = configured.into();
+        Self { configured, applied: configured, extra, demand: WindowDemand::new(Instant::now()) }
+    }
+
+    /// Sets the window to include `more` bytes. Returns it if it changed.
+    fn update(&mut self, more: u64) -> Option<u64> {
+        let window = self.configured + self.extra.bytes() + more;
+        (std::mem::replace(&mut self.applied, window) != window).then_some(window)
+    }
+}
+
+impl FlowControl {
+    /// Manages the windows of an admitted `connection`.
+    pub fn new(
+        connection: Connection,
+        settings: &TransportSettings,
+        budget: &WindowBudget,
+        peer_stripes: bool,
+    ) -> Arc<Self> {
+        let settings = settings.clamped();
+        let state = FlowControlState {
+            outbound: FxHashMap::default(),
+            inbound: FxHashMap::default(),
+            outbox: Vec::new(),
+            send: ConnectionWindow::new(settings.send_window, budget.for_sending()),
+            receive: ConnectionWindow::new(
+                settings.connection_receive_window,
+                budget.for_receiving(),
+            ),
+            stalled: 0,
+            uni_streams: UNI_STREAMS.into(),
+            virtual_time: 0,
+            has_control_stream: false,
+            closed: false,
+        };
+        Arc::new(Self {
+            congestion: CongestionHandle::of(&connection),
+            connection,
+            budget: budget.clone(),
+            peer_stripes,
+            written: AtomicU64::new(0),
+            read: AtomicU64::new(0),
+            state: Mutex::new(state),
+            outbox_filled: Notify::new(),
+            review_due: Notify::new(),
+        })
+    }
+
+    /// The connection.
+    pub fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    /// Adds `bytes` to the receive window for readers that have stalled, replacing the last value.
+    pub fn set_stalled_window(&self, bytes: u64) {
+        let mut state = self.lock();
+        state.stalled = bytes;
+        self.apply_receive_window(&mut state);
+    }
+
+    pub(crate) fn count_written(&self, bytes: usize) {
+        self.count(&self.written, bytes);
+    }
+
+    pub(crate) fn count_read(&self, bytes: usize) {
+        self.count(&self.read, bytes);
+    }
+
+    fn count(&self, total: &AtomicU64, bytes: usize) {
+        let before = total.fetch_add(bytes as u64, Relaxed);
+        if before % REVIEW_BYTES + bytes as u64 >= REVIEW_BYTES {
+            self.review_due.notify_one();
+        }
+    }
+
+    /// Adapts the connection's windows, and takes back those of idle transfers. Returns whether any
+    /// budget is still in use.
+    fn review(&self, now: Instant) -> bool {
+        let (state, rtt) = (&mut *self.lock(), self.congestion.min_rtt());
+        for (window, total) in [(&mut state.send, &self.written), (&mut state.receive, &self.read)]
+        {
+            if let Some(bytes) = window.demand.sample(now, total.load(Relaxed), rtt) {
+                let needed = window.demand.update(bytes);
+                window.extra.resize(needed.saturating_sub(window.configured));
+            }
+        }
+        for (&stream, transfer) in &mut state.inbound {
+            state.outbox.extend(transfer.shrink_if_idle(stream, now, rtt));
+        }
+        if !state.outbox.is_empty() {
+            self.outbox_filled.notify_one();
+        }
+        state.outbound.retain(|_, transfer| !transfer.is_abandoned(now));
+        self.apply_send_window(state);
+        self.apply_receive_window(state);
+        state.send.applied > state.send.configured
+            || state.receive.applied > state.receive.configured + state.stalled
+            || state.outbound.values().any(OutboundTransfer::is_finished)
+    }
+
+    fn apply_send_window(&self, state: &mut FlowControlState) {
+        let stripes = state.outbound.values().map(OutboundTransfer::reserved).sum();
+        if let Some(window) = state.send.update(stripes) {
+            self.connection.set_send_window(window);
+        }
+    }
+
+    fn apply_receive_window(&self, state: &mut FlowControlState) {
+        let stripes: u64 = state.inbound.values().map(InboundTransfer::reserved).sum();
+        if let Some(window) = state.receive.update(stripes + state.stalled) {
+            self.connection.set_receive_window(varint(window));
+        }
+        // doubled, because quinn announces freed streams in batches
+        let needed = stripes / STRIPE + FREE_STRIPES * state.inbound.len() as u64;
+        let allowed = u64::from(UNI_STREAMS) + 2 * needed;
+        if std::mem::replace(&mut state.uni_streams, allowed) != allowed {
+            self.connection.set_max_concurrent_uni_streams(varint(allowed));
+        }
+    }
+
+    fn send(&self, state: &mut FlowControlState, message: impl Into<DataMessage>) {
+        if !state.closed {
+            state.outbox.push(message.into());
+            self.outbox_filled.notify_one();
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, FlowControlState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn varint(value: u64) -> VarInt {
+    VarInt::from_u64(value).unwrap_or(VarInt::MAX)
+}

@@ -1,0 +1,109 @@
+//! The memory that a process may add to the windows of all its connections.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// One budget for sending and one for receiving. Clones share them.
+#[derive(Clone, Debug)]
+pub struct WindowBudget {
+    send: Arc<WindowPool>,
+    receive: Arc<WindowPool>,
+}
+
+#[derive(Debug)]
+struct WindowPool {
+    total: u64,
+    used: AtomicU64,
+}
+
+/// A part of a budget, which is returned on drop.
+#[derive(Debug)]
+pub(super) struct WindowReservation {
+    pool: Arc<WindowPool>,
+    bytes: u64,
+}
+
+impl WindowBudget {
+    /// Allows `bytes` in each direction.
+    pub fn new(bytes: u32) -> Self {
+        let pool = || Arc::new(WindowPool { total: bytes.into(), used: AtomicU64::new(0) });
+        Self { send: pool(), receive: pool() }
+    }
+
+    /// The bytes reserved for sending.
+    pub fn sending(&self) -> u64 {
+        self.send.used.load(Relaxed)
+    }
+
+    /// The bytes reserved for receiving.
+    pub fn receiving(&self) -> u64 {
+        self.receive.used.load(Relaxed)
+    }
+
+    pub(super) fn for_sending(&self) -> WindowReservation {
+        WindowReservation { pool: Arc::clone(&self.send), bytes: 0 }
+    }
+
+    pub(super) fn for_receiving(&self) -> WindowReservation {
+        WindowReservation { pool: Arc::clone(&self.receive), bytes: 0 }
+    }
+}
+
+impl WindowReservation {
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The most that this reservation may have: half of what the others leave. Repeated use gives
+    /// all reservations equal shares, and leaves one share free.
+    pub(super) fn fair_share(&self) -> u64 {
+        self.pool.total.saturating_sub(self.others()) / 2
+    }
+
+    /// Like [`fair_share`](Self::fair_share), but of the first half of the budget.
+    pub(super) fn restricted_share(&self) -> u64 {
+        (self.pool.total / 2).saturating_sub(self.others()) / 2
+    }
+
+    fn others(&self) -> u64 {
+        self.pool.used.load(Relaxed).saturating_sub(self.bytes)
+    }
+
+    /// Reserves up to `wanted` bytes.
+    pub(super) fn resize(&mut self, wanted: u64) {
+        self.set(wanted.min(self.fair_share()));
+    }
+
+    /// Reserves `bytes`, even beyond the share: they are already in use.
+    pub(super) fn set(&mut self, bytes: u64) {
+        self.pool.used.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for WindowReservation {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reservations_converge_to_equal_shares_within_the_budget() {
+        let budget = WindowBudget::new(1000);
+        let mut all = [(); 4].map(|()| budget.for_receiving());
+        for _ in 0..10 {
+            for reservation in &mut all {
+                reservation.resize(u64::MAX);
+                assert!(budget.receiving() < 1000);
+            }
+        }
+        assert!(all.iter().all(|one| one.bytes().abs_diff(200) <= 1), "{all:?}");
+        assert_eq!((budget.for_receiving().restricted_share(), budget.sending()), (0, 0));
+        drop(all);
+        assert_eq!(budget.receiving(), 0);
+    }
+}

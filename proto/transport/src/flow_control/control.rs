@@ -1,0 +1,153 @@
+//! The task of a connection's flow control: its two control streams, and the periodic review.
+//!
+//! Each side opens its control stream before its first stripe. It announces stripes there in the
+//! order in which it opens them, so stripes need no header.
+
+use super::FlowControl;
+use crate::connection::close;
+use crate::error::FrameError;
+use crate::frames::read_frame;
+use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StripeEnd};
+use causeway_wire::{CloseCode, Message};
+use quinn::SendStream;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+
+/// How often the windows are reviewed while they use the budget.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum unsent messages, and announced stripes that have not arrived. A peer that follows the
+/// protocol stays far below it.
+const MAX_BACKLOG: usize = 1 << 16;
+/// Above the priority of all data.
+const CONTROL_PRIORITY: i32 = 1;
+
+impl FlowControl {
+    /// Runs until the connection closes.
+    pub async fn run(self: Arc<Self>) {
+        let (announce, announced) = mpsc::channel(MAX_BACKLOG);
+        tokio::select! {
+            // what arrived before a close is still delivered
+            _ = async { tokio::join!(self.receive(announce), self.accept_stripes(announced)) } => {}
+            never = self.send_messages() => match never {},
+            never = self.review_periodically() => match never {},
+        }
+        let mut state = self.lock();
+        state.closed = true;
+        state.outbound.clear();
+        state.inbound.values_mut().for_each(super::InboundTransfer::wake);
+    }
+
+    async fn review_periodically(&self) -> Infallible {
+        loop {
+            self.review_due.notified().await;
+            while self.review(Instant::now()) {
+                tokio::time::sleep(REVIEW_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Opens the control stream when it is first needed, and sends the outbox on it.
+    async fn send_messages(&self) -> Infallible {
+        self.outbox_filled.notified().await;
+        // an error means that the connection is closed, which `receive` notices too
+        if let Ok(stream) = self.connection.open_uni().await {
+            self.lock().control_opened();
+            // boxed, because most connections never get here
+            let _ = Box::pin(self.write_outbox(stream)).await;
+        }
+        std::future::pending().await
+    }
+
+    async fn write_outbox(&self, mut stream: SendStream) -> Result<Infallible, FrameError> {
+        stream.set_priority(CONTROL_PRIORITY)?;
+        loop {
+            let messages = std::mem::take(&mut self.lock().outbox);
+            for message in messages {
+                stream.write_chunk(message.to_frame()?).await?;
+            }
+            self.outbox_filled.notified().await;
+        }
+    }
+
+    /// Handles the peer's messages. Passes on the transfer and offset of each announced stripe.
+    async fn receive(&self, announce: mpsc::Sender<(u64, u64)>) {
+        // a stream with the server's early hello may come before the control stream
+        while let Ok(mut stream) = self.connection.accept_uni().await {
+            let violation = loop {
+                match read_frame(&mut stream, MAX_STREAM_HEADER).await {
+                    Ok(DataMessage::Hello(_)) => break None,
+                    Ok(message) => {
+                        if let Err(violation) = self.handle(&message, &announce) {
+                            break Some(violation.to_owned());
+                        }
+                    }
+                    Err(FrameError::Connection(_)) => return,
+                    Err(error) => break Some(error.to_string()),
+                }
+            };
+            if let Some(violation) = violation {
+                let text = format!("invalid flow control stream: {violation}");
+                return close(&self.connection, CloseCode::ProtocolViolation, &text);
+            }
+        }
+    }
+
+    fn handle(
+        &self,
+        message: &DataMessage,
+        announce: &mpsc::Sender<(u64, u64)>,
+    ) -> Result<(), &'static str> {
+        let state = &mut *self.lock();
+        match *message {
+            DataMessage::StripeGrant(grant) => {
+                if state.on_grant(&grant) {
+                    // the control stream must be open before the first stripe
+                    self.outbox_filled.notify_one();
+                    self.apply_send_window(state);
+                    self.review_due.notify_one();
+                } else {
+                    self.send(state, StripeEnd { stream: grant.stream });
+                }
+            }
+            DataMessage::StripeStart(start) => {
+                if let Some(transfer) = state.inbound.get_mut(&start.stream) {
+                    transfer.on_start()?;
+                }
+                announce.try_send((start.stream, start.offset)).map_err(|_| "too many stripes")?;
+            }
+            DataMessage::StripeEnd(StripeEnd { stream }) => {
+                let reply =
+                    state.inbound.get_mut(&stream).and_then(|transfer| transfer.on_end(stream));
+                reply.into_iter().for_each(|reply| self.send(state, reply));
+            }
+            DataMessage::StripeClose(close) => {
+                if let Some(transfer) = state.outbound.remove(&close.stream) {
+                    transfer.on_close(close.code);
+                    self.apply_send_window(state);
+                }
+            }
+            _ => return Err("unexpected message"),
+        }
+        if state.outbox.len() > MAX_BACKLOG {
+            Err("the peer does not read replies")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Hands each announced stripe to its transfer. Dropping a stripe without one stops it.
+    async fn accept_stripes(&self, mut announced: mpsc::Receiver<(u64, u64)>) {
+        while let Some((stream, offset)) = announced.recv().await {
+            let Ok(stripe) = self.connection.accept_uni().await else { return };
+            let state = &mut *self.lock();
+            let transfer = state.inbound.get_mut(&stream);
+            if let Some(reply) =
+                transfer.and_then(|transfer| transfer.on_stripe(stream, offset, stripe))
+            {
+                self.send(state, reply);
+            }
+        }
+    }
+}
