@@ -25,6 +25,7 @@ use causeway_model::{Locality, PortSet, ServiceName};
 use causeway_runtime::config::{ConfigDuration, Secret};
 use causeway_runtime::logs::LogFormat;
 use causeway_transport::TransportSettings;
+use causeway_wire::data::EarlyDataPolicy;
 use causeway_wire::join_token::ClusterPin;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -81,6 +82,12 @@ pub struct SidecarConfig {
     /// ports, unless a check passes on another port. Recovery is probed with an empty connection,
     /// first after 100 ms, backing off to once per second.
     pub passive_health: bool,
+    /// Keeps a connection open to each service in another cluster that has a listener.
+    pub preconnect: bool,
+    /// Which streams of a resumed connection are served from 0-RTT data.
+    pub early_data: EarlyDataPolicy,
+    /// The served services whose small packets are sent twice.
+    pub redundancy: Vec<ServiceName>,
     /// Health checks of the served services.
     pub health: Vec<HealthCheck>,
     /// Extra CA certificates (PEM), trusted in addition to the system's when fetching the keys of

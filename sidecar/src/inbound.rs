@@ -38,11 +38,13 @@ use crate::routing::ClientRateLimits;
 use crate::udp::FlowLimits;
 use crate::wake_filter::poll_when_woken;
 use authorization::{authorize_connection, wait_revoked};
-use causeway_model::{PortKey, Protocol};
+use causeway_model::{PortKey, Protocol, ServiceName};
 use causeway_policy::{AccessOutcome, InboundPolicy, Operation};
 use causeway_runtime::{Drain, Tasks};
 use causeway_transport::{TransportSettings, VarInt, read_frame};
-use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
+use causeway_wire::data::{
+    DataMessage, EarlyDataPolicy, MAX_STREAM_HEADER, StreamAnswer, StreamHeader,
+};
 use causeway_wire::{CloseCode, Message};
 use dry_run::record_dry_run_on_data;
 use http::serve_request;
@@ -72,6 +74,10 @@ pub(crate) struct InboundProxy {
     pub(crate) limits: SidecarLimits,
     /// A peer's limits after its hello. Its stream limit grows from there with use.
     pub(crate) transport: TransportSettings,
+    /// Which streams are served from 0-RTT data.
+    pub(crate) early_data: EarlyDataPolicy,
+    /// The services whose small packets are sent twice.
+    pub(crate) redundancy: Vec<ServiceName>,
     /// Extra receive windows for stalled readers.
     pub(crate) spare_windows: SpareWindows,
     pub(crate) metrics: SidecarMetrics,
@@ -147,11 +153,17 @@ pub(crate) async fn serve_stream(
     access.service = Some((header.service.clone(), header.port));
     access.is_served = inbound.policy.borrow().serves(&header.service);
     access.protocol = header.protocol;
+    if inbound.redundancy.contains(&header.service) {
+        peer.readers.flow_control().request_redundancy();
+    }
     // requests and flows are boxed to keep the future of long-lived TCP streams small
     if matches!(header.protocol, Protocol::Http | Protocol::Grpc) {
         return Box::pin(serve_request(inbound, peer, (send, recv), header, &mut access)).await;
     }
     let stream = RelayStream::new((send, recv));
+    if inbound.early_data != EarlyDataPolicy::All && !peer.wait_handshake().await {
+        return record_unsent_reply(peer, &mut access);
+    }
     match header.protocol {
         Protocol::Udp => Box::pin(serve_flow(inbound, peer, stream, header, &mut access)).await,
         _ => serve_connection(inbound, peer, stream, header, &mut access).await,

@@ -77,6 +77,8 @@ pub struct SidecarMetricHandles {
     pub upstream_seconds: Histogram,
     /// Inbound QUIC connections that were refused or violated the protocol, by reason.
     pub peers_refused: SingleLabelFamily<Counter>,
+    /// Outbound connections whose 0-RTT data the peer accepted.
+    pub peers_resumed: Counter,
     /// Key fetches from end-user token issuers.
     pub keys: JwksMetrics,
     /// Connections that access policies in dry-run mode would refuse.
@@ -144,6 +146,7 @@ impl SidecarMetrics {
             connect_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 14)),
             upstream_seconds: Histogram::new(exponential_buckets(0.0001, 4.0, 9)),
             peers_refused: Family::default(),
+            peers_resumed: Counter::default(),
             keys: JwksMetrics::default(),
             dry_run_refusals: Counter::default(),
             dry_runs: DryRunBuffer::default(),
@@ -183,6 +186,11 @@ impl SidecarMetrics {
             self.upstream_seconds.clone(),
         );
         r.register("peers_refused", "Refused peer connections", self.peers_refused.clone());
+        r.register(
+            "peers_resumed",
+            "Connections to peers that were resumed with 0-RTT data",
+            self.peers_resumed.clone(),
+        );
         self.keys.register(r);
         self.pairs.register(r, "service", "Connections");
         self.request_pairs.register(r, "service_request", "HTTP requests");

@@ -26,7 +26,9 @@ mod intercept;
 mod late_detection;
 mod open_stream;
 mod pool;
+mod preconnect;
 mod protocol_detection;
+mod sessions;
 mod udp;
 mod unresponsive_cluster;
 
@@ -41,6 +43,7 @@ pub(crate) use intercept::{
     VIP_SOCKET_PREFIX, VipListeners, VipSockets,
 };
 pub(crate) use pool::PeerPool;
+pub(crate) use preconnect::MAX_PRECONNECTS;
 pub(crate) use protocol_detection::classify;
 pub(crate) use udp::{FlowRoutes, UdpListener};
 
@@ -93,6 +96,8 @@ pub(crate) struct OutboundProxy {
     pub(crate) gateway_alive: watch::Receiver<bool>,
     /// Limits on UDP flows.
     pub(crate) flows: FlowLimits,
+    /// One permit for each service that may be kept connected; none if that is turned off.
+    pub(crate) preconnects: Arc<Semaphore>,
 }
 
 impl OutboundProxy {
@@ -259,7 +264,9 @@ impl OutboundProxy {
             // boxed, so that the state for opening is freed afterwards
             let opened = Box::pin(async {
                 let tried = &mut round.tried;
-                let peer = self.connect(peer_access, &attempt, tried, route, access).await?;
+                let peer = self
+                    .connect(peer_access, opener.early_use(), &attempt, tried, route, access)
+                    .await?;
                 self.open_stream(opener, &peer, &attempt, tried, route, access).await
             });
             match opened.await {
@@ -285,7 +292,10 @@ impl OutboundProxy {
             }
             ControlFlow::Continue(())
         };
-        accept_loop(listener, &self.admission.drain, Some(&route), on_accept).await
+        tokio::select! {
+            ended = accept_loop(listener, &self.admission.drain, Some(&route), on_accept) => ended,
+            never = self.keep_connected(route.clone()) => match never {},
+        }
     }
 
     /// Admits a connection to `route`, or resets it and returns `None` if a limit is reached.

@@ -20,9 +20,11 @@ use causeway_http::StallTracker;
 use causeway_identity::{MAX_CLOCK_SKEW, not_after};
 use causeway_model::{ClusterId, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
-use causeway_transport::{Connection, ConnectionError, close_reason, peer_chain};
+use causeway_transport::{Connection, ConnectionError, ZeroRttAccepted, close_reason, peer_chain};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{DataHello, HTTP_SIGNALS, STRIPES};
+use futures_util::FutureExt;
+use futures_util::future::Shared;
 use half_closed::HalfClosedStreams;
 use liveness::ConnectionLiveness;
 use std::convert::Infallible;
@@ -30,7 +32,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -53,8 +55,7 @@ pub(crate) fn valid_until(connection: &Connection) -> SystemTime {
     not_after(&chain).map_or(SystemTime::UNIX_EPOCH, |at| at + MAX_CLOCK_SKEW)
 }
 
-/// A peer connection after the hello exchange.
-#[derive(Debug)]
+/// A connection whose peer is known, from its hello or from a resumed session.
 pub(crate) struct PeerConnection {
     pub(crate) connection: Connection,
     pub(crate) cluster: ClusterId,
@@ -70,6 +71,8 @@ pub(crate) struct PeerConnection {
     pub(crate) flows: FlowTable,
     /// Tracks stalled stream readers.
     pub(crate) readers: StalledReaders,
+    /// Set while a resumed connection's client has not finished its handshake.
+    handshake: OnceLock<Shared<ZeroRttAccepted>>,
     trust_guard: TrustGuard,
     /// When a certificate used in the handshake expires.
     valid_until: SystemTime,
@@ -113,6 +116,7 @@ impl PeerConnection {
             half_closed: HalfClosedStreams::default(),
             flows: FlowTable::default(),
             readers,
+            handshake: OnceLock::new(),
             trust_guard,
             valid_until,
             streams: AtomicU32::new(0),
@@ -123,6 +127,28 @@ impl PeerConnection {
             superseded: AtomicBool::new(false),
             wake: Notify::new(),
         }
+    }
+
+    /// Marks an inbound connection as resumed, so that its streams may be early data.
+    pub(crate) fn set_handshake(&self, handshake: ZeroRttAccepted) {
+        // a connection has one handshake
+        let _ = self.handshake.set(handshake.shared());
+    }
+
+    /// Waits until the handshake has ended. Returns whether the connection is still open then.
+    pub(crate) async fn wait_handshake(&self) -> bool {
+        match self.handshake.get().filter(|handshake| handshake.peek().is_none()) {
+            Some(handshake) => {
+                handshake.clone().await;
+                self.connection.close_reason().is_none()
+            }
+            None => true,
+        }
+    }
+
+    /// Sets whether a resumed connection's handshake is overdue.
+    pub(crate) fn set_suspect(&self, suspect: bool) {
+        self.suspect.send_replace(suspect);
     }
 
     /// Whether the peer supports [`HTTP_SIGNALS`].
@@ -320,6 +346,12 @@ impl Drop for StreamLease {
     fn drop(&mut self) {
         *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
         self.0.streams.fetch_sub(1, Relaxed);
+    }
+}
+
+impl fmt::Debug for PeerConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PeerConnection({self}, {})", self.identity)
     }
 }
 

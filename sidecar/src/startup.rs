@@ -136,7 +136,10 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     drop(attached);
 
     let (svid, bundles) = (joined.svid().clone(), joined.bundles().clone());
-    let tls = server_config(&svid, &bundles, &[alpn::DATA], ClientAuth::Required, None)?;
+    let mut tls = server_config(&svid, &bundles, &[alpn::DATA], ClientAuth::Required, None)?;
+    if config.early_data != causeway_wire::data::EarlyDataPolicy::Off {
+        tls = causeway_identity::with_tickets(&tls);
+    }
     let over = overlay.clone();
     let settings = config.transport.clone();
     let endpoint = data.run(move || OverlayEndpoint::new(&over, Some(tls), &settings)).await??;

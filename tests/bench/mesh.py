@@ -65,10 +65,12 @@ def sidecar_name(cluster, number=0):
 
 
 class Mesh(Path):
-    """Two linked clusters with one gateway each and datagrams of `size` bytes, or the default
-    settings if it is None. Subclasses add the sidecars."""
+    """Two linked clusters with one gateway each and datagrams of `size` bytes. Subclasses add the
+    sidecars."""
 
     clusters: tuple[Cluster, ...] = (IAD, PHX)
+    # If false, `size` only names the setup, and connections discover it.
+    sets_size = True
 
     def __init__(self, workdir, binary, size):
         super().__init__()
@@ -162,7 +164,7 @@ class Mesh(Path):
         file = self.workdir / f"{name}.toml"
         # UDP capture needs privileges, and the benchmark does not use it.
         capture = "capture-udp = false\n" if name.startswith("sidecar") else ""
-        size = f"[transport]\ndatagram-size = {self.size}\n" if self.size else ""
+        size = f"[transport]\ndatagram-size = {self.size}\n" if self.sets_size else ""
         file.write_text(capture + self.settings.get(name, "") + size)
         return file
 
@@ -275,6 +277,8 @@ class ManyConnections(Mesh):
                 f"{host}:{port}=web{port - self.FIRST_PORT}.bench:80"
                 for host, port in self.listeners(number)
             ]
+            # The first memory sample must be without connections.
+            self.settings[sidecar_name(IAD, number)] = "preconnect = false\n"
             self.start_sidecar(IAD, self.token(IAD), number, listen=listen)
         wanted = [
             address for number in range(1, self.CLIENTS + 1) for address in self.listeners(number)

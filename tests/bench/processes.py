@@ -22,7 +22,10 @@ class BenchError(Exception):
 
 
 class Process:
-    """A child and its log file. `cpu` and `memory` read /proc, so it must not fork workers."""
+    """A child and its log file. `cpu` and `memory` read /proc, so it must not fork workers.
+
+    The scheduler divides time equally between sessions, whatever the priorities within them.
+    """
 
     def __init__(self, name, argv, workdir, env=None, new_session=True):
         self.name = name
@@ -35,7 +38,7 @@ class Process:
                 stderr=subprocess.STDOUT,
                 env={**os.environ, **(env or {})},
                 start_new_session=new_session,
-                preexec_fn=die_with_parent,  # noqa: PLW1509 (no threads are running)
+                preexec_fn=die_with_parent if new_session else _start_group,  # noqa: PLW1509
             )
 
     def running(self):
@@ -94,6 +97,11 @@ class Process:
 
 def die_with_parent():
     _libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+
+
+def _start_group() -> None:
+    os.setpgid(0, 0)
+    die_with_parent()
 
 
 class ProcessSet:

@@ -7,17 +7,19 @@ from paths import CROSS, HTTP, KINDS, PROXIES, SAME, SAME_CLUSTER, SIDECARS, suf
 
 # The project's goals relative to Envoy: (label, key, datagram size, path, comparison, bound).
 RATIO_GOALS = [
-    ("requests/s, 64 connections", "rps64.per_s", 1452, CROSS, ">=", 1.8),
+    ("requests/s, 64 connections", "rps64.per_s", 1452, CROSS, ">=", 2.6),
     ("new connections/s", "newconn.per_s", 1452, CROSS, ">=", 6.0),
-    ("p50, 1 connection", "rps1.p50_us", 1452, CROSS, "<=", 1.0),
-    ("bulk, 8 streams", "bulk8.gbps", 1452, CROSS, ">=", 0.75),
-    ("bulk, 8 streams", "bulk8.gbps", 8900, CROSS, ">=", 1.4),
+    ("p50, 1 connection", "rps1.p50_us", 1452, CROSS, "<=", 0.9),
+    ("bulk, 8 streams", "bulk8.gbps", 1452, CROSS, ">=", 0.9),
+    ("bulk, 8 streams", "bulk8.gbps", 8900, CROSS, ">=", 1.5),
+    ("bulk, 8 streams", "bulk8.gbps", 1452, SAME, ">=", 0.55),
+    ("bulk, 8 streams", "bulk8.gbps", 8900, SAME, ">=", 1.1),
     ("a gateway's CPU per GB", "bulk8.cpu_s_per_gb.gateway", 1452, CROSS, "<=", 0.65),
     ("a gateway's CPU per GB", "bulk8.cpu_s_per_gb.gateway", 8900, CROSS, "<=", 0.35),
     ("requests/s, 64 connections", "rps64.per_s", 1452, SAME, ">=", 1.3),
     ("p50, 1 connection", "rps1.p50_us", 1452, SAME, "<=", 1.15),
     ("new connections/s", "newconn.per_s", 1452, SAME, ">=", 3.0),
-    ("requests/s, 64 connections", "rps64.per_s", 1452, HTTP, ">=", 1.2),
+    ("requests/s, 64 connections", "rps64.per_s", 1452, HTTP, ">=", 2.2),
     ("p50, 1 connection", "rps1.p50_us", 1452, HTTP, "<=", 1.2),
     (
         "CPU per 1,000 requests, 64 connections",

@@ -108,8 +108,7 @@ class Network(ExitStack):
         loops = self.enter_context(ProcessSet())
         for core in os.sched_getaffinity(0):
             argv = ["taskset", "-c", core, "chrt", "--idle", "0", "sh", "-c", "while :; do :; done"]
-            loop = loops.start(f"idle-{core}", argv, self.workdir, new_session=False)
-            self.callback(loop.kill)
+            loops.start(f"idle-{core}", argv, self.workdir, new_session=False)
 
     @contextmanager
     def inside(self, side: str) -> Iterator[None]:

@@ -17,13 +17,14 @@ Address = tuple[str, int]
 
 
 class OverLink(Path):
-    """Starts each process in the namespace that its name contains."""
+    """Starts each process in the namespace that its name contains, and in the session of the
+    idle loops, which then yield to it."""
 
     network: Network
 
     def start(self, name: str, *args: Any, **options: Any) -> Process:
         with self.network.inside("phx" if "phx" in name else "iad"):
-            return super().start(name, *args, **options)
+            return super().start(name, *args, **options, new_session=False)
 
 
 class DirectTcp(OverLink):
@@ -47,9 +48,10 @@ class CausewayOverLink(OverLink, mesh.Causeway):
     """Uses the default settings. `server_settings` is TOML for the sidecar of the services."""
 
     clusters = (IAD, PHX)
+    sets_size = False
 
     def __init__(self, workdir: str, binary: File, server_settings: str = "") -> None:
-        super().__init__(workdir, binary, None)
+        super().__init__(workdir, binary, "wan")
         self.settings["sidecar-phx"] = server_settings
 
     def run_cli(self, *args: Any) -> str:

@@ -3,13 +3,16 @@
 //!
 //! All but the external client use TLS 1.3 with the algorithms in `tls`. Resumption, tickets, early
 //! data and key logging are off: a resumed session would skip certificate verification.
+//! `resumption` turns them on for callers that check the certificates themselves.
 
 mod handshake_error;
+mod resumption;
 mod root_resolver;
 mod verifier;
 mod web;
 
 pub use handshake_error::{explain_handshake_error, verify_error};
+pub use resumption::{TICKET_LIFETIME, with_resumption, with_tickets};
 pub use web::{external_client_config, web_server_config};
 
 use crate::{BundleStore, IdentityError, ServerRule, SvidSource, tls};

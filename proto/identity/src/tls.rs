@@ -4,9 +4,9 @@
 
 use crate::IdentityError;
 use aws_lc_rs::{aead, digest, signature};
-use rustls::SupportedProtocolVersion;
 use rustls::crypto::{CryptoProvider, aws_lc_rs as lc};
 use rustls::sign::SigningKey;
+use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use rustls_pki_types::PrivateKeyDer;
 use std::sync::{Arc, OnceLock};
 
@@ -37,17 +37,13 @@ pub(crate) fn certificate_signature() -> &'static rcgen::SignatureAlgorithm {
 }
 
 /// The crypto provider for all mesh TLS and QUIC connections. Prefers AES-128-GCM (fastest with
-/// hardware AES, and as strong as the P-256 keys) and hybrid X25519MLKEM768 key exchange, followed
-/// by X25519 and P-256.
+/// hardware AES, and as strong as the P-256 keys), or ChaCha20 on a CPU without it, and hybrid
+/// X25519MLKEM768 key exchange, followed by X25519 and P-256.
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     let build = || {
         Arc::new(CryptoProvider {
-            cipher_suites: vec![
-                lc::cipher_suite::TLS13_AES_128_GCM_SHA256,
-                lc::cipher_suite::TLS13_AES_256_GCM_SHA384,
-                lc::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
-            ],
+            cipher_suites: cipher_suites(has_hardware_aes()),
             kx_groups: vec![
                 lc::kx_group::X25519MLKEM768,
                 lc::kx_group::X25519,
@@ -57,6 +53,24 @@ pub fn provider() -> Arc<CryptoProvider> {
         })
     };
     Arc::clone(PROVIDER.get_or_init(build))
+}
+
+fn cipher_suites(has_hardware_aes: bool) -> Vec<SupportedCipherSuite> {
+    let mut suites = vec![
+        lc::cipher_suite::TLS13_AES_128_GCM_SHA256,
+        lc::cipher_suite::TLS13_AES_256_GCM_SHA384,
+        lc::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
+    ];
+    suites.rotate_right(usize::from(!has_hardware_aes));
+    suites
+}
+
+fn has_hardware_aes() -> bool {
+    cfg_select! {
+        target_arch = "x86_64" => { std::arch::is_x86_feature_detected!("aes") }
+        target_arch = "aarch64" => { std::arch::is_aarch64_feature_detected!("aes") }
+        _ => { false }
+    }
 }
 
 /// The crypto provider for external servers: the rustls defaults.
@@ -94,7 +108,8 @@ mod tests {
     fn only_tls13_with_the_preferred_algorithms_first() {
         let provider = provider();
         assert!(provider.cipher_suites.iter().all(|suite| suite.tls13().is_some()));
-        assert_eq!(provider.cipher_suites[0].suite(), CipherSuite::TLS13_AES_128_GCM_SHA256);
+        assert_eq!(cipher_suites(true)[0].suite(), CipherSuite::TLS13_AES_128_GCM_SHA256);
+        assert_eq!(cipher_suites(false)[0].suite(), CipherSuite::TLS13_CHACHA20_POLY1305_SHA256);
         let groups: Vec<_> = provider.kx_groups.iter().map(|group| group.name()).collect();
         assert_eq!(groups, [NamedGroup::X25519MLKEM768, NamedGroup::X25519, NamedGroup::secp256r1]);
         assert!(Arc::ptr_eq(&provider, &super::provider()));

@@ -47,6 +47,13 @@ pub fn is_revoked_close(error: &ConnectionError) -> bool {
     }
 }
 
+/// Whether a sidecar closed a connection before it read any of its streams.
+pub fn is_admission_refusal(error: &ConnectionError) -> bool {
+    let codes = [CloseCode::Overloaded, CloseCode::NotAWorkload, CloseCode::HelloTimeout];
+    let reason = close_reason(error);
+    reason == "tls-failed" || codes.iter().any(|code| code.reason() == reason)
+}
+
 /// Describes for an operator which side closed a connection and why.
 pub fn close_reason_text(error: &ConnectionError) -> String {
     match error {

@@ -6,12 +6,13 @@ mod model;
 
 pub(crate) use known_paths::{KnownPath, KnownPaths};
 
+use crate::redundancy::{MAX_REDUNDANT_IN_FLIGHT, mark_next};
 use model::{CongestionModel, INITIAL_WINDOW};
 use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory};
 use quinn_proto::RttEstimator;
 use std::any::Any;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,7 @@ impl ControllerFactory for CongestionFactory {
             model: CongestionModel::new(now, mtu),
             shared: Arc::default(),
             in_flight: 0,
+            acked: 0,
             is_seeded: false,
         })
     }
@@ -35,6 +37,7 @@ impl ControllerFactory for CongestionFactory {
 pub(crate) struct CongestionHandle {
     min_rtt_us: AtomicU64,
     path: OnceLock<Arc<KnownPath>>,
+    is_redundant: AtomicBool,
 }
 
 impl CongestionHandle {
@@ -47,6 +50,11 @@ impl CongestionHandle {
     /// The lowest RTT of the last ten seconds, or zero before the first sample.
     pub(crate) fn min_rtt(&self) -> Duration {
         Duration::from_micros(self.min_rtt_us.load(Relaxed))
+    }
+
+    /// Sends the connection's small packets twice from now on. Returns whether that is new.
+    pub(crate) fn enable_redundancy(&self) -> bool {
+        !self.is_redundant.swap(true, Relaxed)
     }
 
     /// Lets the connection start from what is known about `path`, and add to it.
@@ -62,12 +70,16 @@ struct CongestionController {
     shared: Arc<CongestionHandle>,
     /// An upper bound of the bytes in flight.
     in_flight: u64,
+    /// The bytes that the current ACK has acknowledged.
+    acked: u64,
     is_seeded: bool,
 }
 
 impl Controller for CongestionController {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
         self.in_flight += bytes;
+        let is_small = bytes < self.model.mtu() || self.in_flight <= MAX_REDUNDANT_IN_FLIGHT;
+        mark_next(is_small && self.shared.is_redundant.load(Relaxed));
         // only a connection that is about to fill its window takes a share of the known bandwidth
         if !self.is_seeded
             && self.in_flight > INITIAL_WINDOW / 2
@@ -86,12 +98,13 @@ impl Controller for CongestionController {
         app_limited: bool,
         _: &RttEstimator,
     ) {
+        self.acked += bytes;
         self.model.on_ack(now, sent, bytes, app_limited);
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, _: bool, _: Option<u64>) {
         self.in_flight = in_flight;
-        let ended = self.model.on_end_acks(now);
+        let ended = self.model.on_end_acks(now, in_flight + std::mem::take(&mut self.acked));
         let Some(min_rtt) = self.model.min_rtt() else { return };
         self.shared
             .min_rtt_us

@@ -14,6 +14,7 @@ use causeway_wire::{Cid, CidKind, CloseCode};
 use quinn::{Connecting, Connection, EndpointConfig, Incoming, ServerConfig, TransportConfig};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::Duration;
 
 pub use bootstrap::BootstrapEndpoint;
@@ -88,6 +89,9 @@ pub struct OverlayEndpoint {
     overlay: Overlay,
     settings: Arc<TransportSettings>,
     paths: Arc<KnownPaths>,
+    server: Option<Arc<ServerConfig>>,
+    /// The datagram size that the server is configured for.
+    server_datagram: Arc<AtomicU16>,
     control: Arc<TransportConfig>,
 }
 
@@ -105,7 +109,7 @@ impl OverlayEndpoint {
     ) -> Result<Self, ConnectError> {
         tokio::runtime::Handle::try_current()
             .map_err(|error| ConnectError::Endpoint(io::Error::other(error)))?;
-        let data_server = Arc::new(settings.data_server());
+        let data_server = Arc::new(for_routes(settings, overlay).data_server());
         let server = server.map(|tls| data_server_config(tls, &data_server)).transpose()?;
         let cids = overlay.clone();
         // Connections start only once there is a key, and keys are never removed. The random
@@ -115,9 +119,9 @@ impl OverlayEndpoint {
         limit_datagram_size(&mut config, settings)?;
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             config,
-            server,
+            server.clone(),
             overlay.socket(),
-            Arc::new(quinn::TokioRuntime),
+            overlay.runtime(),
         )
         .map_err(ConnectError::Endpoint)?;
         Ok(Self {
@@ -125,6 +129,8 @@ impl OverlayEndpoint {
             overlay: overlay.clone(),
             settings: Arc::new(settings.clone()),
             paths: Arc::default(),
+            server: server.map(Arc::new),
+            server_datagram: Arc::default(),
             control: Arc::new(settings.control()),
         })
     }
@@ -155,7 +161,7 @@ impl OverlayEndpoint {
     }
 
     fn data_client(&self, destination: OverlayDestination) -> TransportConfig {
-        let mut config = self.settings.data_client();
+        let mut config = for_routes(&self.settings, &self.overlay).data_client();
         let known = destination.cid().cluster().and_then(|cluster| self.paths.rtt(cluster));
         if let Some(rtt) = known {
             // quinn repeats the first flight after three times this value
@@ -163,6 +169,11 @@ impl OverlayEndpoint {
                 .initial_rtt((rtt / 2).max(self.settings.clamped().initial_rtt.min(MIN_KNOWN_RTT)));
         }
         config
+    }
+
+    /// The RTT that earlier connections to `cluster` measured.
+    pub fn known_rtt(&self, cluster: ClusterId) -> Option<Duration> {
+        self.paths.rtt(cluster)
     }
 
     /// Lets an authenticated `connection` to `cluster` start with the bandwidth that earlier ones
@@ -173,7 +184,18 @@ impl OverlayEndpoint {
 
     /// The next incoming handshake; `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<Incoming> {
-        self.endpoint.accept().await
+        let incoming = self.endpoint.accept().await;
+        let size = self.overlay.max_datagram();
+        if self.server_datagram.swap(size, Relaxed) != size
+            && let Some(server) = &self.server
+        {
+            let mut server = ServerConfig::clone(server);
+            server.transport_config(Arc::new(
+                for_routes(&self.settings, &self.overlay).data_server(),
+            ));
+            self.endpoint.set_server_config(Some(server));
+        }
+        incoming
     }
 
     /// Makes every connection send an ack-eliciting packet. After an outage, both sides then detect
@@ -199,6 +221,11 @@ impl OverlayEndpoint {
     pub fn open_connections(&self) -> usize {
         self.endpoint.open_connections()
     }
+}
+
+/// Limits the search for a path's MTU to what this host's routes carry.
+fn for_routes(settings: &TransportSettings, overlay: &Overlay) -> TransportSettings {
+    TransportSettings { datagram_size: overlay.max_datagram(), ..settings.clone() }
 }
 
 /// Limits the datagram size, because quinn reserves 2,048 times that size for receiving.

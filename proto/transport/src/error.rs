@@ -69,6 +69,9 @@ pub enum FrameError {
     /// The stream was finished or reset on this side.
     #[error("the stream was closed locally")]
     Closed,
+    /// The stream was opened in 0-RTT data that the server discarded.
+    #[error("the peer did not resume the session")]
+    EarlyDataRejected,
 }
 
 fn code_text(code: u64) -> String {
@@ -86,7 +89,7 @@ impl FrameError {
                 CloseCode::from_code(*code).map_or("stream-refused", CloseCode::reason)
             }
             Self::Connection(error) => close_reason(error),
-            Self::Closed => "stream-closed",
+            Self::Closed | Self::EarlyDataRejected => "stream-closed",
         }
     }
 }
@@ -96,6 +99,7 @@ impl From<quinn::ReadError> for FrameError {
         match error {
             quinn::ReadError::Reset(code) => Self::Refused(code.into_inner()),
             quinn::ReadError::ConnectionLost(error) => Self::Connection(error),
+            quinn::ReadError::ZeroRttRejected => Self::EarlyDataRejected,
             _ => Self::Closed,
         }
     }

@@ -3,7 +3,7 @@
 //! quinn's stream window is fixed, and must stay small: it closes a connection if one stream has
 //! more than 1,024 gaps. A transfer that needs more therefore continues on *stripes*:
 //! unidirectional streams that each carry the next MiB. The reader grants as many as it consumes in
-//! four round trips, so a slow reader gets none. Both sides draw on a process-wide
+//! five round trips, so a slow reader gets none. Both sides draw on a process-wide
 //! [`WindowBudget`].
 //!
 //! `control` exchanges the messages, and `writer` and `reader` are the two ends of a transfer.

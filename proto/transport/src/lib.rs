@@ -22,11 +22,12 @@ pub mod metrics;
 pub mod overlay;
 pub mod path_liveness;
 mod quinn_config;
+mod redundancy;
 pub mod settings;
 mod stream;
 mod udp;
 
-pub use close_reason::{close_reason, close_reason_text, is_revoked_close};
+pub use close_reason::{close_reason, close_reason_text, is_admission_refusal, is_revoked_close};
 pub use connection::{alpn, close, exporter, peer_chain, peer_identity};
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
@@ -39,11 +40,12 @@ pub use overlay::{
     virtual_addr,
 };
 pub use path_liveness::{PathState, PathTransition, ProbeTiming};
-pub use settings::{HELLO_WINDOW, TransportSettings};
+pub use settings::{EARLY_STREAMS, HELLO_WINDOW, STANDARD_DATAGRAM, TransportSettings};
 pub use stream::{DataRecvStream, DataSendStream};
 
 pub use quinn::{
     AcceptBi, Chunk, ClosedStream, Connecting, Connection, ConnectionError, ConnectionStats,
     Incoming, ReadDatagram, ReadError, ReadExactError, ReadToEndError, RecvStream, ResetError,
     SendDatagramError, SendStream, Side, StoppedError, StreamId, VarInt, WriteError,
+    ZeroRttAccepted,
 };

@@ -13,6 +13,10 @@ pub struct OverlayMetrics {
     pub sent_bytes: Counter,
     /// Datagrams sent directly to a peer in the local cluster.
     pub direct_datagrams: Counter,
+    /// Second copies of datagrams, for services that request redundancy.
+    pub redundant_datagrams: Counter,
+    /// Second copies that the budget did not allow.
+    pub redundancy_skipped: Counter,
     /// QUIC datagrams received from gateways and direct peers.
     pub received_datagrams: Counter,
     /// UDP payload bytes received.
@@ -51,6 +55,16 @@ impl OverlayMetrics {
             ("sent_datagrams", "QUIC datagrams sent", &self.sent_datagrams),
             ("sent_bytes", "Bytes of QUIC datagrams sent", &self.sent_bytes),
             ("direct_datagrams", "QUIC datagrams sent directly to a peer", &self.direct_datagrams),
+            (
+                "redundant_datagrams",
+                "Second copies of QUIC datagrams sent",
+                &self.redundant_datagrams,
+            ),
+            (
+                "redundancy_skipped",
+                "Second copies not sent because of the redundancy budget",
+                &self.redundancy_skipped,
+            ),
             ("received_datagrams", "QUIC datagrams received", &self.received_datagrams),
             ("received_bytes", "Bytes of QUIC datagrams received", &self.received_bytes),
             ("unrouted", "Outgoing datagrams dropped for lack of a next hop", &self.unrouted),

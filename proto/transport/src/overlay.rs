@@ -6,6 +6,7 @@
 //! caller sets them.
 
 mod addr;
+mod batching;
 mod bind;
 mod gateway_selection;
 mod next_hop;
@@ -16,8 +17,11 @@ mod socket_readiness;
 mod tests;
 
 use crate::metrics::OverlayMetrics;
-use crate::settings::TransportSettings;
+use crate::redundancy::RedundancyBudget;
+use crate::settings::{STANDARD_DATAGRAM, TransportSettings};
+use crate::udp::route_datagram_size;
 use arc_swap::ArcSwap;
+use batching::{BatchingRuntime, HeldBatch};
 use causeway_model::{ClusterId, NodeId, WorkloadId};
 use causeway_wire::CidKeys;
 use gateway_selection::NextHopTable;
@@ -26,7 +30,7 @@ use socket_readiness::PolledSocket;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -113,8 +117,14 @@ struct Inner {
     io: PolledSocket,
     state: UdpSocketState,
     local: SocketAddr,
-    /// Number of maximum-size datagrams per send call.
-    max_segments: usize,
+    /// The configured limit of the datagram size.
+    datagram_limit: u16,
+    /// The largest datagram that the routes to the gateways may carry.
+    route_datagram: AtomicU16,
+    held: Mutex<HeldBatch>,
+    /// Whether `held` has datagrams, readable without the lock.
+    is_holding: AtomicBool,
+    redundancy: RedundancyBudget,
     /// Number of buffers for the next receive call: about twice what the last one filled.
     slots: AtomicUsize,
     table: ArcSwap<NextHopTable>,
@@ -164,12 +174,15 @@ impl Overlay {
         let socket = bind::socket(addr)?;
         let state = UdpSocketState::new((&socket).into())?;
         let local = socket.local_addr()?;
-        let datagram = usize::from(settings.clamped().datagram_size);
         let inner = Inner {
             io: PolledSocket::new(socket)?,
             state,
             local,
-            max_segments: socket::datagrams_per_call(datagram),
+            datagram_limit: settings.clamped().datagram_size,
+            route_datagram: AtomicU16::new(STANDARD_DATAGRAM),
+            held: Mutex::default(),
+            is_holding: AtomicBool::new(false),
+            redundancy: RedundancyBudget::new(settings.redundancy_budget, Instant::now()),
             slots: AtomicUsize::new(quinn_udp::BATCH_SIZE),
             table: ArcSwap::default(),
             edits: Mutex::new(()),
@@ -201,6 +214,10 @@ impl Overlay {
     /// addresses that an earlier gateway has or that the socket's family cannot reach.
     pub fn set_gateways(&self, targets: Vec<OverlayGateway>) {
         self.edit(|table| table.with_gateways(targets, self.inner.local));
+        let table = self.inner.table.load();
+        let hops = table.gateways.iter().flat_map(|gateway| &gateway.hops);
+        let sizes = hops.filter_map(|hop| route_datagram_size(self.inner.local, hop.addr));
+        self.inner.route_datagram.store(sizes.fold(STANDARD_DATAGRAM, u16::max), Ordering::Relaxed);
     }
 
     /// The status of every gateway address, in the configured order.
@@ -275,6 +292,16 @@ impl Overlay {
         Arc::clone(&self.inner) as Arc<dyn quinn::AsyncUdpSocket>
     }
 
+    /// The runtime for the endpoint on this socket.
+    pub(crate) fn runtime(&self) -> Arc<dyn quinn::Runtime> {
+        Arc::new(BatchingRuntime(Arc::clone(&self.inner)))
+    }
+
+    /// The largest datagram size for new connections to try.
+    pub(crate) fn max_datagram(&self) -> u16 {
+        self.inner.max_datagram()
+    }
+
     fn edit(&self, change: impl FnOnce(&NextHopTable) -> NextHopTable) {
         {
             let _guard = self.inner.edits.lock().unwrap_or_else(PoisonError::into_inner);
@@ -287,6 +314,10 @@ impl Overlay {
 }
 
 impl Inner {
+    fn max_datagram(&self) -> u16 {
+        self.datagram_limit.min(self.route_datagram.load(Ordering::Relaxed))
+    }
+
     /// Milliseconds since the socket was created, starting at 1. Zero means never.
     fn clock(&self) -> u64 {
         u64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(u64::MAX - 1) + 1

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// The datagram size that every path must support (RFC 9000 section 14), in bytes.
 pub(crate) const MIN_DATAGRAM: u16 = 1200;
+/// The datagram size for an MTU of 1500, in bytes. Also the limit of control connections.
+pub const STANDARD_DATAGRAM: u16 = 1452;
 /// The maximum configurable datagram size, which fits a 9,000-byte Ethernet frame. Above 12,000
 /// bytes, the first flight exceeds quinn's initial congestion window and the handshake hangs.
 pub(crate) const MAX_DATAGRAM: u16 = 8900;
@@ -22,14 +24,21 @@ pub(crate) const MAX_DATAGRAM: u16 = 8900;
 pub(crate) const MAX_STREAM_WINDOW: u32 = 2 * 1024 * MIN_DATAGRAM as u32;
 
 /// Bytes that a client may send on a data connection before [`TransportSettings::admit`]: enough
-/// for its hello, but not for traffic.
+/// for its hello and first requests.
 pub const HELLO_WINDOW: u32 = 64 << 10;
-/// Streams that a client may open before it is admitted: only the hello stream.
-const HELLO_STREAMS: u32 = 1;
+/// Streams that a client may open before it is admitted, in addition to the hello stream. They are
+/// not read until then.
+pub const EARLY_STREAMS: u32 = 32;
 
 /// Allowed sizes of a datagram buffer, in bytes. The minimum holds dozens of datagrams of the
 /// default size.
 const DATAGRAM_BUFFER: RangeInclusive<u32> = 64 << 10..=64 << 20;
+
+/// The smallest step of the search for a path's MTU on a network with jumbo frames. On a path with
+/// an MTU of 1500, the search then ends at 1,439 bytes, which leaves room for an envelope.
+const JUMBO_SEARCH_STEP: u16 = 64;
+/// How long a connection uses the minimum size after larger datagrams have stopped arriving.
+const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// Maximum idle timeout of a control connection.
 const CONTROL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -58,7 +67,7 @@ pub struct TransportSettings {
     pub send_window: u32,
     /// Extra window for fast transfers over long paths, shared by all data connections, in bytes;
     /// at most 1 GiB. Applies to sending and to receiving separately. One transfer gets at most
-    /// half, and needs four times the path's bandwidth-delay product under loss.
+    /// half, and needs five times the path's bandwidth-delay product under loss.
     pub bulk_window: u32,
     /// Idle timeout of a data connection. A connection survives a shorter outage, although timer
     /// backoff may delay recovery by as long again. This is only a fallback: the control plane
@@ -82,12 +91,14 @@ pub struct TransportSettings {
     /// it is full. The default of 1 MiB is 100 ms at 84 Mbit/s, which covers a failover without
     /// delivering very stale datagrams.
     pub datagram_send_buffer: u32,
+    /// Maximum rate of the second copies that redundancy sends, in bytes per second.
+    pub redundancy_budget: u32,
 }
 
 impl Default for TransportSettings {
     fn default() -> Self {
         Self {
-            datagram_size: 1452,
+            datagram_size: MAX_DATAGRAM,
             stream_receive_window: 2 << 20,
             connection_receive_window: 32 << 20,
             stalled_receive_window: 256 << 20,
@@ -99,6 +110,7 @@ impl Default for TransportSettings {
             max_streams: 128,
             datagram_receive_buffer: 1 << 20,
             datagram_send_buffer: 1 << 20,
+            redundancy_budget: 2_500_000,
         }
     }
 }
@@ -199,18 +211,19 @@ impl TransportSettings {
             max_streams: self.max_streams.clamp(1, 10_000),
             datagram_receive_buffer: datagrams(self.datagram_receive_buffer),
             datagram_send_buffer: datagrams(self.datagram_send_buffer),
+            redundancy_budget: self.redundancy_budget,
         }
     }
 
     /// The server configuration for connections between sidecars.
     ///
-    /// The client opens all streams. Until it is [admitted](Self::admit), it is limited to one
-    /// stream and [`HELLO_WINDOW`] bytes.
+    /// The client opens all streams. Until it is [admitted](Self::admit), it is limited to
+    /// [`EARLY_STREAMS`] streams and [`HELLO_WINDOW`] bytes.
     pub fn data_server(&self) -> TransportConfig {
         let mut config = self.clamped().data_config();
-        config
-            .receive_window(HELLO_WINDOW.into())
-            .max_concurrent_bidi_streams(HELLO_STREAMS.into());
+        config.receive_window(HELLO_WINDOW.into()).max_concurrent_bidi_streams(
+            (1 + EARLY_STREAMS.min(self.max_streams.saturating_sub(1))).into(),
+        );
         config
     }
 
@@ -251,6 +264,7 @@ impl TransportSettings {
         let mut settings = self.clamped();
         settings.idle_timeout = settings.idle_timeout.min(CONTROL_IDLE_TIMEOUT);
         settings.keep_alive = settings.keep_alive.min(CONTROL_KEEP_ALIVE);
+        settings.datagram_size = settings.datagram_size.min(STANDARD_DATAGRAM);
         let mut config = settings.base_config();
         config
             .stream_receive_window((1u32 << 20).into())
@@ -264,7 +278,10 @@ impl TransportSettings {
 
     fn base_config(&self) -> TransportConfig {
         let mut mtu = MtuDiscoveryConfig::default();
-        mtu.upper_bound(self.datagram_size);
+        mtu.upper_bound(self.datagram_size).black_hole_cooldown(BLACK_HOLE_COOLDOWN);
+        if self.datagram_size > STANDARD_DATAGRAM {
+            mtu.minimum_change(JUMBO_SEARCH_STEP);
+        }
         // always fits, since it is at most 300 s; the fallback is quinn's default
         let idle = u32::try_from(self.idle_timeout.as_millis()).unwrap_or(30_000);
         let mut config = TransportConfig::default();
@@ -324,6 +341,7 @@ mod tests {
             max_streams: 0,
             datagram_receive_buffer: 1,
             datagram_send_buffer: u32::MAX,
+            redundancy_budget: 0,
         };
         let errors = wrong.check();
         assert_eq!(errors.len(), 12, "{errors:?}");

@@ -1,6 +1,7 @@
 //! Binds UDP sockets, and converts addresses between plain IPv4 and the mapped form that an IPv6
 //! socket uses for them (RFC 4291 section 2.5.5.2).
 
+use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
@@ -8,6 +9,8 @@ use std::net::SocketAddr;
 /// Requested socket buffer size, in bytes. The usual default of 208 KiB drops bursts. The kernel
 /// may grant less (`net.core.rmem_max`, `net.core.wmem_max`).
 pub const SOCKET_BUFFER: usize = 4 << 20;
+/// The size of the headers with IPv6. With IPv4, the difference leaves room for an envelope.
+const IP_AND_UDP_HEADERS: u32 = 48;
 
 /// Whether other sockets may bind the same port.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,6 +37,16 @@ pub(crate) fn bind(addr: SocketAddr, port_use: PortUse) -> io::Result<Socket> {
 /// Requests [`SOCKET_BUFFER`] bytes in both directions. The kernel silently caps the size.
 pub(crate) fn enlarge_buffers(socket: &Socket) -> io::Result<()> {
     socket.set_recv_buffer_size(SOCKET_BUFFER).and(socket.set_send_buffer_size(SOCKET_BUFFER))
+}
+
+/// The largest UDP payload for the first hop from `local` to `to`, if there is a route. Later hops
+/// may allow less.
+pub(crate) fn route_datagram_size(local: SocketAddr, to: SocketAddr) -> Option<u16> {
+    // connecting a UDP socket sends nothing
+    let socket = bind(SocketAddr::new(local.ip(), 0), PortUse::Exclusive).ok()?;
+    socket.connect(&to.into()).ok()?;
+    let mtu = if local.is_ipv4() { ip_mtu(&socket) } else { ipv6_mtu(&socket) };
+    Some(u16::try_from(mtu.ok()?.saturating_sub(IP_AND_UDP_HEADERS)).unwrap_or(u16::MAX))
 }
 
 /// Converts an IPv4-mapped IPv6 address to plain IPv4.

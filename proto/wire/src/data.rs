@@ -17,6 +17,7 @@ use crate::view::VersionInfo;
 use causeway_model::{ClusterId, Protocol, ServiceName, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
+use std::str::FromStr;
 
 /// Maximum size of a stream header frame, in bytes.
 pub const MAX_STREAM_HEADER: usize = 1024;
@@ -25,7 +26,7 @@ pub const MAX_STREAM_HEADER: usize = 1024;
 /// [`HalfClosed`].
 pub const HTTP_SIGNALS: u16 = 2;
 
-/// The first protocol version that supports stripes.
+/// The first protocol version that supports stripes and [`RedundancyRequest`].
 pub const STRIPES: u16 = 3;
 
 /// The version that this release sends in [`DataHello`].
@@ -45,6 +46,48 @@ pub struct DataHello {
     /// Addresses at which sidecars of the same cluster can reach it directly; at most 8.
     pub direct: Vec<SocketAddr>,
 }
+
+/// The server's hello, sent with its handshake flight on a unidirectional stream. The client can
+/// then open streams together with its own hello. It has no direct addresses, because the client is
+/// not authenticated yet.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct EarlyHello {
+    /// The server.
+    pub hello: DataHello,
+    /// What it serves before the handshake of a resumed connection is complete.
+    pub early_data: EarlyDataPolicy,
+}
+
+/// Which streams a server serves from 0-RTT data. Others wait for the handshake.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum EarlyDataPolicy {
+    /// None. It issues no tickets.
+    Off,
+    /// HTTP requests with a safe method (RFC 9110 section 9.2.1).
+    #[default]
+    Safe,
+    /// All HTTP requests and TCP connections.
+    All,
+}
+
+impl FromStr for EarlyDataPolicy {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "off" => Ok(Self::Off),
+            "safe" => Ok(Self::Safe),
+            "all" => Ok(Self::All),
+            _ => Err("expected off, safe or all"),
+        }
+    }
+}
+
+/// The server sends the connection's small packets twice, and asks the client to do so too. Sent on
+/// the control stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RedundancyRequest;
 
 /// The destination and protocol of a stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -144,5 +187,9 @@ messages! {
         8 = StripeEnd(StripeEnd),
         /// Confirms that end, or stops the transfer.
         9 = StripeClose(StripeClose),
+        /// Identifies the server during the handshake.
+        10 = EarlyHello(EarlyHello),
+        /// Asks for redundancy.
+        11 = Redundancy(RedundancyRequest),
     }
 }

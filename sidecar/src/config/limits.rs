@@ -25,6 +25,8 @@ settings_table! {
         /// Defaults to one hour, as in Envoy and Istio: dead connections do not pile up, and
         /// protocols with long pauses send keepalives more often than that.
         pub idle_timeout: ConfigDuration = ConfigDuration::from_secs(3600),
+        /// Time after which an unused connection to another sidecar is closed; 1 s to 1 day.
+        pub peer_idle_timeout: ConfigDuration = ConfigDuration::from_secs(300),
         /// Maximum concurrent UDP flows per direction; 1 to 1,000,000. A flow is the traffic from
         /// one application address to one service port. Each inbound flow takes a descriptor.
         pub max_flows: u32 = 10_000,
@@ -76,6 +78,11 @@ impl SidecarLimits {
         if !(Duration::from_secs(1)..=Duration::from_secs(3600)).contains(&*limits.udp_idle_timeout)
         {
             section.reject("udp-idle-timeout", "expected a duration from 1s to 1h");
+        }
+        if !(Duration::from_secs(1)..=Duration::from_secs(86_400))
+            .contains(&*limits.peer_idle_timeout)
+        {
+            section.reject("peer-idle-timeout", "expected a duration from 1s to 1d");
         }
         let idle = limits.idle_timeout.get();
         if !idle.is_zero()

@@ -133,6 +133,9 @@ fn merge(file: &ConfigReader, flags: SidecarOptions) -> SidecarConfig {
             .unwrap_or(DEFAULT_DELIVERY_SOURCE_V4.into()),
         handover: file.merged("handover", flags.handover).unwrap_or(true),
         passive_health: file.or("passive-health", true),
+        preconnect: file.or("preconnect", true),
+        early_data: file.optional("early-data").unwrap_or_default(),
+        redundancy: file.list("redundancy"),
         issuer_ca_file: file.optional("issuer-ca-file"),
         balance: BalanceConfig::read(&file.table("balance")),
         limits: SidecarLimits::read(&file.table("limits")),
@@ -143,9 +146,22 @@ fn merge(file: &ConfigReader, flags: SidecarOptions) -> SidecarConfig {
     check_token(file, &config);
     check_serve(file, &config.serve);
     check_listen(file, &config);
+    check_redundancy(file, &config);
     check_locality(file, &config);
     check_values(file, &config);
     config
+}
+
+/// With an instance name, a controller may assign further services later.
+fn check_redundancy(file: &ConfigReader, config: &SidecarConfig) {
+    let is_served = |name: &&_| config.serve.iter().any(|spec| spec.service == **name);
+    let unserved = config.redundancy.iter().find(|name| !is_served(name));
+    if let Some(name) = unserved.filter(|_| config.instance.is_none()) {
+        file.reject(
+            "redundancy",
+            format!("this sidecar does not serve {name}; set it where the service is served"),
+        );
+    }
 }
 
 fn transport(section: &ConfigSection) -> TransportSettings {
@@ -167,6 +183,7 @@ fn transport(section: &ConfigSection) -> TransportSettings {
         datagram_receive_buffer: section
             .or("datagram-receive-buffer", defaults.datagram_receive_buffer),
         datagram_send_buffer: section.or("datagram-send-buffer", defaults.datagram_send_buffer),
+        redundancy_budget: section.or("redundancy-budget", defaults.redundancy_budget),
     };
     for mistake in settings.check() {
         let (key, problem) = mistake.split_once(": ").unwrap_or(("", &mistake));

@@ -18,7 +18,7 @@ use causeway_http::{
 };
 use causeway_transport::{DataRecvStream, VarInt};
 use causeway_wire::CloseCode;
-use causeway_wire::data::StreamHeader;
+use causeway_wire::data::{EarlyDataPolicy, StreamHeader};
 use http::{Response, Version};
 use responder::PeerResponder;
 use std::convert::Infallible;
@@ -55,6 +55,11 @@ pub(super) async fn serve_request(
     let mut reader = MessageReader::new(recv);
     let refused = match authorize_request(inbound, peer, header, &mut reader, access).await {
         Ok(admitted) => {
+            let may_be_early =
+                admitted.head.method.is_safe() || inbound.early_data == EarlyDataPolicy::All;
+            if !may_be_early && !peer.wait_handshake().await {
+                return super::refusal::record_unsent_reply(peer, access);
+            }
             let client_gone = responder.writer.peer_stopped();
             tokio::select! {
                 () = forward_request(

@@ -6,9 +6,11 @@ use crate::peer::{LocalClose, PeerConnection, TIMED_OUT, TrustGuard, hello, vali
 use crate::udp::discard_datagrams;
 use causeway_model::{SpiffeId, SpiffeRole};
 use causeway_transport::{
-    Connection, Incoming, OverlayEndpoint, close, close_reason, close_reason_text, peer_identity,
+    Connection, ConnectionError, Incoming, OverlayEndpoint, ZeroRttAccepted, close, close_reason,
+    close_reason_text, peer_chain, peer_identity,
 };
 use causeway_wire::CloseCode;
+use causeway_wire::data::{DataHello, EarlyHello};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -34,19 +36,19 @@ impl InboundProxy {
     }
 
     async fn handle_peer(self: Arc<Self>, endpoint: &OverlayEndpoint, incoming: Incoming) {
-        let connection = match timeout(HANDSHAKE_TIMEOUT, async { incoming.accept()?.await }).await
-        {
-            Ok(Ok(connection)) => connection,
-            Ok(Err(error)) => {
-                self.metrics.peer_refused(close_reason(&error));
-                tracing::debug!(
-                    target: LOG_TARGET, cause = close_reason_text(&error),
-                    "a peer's handshake failed"
-                );
-                return;
-            }
-            Err(_) => return self.metrics.peer_refused(TIMED_OUT),
-        };
+        let (connection, resuming) =
+            match timeout(HANDSHAKE_TIMEOUT, self.handshake(incoming)).await {
+                Ok(Ok(accepted)) => accepted,
+                Ok(Err(error)) => {
+                    self.metrics.peer_refused(close_reason(&error));
+                    tracing::debug!(
+                        target: LOG_TARGET, cause = close_reason_text(&error),
+                        "a peer's handshake failed"
+                    );
+                    return;
+                }
+                Err(_) => return self.metrics.peer_refused(TIMED_OUT),
+            };
         let (identity, trust_guard) = match self.identify(&connection) {
             Ok(identified) => identified,
             Err(LocalClose { code, text }) => {
@@ -89,6 +91,7 @@ impl InboundProxy {
                     until,
                     &self.spare_windows,
                 );
+                resuming.into_iter().for_each(|handshake| peer.set_handshake(handshake));
                 self.serve(&Arc::new(peer), &hello.direct).await;
             }
             Err(error) => {
@@ -99,6 +102,28 @@ impl InboundProxy {
                 );
             }
         }
+    }
+
+    /// Sends the early hello, and waits until the client's certificate is known. If a ticket
+    /// provided it, also returns the handshake, which is still in progress.
+    async fn handshake(
+        &self,
+        incoming: Incoming,
+    ) -> Result<(Connection, Option<ZeroRttAccepted>), ConnectionError> {
+        let mut connecting = incoming.accept()?;
+        connecting.handshake_data().await?;
+        let (connection, handshake) = match connecting.into_0rtt() {
+            Ok(early) => early,
+            Err(connecting) => return Ok((connecting.await?, None)),
+        };
+        let hello =
+            DataHello { direct: Vec::new(), ..self.membership.hello(self.membership.cluster) };
+        hello::send_early(&connection, EarlyHello { hello, early_data: self.early_data });
+        if peer_chain(&connection).is_some() {
+            return Ok((connection, Some(handshake)));
+        }
+        handshake.await;
+        connection.close_reason().map_or(Ok((connection, None)), Err)
     }
 
     /// Verifies that the peer is a trusted workload, and starts monitoring its trust status.

@@ -1,7 +1,7 @@
 //! The limits of attempts to open a stream, and what follows a failed one.
 
 use super::OutboundProxy;
-use super::dial::DialPlan;
+use super::dial::{DialPlan, EarlyUse};
 use super::error::{OpenAttemptError, OutboundError, endpoint_fault};
 use crate::load_balancing::{PortBalancer, SuspicionOutcome};
 use crate::peer::{PeerConnection, PeerTarget};
@@ -148,6 +148,7 @@ impl OutboundProxy {
         &self,
         dial: DialPlan,
         class: TrafficClass,
+        early: EarlyUse,
         attempt: &EndpointAttempt,
         route: &OutboundRoute,
     ) -> Result<Arc<PeerConnection>, OutboundError> {
@@ -161,7 +162,7 @@ impl OutboundProxy {
         };
         let left = attempt.deadline.saturating_duration_since(began);
         let limit = if attempt.may_abandon { left.min(max_wait) } else { left };
-        if let Ok(got) = timeout(limit, self.pool.get(dial, class)).await {
+        if let Ok(got) = timeout(limit, self.pool.get(dial, class, early)).await {
             return got;
         }
         // the dial continues in the background while this caller tries another endpoint

@@ -50,25 +50,6 @@ fn session_endpoint(
 }
 
 impl OutboundProxy {
-    /// Dials one of the nearest endpoints of `route`, unless it is connected or being dialed.
-    pub(crate) fn preconnect(&self, route: &OutboundRoute) {
-        let Some(view) = route.view.borrow().clone() else { return };
-        let found = self
-            .selector
-            .candidates(&view, route.port, |cluster| self.balancers.path_class(cluster));
-        let balancer = self.balancers.for_port(&route.service, route.port);
-        let mut eligible = found.iter().filter(|candidate| {
-            candidate.healthy
-                && !self.balancers.is_suspect(candidate.target.cluster())
-                && balancer.may_connect(candidate.target)
-        });
-        if let Some(first) = eligible.next()
-            && !self.pool.has(first.target, TrafficClass::Small)
-        {
-            self.pool.warm(DialPlan::new(first, &route.service), TrafficClass::Small);
-        }
-    }
-
     /// Picks the endpoint for the next attempt of `round`; `None` if none is left, or no attempt
     /// is.
     pub(super) fn pick_endpoint(

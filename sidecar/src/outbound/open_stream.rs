@@ -6,6 +6,7 @@
 
 use super::OutboundProxy;
 use super::attempts::EndpointAttempt;
+use super::dial::EarlyUse;
 use super::endpoint_selection::PeerAccess;
 use super::error::{
     OpenAttemptError, OutboundError, client_gone, connection_lost, is_retryable_refusal,
@@ -21,7 +22,9 @@ use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
 use causeway_balance::EndpointFault;
 use causeway_model::Protocol;
-use causeway_transport::{DataSendStream, FrameError, close_reason, close_reason_text, read_frame};
+use causeway_transport::{
+    DataSendStream, FrameError, close_reason, close_reason_text, is_admission_refusal, read_frame,
+};
 use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
 use causeway_wire::{CloseCode, Message};
 use std::future::pending;
@@ -61,6 +64,11 @@ pub(crate) trait StreamOpener: Send {
         true
     }
 
+    /// How early in a dial its stream may be opened.
+    fn early_use(&self) -> EarlyUse {
+        if Self::UDP { EarlyUse::Never } else { EarlyUse::Unsafe }
+    }
+
     /// Sends `header` on a new stream and awaits the reply. If `may_abandon`, fails when the
     /// connection becomes suspect.
     fn open(
@@ -79,6 +87,7 @@ impl OutboundProxy {
     pub(super) async fn connect(
         &self,
         peer_access: PeerAccess,
+        early: EarlyUse,
         attempt: &EndpointAttempt,
         tried: &mut Vec<PeerTarget>,
         route: &OutboundRoute,
@@ -94,7 +103,7 @@ impl OutboundProxy {
         }
         let peer = match peer_access {
             PeerAccess::Connected(peer) => Ok(peer),
-            PeerAccess::Dial(dial, class) => self.dial(dial, class, attempt, route).await,
+            PeerAccess::Dial(dial, class) => self.dial(dial, class, early, attempt, route).await,
         };
         let peer = peer.and_then(|peer| self.check_identity(&peer, route).map(|()| peer));
         let peer = peer.map_err(|failure| {
@@ -498,10 +507,12 @@ pub(crate) fn check_reply(
             let failure = connection_lost(peer, CloseCode::ProtocolViolation.reason(), text);
             Err(OpenAttemptError { failure, retryable })
         }
-        // the application may have received the data
+        Err(FrameError::EarlyDataRejected) => Err(unresponsive(peer)),
+        // unless the peer never admitted the connection, the application may have received the data
         Err(error) => Err(OpenAttemptError {
             failure: connection_lost(peer, error.reason(), error.to_string()),
-            retryable,
+            retryable: retryable
+                || matches!(&error, FrameError::Connection(end) if is_admission_refusal(end)),
         }),
     }
 }

@@ -8,7 +8,7 @@ mod probe;
 pub(crate) use probe::ProbeTargets;
 
 use super::candidates::OfferCandidate;
-use super::dial::{DialPlan, PeerConnector};
+use super::dial::{DialPlan, DialedPeer, EarlyUse, PeerConnector};
 use super::error::OutboundError;
 use crate::load_balancing::{LoadBalancers, ReceiveSnapshot};
 use crate::metrics::TrafficDirection;
@@ -17,7 +17,6 @@ use causeway_balance::TrafficClass;
 use causeway_model::ClusterId;
 use causeway_transport::{close, close_reason_text};
 use causeway_wire::CloseCode;
-use causeway_wire::data::DataHello;
 use rustc_hash::FxHashMap;
 use std::future::pending;
 use std::net::SocketAddr;
@@ -25,8 +24,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// A connection without streams is closed after this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout of, and minimum interval between, attempts to replace a suspect connection.
 const REPLACE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -36,12 +33,30 @@ type PeerPoolKey = (PeerTarget, TrafficClass);
 /// A candidate and its usable connection, if any.
 pub(super) type PooledCandidate<'a> = (OfferCandidate<'a>, Option<Arc<PeerConnection>>);
 
-type ConnectOutcome = Option<Result<Arc<PeerConnection>, OutboundError>>;
+/// The state of a dial, for those who wait for it.
+enum DialProgress {
+    Started,
+    /// The connection is ready for this use and earlier ones.
+    Early(Arc<PeerConnection>, EarlyUse),
+    Ended(Result<Arc<PeerConnection>, OutboundError>),
+}
+
+impl DialProgress {
+    fn outcome(&self, wanted: EarlyUse) -> Option<Result<Arc<PeerConnection>, OutboundError>> {
+        match self {
+            Self::Early(peer, ready) if wanted <= *ready && peer.is_usable() => {
+                Some(Ok(Arc::clone(peer)))
+            }
+            Self::Ended(outcome) => Some(outcome.clone()),
+            Self::Started | Self::Early(..) => None,
+        }
+    }
+}
 
 #[derive(Clone)]
 enum PeerSlot {
     /// A dial in progress, and the suspect connection it replaces.
-    Connecting(watch::Receiver<ConnectOutcome>, Option<Arc<PeerConnection>>),
+    Connecting(watch::Receiver<DialProgress>, Option<Arc<PeerConnection>>),
     Up(Arc<PeerConnection>),
 }
 
@@ -52,7 +67,7 @@ impl PeerSlot {
             Self::Up(peer) => peer.is_usable(),
             // a dial whose task was dropped without an outcome does not count
             Self::Connecting(waiting, _) => {
-                waiting.has_changed().is_ok() || waiting.borrow().is_some()
+                waiting.has_changed().is_ok() || matches!(*waiting.borrow(), DialProgress::Ended(_))
             }
         }
     }
@@ -177,13 +192,16 @@ impl PeerPool {
         &self,
         dial: DialPlan,
         class: TrafficClass,
+        early: EarlyUse,
     ) -> Result<Arc<PeerConnection>, OutboundError> {
         let (mut waiting, old) = match self.begin(dial, class) {
             PeerSlot::Up(peer) => return Ok(peer),
             PeerSlot::Connecting(waiting, old) => (waiting, old),
         };
         let outcome = tokio::select! {
-            outcome = waiting.wait_for(Option::is_some) => outcome.map(|outcome| outcome.clone()),
+            outcome = waiting.wait_for(|progress| progress.outcome(early).is_some()) => {
+                outcome.map(|progress| progress.outcome(early))
+            }
             peer = recovered(old) => return Ok(peer),
         };
         outcome.ok().flatten().unwrap_or(Err(OutboundError::Connection {
@@ -211,7 +229,7 @@ impl PeerPool {
             return slot.clone();
         }
         let old = slot.and_then(PeerSlot::peer).filter(|peer| peer.is_open()).cloned();
-        let (sender, waiting) = watch::channel(None);
+        let (sender, waiting) = watch::channel(DialProgress::Started);
         let slot = PeerSlot::Connecting(waiting, old.clone());
         state.slots.insert(key, slot.clone());
         drop(state);
@@ -225,11 +243,11 @@ impl PeerPool {
         &self,
         dial: &DialPlan,
         old: &PeerConnection,
-        sender: &watch::Sender<ConnectOutcome>,
-    ) -> Result<(PeerConnection, DataHello), OutboundError> {
+        sender: &watch::Sender<DialProgress>,
+    ) -> Result<DialedPeer, OutboundError> {
         loop {
             let again = tokio::time::Instant::now() + REPLACE_INTERVAL;
-            let failure = match self.connector.connect(dial, REPLACE_INTERVAL).await {
+            let failure = match self.connector.connect(dial, REPLACE_INTERVAL, &|_, _| ()).await {
                 Ok(connected) => return Ok(connected),
                 Err(failure) => failure,
             };
@@ -249,17 +267,20 @@ impl PeerPool {
         dial: DialPlan,
         class: TrafficClass,
         old: Option<Arc<PeerConnection>>,
-        sender: watch::Sender<ConnectOutcome>,
+        sender: watch::Sender<DialProgress>,
     ) {
         let (target, key) = (dial.target, (dial.target, class));
         let (began, receive_snapshot) =
             (Instant::now(), self.receive_snapshot(target.cluster(), Some(target)));
+        let on_early = |peer: &Arc<PeerConnection>, ready| {
+            sender.send_replace(DialProgress::Early(Arc::clone(peer), ready));
+        };
         let result = match &old {
             Some(old) => self.replace(&dial, old, &sender).await,
-            None => self.connector.connect(&dial, Duration::MAX).await,
+            None => self.connector.connect(&dial, Duration::MAX, &on_early).await,
         };
         let (peer, direct) = match result {
-            Ok((peer, hello)) => (Arc::new(peer), hello.direct),
+            Ok((peer, hello)) => (peer, hello.direct),
             Err(failure) => {
                 self.connector.metrics.connect_failed(failure.reason());
                 tracing::debug!(reason = failure.reason(), %failure, "could not connect to a peer");
@@ -269,18 +290,18 @@ impl PeerPool {
                     self.balancers.record_connect_failure(target, reason, began, &receive_snapshot);
                 }
                 self.lock().failed(key, old);
-                sender.send_replace(Some(Err(failure)));
+                sender.send_replace(DialProgress::Ended(Err(failure)));
                 return;
             }
         };
         drop(receive_snapshot);
         let (used, adopted) = self.adopt(key, &peer, old.as_ref());
         drop(old);
-        sender.send_replace(Some(Ok(used)));
+        sender.send_replace(DialProgress::Ended(Ok(used)));
         self.supervise_or_close(&peer, &direct, adopted).await;
     }
 
-    /// Supervises a new connection if it is `used`, and closes it otherwise.
+    /// Supervises a new connection if it is `used`. Otherwise closes it after its early streams.
     async fn supervise_or_close(
         &self,
         peer: &Arc<PeerConnection>,
@@ -288,6 +309,9 @@ impl PeerPool {
         used: bool,
     ) {
         if used {
+            self.supervise(peer, direct).await;
+        } else if peer.streams() > 0 {
+            peer.supersede();
             self.supervise(peer, direct).await;
         } else {
             close(
@@ -335,7 +359,8 @@ impl PeerPool {
         let open = &metrics.direction(TrafficDirection::Outbound).peers;
         open.inc();
         tracing::debug!(endpoint = %peer, identity = %peer.identity, "connected");
-        let supervised = peer.supervise(&self.connector.membership, direct, Some(IDLE_TIMEOUT));
+        let supervised =
+            peer.supervise(&self.connector.membership, direct, Some(self.connector.idle_timeout));
         let end = tokio::select! {
             end = supervised => end,
             never = peer.monitor_liveness(self.connector.keep_alive) => match never {},

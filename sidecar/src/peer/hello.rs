@@ -1,5 +1,8 @@
 //! The hello exchange on a peer connection. quinn reports a connection before the other side has
 //! accepted it.
+//!
+//! The server also sends an early hello with its handshake flight, so that a client need not wait a
+//! round trip for the reply before it opens streams.
 
 use super::direct_paths::MAX_DIRECT_ADDRS;
 use super::membership::MeshMembership;
@@ -8,8 +11,10 @@ use causeway_transport::{
     Connection, ConnectionError, FrameError, RecvStream, SendStream, TransportSettings, close,
     close_reason, close_reason_text, read_frame,
 };
-use causeway_wire::data::{DataHello, DataMessage, MAX_STREAM_HEADER};
+use causeway_wire::data::{DataHello, DataMessage, EarlyHello, MAX_STREAM_HEADER};
 use causeway_wire::{CloseCode, Message};
+use futures_util::FutureExt;
+use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -63,17 +68,53 @@ impl From<FrameError> for DataHelloError {
     }
 }
 
-/// Client side: sends `own` and returns the server's hello. Closes the connection on error.
+/// Client side: sends `own` on the connection's first stream, and returns that stream for
+/// [`receive_reply`].
 pub(crate) async fn initiate(
     connection: &Connection,
     own: DataHello,
-) -> Result<DataHello, DataHelloError> {
+) -> Result<RecvStream, DataHelloError> {
     let exchange = async {
-        let (mut send, mut recv) = connection.open_bi().await?;
+        let (mut send, recv) = connection.open_bi().await?;
         send_hello(&mut send, own).await?;
-        receive_hello(&mut recv).await
+        Ok(recv)
     };
     with_timeout(connection, MIN_CLIENT_TIMEOUT, exchange).await
+}
+
+/// Client side: waits at least `limit` for the server's hello. Closes the connection on error.
+pub(crate) async fn receive_reply(
+    connection: &Connection,
+    recv: &mut RecvStream,
+    limit: Duration,
+) -> Result<DataHello, DataHelloError> {
+    with_timeout(connection, limit, receive_hello(recv)).await
+}
+
+/// Client side: closes the connection when a server should have sent some hello.
+pub(crate) async fn overdue(connection: &Connection) -> DataHelloError {
+    let never = std::future::pending::<Result<Infallible, _>>();
+    let Err(error) = with_timeout(connection, MIN_CLIENT_TIMEOUT, never).await;
+    error
+}
+
+/// Client side: waits for the server's early hello. Older releases send none.
+pub(crate) async fn receive_early(connection: &Connection) -> Option<EarlyHello> {
+    let mut recv = connection.accept_uni().await.ok()?;
+    match read_frame(&mut recv, MAX_STREAM_HEADER).await.ok()? {
+        DataMessage::EarlyHello(early) => Some(early),
+        _ => None,
+    }
+}
+
+/// Server side: sends the early hello without waiting. Older releases allow no stream for it.
+pub(crate) fn send_early(connection: &Connection, early: EarlyHello) {
+    if let Ok(frame) = DataMessage::from(early).to_frame()
+        && let Some(Ok(mut send)) = connection.open_uni().now_or_never()
+    {
+        // a client without the early hello waits for the reply
+        let _ = send.write_chunk(frame).now_or_never();
+    }
 }
 
 /// Server side: receives and validates the client's hello, raises its limits to those of
@@ -102,11 +143,11 @@ pub(crate) async fn respond(
     with_timeout(connection, MIN_SERVER_TIMEOUT, exchange).await
 }
 
-async fn with_timeout(
+async fn with_timeout<T>(
     connection: &Connection,
     limit: Duration,
-    exchange: impl Future<Output = Result<DataHello, DataHelloError>>,
-) -> Result<DataHello, DataHelloError> {
+    exchange: impl Future<Output = Result<T, DataHelloError>>,
+) -> Result<T, DataHelloError> {
     let limit = limit.max(connection.rtt() * 4);
     let result = timeout(limit, exchange).await.unwrap_or(Err(DataHelloError::Timeout(limit)));
     if let Err(error) = &result

@@ -24,7 +24,7 @@ pub(crate) struct SpareWindows {
     /// Stream windows for stalled readers.
     left: Arc<Semaphore>,
     /// For fast transfers.
-    bulk: WindowBudget,
+    pub(crate) bulk: WindowBudget,
 }
 
 impl SpareWindows {

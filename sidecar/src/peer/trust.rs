@@ -9,6 +9,7 @@ use causeway_identity::{BundleStore, PeerTrust, SvidSource, VerifyError};
 use causeway_transport::{Connection, close, peer_chain};
 use causeway_wire::CloseCode;
 use rustc_hash::FxHashMap;
+use rustls_pki_types::CertificateDer;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -107,14 +108,20 @@ impl TrustMonitor {
     /// # Errors
     /// Trust was lost since the handshake. The error says how to close the connection.
     pub(crate) fn watch(&self, connection: &Connection) -> Result<TrustGuard, LocalClose> {
+        self.watch_chain(connection, &peer_chain(connection).unwrap_or_default())
+    }
+
+    /// Like [`watch`](Self::watch), for a resumed connection whose peer presented `chain` earlier.
+    pub(crate) fn watch_chain(
+        &self,
+        connection: &Connection,
+        chain: &[CertificateDer<'_>],
+    ) -> Result<TrustGuard, LocalClose> {
         let refused = |error: VerifyError| {
             let other = || LocalClose { code: CloseCode::WrongIdentity, text: error.to_string() };
             LocalClose::from_verify_error(&error).unwrap_or_else(other)
         };
-        let peer_trust = self
-            .bundles
-            .peer_trust(&peer_chain(connection).unwrap_or_default())
-            .map_err(refused)?;
+        let peer_trust = self.bundles.peer_trust(chain).map_err(refused)?;
         let own_trust = self.bundles.peer_trust(self.svid.current().chain()).ok();
         let monitored = Arc::new(MonitoredConnection {
             connection: connection.clone(),

@@ -4,7 +4,7 @@ use super::control::ControlDiscovery;
 use super::error::{SidecarError, system_error};
 use super::sockets::StartupSockets;
 use crate::config::{CaptureSpec, SidecarConfig};
-use crate::names::{ActiveName, MeshNameResolver, NameTable, WARM_QUEUE_LEN};
+use crate::names::{ActiveName, MeshNameResolver, NameTable, ServiceDirectory, WARM_QUEUE_LEN};
 use crate::outbound::{
     ApplicationPorts, FlowRoutes, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission,
     OutboundProxy, UdpListener, VipListeners, VipSockets,
@@ -152,6 +152,9 @@ fn if_permitted(
     }
 }
 
+/// How many of the services that were used before a restart are connected at startup.
+const RECENT_PRECONNECTS: usize = 16;
+
 impl CaptureServices {
     /// Starts serving mesh traffic as well.
     pub(super) fn serve(
@@ -167,6 +170,15 @@ impl CaptureServices {
         }
         let (warm, warmed) = mpsc::channel(WARM_QUEUE_LEN);
         let remembered = discovery.control().cached_vips();
+        let recent = remembered
+            .iter()
+            .rev()
+            .take(outbound.preconnects.available_permits().min(RECENT_PRECONNECTS));
+        for (name, _) in recent {
+            let subscribed = ServiceDirectory::subscribe(&*discovery, name);
+            let connected = Arc::clone(&outbound).reconnect(name.service.clone(), subscribed);
+            tasks.spawn_on(data, "recent service", connected);
+        }
         let names = NameTable::new(discovery, MAX_SUBSCRIPTIONS - SPARE_SUBSCRIPTIONS, warm);
         tasks.spawn_on(data, "warm names", warm_up(Arc::clone(&outbound), warmed));
         if spec.capture == CaptureMode::Vip {

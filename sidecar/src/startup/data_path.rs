@@ -10,7 +10,8 @@ use crate::inbound::{AppConnector, EndUserVerifier, IdentityCounts, InboundProxy
 use crate::load_balancing::LoadBalancers;
 use crate::names::ServiceDirectory;
 use crate::outbound::{
-    AssignedListeners, CandidateSelector, OutboundAdmission, OutboundProxy, PeerConnector, PeerPool,
+    AssignedListeners, CandidateSelector, MAX_PRECONNECTS, OutboundAdmission, OutboundProxy,
+    PeerConnector, PeerPool,
 };
 use crate::peer::{DirectPaths, MeshMembership, SpareWindows, TrustMonitor};
 use crate::routing::{ClientRateLimits, OutboundRoute, OutboundRouting};
@@ -62,6 +63,7 @@ impl DataPathBuilder<'_> {
         let app = AppConnector::new(self.config);
         let checked = self.check_health(&app, all);
         let spare = SpareWindows::new(&self.config.transport);
+        all.registry(|registry| spare.bulk.register(registry));
         let inbound = self.inbound(&membership, app.clone(), &spare);
         let ahead = Arc::clone(&inbound);
         self.tasks.spawn("end users", async move {
@@ -167,6 +169,8 @@ impl DataPathBuilder<'_> {
             clients: ClientRateLimits::new(self.control.routes()),
             app,
             transport,
+            early_data: self.config.early_data,
+            redundancy: self.config.redundancy.clone(),
             spare_windows: spare.clone(),
             metrics: self.admission.metrics.clone(),
             drain: self.drain.clone(),
@@ -201,6 +205,8 @@ impl DataPathBuilder<'_> {
             timeout: limits.connect_timeout.get(),
             keep_alive: self.config.transport.keep_alive,
             spare_windows,
+            sessions: Default::default(),
+            idle_timeout: limits.peer_idle_timeout.get(),
         };
         let selector = CandidateSelector {
             instance: membership.instance,
@@ -226,6 +232,11 @@ impl DataPathBuilder<'_> {
             admission: self.admission.clone(),
             gateway_alive,
             flows: FlowLimits::new(limits),
+            preconnects: Arc::new(Semaphore::new(if self.config.preconnect {
+                MAX_PRECONNECTS
+            } else {
+                0
+            })),
         })
     }
 }

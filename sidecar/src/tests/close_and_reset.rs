@@ -219,14 +219,16 @@ async fn a_reset_behind_unread_data_is_noticed() {
     let accepted = async { endpoint.accept().await.unwrap().accept().unwrap().await.unwrap() };
     let (client, server) =
         tokio::join!(pair.client.connect_without_hello(&pair.cluster, 2), accepted);
-    let mut sender = RelayStream::new(client.open_bi().await.unwrap());
+    let mut sender =
+        RelayStream::new(peer.readers.flow_control().wrap(client.open_bi().await.unwrap()));
     let sent = async {
-        let (chunk, send) = (vec![7; 256 << 10], sender.halves().0);
-        while timeout(Duration::from_millis(500), send.write(&chunk)).await.is_ok() {}
+        let (chunk, send) = (bytes::Bytes::from(vec![7; 256 << 10]), sender.halves().0);
+        while timeout(Duration::from_millis(500), send.write_chunk(chunk.clone())).await.is_ok() {}
         sender.stop_and_finish(CloseCode::TcpReset);
     };
     let relayed = async {
-        let mut stream = RelayStream::new(server.accept_bi().await.unwrap());
+        let mut stream =
+            RelayStream::new(peer.readers.flow_control().wrap(server.accept_bi().await.unwrap()));
         let never_read = TcpStream::connect(addr).await.unwrap();
         let (metrics, guard) = (SidecarMetrics::new(), pair.client.drain().guard());
         let access = AccessLogEntry::for_connection(Inbound, &metrics, guard);
@@ -331,7 +333,7 @@ async fn clients_that_missed_the_drain_are_served_until_it_closes() {
 async fn opened(pair: &Pair) -> (Arc<PeerConnection>, RelayStream) {
     let target = PeerTarget::Endpoint(pair.cluster.facts.id, WorkloadId(2));
     let peer = pair.client.pool.up(target).unwrap();
-    let halves = peer.connection.open_bi().await.unwrap();
+    let halves = peer.readers.flow_control().wrap(peer.connection.open_bi().await.unwrap());
     (peer, RelayStream::new(halves))
 }
 

@@ -77,14 +77,17 @@ async fn a_peer_beyond_the_limit_is_refused_and_accepted_later() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_without_a_hello_gets_one_stream_and_is_closed() {
+async fn a_peer_without_a_hello_gets_few_streams_and_is_closed() {
     let pair = pair(echo(b"").await).await;
     let connect_without_hello = pair.client.connect_without_hello(&pair.cluster, 2).await;
     let (mut first, _answer) = connect_without_hello.open_bi().await.unwrap();
     // A length prefix without its message.
     first.write_all(&[0, 0, 0, 64]).await.unwrap();
-    let second = timeout(SOON, connect_without_hello.open_bi()).await.unwrap();
-    assert!(second.is_err(), "a second stream before the hello");
+    let mut early = Vec::new();
+    while let Ok(stream) = timeout(SOON, connect_without_hello.open_bi()).await.unwrap() {
+        early.push(stream);
+    }
+    assert_eq!(early.len(), causeway_transport::EARLY_STREAMS as usize);
     pair.server.refused_peer("hello-timeout").await;
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"one");
 }
@@ -101,15 +104,17 @@ async fn the_hello_reply_raises_the_stream_limit() {
     let (member, room) = (&inbound.membership, &inbound.transport);
     // Both are in the same cluster, so they can use the same hello.
     let (said, heard) = tokio::join!(
-        hello::initiate(&client, member.hello(member.cluster)),
+        async {
+            let mut stream = hello::initiate(&client, member.hello(member.cluster)).await?;
+            hello::receive_reply(&client, &mut stream, SOON).await
+        },
         hello::respond(&server, &domain, member, room),
     );
     said.unwrap();
     heard.unwrap();
-    // Streams must open without waiting. Open several, because the hello's stream frees one slot
-    // anyway.
+    // Streams must open without waiting. Open more than are allowed before the hello.
     let mut open = Vec::new();
-    for count in 1..=4 {
+    for count in 1..=causeway_transport::EARLY_STREAMS + 4 {
         let opened = timeout(Duration::ZERO, client.open_bi()).await;
         open.push(
             opened

@@ -1,10 +1,14 @@
 //! The test's clusters, sidecars, applications, and the forwarder between them.
 
+mod applications;
 mod cluster;
 mod forwarder;
+mod pairs;
 
+pub(super) use applications::{application, ask, echo};
 pub(super) use cluster::Cluster;
 pub(super) use forwarder::Forwarder;
+pub(super) use pairs::{Pair, RemotePair, pair, pair_limited, pair_of, pair_with, remote_pair};
 
 use crate::config::{OutsidePolicy, SidecarConfig, SidecarOptions};
 use crate::descriptors::DescriptorBudget;
@@ -21,7 +25,9 @@ use crate::peer::{
 };
 use crate::routing::{ClientRateLimits, OutboundRoute, OutboundRouting};
 use crate::udp::{self, FlowLimits, FlowSource};
-use causeway_identity::{BundleStore, ClientAuth, ServerRule, Svid, client_config, server_config};
+use causeway_identity::{
+    BundleStore, ClientAuth, ServerRule, Svid, client_config, server_config, with_tickets,
+};
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
 use causeway_model::{
     ClusterId, DryRunRefusal, Epoch, NodeId, PortKey, PortSet, ServiceName, TrustDomain, VipName,
@@ -42,8 +48,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -125,6 +130,7 @@ pub(super) struct Node {
     accepting: JoinHandle<()>,
     text: Metrics,
     own: TrustDomain,
+    tls: Arc<rustls::ServerConfig>,
     tasks: Tasks,
 }
 
@@ -150,7 +156,7 @@ pub(super) const WINDOW: u32 = 2 << 20;
 impl Setup<'_> {
     /// The application uses the same port number for TCP and UDP. `limits` is the content of the
     /// `[limits]` table.
-    fn config(&self, limits: &str) -> SidecarConfig {
+    fn config(&self, settings: &str, limits: &str) -> SidecarConfig {
         let serve = |addr| {
             format!(
                 "serve = [\"pay.shop:80={addr}\", \"pay.shop:53/udp={addr}\", \
@@ -158,7 +164,7 @@ impl Setup<'_> {
             )
         };
         let serve = self.upstream.map(serve).unwrap_or_default();
-        let text = format!("state-dir = \"/nowhere\"\n{serve}[limits]\n{limits}");
+        let text = format!("state-dir = \"/nowhere\"\n{serve}{settings}\n[limits]\n{limits}");
         SidecarConfig::from_toml(Path::new("test.toml"), &text, SidecarOptions::default()).unwrap()
     }
 
@@ -186,7 +192,13 @@ impl Setup<'_> {
 
     /// Starts a node with `limits` as its `[limits]` table.
     pub(super) async fn start_with(self, limits: &str) -> Node {
-        let (tasks, config, metrics) = (Tasks::new(), self.config(limits), SidecarMetrics::new());
+        self.start_configured("preconnect = false", limits).await
+    }
+
+    /// Like `start_with`, with further top-level `settings`.
+    pub(super) async fn start_configured(self, settings: &str, limits: &str) -> Node {
+        let (tasks, config, metrics) =
+            (Tasks::new(), self.config(settings, limits), SidecarMetrics::new());
         let text = Metrics::new();
         text.registry(|registry| metrics.register(registry));
         let overlay = self.overlay(&tasks).await;
@@ -196,11 +208,12 @@ impl Setup<'_> {
             .unwrap();
         let tls =
             server_config(&svid, &bundles, &[alpn::DATA], ClientAuth::Required, None).unwrap();
+        let tls = with_tickets(&tls);
         let max_streams = config.transport.max_streams.min(config.limits.max_streams_per_peer);
         let stream_receive_window = self.window;
         let transport =
             TransportSettings { stream_receive_window, max_streams, ..config.transport.clone() };
-        let endpoint = OverlayEndpoint::new(&overlay, Some(tls), &transport).unwrap();
+        let endpoint = OverlayEndpoint::new(&overlay, Some(Arc::clone(&tls)), &transport).unwrap();
         let (gone, instance) = (Arc::new(FakeDiscovery::default()), WorkloadId(self.instance));
         let membership = Arc::new(MeshMembership {
             cluster: self.cluster.facts.id,
@@ -237,6 +250,8 @@ impl Setup<'_> {
             app: AppConnector::new(&config),
             limits: config.limits.clone(),
             transport,
+            early_data: config.early_data,
+            redundancy: config.redundancy.clone(),
             spare_windows: spare_windows.clone(),
             metrics: metrics.clone(),
             drain: drain.clone(),
@@ -256,6 +271,8 @@ impl Setup<'_> {
             timeout: config.limits.connect_timeout.get(),
             keep_alive: config.transport.keep_alive,
             spare_windows,
+            sessions: Default::default(),
+            idle_timeout: config.limits.peer_idle_timeout.get(),
         };
         let counts = metrics.balance().clone();
         let (balance, cluster) = (config.balance.clone(), self.cluster.facts.id);
@@ -288,6 +305,7 @@ impl Setup<'_> {
                 force_close: tasks.token(),
             },
             gateway_alive: overlay.any_alive(),
+            preconnects: Arc::new(Semaphore::new(config.preconnect.into())),
             flows: FlowLimits::new(&config.limits),
         });
         let mut alive = overlay.any_alive();
@@ -308,6 +326,7 @@ impl Setup<'_> {
             accepting,
             text,
             own,
+            tls,
             tasks,
         }
     }
@@ -510,9 +529,21 @@ impl Node {
         let taken = self.outbound.admission.admit(tcp, addr, None, None).unwrap();
         let outbound = Arc::clone(&self.outbound).proxy_connection(taken, route);
         let peer = self.pool.up(target).unwrap();
-        let halves = peer.connection.open_bi().await.unwrap();
+        let halves = peer.readers.flow_control().wrap(peer.connection.open_bi().await.unwrap());
         let inbound = serve_stream(&self.inbound, &peer, halves);
         (size_of_val(&outbound), size_of_val(&inbound))
+    }
+
+    /// Makes the server drop the tickets that it has issued.
+    pub(super) fn forget_tickets(&self) {
+        // more tickets than a server remembers
+        (0..2000u32)
+            .for_each(|id| _ = self.tls.session_storage.put(id.to_be_bytes().into(), vec![]));
+    }
+
+    /// The budget for fast transfers.
+    pub(super) fn bulk_window(&self) -> &causeway_transport::WindowBudget {
+        &self.inbound.spare_windows.bulk
     }
 
     /// The monitor that re-evaluates trust in peers.
@@ -550,90 +581,4 @@ impl Drop for Node {
 fn fill(permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {
     let all = u32::try_from(permits.available_permits()).unwrap();
     Arc::clone(permits).try_acquire_many_owned(all).unwrap()
-}
-
-/// An application's listener.
-pub(super) async fn application() -> (TcpListener, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = listener.local_addr().unwrap();
-    (listener, addr)
-}
-
-/// An application that sends `tag` and then echoes its input.
-pub(super) async fn echo(tag: &'static [u8]) -> SocketAddr {
-    let (listener, addr) = application().await;
-    tokio::spawn(async move {
-        while let Ok((mut tcp, _)) = listener.accept().await {
-            tokio::spawn(async move {
-                let (mut read, mut write) = tcp.split();
-                if write.write_all(tag).await.is_ok() {
-                    let _ = tokio::io::copy(&mut read, &mut write).await;
-                }
-                let _ = write.shutdown().await;
-            });
-        }
-    });
-    addr
-}
-
-/// Two sidecars in one cluster: a client, and a server for `upstream`.
-pub(super) struct Pair {
-    pub(super) cluster: Cluster,
-    pub(super) client: Node,
-    pub(super) server: Node,
-    pub(super) listen: SocketAddr,
-    pub(super) forwarder: Forwarder,
-}
-
-pub(super) async fn pair(upstream: SocketAddr) -> Pair {
-    pair_of(upstream, false).await
-}
-
-pub(super) async fn pair_of(upstream: SocketAddr, direct: bool) -> Pair {
-    pair_with(upstream, direct, WINDOW).await
-}
-
-pub(super) async fn pair_with(upstream: SocketAddr, direct: bool, window: u32) -> Pair {
-    pair_limited(upstream, direct, window, "").await
-}
-
-/// A pair with `limits` as the `[limits]` table of both sidecars.
-pub(super) async fn pair_limited(
-    upstream: SocketAddr,
-    direct: bool,
-    window: u32,
-    limits: &str,
-) -> Pair {
-    let cluster = Cluster::new("iad", 1);
-    let forwarder = Forwarder::start(&[&cluster]);
-    let node = |instance, account, upstream| Setup {
-        forwarder: &forwarder,
-        cluster: &cluster,
-        instance,
-        account,
-        trusts: &[],
-        upstream,
-        direct,
-        window,
-    };
-    let client = Setup { trusts: &[&cluster], ..node(1, "web", None) }.start_with(limits).await;
-    let server = Setup { trusts: &[&cluster], ..node(2, "pay", Some(upstream)) };
-    let server = server.start_with(limits).await;
-    let mut offer = cluster.offer("pay");
-    offer.endpoints = vec![cluster.endpoint(2)];
-    client.learns(vec![offer]);
-    let listen = client.listen();
-    Pair { client, server, listen, cluster, forwarder }
-}
-
-/// Sends `text`, half-closes, and returns the whole response.
-pub(super) async fn ask(addr: SocketAddr, text: &[u8]) -> std::io::Result<Vec<u8>> {
-    let talk = async {
-        let mut tcp = TcpStream::connect(addr).await?;
-        tcp.write_all(text).await?;
-        tcp.shutdown().await?;
-        let mut answer = Vec::new();
-        tcp.read_to_end(&mut answer).await.map(|_| answer)
-    };
-    tokio::time::timeout(SOON, talk).await.expect("an answer in time")
 }

@@ -10,8 +10,8 @@ use causeway_api::{CheckResult, StatusResponse};
 use causeway_identity::{BundleStore, ServerRule, TrustBundle, client_config, not_after};
 use causeway_model::{ClusterId, NodeId, TrustDomain};
 use causeway_transport::{
-    BootstrapEndpoint, Connection, ConnectionError, TransportSettings, close_reason_text,
-    peer_chain,
+    BootstrapEndpoint, Connection, ConnectionError, STANDARD_DATAGRAM, TransportSettings,
+    close_reason_text, peer_chain,
 };
 use causeway_wire::{CloseCode, alpn};
 use futures_util::future::join_all;
@@ -121,7 +121,7 @@ pub(super) fn handshake_target(
         tls: client_config(ServerRule::GatewayOf(trust_domain), &bundles, None, alpn::CTL)?,
         cluster: ClusterId::try_from(status.cluster_id)?,
         node: status.node.parse()?,
-        max_datagram_size: TransportSettings::default().datagram_size,
+        max_datagram_size: STANDARD_DATAGRAM,
     })
 }
 
@@ -209,8 +209,7 @@ fn evaluate(addr: SocketAddr, probe: HandshakeResult) -> Vec<CheckResult> {
 }
 
 fn check_mtu(addr: SocketAddr, datagram_size: u16) -> CheckResult {
-    let (finding, usual) =
-        (CheckBuilder::new("path MTU from here"), TransportSettings::default().datagram_size);
+    let (finding, usual) = (CheckBuilder::new("path MTU from here"), STANDARD_DATAGRAM);
     let seen = format!("datagrams of {datagram_size} bytes reach {addr}");
     if datagram_size >= usual {
         return finding.ok(seen);
@@ -221,10 +220,8 @@ fn check_mtu(addr: SocketAddr, datagram_size: u16) -> CheckResult {
             "something on the path drops datagrams of {usual} bytes: a tunnel or VPN, or a \
              firewall that drops ICMP"
         ),
-        format!(
-            "set datagram-size to {datagram_size} in [transport], or allow ICMP \"too big\" \
-             messages; this only affects throughput"
-        ),
+        "raise the path's MTU to 1500 for more throughput; connections adapt to the smaller size, \
+         so datagram-size need not be set",
     )
 }
 

@@ -55,6 +55,19 @@ const SETTINGS: [(&str, &[SettingFlag]); 5] = [
                 "Mark a service without a health check unhealthy when nothing listens on its port \
                  [default: true]",
             ),
+            (
+                "preconnect",
+                "BOOL",
+                "Connect in advance to services in other clusters that have a listener \
+                 or were used before a restart [default: true]",
+            ),
+            (
+                "early-data",
+                "off|safe|all",
+                "What this sidecar serves from 0-RTT data: nothing, safe HTTP methods, or \
+                 everything [default: safe]",
+            ),
+            ("redundancy", "SERVICE", "A served service whose small packets are sent twice"),
             ("issuer-ca-file", "FILE", "Additional CAs (PEM) for fetching the keys of JWT issuers"),
         ],
     ),
@@ -111,6 +124,11 @@ const SETTINGS: [(&str, &[SettingFlag]); 5] = [
                 "Timeout for connecting to the local application",
             ),
             ("limits.idle-timeout", "DURATION", "Idle timeout for connections; 0s disables it"),
+            (
+                "limits.peer-idle-timeout",
+                "DURATION",
+                "Time after which an unused connection to another sidecar is closed",
+            ),
             ("limits.max-flows", "N", "Maximum concurrent UDP flows in each direction"),
             ("limits.udp-idle-timeout", "DURATION", "Idle timeout for UDP flows"),
             (
@@ -148,6 +166,7 @@ const SETTINGS: [(&str, &[SettingFlag]); 5] = [
             ("transport.max-streams", "N", "Initial stream limit per peer"),
             ("transport.datagram-receive-buffer", "BYTES", "Receive buffer size for datagrams"),
             ("transport.datagram-send-buffer", "BYTES", "Send buffer size for datagrams"),
+            ("transport.redundancy-budget", "BYTES", "Maximum bytes per second sent twice"),
         ],
     ),
 ];

@@ -37,7 +37,7 @@ enum CongestionPhase {
     Drain,
     /// Sends at the measured bandwidth.
     Cruise { rounds_left: u8 },
-    /// Sends a quarter more. The result is known after the second round.
+    /// Sends a quarter more, or half after a success. The result is known after the second round.
     Probe { rounds_left: u8, before: u64, successes: u8 },
     /// Halves the window, so that the minimum RTT can be measured again.
     ProbeRtt,
@@ -48,13 +48,15 @@ struct CongestionRound {
     began: Instant,
     delivered: u64,
     min_rtt: Duration,
+    /// The most bytes that were in flight.
+    peak: u64,
     /// The sender ran out of data at some point, so the round may understate the bandwidth.
     app_limited: bool,
 }
 
 impl CongestionRound {
     fn new(began: Instant) -> Self {
-        Self { began, delivered: 0, min_rtt: Duration::MAX, app_limited: false }
+        Self { began, delivered: 0, min_rtt: Duration::MAX, peak: 0, app_limited: false }
     }
 }
 
@@ -100,7 +102,7 @@ impl CongestionModel {
             min_rtt: Duration::MAX,
             min_rtt_at: now,
             round: CongestionRound::new(now),
-            previous: CongestionRound::new(now),
+            previous: CongestionRound { app_limited: true, ..CongestionRound::new(now) },
             newest_acked: now,
             last_ack: now,
         }
@@ -108,7 +110,9 @@ impl CongestionModel {
 
     /// The bytes that may be in flight.
     pub(super) fn window(&self) -> u64 {
-        self.target.max(MIN_WINDOW).min(self.ceiling).max(MIN_CONGESTED_PACKETS * self.mtu)
+        // on a short path, the hosts' scheduling matters more than the bandwidth-delay product
+        let least = if self.min_rtt < HOST_DELAY { INITIAL_WINDOW } else { MIN_WINDOW };
+        self.target.max(least).min(self.ceiling).max(MIN_CONGESTED_PACKETS * self.mtu)
     }
 
     /// Further bytes that may be in flight while no ACK arrives. After a failover or an outage, the
@@ -160,13 +164,17 @@ impl CongestionModel {
     }
 
     /// Call after the packets of an ACK. Ends the round if it is complete.
-    pub(super) fn on_end_acks(&mut self, now: Instant) -> Option<EndedRound> {
+    /// `in_flight` is the bytes in flight before that ACK.
+    pub(super) fn on_end_acks(&mut self, now: Instant, in_flight: u64) -> Option<EndedRound> {
+        self.round.peak = self.round.peak.max(in_flight);
         let length = now.saturating_duration_since(self.round.began);
         if self.newest_acked < self.round.began || length < HOST_DELAY || self.round.delivered == 0
         {
             return None;
         }
-        let round = std::mem::replace(&mut self.round, CongestionRound::new(now));
+        let mut round = std::mem::replace(&mut self.round, CongestionRound::new(now));
+        // quinn does not report a connection as limited while it sends ACKs
+        round.app_limited |= round.peak < self.window() / 2;
         // the data was sent during the previous round, and ACKs can arrive faster than that
         let interval = length.max(round.began.saturating_duration_since(self.previous.began));
         let before = self.bandwidth();
@@ -183,8 +191,18 @@ impl CongestionModel {
     pub(super) fn on_loss(&mut self, now: Instant, sent: Instant, bytes: u64) {
         let (is_stale, window) = (sent < self.reduced_at, self.window());
         let is_marked = bytes == 0 && !is_stale;
-        if self.loss.on_loss(bytes, is_stale, window, self.mtu) || is_marked {
-            (self.ceiling, self.reduced_at) = (window * 7 / 10, now);
+        if !self.loss.on_loss(bytes, is_stale, window, self.mtu) && !is_marked {
+            return;
+        }
+        if matches!(self.phase, CongestionPhase::Startup { .. }) && self.previous.app_limited {
+            // the bandwidth has not been measured yet
+            (self.target, self.reduced_at) = (window * 7 / 10, now);
+        } else {
+            // a first loss is usually that of a probe, so it only removes the queue
+            let is_first = self.ceiling > self.target && self.min_rtt != Duration::MAX;
+            let kept =
+                if is_first { bytes_in(self.bandwidth(), self.min_rtt) * 19 / 20 } else { 0 };
+            (self.ceiling, self.reduced_at) = ((window * 7 / 10).max(kept), now);
             if matches!(self.phase, CongestionPhase::Startup { .. } | CongestionPhase::Probe { .. })
             {
                 self.phase = CongestionPhase::Cruise { rounds_left: 1 };
@@ -240,7 +258,9 @@ impl CongestionModel {
         self.target = match next {
             CongestionPhase::Startup { .. } => self.target.max(steady),
             CongestionPhase::Probe { rounds_left: 0, .. } => self.target,
-            CongestionPhase::Probe { .. } => steady + steady / 4,
+            CongestionPhase::Probe { successes, .. } => {
+                steady + steady * u64::from(successes + 1) / 4
+            }
             CongestionPhase::Drain => (steady * 3 / 4).max(unqueued * 7 / 8),
             CongestionPhase::Cruise { .. } => steady,
             CongestionPhase::ProbeRtt => unqueued / 2,
@@ -275,9 +295,7 @@ impl CongestionModel {
             Probe { rounds_left: 1.., before, successes } => {
                 Probe { rounds_left: 0, before, successes }
             }
-            Probe { before, successes: successes @ 0..2, .. } if has_grown(before) => {
-                probe(successes + 1)
-            }
+            Probe { before, successes: 0, .. } if has_grown(before) => probe(1),
             Probe { before, .. } if has_grown(before) => Startup { flat_rounds: 1 },
             // the ceiling, not the path, kept the probe from finding more
             Probe { .. } if self.ceiling < self.target && !self.previous.app_limited => probe(0),

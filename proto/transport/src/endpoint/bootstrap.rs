@@ -3,7 +3,7 @@
 use super::limit_datagram_size;
 use crate::error::ConnectError;
 use crate::quinn_config::{client_config, endpoint_config};
-use crate::settings::TransportSettings;
+use crate::settings::{STANDARD_DATAGRAM, TransportSettings};
 use crate::udp::{self, PortUse};
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::{Cid, CloseCode};
@@ -11,10 +11,6 @@ use quinn::{Connecting, TransportConfig};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-
-/// Maximum datagram size for bootstrap connections. Joining takes only a few kilobytes, and with
-/// larger datagrams quinn's own socket can exceed the 64 KiB send limit.
-const MAX_DATAGRAM: u16 = 1452;
 
 /// A QUIC client on its own UDP port. Used by sidecars before they have keys, and by gateways to
 /// join a cluster or accept a link. Clones share it.
@@ -35,7 +31,7 @@ impl BootstrapEndpoint {
         tokio::runtime::Handle::try_current()
             .map_err(|error| ConnectError::Endpoint(io::Error::other(error)))?;
         let mut settings = settings.clamped();
-        settings.datagram_size = settings.datagram_size.min(MAX_DATAGRAM);
+        settings.datagram_size = settings.datagram_size.min(STANDARD_DATAGRAM);
         // packets to this endpoint are not forwarded, so its IDs need no structure
         let mut config = endpoint_config(|| Cid(rand::random()), None);
         limit_datagram_size(&mut config, &settings)?;

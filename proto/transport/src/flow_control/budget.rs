@@ -1,7 +1,9 @@
 //! The memory that a process may add to the windows of all its connections.
 
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
 
 /// One budget for sending and one for receiving. Clones share them.
 #[derive(Clone, Debug)]
@@ -13,7 +15,7 @@ pub struct WindowBudget {
 #[derive(Debug)]
 struct WindowPool {
     total: u64,
-    used: AtomicU64,
+    used: Gauge<u64, AtomicU64>,
 }
 
 /// A part of a budget, which is returned on drop.
@@ -26,18 +28,30 @@ pub(super) struct WindowReservation {
 impl WindowBudget {
     /// Allows `bytes` in each direction.
     pub fn new(bytes: u32) -> Self {
-        let pool = || Arc::new(WindowPool { total: bytes.into(), used: AtomicU64::new(0) });
+        let pool = || Arc::new(WindowPool { total: bytes.into(), used: Gauge::default() });
         Self { send: pool(), receive: pool() }
+    }
+
+    /// Adds the use of both budgets to `registry`.
+    pub fn register(&self, registry: &mut Registry) {
+        for (direction, pool) in [("send", &self.send), ("receive", &self.receive)] {
+            let help = format!("Bytes of the bulk window in use to {direction}");
+            registry.register(
+                format!("overlay_bulk_{direction}_window_bytes"),
+                help,
+                pool.used.clone(),
+            );
+        }
     }
 
     /// The bytes reserved for sending.
     pub fn sending(&self) -> u64 {
-        self.send.used.load(Relaxed)
+        self.send.used.get()
     }
 
     /// The bytes reserved for receiving.
     pub fn receiving(&self) -> u64 {
-        self.receive.used.load(Relaxed)
+        self.receive.used.get()
     }
 
     pub(super) fn for_sending(&self) -> WindowReservation {
@@ -66,7 +80,7 @@ impl WindowReservation {
     }
 
     fn others(&self) -> u64 {
-        self.pool.used.load(Relaxed).saturating_sub(self.bytes)
+        self.pool.used.get().saturating_sub(self.bytes)
     }
 
     /// Reserves up to `wanted` bytes.
@@ -76,7 +90,7 @@ impl WindowReservation {
 
     /// Reserves `bytes`, even beyond the share: they are already in use.
     pub(super) fn set(&mut self, bytes: u64) {
-        self.pool.used.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+        self.pool.used.inc_by(bytes.wrapping_sub(self.bytes));
         self.bytes = bytes;
     }
 }

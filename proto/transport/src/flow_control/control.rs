@@ -7,7 +7,7 @@ use super::FlowControl;
 use crate::connection::close;
 use crate::error::FrameError;
 use crate::frames::read_frame;
-use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StripeEnd};
+use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, RedundancyRequest, StripeEnd};
 use causeway_wire::{CloseCode, Message};
 use quinn::SendStream;
 use std::convert::Infallible;
@@ -37,6 +37,13 @@ impl FlowControl {
         state.closed = true;
         state.outbound.clear();
         state.inbound.values_mut().for_each(super::InboundTransfer::wake);
+    }
+
+    /// Makes both sides send their small packets twice, or only this side if the peer cannot.
+    pub fn request_redundancy(&self) {
+        if self.congestion.enable_redundancy() && self.peer_stripes {
+            self.send(&mut self.lock(), RedundancyRequest);
+        }
     }
 
     async fn review_periodically(&self) -> Infallible {
@@ -77,7 +84,7 @@ impl FlowControl {
         while let Ok(mut stream) = self.connection.accept_uni().await {
             let violation = loop {
                 match read_frame(&mut stream, MAX_STREAM_HEADER).await {
-                    Ok(DataMessage::Hello(_)) => break None,
+                    Ok(DataMessage::EarlyHello(_)) => break None,
                     Ok(message) => {
                         if let Err(violation) = self.handle(&message, &announce) {
                             break Some(violation.to_owned());
@@ -128,6 +135,7 @@ impl FlowControl {
                     self.apply_send_window(state);
                 }
             }
+            DataMessage::Redundancy(_) => _ = self.congestion.enable_redundancy(),
             _ => return Err("unexpected message"),
         }
         if state.outbox.len() > MAX_BACKLOG {

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// The window covers this many round trips: one for the data, and up to three while a lost packet
-/// and its retransmissions hold back everything after it. In startup, it leaves room to double.
-const ROUND_TRIPS: u64 = 4;
+/// The window covers this many round trips: one for the data, up to three while a lost packet and
+/// its retransmissions hold back everything after it, and one for queues. In startup, it leaves
+/// room to double.
+const ROUND_TRIPS: u64 = 5;
 /// The shortest interval between samples.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -68,8 +69,8 @@ mod tests {
             let sample = demand.sample(start + rtt * rounds, total, rtt).unwrap();
             demand.update(sample)
         };
-        assert_eq!(at(2, 20_000), 40_000);
-        assert!((32_000..40_000).contains(&at(5, 20_000)));
+        assert_eq!(at(2, 20_000), 50_000);
+        assert!((40_000..50_000).contains(&at(5, 20_000)));
         assert!(at(200, 20_000) < 100);
     }
 }

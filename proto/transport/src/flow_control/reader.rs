@@ -128,6 +128,8 @@ pub(crate) struct StripeReader {
     demand: WindowDemand,
     /// The bytes that the connection had received at the last sample.
     received: u64,
+    /// The most that it recently received in one round trip.
+    peak_arrival: u64,
     /// Whether the connection has an [`InboundTransfer`] for this stream.
     is_granted: bool,
     has_stripes: bool,
@@ -143,6 +145,7 @@ impl StripeReader {
             current: None,
             demand: WindowDemand::starting_at(Instant::now(), STRIPING_THRESHOLD),
             received: 0,
+            peak_arrival: 0,
             is_granted: false,
             has_stripes: false,
             failure: None,
@@ -258,8 +261,8 @@ impl StripeReader {
         // after a loss is repaired, the reader gets the data of several round trips at once
         let received = flow_control.connection.stats().udp_rx.bytes;
         let arrived = received - std::mem::replace(&mut self.received, received);
-        let wanted =
-            self.demand.update(sample.min(self.demand.per_round_trip(arrived))).div_ceil(STRIPE);
+        self.peak_arrival = self.demand.per_round_trip(arrived).max(self.peak_arrival * 15 / 16);
+        let wanted = self.demand.update(sample.min(self.peak_arrival)).div_ceil(STRIPE);
         if !flow_control.peer_stripes || (!self.is_granted && wanted <= FREE_STRIPES) {
             return;
         }

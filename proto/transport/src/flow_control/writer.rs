@@ -19,6 +19,8 @@ use tokio::sync::watch;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The priority of a stream after its first MiB, below that of short and interactive ones.
 const BULK_PRIORITY: i32 = -1;
+/// Paths below this RTT are taken to be so fast that waiting for other transfers' turns is brief.
+const SHORT_PATH_RTT: Duration = Duration::from_millis(1);
 
 type BoxedResult<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send + Sync>>;
 
@@ -94,6 +96,8 @@ pub(crate) struct StripeWriter {
     /// Waits for the peer to allow another stream.
     opening: Option<BoxedResult<SendStream, ConnectionError>>,
     position: i32,
+    /// Whether a write had to wait during the current MiB. An interactive stream does not.
+    was_blocked: bool,
     stopped: watch::Receiver<Option<VarInt>>,
     has_ended: bool,
 }
@@ -119,6 +123,7 @@ impl StripeWriter {
             room: 0,
             opening: None,
             position: 0,
+            was_blocked: false,
             stopped,
             has_ended: false,
         }
@@ -174,16 +179,34 @@ impl StripeWriter {
         room: u64,
         chunks: &mut [Bytes],
     ) -> Poll<Result<Written, WriteError>> {
-        let written = ready!(poll_write_at_most(main, cx, chunks, room))?;
+        let polled = poll_write_at_most(main, cx, chunks, room);
+        self.was_blocked |= polled.is_pending();
+        let written = ready!(polled)?;
         self.flow_control.count_written(written.bytes);
         if offset % STRIPE + written.bytes as u64 >= STRIPE {
-            let state = self.flow_control.lock();
-            let has_stripes = state.outbound.values().any(|transfer| transfer.limit > 0);
-            self.position = if has_stripes { next_position(self.position, &state) } else { 0 };
+            self.position = self.main_position();
             // fails only if the stream is closed
             let _ = main.set_priority(BULK_PRIORITY - self.position);
         }
         Poll::Ready(Ok(written))
+    }
+
+    /// The position in the send order for the next MiB of a transfer without stripes.
+    fn main_position(&mut self) -> i32 {
+        let state = &mut *self.flow_control.lock();
+        let is_short_path = self.flow_control.congestion.min_rtt() < SHORT_PATH_RTT;
+        if !std::mem::take(&mut self.was_blocked) {
+            0
+        } else if state.outbound.values().any(|transfer| transfer.limit > 0) {
+            next_position(self.position, state)
+        } else if is_short_path {
+            // Take turns by the MiB. Alternating packets would split each batch into many small
+            // writes at the receiver.
+            state.virtual_time = next_position(0, state);
+            state.virtual_time
+        } else {
+            0
+        }
     }
 
     /// Opens and announces the stripe that starts at `offset`, once it is granted.

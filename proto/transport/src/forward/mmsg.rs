@@ -236,9 +236,11 @@ impl GsoMessage {
     /// Falls back to one send per datagram if `error` means that GSO is unsupported. Returns the
     /// numbers sent and lost.
     fn send_individually(&self, socket: &ForwardSocket, error: &io::Error) -> (u64, u64) {
-        // GSO fails with EIO on devices without checksum offload, and with EINVAL on old kernels
+        // GSO fails with EIO on devices without checksum offload, and with EINVAL on old kernels.
+        // If an MTU probe is too large, a shorter datagram after it can still be sent.
         let gso_refused =
-            matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL)) && self.segments > 1;
+            matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL | libc::EMSGSIZE))
+                && self.segments > 1;
         if !gso_refused {
             return (0, self.segments as u64);
         }

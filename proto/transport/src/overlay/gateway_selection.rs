@@ -101,6 +101,15 @@ impl NextHopTable {
         self.gateways.iter().max_by_key(|gateway| weigh(gateway))?.last_alive()
     }
 
+    /// The hop for the second copy of a packet: another responsive gateway, or else `first` again.
+    pub(super) fn second_hop<'a>(&'a self, cid: &Cid, first: &'a Arc<NextHop>) -> &'a Arc<NextHop> {
+        let others = self.gateways.iter().filter_map(|gateway| {
+            let hop = gateway.live_hop().filter(|hop| !Arc::ptr_eq(hop, first))?;
+            Some((rendezvous(cid.flow_hash(), gateway.hash_key), hop))
+        });
+        others.max_by_key(|(weight, _)| *weight).map_or(first, |(_, hop)| hop)
+    }
+
     /// The hop with the address `source`.
     #[inline]
     pub(super) fn source(&self, source: &SocketAddr) -> Option<&Arc<NextHop>> {

@@ -5,8 +5,10 @@
 
 use super::addr::normalize_source;
 use super::gateway_selection::NextHopTable;
+use super::next_hop::NextHop;
 use super::socket_readiness::WritableWaiter;
 use super::{Inner, virtual_addr};
+use crate::redundancy::take_mark;
 use causeway_wire::Cid;
 use causeway_wire::packet::{DatagramKind, dcid};
 use causeway_wire::probe::PROBE_LEN;
@@ -19,12 +21,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 const SEND_LOG_TARGET: &str = "causeway_transport::overlay::send";
 
 /// Maximum bytes per send: the UDP limit of 65,507, rounded down. A larger batch fails with
 /// EMSGSIZE, which quinn-udp silently ignores.
-const MAX_BATCH: usize = 65_000;
+pub(super) const MAX_BATCH: usize = 65_000;
 /// Minimum number of buffers per receive call. Each has a cost, and usually only one is filled.
 const MIN_RECEIVE_SLOTS: usize = 4;
 /// Number of failed receive calls in one poll before the task yields.
@@ -81,7 +84,7 @@ impl AsyncUdpSocket for Inner {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        self.state.max_gso_segments().min(self.max_segments)
+        self.state.max_gso_segments().min(datagrams_per_call(self.max_datagram().into()))
     }
 
     fn max_receive_segments(&self) -> usize {
@@ -102,26 +105,47 @@ impl Inner {
         let size = transmit.segment_size.unwrap_or(contents.len()).max(1);
         let datagrams = contents.len().div_ceil(size) as u64;
         let table = self.table.load();
-        let Some(hop) = dcid(contents).and_then(|id| table.select_hop(&Cid(*id))) else {
+        let is_redundant = take_mark();
+        let routed =
+            dcid(contents).map(|id| Cid(*id)).and_then(|id| Some((id, table.select_hop(&id)?)));
+        let Some((id, hop)) = routed else {
             self.metrics.unrouted.inc_by(datagrams);
             return Ok(());
         };
-        if hop.touch(self.clock()) {
-            self.wake.notify_one();
-        }
-        if self.send_batch(transmit, hop.addr, size)? {
+        if self.send_to_hop(transmit, hop, size)? {
             self.metrics.sent_datagrams.inc_by(datagrams);
             self.metrics.sent_bytes.inc_by(contents.len() as u64);
             if hop.is_direct() {
                 self.metrics.direct_datagrams.inc_by(datagrams);
             }
         }
+        if !is_redundant {
+            return Ok(());
+        }
+        if !self.redundancy.try_take(contents.len(), Instant::now()) {
+            self.metrics.redundancy_skipped.inc_by(datagrams);
+        } else if let Ok(true) = self.send_to_hop(transmit, table.second_hop(&id, hop), size) {
+            self.metrics.redundant_datagrams.inc_by(datagrams);
+        }
         Ok(())
+    }
+
+    #[inline]
+    fn send_to_hop(&self, transmit: &Transmit<'_>, hop: &NextHop, size: usize) -> io::Result<bool> {
+        if hop.touch(self.clock()) {
+            self.wake.notify_one();
+        }
+        self.send_batched(transmit, hop.addr, size)
     }
 
     /// Sends a batch in as many calls as needed. Returns `false` if part of it was dropped. A full
     /// socket after the first call drops the rest, because a retry would resend the beginning.
-    fn send_batch(&self, transmit: &Transmit<'_>, to: SocketAddr, size: usize) -> io::Result<bool> {
+    pub(super) fn send_batch(
+        &self,
+        transmit: &Transmit<'_>,
+        to: SocketAddr,
+        size: usize,
+    ) -> io::Result<bool> {
         let bytes_per_call = datagrams_per_call(size) * size;
         if transmit.contents.len() > bytes_per_call {
             self.metrics.send_split.inc();

@@ -105,6 +105,7 @@ pub struct FakeGateway {
 impl FakeGateway {
     pub async fn start(node: u64) -> Arc<Self> {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        socket2::SockRef::from(&socket).set_recv_buffer_size(4 << 20).unwrap();
         let gateway = Arc::new(Self {
             addr: socket.local_addr().unwrap(),
             node: NodeId(node),

@@ -15,6 +15,14 @@ pub(crate) fn messages() -> Examples<DataMessage> {
         direct: vec!["192.0.2.1:7000".parse().unwrap(), "[2001:db8::1]:7000".parse().unwrap()],
     };
     Examples::of("data")
+        .with(
+            "early-hello",
+            EarlyHello {
+                hello: DataHello { direct: Vec::new(), ..hello.clone() },
+                early_data: EarlyDataPolicy::All,
+            },
+        )
+        .with("redundancy", RedundancyRequest)
         .with("hello", hello)
         .with("header-tcp", header(Protocol::Tcp))
         .with("header-udp", header(Protocol::Udp))

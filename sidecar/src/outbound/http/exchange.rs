@@ -15,6 +15,7 @@ use super::response_error::{
 };
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::outbound::OutboundProxy;
+use crate::outbound::dial::EarlyUse;
 use crate::outbound::error::{OpenAttemptError, OutboundError, client_gone};
 use crate::outbound::open_stream::{
     EarlyData, MAX_REPLAY_BYTES, StreamOpener, check_reply, first_frames, send_until_reply,
@@ -103,6 +104,8 @@ pub(crate) struct RequestOpener {
     body: AppBody,
     /// It is safe to execute twice.
     idempotent: bool,
+    /// Whether its method is safe, so that it may be sent as 0-RTT data.
+    is_safe: bool,
     /// A tunnel may follow.
     tunnel: bool,
     /// Endpoints that already failed.
@@ -146,6 +149,7 @@ impl RequestOpener {
             complete: head.empty || (tunnel && !head.body_first),
             body,
             idempotent,
+            is_safe: head.method.is_safe(),
             tunnel,
             tried: Vec::new(),
             session: None,
@@ -264,6 +268,14 @@ impl StreamOpener for RequestOpener {
 
     fn session(&self) -> Option<u64> {
         self.session
+    }
+
+    fn early_use(&self) -> EarlyUse {
+        if self.is_safe && self.complete && !self.tunnel {
+            EarlyUse::Safe
+        } else {
+            EarlyUse::Unsafe
+        }
     }
 
     /// The head alone may be the whole request.

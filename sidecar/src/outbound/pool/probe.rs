@@ -76,7 +76,7 @@ impl PeerPool {
     async fn dial_until_reachable(&self, cluster: ClusterId, targets: &ProbeTargets) {
         let (began, mut pause) = (Instant::now(), INITIAL_BACKOFF);
         while let Some(dial) = targets.random_target(cluster) {
-            match self.connector.connect(&dial, PROBE_TIMEOUT).await {
+            match self.connector.connect(&dial, PROBE_TIMEOUT, &|_, _| ()).await {
                 Ok((peer, hello)) => {
                     return self.keep((dial.target, TrafficClass::Small), peer, hello);
                 }
@@ -103,8 +103,7 @@ impl PeerPool {
     }
 
     /// Adds a probe's connection to the pool, unless an equivalent one exists.
-    fn keep(&self, key: PeerPoolKey, peer: PeerConnection, hello: DataHello) {
-        let peer = Arc::new(peer);
+    fn keep(&self, key: PeerPoolKey, peer: Arc<PeerConnection>, hello: DataHello) {
         let slot = self.lock().slots.get(&key).cloned();
         if slot.as_ref().is_some_and(PeerSlot::is_alive) {
             close(

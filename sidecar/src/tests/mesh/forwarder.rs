@@ -2,7 +2,7 @@
 
 use super::{Cluster, PROBE_SECRET, tag};
 use causeway_model::{ClusterId, ServiceHandle, WorkloadId};
-use causeway_wire::packet::{DatagramKind, PacketHeader};
+use causeway_wire::packet::{DatagramKind, PacketHeader, PacketType};
 use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ResponderState, verify, workload_key};
 use causeway_wire::{Cid, CidKeys, CidKind};
 use std::collections::HashMap;
@@ -21,11 +21,15 @@ struct Tables {
     cut: bool,
     /// Drop QUIC packets to and from this cluster.
     away: Option<ClusterId>,
+    /// Drop QUIC packets to this cluster.
+    blocked: Option<ClusterId>,
+    /// Set `blocked` to this cluster when it has finished a handshake.
+    blocked_after_handshake: Option<ClusterId>,
 }
 
 /// Replaces the gateways of all clusters: replies to probes and forwards by connection ID.
 pub(in crate::tests) struct Forwarder {
-    pub(super) addr: SocketAddr,
+    pub(in crate::tests) addr: SocketAddr,
     tables: Arc<Mutex<Tables>>,
     stop: Arc<AtomicBool>,
 }
@@ -33,6 +37,7 @@ pub(in crate::tests) struct Forwarder {
 impl Forwarder {
     pub(in crate::tests) fn start(clusters: &[&Cluster]) -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        socket2::SockRef::from(&socket).set_recv_buffer_size(4 << 20).unwrap();
         // bounds how long the thread outlives the test
         socket.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
         let (addr, stop) = (socket.local_addr().unwrap(), Arc::new(AtomicBool::new(false)));
@@ -70,6 +75,16 @@ impl Forwarder {
     /// Drops QUIC packets to and from a cluster.
     pub(in crate::tests) fn cut_off(&self, cluster: Option<&Cluster>) {
         self.tables.lock().unwrap().away = cluster.map(|cluster| cluster.facts.id);
+    }
+
+    /// Drops QUIC packets to a cluster, but not those from it.
+    pub(in crate::tests) fn block_replies(&self, cluster: Option<&Cluster>) {
+        self.tables.lock().unwrap().blocked = cluster.map(|cluster| cluster.facts.id);
+    }
+
+    /// Blocks replies to a cluster once it has the server's first flight.
+    pub(in crate::tests) fn block_replies_after_handshake(&self, cluster: &Cluster) {
+        self.tables.lock().unwrap().blocked_after_handshake = Some(cluster.facts.id);
     }
 
     /// Routes initial packets for `handle` to `instance`.
@@ -110,12 +125,22 @@ impl Tables {
         )
     }
 
-    fn route(&self, bytes: &[u8], from: SocketAddr) -> Option<SocketAddr> {
+    fn route(&mut self, bytes: &[u8], from: SocketAddr) -> Option<SocketAddr> {
         if self.cut {
             return None;
         }
-        let cid: Cid = PacketHeader::parse(bytes).ok()?.dcid;
+        let header = PacketHeader::parse(bytes).ok()?;
+        let cid: Cid = header.dcid;
         let cluster = cid.cluster()?;
+        // The client has 1-RTT keys only after the server's flight.
+        if header.packet_type == PacketType::Short
+            && let Some(client) = self.blocked_after_handshake.take_if(|client| *client != cluster)
+        {
+            self.blocked = Some(client);
+        }
+        if self.blocked == Some(cluster) {
+            return None;
+        }
         let inside = |away: &ClusterId| {
             cluster == *away || self.addrs.iter().any(|((of, _), addr)| of == away && *addr == from)
         };

@@ -61,7 +61,7 @@ impl Bottleneck {
             {
                 if arrived {
                     self.model.on_ack(self.now, sent, MTU.into(), false);
-                    self.model.on_end_acks(self.now);
+                    self.model.on_end_acks(self.now, self.in_flight.len() as u64 * u64::from(MTU));
                     (acked, queue) =
                         (acked + 1, queue + (self.now - sent).saturating_sub(self.rtt));
                 } else {
@@ -142,10 +142,26 @@ fn a_sender_without_data_keeps_its_window() {
     link.run(3_000 * MS);
     for _ in 0..500 {
         link.now += RTT;
-        link.model.on_ack(link.now, link.now - RTT, 100, true);
-        link.model.on_end_acks(link.now);
+        link.model.on_ack(link.now, link.now - RTT, 100, false);
+        link.model.on_end_acks(link.now, 100);
         assert!(link.model.window() >= 850_000, "{}", link.model.window());
     }
+}
+
+#[test]
+fn small_messages_and_their_loss_do_not_end_the_startup() {
+    let mut link = Bottleneck::new(RTT, 0.0);
+    for round in 0..20 {
+        link.now += RTT;
+        link.model.on_ack(link.now, link.now - RTT, 100, false);
+        link.model.on_end_acks(link.now, 100);
+        if round == 10 {
+            link.model.on_loss(link.now, link.now - RTT, 50_000);
+        }
+    }
+    link.run(RTT * 6);
+    let usage = link.run(RTT * 5);
+    assert!(usage.goodput >= 90, "{usage:?}");
 }
 
 #[test]

@@ -1,0 +1,74 @@
+//! Decides which packets are sent twice. QUIC discards the second copy.
+//!
+//! The overlay socket cannot tell which connection a packet belongs to. But quinn reports each
+//! transmit to the connection's congestion controller just before it sends it, on the same thread,
+//! so the controller marks it here.
+
+use std::cell::Cell;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// With more bytes in flight, a connection's full-size packets belong to a bulk transfer.
+pub(crate) const MAX_REDUNDANT_IN_FLIGHT: u64 = 256 << 10;
+/// The budget may be used this far in advance.
+const BURST: Duration = Duration::from_millis(250);
+
+thread_local! {
+    static IS_REDUNDANT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Sets whether this thread's next transmit is sent twice.
+pub(crate) fn mark_next(is_redundant: bool) {
+    IS_REDUNDANT.set(is_redundant);
+}
+
+/// Returns and clears the mark.
+pub(crate) fn take_mark() -> bool {
+    IS_REDUNDANT.replace(false)
+}
+
+/// Limits the rate of second copies.
+#[derive(Debug)]
+pub(crate) struct RedundancyBudget {
+    bytes_per_second: u32,
+    paid_until: Mutex<Instant>,
+}
+
+impl RedundancyBudget {
+    pub(crate) fn new(bytes_per_second: u32, now: Instant) -> Self {
+        Self { bytes_per_second, paid_until: Mutex::new(now) }
+    }
+
+    /// Takes `bytes` from the budget, if it has them.
+    pub(crate) fn try_take(&self, bytes: usize, now: Instant) -> bool {
+        let Some(cost) = Duration::from_secs(bytes as u64).checked_div(self.bytes_per_second)
+        else {
+            return false;
+        };
+        let mut paid_until = self.paid_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = now.max(*paid_until);
+        let is_allowed = start - now < BURST;
+        if is_allowed {
+            *paid_until = start + cost;
+        }
+        is_allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_budget_allows_a_burst_and_then_its_rate() {
+        let start = Instant::now();
+        let budget = RedundancyBudget::new(100_000, start);
+        let taken = |millis| {
+            (0..100)
+                .filter(|_| budget.try_take(1000, start + Duration::from_millis(millis)))
+                .count()
+        };
+        assert_eq!([taken(0), taken(100), taken(60_000)], [25, 10, 25]);
+        assert!(!RedundancyBudget::new(0, start).try_take(1, start));
+    }
+}

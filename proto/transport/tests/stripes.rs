@@ -1,0 +1,240 @@
+//! Long transfers over a path with delay and loss.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on must fail")]
+
+mod support;
+
+use bytes::Bytes;
+use causeway_model::NodeId;
+use causeway_transport::{
+    DataRecvStream, DataSendStream, FlowControl, OverlayGateway, ReadError, TransportSettings,
+    VarInt, WindowBudget, WriteError, close_reason,
+};
+use causeway_wan::{Direction, Impairment, Relay};
+use causeway_wire::Message;
+use causeway_wire::data::{DataMessage, StripeStart};
+use std::sync::Arc;
+use std::time::Duration;
+use support::{FakeGateway, Identities, Sidecar, until};
+
+const SEED: u64 = 27;
+const MIB: usize = 1 << 20;
+/// Long enough that even an unoptimized build on a busy machine fills the stream window.
+const ONE_WAY: Impairment = Impairment::CLEAR.with_delay(Duration::from_millis(100));
+const CODE: VarInt = VarInt::from_u32(9);
+
+/// A connection whose client writes and whose server reads.
+struct LongPath {
+    client: Arc<FlowControl>,
+    server: Arc<FlowControl>,
+    budget: WindowBudget,
+    relay: Relay,
+    _sidecars: [Sidecar; 2],
+}
+
+impl LongPath {
+    async fn new(budget: u32, peer_stripes: bool) -> Self {
+        println!("seed {SEED}");
+        let (identities, gateway) = (Identities::new(), FakeGateway::start(1).await);
+        let relay =
+            Relay::start("127.0.0.1:0".parse().unwrap(), gateway.addr, ONE_WAY, ONE_WAY, SEED)
+                .unwrap();
+        let a = Sidecar::start(10, None);
+        a.overlay.set_gateways(vec![OverlayGateway {
+            node: NodeId(1),
+            addrs: vec![relay.local_addr()],
+        }]);
+        let b = Sidecar::start(11, Some(identities.server("b"))).with_gateways(&[&gateway]).await;
+        until("the gateway answers", || a.overlay.gateways()[0].alive).await;
+        let connections: [_; 2] = a.connect(&b, identities.client("a", "b")).await.into();
+        let budget = WindowBudget::new(budget);
+        let [client, server] = connections.map(|connection| {
+            let flow_control =
+                FlowControl::new(connection, &TransportSettings::default(), &budget, peer_stripes);
+            tokio::spawn(Arc::clone(&flow_control).run());
+            flow_control
+        });
+        Self { client, server, budget, relay, _sidecars: [a, b] }
+    }
+
+    async fn transfer(&self) -> (Numbers, DataRecvStream) {
+        let (send, _) = self.client.wrap(self.client.connection().open_bi().await.unwrap());
+        let mut numbers = Numbers { send, written: 0 };
+        numbers.write(8).await.unwrap();
+        (numbers, self.server.wrap(self.server.connection().accept_bi().await.unwrap()).1)
+    }
+
+    /// Transfers data until it uses stripes, and returns the reader's offset.
+    async fn stripe(&self, numbers: &mut Numbers, recv: &mut DataRecvStream) -> usize {
+        let mut offset = 0;
+        while self.stripes() == 0 {
+            assert!(offset < 100 * MIB, "no stripes after {offset} bytes");
+            let (end, (written, read)) = (
+                offset + 8 * MIB,
+                tokio::join!(
+                    numbers.write(offset + 8 * MIB),
+                    verify(recv, offset, offset + 8 * MIB)
+                ),
+            );
+            assert_eq!((written, read), (Ok(()), Ok(end)));
+            offset = end;
+        }
+        offset
+    }
+
+    /// Nonzero once the reader has allowed further streams.
+    fn stripes(&self) -> u64 {
+        self.server.connection().stats().frame_tx.max_streams_uni
+    }
+
+    async fn budget_is_returned(&self) {
+        until("the budget is returned", || self.budget.sending() + self.budget.receiving() == 0)
+            .await;
+    }
+}
+
+/// Writes a stream in which every eight bytes are their own offset.
+struct Numbers {
+    send: DataSendStream,
+    written: usize,
+}
+
+impl Numbers {
+    async fn write(&mut self, until: usize) -> Result<(), WriteError> {
+        while self.written < until {
+            let end = until.min(self.written + 100_000);
+            let chunk: Vec<[u8; 8]> =
+                (self.written..end).step_by(8).map(usize::to_be_bytes).collect();
+            self.send.write_chunk(chunk.into_flattened().into()).await?;
+            self.written = end;
+        }
+        Ok(())
+    }
+}
+
+/// Reads from `offset` to `until` or the end, checks the data, and returns the new offset.
+async fn verify(
+    recv: &mut DataRecvStream,
+    mut offset: usize,
+    until: usize,
+) -> Result<usize, ReadError> {
+    while offset < until {
+        let read = tokio::time::timeout(Duration::from_secs(60), recv.read_chunk(until - offset));
+        let Some(chunk) = read.await.unwrap()? else { break };
+        // Chunks are packets, so a misplaced stripe shows in any of them.
+        let skip = offset.next_multiple_of(8) - offset;
+        if let Some(word) = chunk.get(skip..skip + 8) {
+            assert_eq!(word, (offset + skip).to_be_bytes());
+        }
+        offset += chunk.len();
+    }
+    Ok(offset)
+}
+
+#[tokio::test]
+async fn data_is_complete_and_in_order_under_loss_and_reordering() {
+    let path = LongPath::new(256 << 20, true).await;
+    let lossy = Impairment { reorder: 0.01, ..ONE_WAY.with_loss(0.02) };
+    let (mut numbers, mut recv) = path.transfer().await;
+    let offset = path.stripe(&mut numbers, &mut recv).await;
+    [Direction::Forward, Direction::Back].map(|direction| path.relay.set(direction, lossy));
+    let end = offset + 12 * MIB + 8;
+    let write = async {
+        numbers.write(end).await.unwrap();
+        numbers.send.finish().unwrap();
+        numbers.send.stopped().await.unwrap()
+    };
+    assert_eq!(tokio::join!(write, verify(&mut recv, offset, usize::MAX)), (None, Ok(end)));
+    path.budget_is_returned().await;
+}
+
+#[tokio::test]
+async fn a_stream_may_end_where_the_first_stripe_could_start() {
+    let path = LongPath::new(256 << 20, true).await;
+    // The first transfer opens the congestion window. The writer of the second has finished when
+    // the grant arrives.
+    let (mut numbers, mut recv) = path.transfer().await;
+    path.stripe(&mut numbers, &mut recv).await;
+    drop((numbers, recv));
+    for length in [2 * MIB, 3 * MIB, 4 * MIB] {
+        let (mut numbers, mut recv) = path.transfer().await;
+        let write = async { numbers.write(length).await.map(|()| numbers.send.finish().unwrap()) };
+        assert_eq!(tokio::join!(write, verify(&mut recv, 0, usize::MAX)), (Ok(()), Ok(length)));
+    }
+    path.budget_is_returned().await;
+}
+
+#[tokio::test]
+async fn acknowledged_stripes_outlive_the_connection() {
+    let path = LongPath::new(256 << 20, true).await;
+    let (mut numbers, mut recv) = path.transfer().await;
+    let offset = path.stripe(&mut numbers, &mut recv).await;
+    numbers.write(offset + MIB).await.unwrap();
+    numbers.send.finish().unwrap();
+    assert_eq!(numbers.send.stopped().await, Ok(None));
+    path.client.connection().close(CODE, b"");
+    path.server.connection().closed().await;
+    assert_eq!(verify(&mut recv, offset, usize::MAX).await, Ok(offset + MIB));
+}
+
+#[tokio::test]
+async fn a_reset_or_a_lost_connection_is_never_taken_for_the_end() {
+    let path = LongPath::new(256 << 20, true).await;
+    let (mut numbers, mut recv) = path.transfer().await;
+    let offset = path.stripe(&mut numbers, &mut recv).await;
+    numbers.write(offset + MIB).await.unwrap();
+    numbers.send.reset(CODE).unwrap();
+    for _ in 0..2 {
+        assert_eq!(verify(&mut recv, offset, usize::MAX).await, Err(ReadError::Reset(CODE)));
+    }
+    drop(recv);
+    path.budget_is_returned().await;
+
+    let (mut numbers, mut recv) = path.transfer().await;
+    let (written, read) = tokio::join!(numbers.write(16 * MIB), verify(&mut recv, 0, 16 * MIB));
+    assert_eq!((written, read), (Ok(()), Ok(16 * MIB)));
+    numbers.write(17 * MIB).await.unwrap();
+    numbers.send.finish().unwrap();
+    path.server.connection().close(CODE, b"");
+    let lost = verify(&mut recv, 16 * MIB, usize::MAX).await;
+    assert!(matches!(lost, Err(ReadError::ConnectionLost(_))), "{lost:?}");
+}
+
+#[tokio::test]
+async fn a_stalled_reader_bounds_the_writer_and_its_stop_reaches_it() {
+    let path = LongPath::new(16 << 20, true).await;
+    let (mut numbers, mut recv) = path.transfer().await;
+    let offset = path.stripe(&mut numbers, &mut recv).await;
+    let stop = async {
+        until("the unused window is withdrawn", || path.budget.sending() == 0).await;
+        recv.stop(CODE).unwrap();
+    };
+    assert_eq!(tokio::join!(numbers.write(usize::MAX), stop).0, Err(WriteError::Stopped(CODE)));
+    // Half of the budget, and the stream's own window.
+    assert!(numbers.written <= offset + 10 * MIB, "{} after {offset}", numbers.written);
+    path.budget_is_returned().await;
+}
+
+#[tokio::test]
+async fn no_stripes_are_used_without_a_budget_or_with_an_older_peer() {
+    for (budget, peer_stripes) in [(0, true), (256 << 20, false)] {
+        let path = LongPath::new(budget, peer_stripes).await;
+        let (mut numbers, mut recv) = path.transfer().await;
+        let write =
+            async { numbers.write(10 * MIB).await.map(|()| numbers.send.finish().unwrap()) };
+        assert_eq!(tokio::join!(write, verify(&mut recv, 0, usize::MAX)), (Ok(()), Ok(10 * MIB)));
+        // The server has not opened its control stream.
+        assert_eq!(path.server.connection().stats().frame_tx.stream, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_flood_of_announcements_or_garbage_closes_the_connection() {
+    let announcement = DataMessage::from(StripeStart { stream: 0, offset: 0 }).to_frame().unwrap();
+    for bytes in [announcement.repeat(70_000), vec![0xff; 8]] {
+        let path = LongPath::new(256 << 20, true).await;
+        let mut control = path.client.connection().open_uni().await.unwrap();
+        let _may_be_closed = control.write_chunk(Bytes::from(bytes)).await;
+        assert_eq!(close_reason(&path.client.connection().closed().await), "protocol-violation");
+    }
+}

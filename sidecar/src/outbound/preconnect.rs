@@ -1,0 +1,104 @@
+//! Connects to a service before the application needs it.
+
+use super::OutboundProxy;
+use super::candidates::OfferCandidate;
+use super::dial::DialPlan;
+use crate::names::SubscribedService;
+use crate::routing::OutboundRoute;
+use causeway_balance::TrafficClass;
+use causeway_model::ServiceName;
+use causeway_wire::view::ServiceView;
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Maximum number of services that are kept connected without being used.
+pub(crate) const MAX_PRECONNECTS: usize = 64;
+/// How often such a connection is checked if the service does not change.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The least time between checks.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+impl OutboundProxy {
+    /// Dials one of the nearest endpoints of `route`, unless it is connected or being dialed.
+    pub(crate) fn preconnect(&self, route: &OutboundRoute) {
+        let Some(view) = route.view.borrow().clone() else { return };
+        if let Some(first) = self.dialable(&view, route).first()
+            && !self.pool.has(first.target, TrafficClass::Small)
+        {
+            self.pool.warm(DialPlan::new(first, &route.service), TrafficClass::Small);
+        }
+    }
+
+    /// Keeps one connection to the service of a listener open while its nearest endpoints are in
+    /// another cluster. Within a cluster, a handshake is too short to be worth that.
+    pub(super) async fn keep_connected(&self, mut route: OutboundRoute) -> Infallible {
+        let Ok(_permit) = self.preconnects.try_acquire() else { return pending().await };
+        loop {
+            let view = route.view.borrow_and_update().clone();
+            if let Some(view) = view.filter(|_| *self.gateway_alive.borrow()) {
+                self.connect_if_remote(&view, &route);
+            }
+            sleep(MIN_CHECK_INTERVAL).await;
+            let interval = CHECK_INTERVAL.min(self.admission.limits.peer_idle_timeout.get() / 2);
+            if *self.gateway_alive.borrow() {
+                // after an error, the view does not change any more
+                if let Ok(Err(_)) = timeout(interval, route.view.changed()).await {
+                    sleep(interval).await;
+                }
+            }
+        }
+    }
+
+    /// Connects once to a service in another cluster that was used before a restart.
+    pub(crate) async fn reconnect(
+        self: Arc<Self>,
+        service: ServiceName,
+        subscribed: SubscribedService,
+    ) {
+        let (mut view, mut gateway_alive) = (subscribed.view.clone(), self.gateway_alive.clone());
+        let known = async {
+            gateway_alive.wait_for(|alive| *alive).await.ok()?;
+            view.wait_for(Option::is_some).await.ok()?.clone()
+        };
+        let Ok(Some(known)) = timeout(CHECK_INTERVAL, known).await else { return };
+        if let Some(port) = known.offers.iter().find_map(|offer| offer.ports.iter().next()) {
+            self.connect_if_remote(&known, &OutboundRoute { service, port: port.key(), view });
+        }
+    }
+
+    fn connect_if_remote(&self, view: &ServiceView, route: &OutboundRoute) {
+        let mut nearest = self.dialable(view, route);
+        let Some(first) = nearest.first().copied() else { return };
+        if self.balancers.is_own(first.target.cluster()) {
+            return;
+        }
+        nearest.retain(|candidate| candidate.tier == first.tier);
+        let pooled = self.pool.with_connections(nearest, TrafficClass::Small);
+        match pooled.into_iter().find_map(|(_, peer)| peer) {
+            // a lease restarts the idle time
+            Some(peer) => drop(peer.lease()),
+            None => self.pool.warm(DialPlan::new(&first, &route.service), TrafficClass::Small),
+        }
+    }
+
+    /// The endpoints that may be dialed, nearest first.
+    fn dialable<'a>(
+        &self,
+        view: &'a ServiceView,
+        route: &OutboundRoute,
+    ) -> Vec<OfferCandidate<'a>> {
+        let mut found = self
+            .selector
+            .candidates(view, route.port, |cluster| self.balancers.path_class(cluster));
+        let balancer = self.balancers.for_port(&route.service, route.port);
+        found.retain(|candidate| {
+            candidate.healthy
+                && !self.balancers.is_suspect(candidate.target.cluster())
+                && balancer.may_connect(candidate.target)
+        });
+        found
+    }
+}
