@@ -14,6 +14,7 @@ mod membership;
 mod operator_access;
 mod server;
 mod svid_renewal;
+mod tcp_listeners;
 
 pub use causeway_gateway_state::config::{self, GatewayConfig, GatewayOptions};
 pub use causeway_gateway_state::restore;

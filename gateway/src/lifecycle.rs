@@ -86,7 +86,14 @@ impl Gateway {
         let (own, sockets) = forwarder.control_io().map_err(GatewayError::OverlaySockets)?;
         let forwarder =
             forwarder.start(node.cluster().id, node.id(), LocalNode::random_secret(), &tasks)?;
+        if config.transport.tcp_fallback {
+            let listeners = crate::tcp_listeners::bind(&config, &listen)?;
+            forwarder
+                .start_tcp_fallback(listeners, &tasks)
+                .map_err(GatewayError::OverlaySockets)?;
+        }
         metrics.registry(|registry| {
+            forwarder.tunnel_metrics().register(registry);
             registry.register_collector(Box::new(ForwarderCollector(forwarder.clone())))
         });
         let tls = server_config(

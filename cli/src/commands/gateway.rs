@@ -105,10 +105,17 @@ pub(crate) struct Args {
     /// Number of forwarding threads and sockets [default: one per core]
     #[arg(long, value_name = "N", help_heading = "Settings")]
     threads: Option<String>,
-    /// Maximum UDP payload in bytes, 1200 to 8900: 1452 fits an MTU of 1500, 8900 an MTU of 9000
-    /// [default: 1452]
+    /// Maximum UDP payload of the gateway's own connections in bytes, 1200 to 8900; forwarded
+    /// packets may have any size [default: 1452]
     #[arg(long, value_name = "BYTES", help_heading = "Settings")]
     datagram_size: Option<String>,
+    /// Use TLS over TCP where UDP is blocked, on the port of --listen [default: true]
+    #[arg(long, value_name = "BOOL", help_heading = "Settings")]
+    tcp_fallback: Option<String>,
+    /// A further address for the TCP fallback, usually on port 443, which others also try;
+    /// repeatable
+    #[arg(long, value_name = "IP:PORT", help_heading = "Settings")]
+    tcp_listen: Vec<String>,
     /// Maximum time to drain on shutdown [default: 15s]
     #[arg(long, value_name = "DURATION", help_heading = "Settings")]
     drain: Option<String>,
@@ -155,6 +162,8 @@ impl Args {
             context: self.context,
             threads: self.threads,
             datagram_size: self.datagram_size,
+            tcp_fallback: self.tcp_fallback,
+            tcp_listen: self.tcp_listen,
             drain: self.drain,
             log: self.log,
             log_format: self.log_format,
@@ -189,6 +198,7 @@ fn effective_config(config: &GatewayConfig) -> Result<Table> {
     put("log", config.log.clone());
     put("log-format", Some(config.log_format.to_string()));
     table.insert("listen".into(), strings(&config.listen));
+    table.insert("tcp-listen".into(), strings(&config.tcp_listen));
     table.insert("advertise".into(), strings(config.advertise.iter().map(format_advertise)));
     table.insert("admin-name".into(), strings(&config.admin_names));
     if let Some(id) = config.cluster_id {
@@ -197,7 +207,9 @@ fn effective_config(config: &GatewayConfig) -> Result<Table> {
     let (threads, size) =
         (i64::try_from(config.threads)?, i64::from(config.transport.datagram_size));
     table.insert("forwarder".into(), toml! { threads = threads }.into());
-    table.insert("transport".into(), toml! { datagram-size = size }.into());
+    let mut transport = toml! { datagram-size = size };
+    transport.insert("tcp-fallback".into(), config.transport.tcp_fallback.into());
+    table.insert("transport".into(), transport.into());
     Ok(table)
 }
 

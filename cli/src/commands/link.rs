@@ -293,9 +293,10 @@ fn details(link: &LinkInfo) -> String {
     ]);
     for gateway in &link.gateways {
         let (answering, all) = gateway.ports;
+        let over_tcp = if gateway.transport.as_deref() == Some("tcp") { " (TCP)" } else { "" };
         gateways.row([
             &gateway.node,
-            &gateway.addr,
+            &format!("{}{over_tcp}", gateway.addr),
             &format!("{answering}/{all}"),
             &rtt(gateway.rtt_us),
             &yes_no(gateway.control),
@@ -475,6 +476,7 @@ mod tests {
         let gateway = |node: &str, ports, rtt_us: Option<u32>| LinkGatewayInfo {
             node: node.into(),
             addr: "192.0.2.1:7443".into(),
+            transport: rtt_us.map(|_| "udp".into()),
             ports,
             rtt_us,
             control: rtt_us.is_some(),

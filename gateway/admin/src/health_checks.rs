@@ -18,6 +18,7 @@ mod registry;
 mod releases;
 mod service_health;
 mod siblings;
+mod tcp_fallback;
 mod trust;
 mod unknown_names;
 
@@ -61,6 +62,7 @@ pub(crate) async fn run(State(state): State<GatewayState>) -> Json<Vec<CheckResu
     checks.extend(host::buffers(sockets.receive_buffer, sockets.send_buffer));
     checks.extend(check_siblings(&state, now));
     checks.extend(check_links(&state));
+    checks.extend(tcp_fallback::check_sidecars(state.forwarder.tunneled_workloads()));
     checks.extend([check_services(&state), check_policy_bypass(&state)]);
     checks.extend(check_attestors(&state));
     checks.extend(check_imports(&state).await);

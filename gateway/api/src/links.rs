@@ -110,6 +110,9 @@ pub struct LinkGatewayInfo {
     pub node: String,
     /// Its address.
     pub addr: String,
+    /// `udp`, or `tcp` while only the TCP fallback reaches it. Null while it does not respond.
+    #[serde(default)]
+    pub transport: Option<String>,
     /// Number of source ports whose probes get a response, and the total.
     pub ports: (usize, usize),
     /// Round-trip time, in microseconds.

@@ -348,6 +348,7 @@ fn links() {
         gateways: vec![LinkGatewayInfo {
             node: "0000000000000003".into(),
             addr: "192.0.2.1:7443".into(),
+            transport: Some("tcp".into()),
             ports: (1, 2),
             rtt_us: Some(80_000),
             control: true,
@@ -373,7 +374,7 @@ fn links() {
         "refused": ["a.b: its port 80 speaks tcp"],
         "gateways": [{
             "node": "0000000000000003", "addr": "192.0.2.1:7443", "ports": [1, 2], "rtt_us": 80000,
-            "control": true,
+            "control": true, "transport": "tcp",
             "rtt_control_us": 81000, "loss_in": 0, "loss_out": null, "verdict": "up"
         }],
         "roots": ["00ff"], "release": null, "paused": true, "peer_paused": false,

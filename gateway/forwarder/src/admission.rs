@@ -5,6 +5,7 @@ use super::config::{MAX_LISTENERS, MAX_THREADS};
 use super::sharded_map::ShardedMap;
 use super::source::{AdmittedSource, SourceClass, SourceLimits};
 use causeway_model::WorkloadId;
+use causeway_transport::tunnel::is_tunnel_addr;
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,6 +23,8 @@ pub(super) struct SourceTable {
     limits: SourceLimits,
     by_addr: ShardedMap<SocketAddr, Arc<AdmittedSource>>,
     workloads: ShardedMap<WorkloadId, Arc<AdmittedSource>>,
+    /// The tunnel of each workload that has one, in addition to its UDP address.
+    tunneled: ShardedMap<WorkloadId, Arc<AdmittedSource>>,
     /// The probed addresses of each other gateway.
     ports: FxHashMap<SourceClass, FxHashSet<SocketAddr>>,
     /// The number of addresses admitted by probes.
@@ -39,6 +42,7 @@ impl SourceTable {
             limits,
             by_addr: ShardedMap::default(),
             workloads: ShardedMap::default(),
+            tunneled: ShardedMap::default(),
             ports: FxHashMap::default(),
             probed: 0,
             control: FxHashMap::default(),
@@ -56,8 +60,30 @@ impl SourceTable {
         &self.workloads
     }
 
-    /// Admits `addr` as `class` after a valid probe. A workload has one address, a gateway at most
-    /// [`MAX_PORTS`].
+    /// The tunnel of each workload that has one.
+    pub(super) fn tunneled(&self) -> &ShardedMap<WorkloadId, Arc<AdmittedSource>> {
+        &self.tunneled
+    }
+
+    /// The workloads' sources of the same kind as `addr`.
+    fn workloads_like(
+        &mut self,
+        addr: SocketAddr,
+    ) -> &mut ShardedMap<WorkloadId, Arc<AdmittedSource>> {
+        if is_tunnel_addr(addr) { &mut self.tunneled } else { &mut self.workloads }
+    }
+
+    /// Whether a gateway has probed over UDP since `since_ms`, and receives the replies.
+    pub(super) fn has_udp_probe(&self, class: SourceClass, since_ms: u64) -> bool {
+        let addrs =
+            self.ports.get(&class).into_iter().flatten().filter(|addr| !is_tunnel_addr(**addr));
+        addrs.filter_map(|addr| self.by_addr.get(addr)).any(|source| {
+            source.last_seen_ms.load(Relaxed) >= since_ms && !source.suspect.load(Relaxed)
+        })
+    }
+
+    /// Admits `addr` as `class` after a valid probe. A workload has one address and one tunnel, a
+    /// gateway at most [`MAX_PORTS`].
     pub(super) fn admit(
         &mut self,
         addr: SocketAddr,
@@ -70,7 +96,7 @@ impl SourceTable {
             return;
         }
         if let SourceClass::Workload(workload) = class
-            && let Some(old) = self.workloads.get(&workload).map(|source| source.addr)
+            && let Some(old) = self.workloads_like(addr).get(&workload).map(|source| source.addr)
         {
             self.remove(old);
         }
@@ -80,7 +106,12 @@ impl SourceTable {
         }
         let source = Arc::new(AdmittedSource::new(addr, class, listener, now_ms, &self.limits));
         match class {
-            SourceClass::Workload(workload) => self.workloads.insert(workload, source.clone()),
+            SourceClass::Workload(workload) => {
+                // a sidecar opens a tunnel because UDP has failed; its next UDP probe clears this
+                let udp = self.workloads.get(&workload).filter(|_| is_tunnel_addr(addr));
+                udp.inspect(|udp| udp.suspect.store(true, Relaxed));
+                self.workloads_like(addr).insert(workload, source.clone());
+            }
             _ => _ = self.ports.entry(class).or_default().insert(addr),
         }
         self.by_addr.insert(addr, source);
@@ -108,10 +139,10 @@ impl SourceTable {
     }
 
     /// Removes `addr` if it was admitted by a probe.
-    fn remove(&mut self, addr: SocketAddr) {
+    pub(super) fn remove(&mut self, addr: SocketAddr) {
         let Some(class) = self.probed_class(addr) else { return };
         if let SourceClass::Workload(workload) = class {
-            self.workloads.remove(&workload);
+            self.workloads_like(addr).remove(&workload);
         } else if let Some(ports) = self.ports.get_mut(&class) {
             ports.remove(&addr);
             if ports.is_empty() {
@@ -138,14 +169,14 @@ impl SourceTable {
 
     /// Removes a workload immediately.
     pub(super) fn remove_workload(&mut self, workload: WorkloadId) {
-        if let Some(addr) = self.workloads.get(&workload).map(|source| source.addr) {
-            self.remove(addr);
-        }
+        let addrs =
+            [&self.workloads, &self.tunneled].map(|sources| Some(sources.get(&workload)?.addr));
+        addrs.into_iter().flatten().for_each(|addr| self.remove(addr));
     }
 
     /// Marks sidecars not seen since `since_ms` as suspect. The next probe clears the mark.
     pub(super) fn mark_suspect(&self, since_ms: u64) {
-        let workloads = self.workloads.iter().map(|(_, source)| source);
+        let workloads = self.workloads.iter().chain(self.tunneled.iter()).map(|(_, source)| source);
         for source in workloads.filter(|source| source.last_seen_ms.load(Relaxed) <= since_ms) {
             source.suspect.store(true, Relaxed);
         }

@@ -1,9 +1,12 @@
 //! The paths to other gateways: their addresses, their liveness and the sockets to send from.
 
+use super::counters::DropReason;
 use super::source::SourceClass;
+use super::tunnels::TunnelTable;
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::forward::ForwardSocket;
 use causeway_transport::path_liveness::PathState;
+use causeway_transport::tunnel::is_tunnel_addr;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -17,6 +20,8 @@ const OVERDUE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The path from one source port of this gateway to another gateway.
 #[derive(Debug, Default)]
 pub(super) struct PortPath {
+    /// Whether the path is a tunnel.
+    pub over_tcp: bool,
     /// Whether the gateway answers probes and accepts packets.
     pub alive: AtomicBool,
     /// Whether the gateway answers probes but requests no traffic, because it is starting or
@@ -67,12 +72,15 @@ impl ForwardTarget {
         epoch_bits: u8,
         ports: usize,
     ) -> Self {
+        // only the first thread receives from tunnels
+        let over_tcp = is_tunnel_addr(addr);
+        let ports = if over_tcp { 1 } else { ports };
         Self {
             class,
             addr,
             key,
             epoch_bits,
-            ports: (0..ports).map(|_| PortPath::default()).collect(),
+            ports: (0..ports).map(|_| PortPath { over_tcp, ..PortPath::default() }).collect(),
         }
     }
 
@@ -124,6 +132,23 @@ pub(super) struct LinkSockets {
 }
 
 impl LinkSockets {
+    /// Sends one datagram from the source port of thread `port`, or through the tunnel at `to`.
+    pub(super) fn send_one(
+        &self,
+        tunnels: &TunnelTable,
+        port: usize,
+        datagram: &[u8],
+        to: SocketAddr,
+    ) -> Result<(), DropReason> {
+        let is_sent = if is_tunnel_addr(to) {
+            tunnels.send(to, datagram, datagram.len())
+        } else {
+            let socket = self.family(to).and_then(|family| self.sockets.get(port)?.get(family));
+            socket.ok_or(DropReason::NoPath)?.send_to(datagram, to).is_ok()
+        };
+        if is_sent { Ok(()) } else { Err(DropReason::SendFailed) }
+    }
+
     /// Index of the listen address whose sockets can reach `addr`.
     pub(super) fn family(&self, addr: SocketAddr) -> Option<usize> {
         self.sockets.first()?.iter().position(|socket| socket.can_reach(addr))

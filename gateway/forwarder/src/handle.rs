@@ -5,9 +5,12 @@ use super::gateway_paths::ForwardTarget;
 use super::shared::{ForwarderShared, ForwarderSocketInfo};
 use super::tables::{ForwarderInputs, SiblingReachability};
 use causeway_model::{ClusterId, NodeId, WorkloadId};
+use causeway_runtime::Tasks;
 use causeway_transport::gateway::transit_cluster;
+use causeway_transport::tunnel::{TunnelMetrics, is_tunnel_addr};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -33,10 +36,11 @@ impl Forwarder {
 
     /// Admits the address of an authenticated control connection at gateway rate limits until the
     /// guard is dropped. Transit addresses are skipped: their packets count against the neighbor
-    /// that relays them.
+    /// that relays them. So are tunnels, which only a probe may keep open.
     pub fn admit_control(&self, addr: SocketAddr) -> ControlAdmission {
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
-        let addr = Some(addr).filter(|addr| transit_cluster(*addr).is_none());
+        let addr =
+            Some(addr).filter(|addr| transit_cluster(*addr).is_none() && !is_tunnel_addr(*addr));
         if let Some(addr) = addr {
             self.update(|inputs| inputs.sources.add_control(addr));
         }
@@ -48,16 +52,41 @@ impl Forwarder {
         self.update(|inputs| inputs.sources.remove_workload(workload));
     }
 
-    /// The workloads seen in the last `within`, with the time each was last seen.
+    /// The workloads seen in the last `within`, with the time each was last seen. One that uses
+    /// both UDP and TCP appears twice.
     pub fn recently_seen(&self, within: Duration) -> Vec<(WorkloadId, Instant)> {
         let now = Instant::now();
         let (now_ms, tables) = (self.shared.millis(now), self.shared.tables.load());
-        let recently_seen = tables.workloads.iter().filter_map(|(&workload, source)| {
-            let ago =
-                Duration::from_millis(now_ms.saturating_sub(source.last_seen_ms.load(Relaxed)));
-            Some((workload, now.checked_sub(ago)?)).filter(|_| ago <= within)
-        });
+        let recently_seen = tables.workloads.iter().chain(tables.tunneled.iter()).filter_map(
+            |(&workload, source)| {
+                let ago =
+                    Duration::from_millis(now_ms.saturating_sub(source.last_seen_ms.load(Relaxed)));
+                Some((workload, now.checked_sub(ago)?)).filter(|_| ago <= within)
+            },
+        );
         recently_seen.collect()
+    }
+
+    /// Starts the TCP fallback: accepts tunnels on `listeners`, and opens them where UDP fails.
+    ///
+    /// # Errors
+    /// A listener cannot be used on the current runtime.
+    pub fn start_tcp_fallback(&self, listeners: Vec<TcpListener>, tasks: &Tasks) -> io::Result<()> {
+        let sources = self.shared.sockets.listen.iter().map(SocketAddr::ip).collect();
+        super::tcp_fallback::start(&self.shared, listeners, sources, tasks)
+    }
+
+    /// The metrics of the tunnels.
+    pub fn tunnel_metrics(&self) -> &TunnelMetrics {
+        &self.shared.tunnels.metrics
+    }
+
+    /// The number of sidecars that this gateway reaches only over TCP.
+    pub fn tunneled_workloads(&self) -> usize {
+        let tables = self.shared.tables.load();
+        let has_udp =
+            |workload| tables.workloads.get(workload).is_some_and(|udp| !udp.suspect.load(Relaxed));
+        tables.tunneled.iter().filter(|(workload, _)| !has_udp(workload)).count()
     }
 
     /// Addresses and buffer sizes of the sockets.
@@ -100,12 +129,17 @@ impl Forwarder {
     /// The current path to each other gateway, at the address in use.
     pub fn paths(&self) -> Vec<PathStatus> {
         let tables = self.shared.tables.load();
+        let aliases = self.shared.tunnels.aliases.load();
         let gateways = tables.targets.chunk_by(|a, b| a.class == b.class);
         let used = |targets: &[Arc<ForwardTarget>]| {
             let responding = targets.iter().find(|target| target.is_alive());
             let responding =
                 responding.or_else(|| targets.iter().find(|target| target.is_draining()));
-            responding.or(targets.first()).map(|target| PathStatus::from_target(target))
+            let mut status = PathStatus::from_target(responding.or(targets.first())?);
+            if status.over_tcp {
+                status.addr = aliases.sources.get(&status.addr).copied().unwrap_or(targets[0].addr);
+            }
+            Some(status)
         };
         gateways.filter_map(used).collect()
     }
@@ -162,6 +196,8 @@ pub struct PathStatus {
     pub node: NodeId,
     /// Its address.
     pub addr: SocketAddr,
+    /// Whether a tunnel replaces that address. It then counts as the only port.
+    pub over_tcp: bool,
     /// Source ports on which it responds.
     pub ports_alive: usize,
     /// Source ports on which it reports that it accepts no new traffic: it is drained, starting or
@@ -183,6 +219,7 @@ impl PathStatus {
             cluster: target.cluster(),
             node: target.node(),
             addr: target.addr,
+            over_tcp: is_tunnel_addr(target.addr),
             ports_alive: alive.count(),
             ports_draining: draining.count(),
             ports: target.ports.len(),

@@ -4,7 +4,7 @@
 //! its destination connection ID. It has no traffic keys and no per-connection state. Threads read
 //! an immutable snapshot (`tables`) that is swapped atomically, so the packet path never locks or
 //! allocates. Packets for a directly reachable cluster are forwarded unchanged; others are wrapped
-//! in envelopes (`transit`).
+//! in envelopes (`transit`). Where UDP is blocked, packets travel in tunnels (`tcp_fallback`).
 //!
 //! `worker` receives and sends packets, and `route` decides where each one goes.
 
@@ -23,8 +23,10 @@ mod source;
 mod startup;
 mod table_updates;
 mod tables;
+mod tcp_fallback;
 mod transit;
 mod transit_sender;
+mod tunnels;
 mod worker;
 
 pub use config::{ForwarderConfig, MAX_LISTENERS, MAX_THREADS};

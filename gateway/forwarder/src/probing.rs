@@ -4,11 +4,12 @@
 //! liveness for that port only, so threads never wait for each other.
 
 use super::counters::{BatchCounters, DropReason};
-use super::gateway_paths::{ForwardTarget, IN_USE_MS, LinkSockets};
+use super::gateway_paths::{ForwardTarget, IN_USE_MS};
 use super::source::SourceClass;
 use super::tables::ForwardingTables;
 use causeway_model::{NodeId, WorkloadId};
 use causeway_transport::path_liveness::{PathState, PathTransition, ProbeTiming};
+use causeway_transport::tunnel::is_tunnel_addr;
 use causeway_wire::mac_tag;
 use causeway_wire::probe::{self, PROBE_LEN, Probe, ProbeReply, ProbeScope, ResponderState};
 use rustc_hash::FxHashMap;
@@ -174,9 +175,21 @@ impl GatewayProber {
 
     /// Updates the probed targets after a table change.
     pub(super) fn sync_targets(&mut self, tables: &ForwardingTables) {
-        self.states.retain(|_, (target, _)| tables.targets.iter().any(|t| Arc::ptr_eq(t, target)));
+        let is_gone =
+            |target: &Arc<ForwardTarget>| !tables.targets.iter().any(|t| Arc::ptr_eq(t, target));
+        for (_, (target, state)) in self.states.extract_if(|_, (target, _)| is_gone(target)) {
+            // a tunnel that closes is removed before it can miss a probe
+            if is_tunnel_addr(target.addr) && state.is_alive() {
+                self.failovers.fetch_add(1, Relaxed);
+            }
+        }
         for target in &tables.targets {
-            let fresh = || (target.clone(), PathState::new(ProbeTiming::default()));
+            let timing = if is_tunnel_addr(target.addr) {
+                ProbeTiming::over_tcp()
+            } else {
+                ProbeTiming::default()
+            };
+            let fresh = || (target.clone(), PathState::new(timing));
             self.states.entry((target.class, target.addr)).or_insert_with(fresh);
         }
     }
@@ -185,7 +198,7 @@ impl GatewayProber {
     pub(super) fn run(
         &mut self,
         tables: &ForwardingTables,
-        links: &LinkSockets,
+        send: impl Fn(&[u8; PROBE_LEN], SocketAddr),
         now: Instant,
         now_ms: u64,
         counts: &mut BatchCounters,
@@ -202,7 +215,7 @@ impl GatewayProber {
             path.missed.store(state.missed(), Relaxed);
             if let Some(seq) = state.poll_probe(now, in_use) {
                 counts.probes_sent += 1;
-                send_probe(tables, links, target, self.port, seq, state.cookie(), in_use);
+                send(&encode_probe(tables, target, seq, state, in_use), target.addr);
             }
             let due = state.next_due(in_use).into_iter().chain(state.next_timeout()).min();
             if let Some(due) = due {
@@ -242,32 +255,24 @@ impl GatewayProber {
     }
 }
 
-fn send_probe(
+fn encode_probe(
     tables: &ForwardingTables,
-    links: &LinkSockets,
     target: &ForwardTarget,
-    port: usize,
     seq: u64,
-    cookie: [u8; 16],
+    state: &PathState,
     in_use: bool,
-) {
-    let scope = if target.cluster().is_some() { ProbeScope::Link } else { ProbeScope::Sibling };
-    let (cluster, sender) = (tables.cluster, tables.node.0);
+) -> [u8; PROBE_LEN] {
     let probe = Probe {
-        scope,
+        scope: if target.cluster().is_some() { ProbeScope::Link } else { ProbeScope::Sibling },
         epoch_bits: target.epoch_bits,
-        cluster,
-        sender,
+        cluster: tables.cluster,
+        sender: tables.node.0,
         seq,
-        cookie,
+        cookie: state.cookie(),
         in_use,
-        replies_lost: false,
+        replies_lost: state.is_unanswered(),
     };
-    let socket = links.family(target.addr).and_then(|family| links.sockets.get(port)?.get(family));
-    if let Some(socket) = socket {
-        // a failed send shows up as a missed probe
-        let _ = socket.send_to(&probe.encode(&target.key), target.addr);
-    }
+    probe.encode(&target.key)
 }
 
 #[cfg(test)]

@@ -193,10 +193,15 @@ fn to_workload(
     class: SourceClass,
     workload: WorkloadId,
 ) -> PacketAction<'_> {
-    let here = tables.workloads.get(&workload);
-    if let Some(source) = here.filter(|source| !source.suspect.load(Relaxed)) {
+    let sources = || {
+        [&tables.workloads, &tables.tunneled]
+            .into_iter()
+            .filter_map(|sources| sources.get(&workload))
+    };
+    if let Some(source) = sources().find(|source| !source.suspect.load(Relaxed)) {
         return PacketAction::Deliver(source);
     }
+    let here = sources().next();
     let there = match tables.remote_workloads.get(&workload) {
         Some(&node) if !matches!(class, SourceClass::Sibling(_)) => to_sibling(
             tables,
@@ -258,13 +263,14 @@ pub(super) fn next_hop<'a>(
 
 /// Selects a path by `key`. The key determines the source port; rendezvous hashing then picks a
 /// live gateway, at its first responding address. If no gateway is alive on that port, the other
-/// ports are tried.
+/// ports are tried, and then tunnels.
 pub(super) fn select_path(
     targets: &[Arc<ForwardTarget>],
     key: u64,
     ports: usize,
 ) -> Option<GatewayPath<'_>> {
-    select_path_where(targets, key, ports, |path| path.alive.load(Relaxed))
+    select_path_where(targets, key, ports, |path| path.alive.load(Relaxed) && !path.over_tcp)
+        .or_else(|| select_path_where(targets, key, ports, |path| path.alive.load(Relaxed)))
 }
 
 /// Like [`select_path`], among draining gateways and then overdue ones. Used as a last resort.

@@ -3,6 +3,7 @@
 use super::counters::SharedCounters;
 use super::source::{SourceClass, UnknownSourceLimiter};
 use super::tables::{ForwarderInputs, ForwarderParams, ForwardingTables};
+use super::tunnels::TunnelTable;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
@@ -48,6 +49,9 @@ pub(super) struct ForwarderShared {
     /// Reported in probe replies, so that sidecars check their connections for loss at once.
     pub(super) failovers: Arc<AtomicU8>,
     pub(super) sockets: ForwarderSocketInfo,
+    pub(super) tunnels: TunnelTable,
+    /// Notified when published tables have gained or lost a target.
+    pub(super) tunnels_changed: Notify,
 }
 
 impl ForwarderShared {

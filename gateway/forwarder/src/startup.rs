@@ -7,6 +7,7 @@ use super::shared::{ForwarderShared, ForwarderSocketInfo};
 use super::source::{SourceLimits, UnknownSourceLimiter};
 use super::tables::{ForwarderInputs, ForwarderParams, ForwardingTables};
 use super::transit_sender::TransitSender;
+use super::tunnels::TunnelTable;
 use super::worker::ForwarderWorker;
 use causeway_model::{ClusterId, NodeId};
 use causeway_runtime::{BindError, Tasks, bind_error};
@@ -87,6 +88,8 @@ impl BoundForwarder {
         let params = ForwarderParams { cluster, node, ports, limits: self.limits };
         let (admissions, requests) = mpsc::channel(4096);
         let seed = u64::from_be_bytes(std::array::from_fn(|i| cookie_secret[i]));
+        let (tunnels, tunneled) = TunnelTable::new()?;
+        let mut tunneled = Some(tunneled);
         let shared = Arc::new(ForwarderShared {
             started: Instant::now(),
             tables: arc_swap::ArcSwap::from_pointee(ForwardingTables::empty(&params)),
@@ -101,6 +104,8 @@ impl BoundForwarder {
             admitted: AtomicU64::new(0),
             failovers: Arc::default(),
             sockets,
+            tunnels,
+            tunnels_changed: Notify::new(),
             params,
         });
         let links = Arc::new(self.links);
@@ -117,8 +122,9 @@ impl BoundForwarder {
                 local_queue: self.local_queue.clone(),
                 counters: shared.counters[index].clone(),
             };
+            let tunneled = tunneled.take();
             tasks.spawn_critical_thread(format!("forwarder-{index}"), move |stop| {
-                worker.run(&stop)
+                worker.run(tunneled, &stop)
             })?;
         }
         tasks.spawn_critical(

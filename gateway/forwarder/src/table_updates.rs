@@ -2,6 +2,7 @@
 
 use super::shared::{ForwarderShared, SourceAdmission};
 use super::tables::ForwardingTables;
+use causeway_transport::tunnel::is_tunnel_addr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -50,7 +51,14 @@ impl ForwarderShared {
 
     pub(super) fn admit(&self, SourceAdmission { addr, class, listener }: SourceAdmission) {
         let now_ms = self.millis(Instant::now());
-        self.inputs().admit(addr, class, listener, now_ms);
+        let mut inputs = self.inputs();
+        // under the lock, so that a tunnel that has just closed leaves nothing behind
+        if !is_tunnel_addr(addr) || self.tunnels.contains(addr) {
+            inputs.admit(addr, class, listener, now_ms);
+        }
+        let replaced = inputs.excess_tunnel(class);
+        drop(inputs);
+        replaced.into_iter().for_each(|addr| self.tunnels.close(addr));
         self.dirty.notify_one();
     }
 
@@ -67,7 +75,13 @@ impl ForwarderShared {
     fn publish(&self) {
         let old = self.tables.load_full();
         let tables = ForwardingTables::build(&self.params, &self.inputs(), Some(&old));
-        self.admitted.store(tables.workloads.len() as u64, Relaxed);
+        let only_tunneled =
+            tables.tunneled.iter().filter(|(workload, _)| !tables.workloads.contains_key(workload));
+        self.admitted.store((tables.workloads.len() + only_tunneled.count()) as u64, Relaxed);
+        let has_new_targets = !tables.has_same_targets(&old);
         self.tables.store(Arc::new(tables));
+        if has_new_targets {
+            self.tunnels_changed.notify_one();
+        }
     }
 }

@@ -5,12 +5,16 @@ use super::gateway_paths::ForwardTarget;
 use super::sharded_map::ShardedMap;
 use super::source::{AdmittedSource, SourceClass, SourceLimits};
 use causeway_model::{ClusterId, Epoch, NodeId, ServiceHandle, WorkloadId};
+use causeway_transport::tunnel::is_tunnel_addr;
 use causeway_wire::CidKeys;
 use causeway_wire::probe;
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+
+/// Maximum tunnels to one gateway: one opened by each side, and those of its previous process.
+const MAX_GATEWAY_TUNNELS: usize = 4;
 
 /// A service addressable by SERVICE connection IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,6 +81,8 @@ pub struct ForwarderInputs {
     /// Siblings to use when this gateway has no path to a cluster.
     pub via_siblings: Arc<SiblingReachability>,
     pub(super) sources: SourceTable,
+    /// The tunnels to other gateways, oldest first.
+    tunnels: Vec<(SourceClass, SocketAddr)>,
 }
 
 impl ForwarderInputs {
@@ -95,6 +101,7 @@ impl ForwarderInputs {
             transit: Arc::default(),
             via_siblings: Arc::default(),
             sources: SourceTable::new(params.limits),
+            tunnels: Vec::new(),
         }
     }
 
@@ -202,7 +209,37 @@ impl ForwarderInputs {
     ) {
         if is_admissible(&self.links, &self.siblings, class) {
             self.sources.admit(addr, class, listener, now_ms);
+            if is_tunnel_addr(addr)
+                && matches!(class, SourceClass::Link(..) | SourceClass::Sibling(_))
+            {
+                self.add_tunnel(addr, class);
+            }
         }
+    }
+
+    /// Makes the tunnel at `addr` a path to a gateway.
+    pub(super) fn add_tunnel(&mut self, addr: SocketAddr, class: SourceClass) {
+        if self.tunnels.iter().all(|(_, known)| *known != addr) {
+            self.tunnels.push((class, addr));
+        }
+    }
+
+    /// The oldest tunnel to a gateway that has too many.
+    pub(super) fn excess_tunnel(&self, class: SourceClass) -> Option<SocketAddr> {
+        self.tunnels_to(class)
+            .next()
+            .filter(|_| self.tunnels_to(class).count() > MAX_GATEWAY_TUNNELS)
+    }
+
+    /// Removes a tunnel's path and admission. Returns whether it had either.
+    pub(super) fn remove_tunnel(&mut self, addr: SocketAddr) -> bool {
+        let was_admitted = self.sources.by_addr().contains_key(&addr);
+        self.sources.remove(addr);
+        self.tunnels.extract_if(.., |(_, known)| *known == addr).count() > 0 || was_admitted
+    }
+
+    fn tunnels_to(&self, class: SourceClass) -> impl Iterator<Item = SocketAddr> {
+        self.tunnels.iter().filter(move |(other, _)| *other == class).map(|(_, addr)| *addr)
     }
 }
 
@@ -238,6 +275,7 @@ pub(super) struct ForwardingTables {
     pub(super) probe_keys: Vec<(Epoch, [u8; 32])>,
     pub(super) sources: ShardedMap<SocketAddr, Arc<AdmittedSource>>,
     pub(super) workloads: ShardedMap<WorkloadId, Arc<AdmittedSource>>,
+    pub(super) tunneled: ShardedMap<WorkloadId, Arc<AdmittedSource>>,
     pub(super) remote_workloads: ShardedMap<WorkloadId, NodeId>,
     pub(super) endpoints: ShardedMap<u64, WorkloadId>,
     pub(super) services: Arc<ServiceTargetMap>,
@@ -285,6 +323,7 @@ impl ForwardingTables {
             probe_keys: inputs.probe_keys.clone(),
             sources: inputs.sources.by_addr().clone(),
             workloads: inputs.sources.workloads().clone(),
+            tunneled: inputs.sources.tunneled().clone(),
             remote_workloads: inputs.remote_workloads.clone(),
             endpoints: inputs.endpoints.clone(),
             services: inputs.services.clone(),
@@ -331,10 +370,12 @@ impl ForwardingTables {
     }
 
     fn has_same_paths(&self, old: &Self) -> bool {
+        Arc::ptr_eq(&self.routes, &old.routes) && self.has_same_targets(old)
+    }
+
+    pub(super) fn has_same_targets(&self, old: &Self) -> bool {
         let same = |(new, old): (&Arc<ForwardTarget>, &Arc<ForwardTarget>)| Arc::ptr_eq(new, old);
-        Arc::ptr_eq(&self.routes, &old.routes)
-            && self.targets.len() == old.targets.len()
-            && self.targets.iter().zip(&old.targets).all(same)
+        self.targets.len() == old.targets.len() && self.targets.iter().zip(&old.targets).all(same)
     }
 
     fn add_targets(
@@ -354,12 +395,22 @@ impl ForwardingTables {
             self.targets.push(target.clone());
             target
         };
+        // another gateway must not be able to advertise one of this gateway's tunnels
+        let is_udp = |addr: &SocketAddr| !is_tunnel_addr(*addr);
         for (&cluster, link) in &inputs.links {
             let key = probe::link_key(&link.key, params.cluster, params.node);
-            let targets = link
-                .gateways
-                .iter()
-                .map(|&(node, addr)| target(SourceClass::Link(cluster, node), addr, key, 0))
+            let mut addrs: Vec<_> =
+                link.gateways.iter().copied().filter(|(_, addr)| is_udp(addr)).collect();
+            for &node in link.nodes.iter().filter(|_| !inputs.tunnels.is_empty()) {
+                addrs.extend(
+                    inputs.tunnels_to(SourceClass::Link(cluster, node)).map(|addr| (node, addr)),
+                );
+            }
+            // keeps each gateway's addresses together, with its tunnels last
+            addrs.sort_by_key(|(node, _)| *node);
+            let targets = addrs
+                .into_iter()
+                .map(|(node, addr)| target(SourceClass::Link(cluster, node), addr, key, 0))
                 .collect();
             self.links.insert(cluster, targets);
         }
@@ -369,9 +420,9 @@ impl ForwardingTables {
         };
         let key = probe::gateway_key(probe_key, params.node);
         for (&node, addrs) in &inputs.siblings {
-            let targets = addrs
-                .iter()
-                .map(|&addr| target(SourceClass::Sibling(node), addr, key, epoch.low_bits()));
+            let class = SourceClass::Sibling(node);
+            let addrs = addrs.iter().copied().filter(is_udp).chain(inputs.tunnels_to(class));
+            let targets = addrs.map(|addr| target(class, addr, key, epoch.low_bits()));
             self.siblings.insert(node, targets.collect());
         }
     }

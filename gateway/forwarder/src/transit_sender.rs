@@ -1,15 +1,19 @@
-//! Sends the gateway's own packets to gateways that are reached through transit clusters.
+//! Sends the gateway's own packets to gateways that are reached through transit clusters or
+//! tunnels.
 
 use super::counters::{BatchCounters, DropReason};
 use super::gateway_paths::LinkSockets;
 use super::route::next_hop;
 use super::shared::ForwarderShared;
+use super::source::SourceClass;
 use causeway_model::ClusterId;
 use causeway_transport::gateway::TransitExit;
-use causeway_wire::Envelope;
+use causeway_transport::tunnel::is_tunnel_addr;
 use causeway_wire::envelope::MAX_HOPS;
-use causeway_wire::packet::PacketHeader;
+use causeway_wire::packet::{PacketHeader, dcid};
+use causeway_wire::{Cid, CidKind, Envelope};
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -32,12 +36,9 @@ impl TransitSender {
         let header = PacketHeader::parse(datagram).map_err(|_| DropReason::Malformed)?;
         let tables = self.shared.tables.load();
         let path = next_hop(&tables, cluster, &header.dcid).ok_or(DropReason::NoPath)?;
-        let sockets = self.links.sockets.get(path.port).ok_or(DropReason::NoPath)?;
-        let family = self.links.family(path.target.addr).ok_or(DropReason::NoPath)?;
         let envelope = Envelope { hops: MAX_HOPS, origin: tables.cluster };
         let wrapped = [&envelope.encode()[..], datagram].concat();
-        let socket = sockets.get(family).ok_or(DropReason::NoPath)?;
-        socket.send_to(&wrapped, path.target.addr).map_err(|_| DropReason::SendFailed)?;
+        self.links.send_one(&self.shared.tunnels, path.port, &wrapped, path.target.addr)?;
         if let Some(port) = path.target.ports.get(path.port) {
             port.last_sent_ms.store(self.shared.millis(Instant::now()), Relaxed);
         }
@@ -46,6 +47,23 @@ impl TransitSender {
 }
 
 impl TransitExit for TransitSender {
+    fn send_tunneled(&self, to: SocketAddr, datagrams: &[u8], stride: usize) -> bool {
+        // by connection ID, because a linked cluster could advertise any address as its own
+        let exit = || {
+            let dcid = Cid(*dcid(datagrams)?);
+            let (cluster, node) = dcid
+                .cluster()
+                .zip(dcid.node())
+                .filter(|_| dcid.kind() == Some(CidKind::Gateway))?;
+            let is_own = cluster == self.shared.params.cluster;
+            let class =
+                if is_own { SourceClass::Sibling(node) } else { SourceClass::Link(cluster, node) };
+            self.shared.tunnels.aliases.load().exits.get(&class).copied()
+        };
+        let tunnel = if is_tunnel_addr(to) { Some(to) } else { exit() };
+        tunnel.inspect(|&tunnel| _ = self.shared.tunnels.send(tunnel, datagrams, stride)).is_some()
+    }
+
     fn send(&self, cluster: ClusterId, datagrams: &[u8], stride: usize) {
         let mut counts = BatchCounters::default();
         for datagram in datagrams.chunks(stride.max(1)) {

@@ -14,22 +14,27 @@ use causeway_transport::forward::{
     ForwardSocket, ReceiveBatch, ReceivedMessage, SendBatch, SendQueue,
 };
 use causeway_transport::gateway::{LocalPacketQueue, transit_addr, transit_cluster};
+use causeway_transport::tunnel::{TunnelBatch, is_tunnel_addr};
 use causeway_wire::Envelope;
 use causeway_wire::cid::CID_LEN;
 use causeway_wire::envelope::{ENVELOPE_LEN, MAX_HOPS};
 use causeway_wire::packet::{DatagramKind, PacketHeader, PacketType, dcid};
-use causeway_wire::probe::PROBE_LEN;
+use causeway_wire::probe::{PROBE_LEN, Probe};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 /// Each listen address has its own socket, plus one source port per thread.
 const MAX_SEND_SOCKETS: usize = MAX_LISTENERS * (1 + MAX_THREADS);
-/// Maximum number of sockets that one thread reads.
-const MAX_RECEIVE_SOCKETS: usize = 2 * MAX_LISTENERS;
+/// Maximum number of sockets that one thread reads, counting the tunnels' queue as one.
+const MAX_RECEIVE_SOCKETS: usize = 2 * MAX_LISTENERS + 1;
+/// Maximum batches from tunnels that are processed together.
+const MAX_TUNNEL_BATCHES: usize = 32;
 /// Receive calls on one socket before moving to the next.
 const MAX_RECEIVES_PER_SOCKET: usize = 4;
 
@@ -38,6 +43,8 @@ const MAX_RECEIVES_PER_SOCKET: usize = 4;
 enum IngressSocket {
     Listener(usize),
     Link(usize),
+    /// No socket: it came through a tunnel.
+    Tunnel,
 }
 
 pub(super) struct ForwarderWorker {
@@ -74,8 +81,12 @@ struct BatchProcessor<'t, 'q, 'd> {
 }
 
 impl ForwarderWorker {
-    /// Runs until `stop` is cancelled.
-    pub(super) fn run(self, stop: &CancellationToken) {
+    /// Runs until `stop` is cancelled. One thread gets the batches from tunnels.
+    pub(super) fn run(
+        self,
+        mut tunneled: Option<mpsc::Receiver<TunnelBatch>>,
+        stop: &CancellationToken,
+    ) {
         let mut batch = ReceiveBatch::new();
         let egress = self.listeners.len() * (1 + self.links.sockets.len());
         let mut state = WorkerState {
@@ -94,67 +105,106 @@ impl ForwarderWorker {
             }
             let now = Instant::now();
             let now_ms = self.shared.millis(now);
-            let wait = state.prober.run(&tables, &self.links, now, now_ms, &mut state.counts);
+            // a failed send shows up as a missed probe
+            let send = |probe: &[u8; PROBE_LEN], to| {
+                _ = self.links.send_one(&self.shared.tunnels, self.index, probe, to)
+            };
+            let wait = state.prober.run(&tables, send, now, now_ms, &mut state.counts);
             state.counts.flush_to(&self.counters);
             for ingress in self.wait(wait) {
-                for _ in 0..MAX_RECEIVES_PER_SOCKET {
-                    match self.socket(ingress).receive(&mut batch) {
-                        Ok(0) => break,
-                        Ok(_) => {}
-                        Err(error) => {
-                            self.shared.record_receive_error(&error);
-                            break;
-                        }
+                match (self.socket(ingress), &mut tunneled) {
+                    (Some(socket), _) => {
+                        self.receive(ingress, socket, &tables, &mut batch, &mut state)
                     }
-                    self.process_batch(ingress, &tables, &batch, &mut state);
-                    state.counts.flush_to(&self.counters);
-                    if !batch.is_full() {
-                        break;
-                    }
+                    (None, Some(tunneled)) => self.receive_tunneled(tunneled, &tables, &mut state),
+                    (None, None) => {}
                 }
             }
         }
     }
 
-    fn socket(&self, ingress: IngressSocket) -> &ForwardSocket {
+    fn receive(
+        &self,
+        ingress: IngressSocket,
+        socket: &ForwardSocket,
+        tables: &ForwardingTables,
+        batch: &mut ReceiveBatch,
+        state: &mut WorkerState,
+    ) {
+        for _ in 0..MAX_RECEIVES_PER_SOCKET {
+            match socket.receive(batch) {
+                Ok(0) => return,
+                Ok(_) => {}
+                Err(error) => return self.shared.record_receive_error(&error),
+            }
+            self.process_batch(ingress, tables, batch.iter(), state);
+            if !batch.is_full() {
+                return;
+            }
+        }
+    }
+
+    fn receive_tunneled(
+        &self,
+        tunneled: &mut mpsc::Receiver<TunnelBatch>,
+        tables: &ForwardingTables,
+        state: &mut WorkerState,
+    ) {
+        self.shared.tunnels.clear_signal();
+        let batches: Vec<_> =
+            std::iter::from_fn(|| tunneled.try_recv().ok()).take(MAX_TUNNEL_BATCHES).collect();
+        if batches.len() == MAX_TUNNEL_BATCHES {
+            self.shared.tunnels.signal();
+        }
+        let messages = batches.iter().map(|TunnelBatch { from, stride, data }| ReceivedMessage {
+            from: *from,
+            ecn: None,
+            stride: *stride,
+            data,
+        });
+        self.process_batch(IngressSocket::Tunnel, tables, messages, state);
+    }
+
+    fn socket(&self, ingress: IngressSocket) -> Option<&ForwardSocket> {
         match ingress {
-            IngressSocket::Listener(index) => &self.listeners[index],
-            IngressSocket::Link(index) => &self.links.sockets[self.index][index],
+            IngressSocket::Listener(index) => Some(&self.listeners[index]),
+            IngressSocket::Link(index) => Some(&self.links.sockets[self.index][index]),
+            IngressSocket::Tunnel => None,
         }
     }
 
     /// Waits until a socket is readable or `wait` has passed.
     fn wait(&self, wait: Duration) -> impl Iterator<Item = IngressSocket> + use<> {
-        let (listeners, links) = (self.listeners.len(), &self.links.sockets[self.index]);
-        let count = listeners + links.len();
-        let socket = |index: usize| match index.checked_sub(listeners) {
-            Some(link) => links.get(link).map_or(&self.listeners[0], AsRef::as_ref),
-            None => &self.listeners[index],
+        let (listeners, links) = (self.listeners.len(), self.links.sockets[self.index].len());
+        let count = listeners + links + usize::from(self.index == 0);
+        let ingress = |index: usize| match index.checked_sub(listeners) {
+            None => IngressSocket::Listener(index),
+            Some(link) if link < links => IngressSocket::Link(link),
+            Some(_) => IngressSocket::Tunnel,
         };
         // a stack array; slots beyond `count` are never polled
-        let mut polled: [PollFd<'_>; MAX_RECEIVE_SOCKETS] =
-            std::array::from_fn(|index| PollFd::new(socket(index), PollFlags::IN));
+        let mut polled: [PollFd<'_>; MAX_RECEIVE_SOCKETS] = std::array::from_fn(|index| {
+            let socket = self.socket(ingress(index)).map(AsFd::as_fd);
+            PollFd::from_borrowed_fd(
+                socket.unwrap_or(self.shared.tunnels.ready.as_fd()),
+                PollFlags::IN,
+            )
+        });
         let mut ready = [None; MAX_RECEIVE_SOCKETS];
         let timeout = Timespec::try_from(wait + Duration::from_micros(200)).ok();
         if poll(&mut polled[..count], timeout.as_ref()).is_ok_and(|count| count > 0) {
             for (index, (fd, ready)) in polled[..count].iter().zip(&mut ready).enumerate() {
-                if !fd.revents().is_empty() {
-                    *ready = Some(
-                        index
-                            .checked_sub(listeners)
-                            .map_or(IngressSocket::Listener(index), IngressSocket::Link),
-                    );
-                }
+                *ready = (!fd.revents().is_empty()).then(|| ingress(index));
             }
         }
         ready.into_iter().flatten()
     }
 
-    fn process_batch(
+    fn process_batch<'d>(
         &self,
         ingress: IngressSocket,
         tables: &ForwardingTables,
-        batch: &ReceiveBatch,
+        messages: impl Iterator<Item = ReceivedMessage<'d>>,
         state: &mut WorkerState,
     ) {
         let WorkerState { queues, arena, prober, throttle, counts } = state;
@@ -172,10 +222,11 @@ impl ForwarderWorker {
             now,
             now_ns: self.shared.nanos(now),
         };
-        for message in batch.iter() {
+        for message in messages {
             processor.process_message(&message);
         }
         processor.flush();
+        state.counts.flush_to(&self.counters);
     }
 }
 
@@ -193,6 +244,9 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         let packets = message.data.len().div_ceil(message.stride) as u64;
         self.counts.packets_in += packets;
         self.counts.bytes_in += message.data.len() as u64;
+        if is_tunnel_addr(message.from) && self.ingress != IngressSocket::Tunnel {
+            return self.counts.record_drop(DropReason::UnknownSource, packets);
+        }
         let source = self.tables.sources.get(&message.from);
         let unknown_sources = || &self.worker.shared.unknown_sources.limiters(message.from).0;
         let rate = source.map_or_else(unknown_sources, |source| &source.packets);
@@ -300,11 +354,22 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             PacketAction::Own if transit_cluster(message.from).is_some() => {
                 self.counts.record_drop(DropReason::UnknownSource, count());
             }
-            PacketAction::Own => {
-                self.deliver_locally(message.from, self.local_ip(), data, stride, message)
-            }
+            PacketAction::Own => self.deliver_locally(
+                self.alias(message.from),
+                self.local_ip(),
+                data,
+                stride,
+                message,
+            ),
             PacketAction::Drop(reason) => self.counts.record_drop(reason, count()),
         }
+    }
+
+    /// The source address that the gateway's own endpoint sees.
+    fn alias(&self, from: SocketAddr) -> SocketAddr {
+        let aliases = (self.ingress == IngressSocket::Tunnel)
+            .then(|| self.worker.shared.tunnels.aliases.load());
+        aliases.and_then(|aliases| aliases.sources.get(&from).copied()).unwrap_or(from)
     }
 
     fn deliver_locally(
@@ -328,7 +393,8 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         stride: usize,
         message: &ReceivedMessage<'d>,
     ) -> bool {
-        let Some(family) = self.worker.links.family(path.target.addr) else {
+        let to = path.target.addr;
+        let Some(family) = self.worker.links.family(to).or(is_tunnel_addr(to).then_some(0)) else {
             self.counts.record_drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
             return false;
         };
@@ -336,7 +402,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             port.last_sent_ms.store(self.now_ns / 1_000_000, Relaxed);
         }
         let listeners = self.worker.listeners.len();
-        self.push(listeners * (1 + path.port) + family, path.target.addr, data, stride, message)
+        self.push(listeners * (1 + path.port) + family, to, data, stride, message)
     }
 
     fn push(
@@ -347,6 +413,16 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         stride: usize,
         message: &ReceivedMessage<'d>,
     ) -> bool {
+        if is_tunnel_addr(to) {
+            let count = data.len().div_ceil(stride) as u64;
+            let is_sent = self.worker.shared.tunnels.send(to, data, stride);
+            if is_sent {
+                self.counts.packets_out += count;
+            } else {
+                self.counts.record_drop(DropReason::SendFailed, count);
+            }
+            return is_sent;
+        }
         let Some(Some(batch)) = self.egress.get_mut(socket_index) else {
             self.counts.record_drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
             return false;
@@ -416,7 +492,12 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         };
         let outcome = match self.ingress {
             IngressSocket::Listener(listener) => self.reply_to_probe(bytes, message, listener),
-            IngressSocket::Link(_) => self.prober.on_reply(self.now, message.from, bytes),
+            IngressSocket::Tunnel if Probe::decode(bytes).is_some() => {
+                self.reply_to_probe(bytes, message, 0)
+            }
+            IngressSocket::Link(_) | IngressSocket::Tunnel => {
+                self.prober.on_reply(self.now, message.from, bytes)
+            }
         };
         if let Err(reason) = outcome {
             self.counts.record_drop(reason, 1);
@@ -459,9 +540,11 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             }
         }
         // the sender treats an unsent reply as a missed probe
-        if self.worker.listeners[listener].send_to(&verified.reply, message.from).is_ok() {
-            self.counts.probes_answered += 1;
-        }
+        let is_sent = match self.ingress {
+            IngressSocket::Tunnel => shared.tunnels.send(message.from, &verified.reply, PROBE_LEN),
+            _ => self.worker.listeners[listener].send_to(&verified.reply, message.from).is_ok(),
+        };
+        self.counts.probes_answered += u64::from(is_sent);
         Ok(())
     }
 
@@ -470,7 +553,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         match self.ingress {
             IngressSocket::Listener(index) => Some(self.worker.listeners[index].local_addr().ip())
                 .filter(|ip| !ip.is_unspecified()),
-            IngressSocket::Link(_) => None,
+            IngressSocket::Link(_) | IngressSocket::Tunnel => None,
         }
     }
 
@@ -478,7 +561,12 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
     fn has_moved(&self, class: SourceClass, from: SocketAddr) -> bool {
         match class {
             SourceClass::Workload(workload) => {
-                self.tables.workloads.get(&workload).is_none_or(|source| source.addr != from)
+                let sources = if is_tunnel_addr(from) {
+                    &self.tables.tunneled
+                } else {
+                    &self.tables.workloads
+                };
+                sources.get(&workload).is_none_or(|source| source.addr != from)
             }
             _ => false,
         }

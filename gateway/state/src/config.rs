@@ -61,6 +61,10 @@ pub struct GatewayOptions {
     pub threads: Option<String>,
     /// `--datagram-size`
     pub datagram_size: Option<String>,
+    /// `--tcp-fallback`
+    pub tcp_fallback: Option<String>,
+    /// `--tcp-listen`, repeatable
+    pub tcp_listen: Vec<String>,
     /// `--drain`
     pub drain: Option<String>,
     /// `--log`
@@ -148,6 +152,8 @@ pub struct GatewayConfig {
     pub threads: usize,
     /// QUIC and datagram settings.
     pub transport: TransportSettings,
+    /// Where to accept the TCP fallback, in addition to the `listen` addresses.
+    pub tcp_listen: Vec<SocketAddr>,
     /// Drain timeout.
     pub drain: Duration,
     /// The log filter.
@@ -204,7 +210,11 @@ fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig>
     let log = value(top, "log", options.log);
     let log_format = value(top, "log-format", options.log_format).unwrap_or(LogFormat::Text);
     let threads = value(&top.table("forwarder"), "threads", options.threads).unwrap_or(0);
-    let transport = transport(&top.table("transport"), options.datagram_size);
+    let transport = transport(&top.table("transport"), options.datagram_size, options.tcp_fallback);
+    let tcp_listen = values::<SocketAddr>(top, "tcp-listen", &options.tcp_listen);
+    if !tcp_listen.is_empty() && !transport.tcp_fallback {
+        top.reject("tcp-listen", "the TCP fallback is turned off: remove one of the two settings");
+    }
 
     let required = [
         ("cluster", cluster.is_some(), "the name of this gateway's cluster, for example iad"),
@@ -252,6 +262,7 @@ fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig>
         context,
         threads,
         transport,
+        tcp_listen,
         drain: drain.map_or(Duration::from_secs(15), |drain| drain.get()),
         log,
         log_format,
@@ -342,8 +353,16 @@ fn check_limits(
     }
 }
 
-fn transport(table: &ConfigSection, datagram_size: Option<String>) -> TransportSettings {
-    let mut settings = TransportSettings::default();
+fn transport(
+    table: &ConfigSection,
+    datagram_size: Option<String>,
+    tcp_fallback: Option<String>,
+) -> TransportSettings {
+    let mut settings = TransportSettings {
+        datagram_size: causeway_transport::STANDARD_DATAGRAM,
+        tcp_fallback: value(table, "tcp-fallback", tcp_fallback).unwrap_or(true),
+        ..TransportSettings::default()
+    };
     if let Some(size) = value::<u16>(table, "datagram-size", datagram_size) {
         settings.datagram_size = size;
     }

@@ -8,11 +8,13 @@
 mod handshake_error;
 mod resumption;
 mod root_resolver;
+mod tunnel;
 mod verifier;
 mod web;
 
 pub use handshake_error::{explain_handshake_error, verify_error};
 pub use resumption::{TICKET_LIFETIME, with_resumption, with_tickets};
+pub use tunnel::{tunnel_client_config, tunnel_server_config};
 pub use web::{external_client_config, web_server_config};
 
 use crate::{BundleStore, IdentityError, ServerRule, SvidSource, tls};

@@ -60,6 +60,16 @@ impl KeyPair {
         Ok(params.serialize_request(&KeyPairSigner(self)).map_err(failed)?.der().to_vec())
     }
 
+    /// A self-signed certificate (DER) that names nobody.
+    pub(crate) fn anonymous_certificate(&self) -> Result<Vec<u8>, IdentityError> {
+        let failed = |_| IdentityError::Crypto { what: "sign a certificate" };
+        Ok(CertificateParams::default()
+            .self_signed(&KeyPairSigner(self))
+            .map_err(failed)?
+            .der()
+            .to_vec())
+    }
+
     pub(crate) fn shared(&self) -> Arc<EcdsaKeyPair> {
         Arc::clone(&self.signing)
     }

@@ -18,6 +18,7 @@ use crate::error::ConnectError;
 use crate::forward::ForwardSocket;
 use crate::quinn_config::{client_config, endpoint_config, server_config};
 use crate::settings::TransportSettings;
+use crate::tunnel::{FirstContactSocket, TunnelDialer, TunnelMetrics};
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::{Cid, CloseCode};
 use local_socket::LocalSocket;
@@ -51,11 +52,17 @@ impl GatewayEndpoint {
         control.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
         let control = Arc::new(control);
         let config = endpoint_config(move || Cid::gateway(cluster, node, rand::random()), None);
-        let socket = LocalSocket::new(packets.clone(), sockets);
+        let sources = sockets.iter().map(|socket| socket.local_addr().ip()).collect();
+        let mut socket: Arc<dyn quinn::AsyncUdpSocket> =
+            Arc::new(LocalSocket::new(packets.clone(), sockets));
+        if settings.tcp_fallback {
+            let dialer = TunnelDialer { sources, metrics: TunnelMetrics::default() };
+            socket = Arc::new(FirstContactSocket::new(socket, dialer));
+        }
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             config,
             Some(server_config(server, &control)?),
-            Arc::new(socket),
+            socket,
             Arc::new(quinn::TokioRuntime),
         )
         .map_err(ConnectError::Endpoint)?;

@@ -25,6 +25,7 @@ mod quinn_config;
 mod redundancy;
 pub mod settings;
 mod stream;
+pub mod tunnel;
 mod udp;
 
 pub use close_reason::{close_reason, close_reason_text, is_admission_refusal, is_revoked_close};

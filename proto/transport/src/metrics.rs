@@ -1,5 +1,6 @@
 //! Metrics of the overlay socket.
 
+use crate::tunnel::TunnelMetrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -45,11 +46,14 @@ pub struct OverlayMetrics {
     pub gateways_alive: Gauge,
     /// Responsive direct peers.
     pub direct_alive: Gauge,
+    /// The tunnels to gateways.
+    pub tunnels: TunnelMetrics,
 }
 
 impl OverlayMetrics {
     /// Adds the metrics to `registry`, under `overlay_`.
     pub fn register(&self, registry: &mut Registry) {
+        self.tunnels.register(registry);
         let registry = registry.sub_registry_with_prefix("overlay");
         for (name, help, counter) in [
             ("sent_datagrams", "QUIC datagrams sent", &self.sent_datagrams),

@@ -13,12 +13,14 @@ mod next_hop;
 mod prober;
 mod socket;
 mod socket_readiness;
+mod tcp_fallback;
 #[cfg(test)]
 mod tests;
 
 use crate::metrics::OverlayMetrics;
 use crate::redundancy::RedundancyBudget;
 use crate::settings::{STANDARD_DATAGRAM, TransportSettings};
+use crate::tunnel::TunnelBatch;
 use crate::udp::route_datagram_size;
 use arc_swap::ArcSwap;
 use batching::{BatchingRuntime, HeldBatch};
@@ -33,13 +35,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of gateways. Further ones are ignored.
 pub const MAX_GATEWAYS: usize = 64;
 /// Maximum number of addresses per gateway. Further ones are ignored.
 pub const MAX_ADDRESSES: usize = 4;
+/// Batches from tunnels that may wait for the endpoint.
+const TUNNEL_INBOX_BATCHES: usize = 16;
 
 /// The peer address reported to quinn for every packet. A gateway change is therefore not a
 /// migration, so it needs no path validation and keeps the congestion window. Nothing is sent to
@@ -90,6 +94,8 @@ pub struct GatewayPathStatus {
     pub node: NodeId,
     /// The address.
     pub addr: SocketAddr,
+    /// Whether this is a tunnel that replaces the address.
+    pub over_tcp: bool,
     /// Whether packets can be sent to it.
     pub alive: bool,
     /// How often its cookie has changed. A change means that the gateway restarted and lost its
@@ -134,6 +140,11 @@ struct Inner {
     /// Wakes the prober when a path is added, keys change, or a path comes into use.
     wake: Notify,
     any_alive: watch::Sender<bool>,
+    /// Whether any gateway is responsive over UDP.
+    udp_works: watch::Sender<bool>,
+    tcp_fallback: bool,
+    tunnel_inbox: mpsc::Sender<TunnelBatch>,
+    tunneled: Mutex<mpsc::Receiver<TunnelBatch>>,
     switches: AtomicU64,
     /// Changes when packets in flight were probably lost with a path.
     failovers: watch::Sender<()>,
@@ -174,6 +185,7 @@ impl Overlay {
         let socket = bind::socket(addr)?;
         let state = UdpSocketState::new((&socket).into())?;
         let local = socket.local_addr()?;
+        let (tunnel_inbox, tunneled) = mpsc::channel(TUNNEL_INBOX_BATCHES);
         let inner = Inner {
             io: PolledSocket::new(socket)?,
             state,
@@ -189,6 +201,10 @@ impl Overlay {
             created_at: Instant::now(),
             wake: Notify::new(),
             any_alive: watch::Sender::new(false),
+            udp_works: watch::Sender::new(false),
+            tcp_fallback: settings.tcp_fallback,
+            tunnel_inbox,
+            tunneled: Mutex::new(tunneled),
             switches: AtomicU64::new(0),
             failovers: watch::Sender::new(()),
             metrics: OverlayMetrics::default(),
@@ -205,7 +221,7 @@ impl Overlay {
     pub fn attach(&self, attachment: OverlayAttachment) {
         let key = attachment.probe_key;
         let attached = Arc::new(AttachedKeys { attachment, key });
-        self.edit(|table| table.with_attached(attached));
+        self.inner.edit(|table| table.with_attached(attached));
     }
 
     /// Sets the gateways of the local cluster. Existing addresses keep their probe state.
@@ -213,7 +229,7 @@ impl Overlay {
     /// Keeps at most [`MAX_GATEWAYS`] gateways with [`MAX_ADDRESSES`] addresses each. Skips
     /// addresses that an earlier gateway has or that the socket's family cannot reach.
     pub fn set_gateways(&self, targets: Vec<OverlayGateway>) {
-        self.edit(|table| table.with_gateways(targets, self.inner.local));
+        self.inner.edit(|table| table.with_gateways(targets, self.inner.local));
         let table = self.inner.table.load();
         let hops = table.gateways.iter().flat_map(|gateway| &gateway.hops);
         let sizes = hops.filter_map(|hop| route_datagram_size(self.inner.local, hop.addr));
@@ -250,12 +266,12 @@ impl Overlay {
     /// both sides export from their connection, and used once it responds. An address in an
     /// unreachable family is ignored.
     pub fn set_direct(&self, workload: WorkloadId, addr: SocketAddr, key: [u8; 32]) {
-        self.edit(|table| table.with_direct(workload, addr, key, self.inner.local));
+        self.inner.edit(|table| table.with_direct(workload, addr, key, self.inner.local));
     }
 
     /// Removes the direct address of `workload`.
     pub fn remove_direct(&self, workload: WorkloadId) {
-        self.edit(|table| table.without_direct(workload));
+        self.inner.edit(|table| table.without_direct(workload));
     }
 
     /// Whether packets to `workload` bypass the gateways.
@@ -269,12 +285,19 @@ impl Overlay {
     }
 
     /// Probes gateways and direct peers until `token` is cancelled: every 20 ms while in use,
-    /// otherwise every 500 ms (2 s for direct peers). Spawn it on the endpoint's runtime.
+    /// otherwise every 500 ms (2 s for direct peers). Opens tunnels if UDP fails. Spawn it on the
+    /// endpoint's runtime.
     pub fn run_prober(
         &self,
         token: CancellationToken,
     ) -> impl Future<Output = ()> + Send + 'static {
-        prober::run(Arc::clone(&self.inner), token)
+        let inner = Arc::clone(&self.inner);
+        async move {
+            tokio::select! {
+                () = prober::run(Arc::clone(&inner), token) => {}
+                never = tcp_fallback::run(&inner), if inner.tcp_fallback => match never {},
+            }
+        }
     }
 
     pub(crate) fn attachment(&self) -> Option<OverlayAttachment> {
@@ -301,19 +324,19 @@ impl Overlay {
     pub(crate) fn max_datagram(&self) -> u16 {
         self.inner.max_datagram()
     }
-
-    fn edit(&self, change: impl FnOnce(&NextHopTable) -> NextHopTable) {
-        {
-            let _guard = self.inner.edits.lock().unwrap_or_else(PoisonError::into_inner);
-            let table = change(&self.inner.table.load());
-            self.inner.table.store(Arc::new(table));
-        }
-        self.inner.publish_liveness();
-        self.inner.wake.notify_one();
-    }
 }
 
 impl Inner {
+    fn edit(&self, change: impl FnOnce(&NextHopTable) -> NextHopTable) {
+        {
+            let _guard = self.edits.lock().unwrap_or_else(PoisonError::into_inner);
+            let table = change(&self.table.load());
+            self.table.store(Arc::new(table));
+        }
+        self.publish_liveness();
+        self.wake.notify_one();
+    }
+
     fn max_datagram(&self) -> u16 {
         self.datagram_limit.min(self.route_datagram.load(Ordering::Relaxed))
     }
@@ -330,7 +353,13 @@ impl Inner {
         let direct = table.direct.values().filter(|hop| hop.is_alive()).count();
         self.metrics.gateways_alive.set(i64::try_from(gateways).unwrap_or(i64::MAX));
         self.metrics.direct_alive.set(i64::try_from(direct).unwrap_or(i64::MAX));
-        self.any_alive
-            .send_if_modified(|alive| std::mem::replace(alive, gateways > 0) != (gateways > 0));
+        let over_udp = table
+            .gateways
+            .iter()
+            .filter_map(|gateway| gateway.live_hop())
+            .any(|hop| hop.tunnel.is_none());
+        for (sender, value) in [(&self.any_alive, gateways > 0), (&self.udp_works, over_udp)] {
+            sender.send_if_modified(|current| std::mem::replace(current, value) != value);
+        }
     }
 }

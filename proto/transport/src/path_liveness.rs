@@ -48,6 +48,14 @@ impl Default for ProbeTiming {
     }
 }
 
+impl ProbeTiming {
+    /// The timing for a tunnel. TCP delays probes while it repairs a loss, and reports most
+    /// failures itself.
+    pub fn over_tcp() -> Self {
+        Self { min_timeout: Duration::from_secs(1), ..Self::default() }
+    }
+}
+
 /// A change in a path's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathTransition {

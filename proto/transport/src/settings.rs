@@ -93,6 +93,8 @@ pub struct TransportSettings {
     pub datagram_send_buffer: u32,
     /// Maximum rate of the second copies that redundancy sends, in bytes per second.
     pub redundancy_budget: u32,
+    /// Whether to reach gateways over TCP while UDP does not get through.
+    pub tcp_fallback: bool,
 }
 
 impl Default for TransportSettings {
@@ -111,6 +113,7 @@ impl Default for TransportSettings {
             datagram_receive_buffer: 1 << 20,
             datagram_send_buffer: 1 << 20,
             redundancy_budget: 2_500_000,
+            tcp_fallback: true,
         }
     }
 }
@@ -212,6 +215,7 @@ impl TransportSettings {
             datagram_receive_buffer: datagrams(self.datagram_receive_buffer),
             datagram_send_buffer: datagrams(self.datagram_send_buffer),
             redundancy_budget: self.redundancy_budget,
+            tcp_fallback: self.tcp_fallback,
         }
     }
 
@@ -342,6 +346,7 @@ mod tests {
             datagram_receive_buffer: 1,
             datagram_send_buffer: u32::MAX,
             redundancy_budget: 0,
+            tcp_fallback: true,
         };
         let errors = wrong.check();
         assert_eq!(errors.len(), 12, "{errors:?}");

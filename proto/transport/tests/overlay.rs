@@ -66,6 +66,10 @@ async fn a_peer_has_a_small_window_until_admitted() {
     let said = vec![7; HELLO_WINDOW as usize + 1];
     let mut saying = std::pin::pin!(send.write_all(&said));
     assert!(tokio::time::timeout(a_while, &mut saying).await.is_err());
+    let mut early = Vec::new();
+    for _ in 0..causeway_transport::EARLY_STREAMS {
+        early.push(client.open_bi().await.unwrap());
+    }
     let mut opening = std::pin::pin!(client.open_bi());
     assert!(tokio::time::timeout(a_while, &mut opening).await.is_err());
     TransportSettings::default().admit(&server);
@@ -265,8 +269,8 @@ async fn echo(pair: &Pair) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_path_carries_the_largest_datagrams() {
-    let settings = TransportSettings { datagram_size: 8900, ..TransportSettings::default() };
+async fn the_largest_datagrams_are_found_and_given_up_in_a_black_hole() {
+    let settings = TransportSettings::default();
     let identities = Identities::new();
     let gateway = FakeGateway::start(1).await;
     let a = Sidecar::start_on("127.0.0.1:0", 10, None, &settings).with_gateways(&[&gateway]).await;
@@ -285,4 +289,35 @@ async fn the_path_carries_the_largest_datagrams() {
     assert_eq!(receive.read_to_end(16 << 20).await.unwrap().len(), 8 << 20);
     writer.await.unwrap();
     assert_eq!(a.overlay.metrics().unrouted.get(), 0);
+
+    gateway.max_datagram.store(1472, Ordering::Relaxed);
+    let (mut send, _) = client.open_bi().await.unwrap();
+    send.write_all(&vec![1; 1 << 20]).await.unwrap();
+    send.finish().unwrap();
+    let (_, mut receive) = server.accept_bi().await.unwrap();
+    assert_eq!(receive.read_to_end(16 << 20).await.unwrap().len(), 1 << 20);
+    assert!(client.stats().path.current_mtu <= 1472);
+
+    // A new connection finds a size that leaves room for a transit envelope.
+    let (client, _server) = a.connect(&b, identities.client("a", "b")).await;
+    until("the search ends", || client.stats().path.lost_plpmtud_probes >= 15).await;
+    assert_eq!(client.stats().path.current_mtu, 1439);
+}
+
+#[tokio::test]
+async fn redundant_packets_take_both_gateways() {
+    let pair = Pair::connected().await;
+    let settings = TransportSettings::default();
+    let budget = causeway_transport::WindowBudget::new(0);
+    causeway_transport::FlowControl::new(pair.client.clone(), &settings, &budget, false)
+        .request_redundancy();
+    // Datagrams are never retransmitted, and the gateways still answer probes.
+    for (at, gateway) in pair.gateways.iter().enumerate() {
+        gateway.loses_every.store(1, Ordering::Relaxed);
+        pair.client.send_datagram(vec![7; 1 + at].into()).unwrap();
+        let received =
+            tokio::time::timeout(Duration::from_secs(10), pair.server.read_datagram()).await;
+        assert_eq!(received.unwrap().unwrap().len(), 1 + at);
+        gateway.loses_every.store(0, Ordering::Relaxed);
+    }
 }

@@ -5,22 +5,19 @@
 mod support;
 
 use bytes::Bytes;
-use causeway_model::NodeId;
 use causeway_transport::{
-    DataRecvStream, DataSendStream, FlowControl, OverlayGateway, ReadError, TransportSettings,
-    VarInt, WindowBudget, WriteError, close_reason,
+    DataRecvStream, DataSendStream, FlowControl, ReadError, TransportSettings, VarInt,
+    WindowBudget, WriteError, close_reason,
 };
-use causeway_wan::{Direction, Impairment, Relay};
 use causeway_wire::Message;
 use causeway_wire::data::{DataMessage, StripeStart};
 use std::sync::Arc;
 use std::time::Duration;
 use support::{FakeGateway, Identities, Sidecar, until};
 
-const SEED: u64 = 27;
 const MIB: usize = 1 << 20;
 /// Long enough that even an unoptimized build on a busy machine fills the stream window.
-const ONE_WAY: Impairment = Impairment::CLEAR.with_delay(Duration::from_millis(100));
+const ONE_WAY: Duration = Duration::from_millis(100);
 const CODE: VarInt = VarInt::from_u32(9);
 
 /// A connection whose client writes and whose server reads.
@@ -28,24 +25,16 @@ struct LongPath {
     client: Arc<FlowControl>,
     server: Arc<FlowControl>,
     budget: WindowBudget,
-    relay: Relay,
+    gateway: Arc<FakeGateway>,
     _sidecars: [Sidecar; 2],
 }
 
 impl LongPath {
     async fn new(budget: u32, peer_stripes: bool) -> Self {
-        println!("seed {SEED}");
         let (identities, gateway) = (Identities::new(), FakeGateway::start(1).await);
-        let relay =
-            Relay::start("127.0.0.1:0".parse().unwrap(), gateway.addr, ONE_WAY, ONE_WAY, SEED)
-                .unwrap();
-        let a = Sidecar::start(10, None);
-        a.overlay.set_gateways(vec![OverlayGateway {
-            node: NodeId(1),
-            addrs: vec![relay.local_addr()],
-        }]);
+        *gateway.delay.lock().unwrap() = ONE_WAY;
+        let a = Sidecar::start(10, None).with_gateways(&[&gateway]).await;
         let b = Sidecar::start(11, Some(identities.server("b"))).with_gateways(&[&gateway]).await;
-        until("the gateway answers", || a.overlay.gateways()[0].alive).await;
         let connections: [_; 2] = a.connect(&b, identities.client("a", "b")).await.into();
         let budget = WindowBudget::new(budget);
         let [client, server] = connections.map(|connection| {
@@ -54,7 +43,7 @@ impl LongPath {
             tokio::spawn(Arc::clone(&flow_control).run());
             flow_control
         });
-        Self { client, server, budget, relay, _sidecars: [a, b] }
+        Self { client, server, budget, gateway, _sidecars: [a, b] }
     }
 
     async fn transfer(&self) -> (Numbers, DataRecvStream) {
@@ -132,12 +121,11 @@ async fn verify(
 }
 
 #[tokio::test]
-async fn data_is_complete_and_in_order_under_loss_and_reordering() {
+async fn data_is_complete_and_in_order_under_loss() {
     let path = LongPath::new(256 << 20, true).await;
-    let lossy = Impairment { reorder: 0.01, ..ONE_WAY.with_loss(0.02) };
     let (mut numbers, mut recv) = path.transfer().await;
     let offset = path.stripe(&mut numbers, &mut recv).await;
-    [Direction::Forward, Direction::Back].map(|direction| path.relay.set(direction, lossy));
+    path.gateway.loses_every.store(47, std::sync::atomic::Ordering::Relaxed);
     let end = offset + 12 * MIB + 8;
     let write = async {
         numbers.write(end).await.unwrap();

@@ -36,6 +36,8 @@ pub mod alpn {
     pub const LINK: &[u8] = b"causeway-link/1";
     /// Between a sidecar and its gateways.
     pub const CTL: &[u8] = b"causeway-ctl/1";
+    /// Datagrams in TLS over TCP, to a gateway. The only protocol here that is not QUIC.
+    pub const TUNNEL: &[u8] = b"causeway-tunnel/1";
     /// Between sidecars, end to end.
     pub const DATA: &[u8] = b"causeway-data/1";
 }

@@ -184,6 +184,7 @@ fn transport(section: &ConfigSection) -> TransportSettings {
             .or("datagram-receive-buffer", defaults.datagram_receive_buffer),
         datagram_send_buffer: section.or("datagram-send-buffer", defaults.datagram_send_buffer),
         redundancy_budget: section.or("redundancy-budget", defaults.redundancy_budget),
+        tcp_fallback: section.or("tcp-fallback", defaults.tcp_fallback),
     };
     for mistake in settings.check() {
         let (key, problem) = mistake.split_once(": ").unwrap_or(("", &mistake));

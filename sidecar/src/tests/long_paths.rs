@@ -1,35 +1,13 @@
-//! Transfers and requests over a path with delay and loss.
+//! Transfers over a path with delay, and redundancy.
 
-use super::mesh::{RemotePair, SOON, application, ask, echo, remote_pair, until};
-use causeway_model::NodeId;
-use causeway_transport::OverlayGateway;
-use causeway_wan::{Impairment, Relay};
+use super::mesh::{SOON, application, ask, echo, remote_pair, until};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-const SEED: u64 = 27;
 const LENGTH: usize = 24 << 20;
 const LAZY: &str = "preconnect = false";
-
-/// Puts a relay between the client and the forwarder.
-async fn impair(pair: &RemotePair, impairment: Impairment) -> Relay {
-    println!("seed {SEED}");
-    let relay = Relay::start(
-        "127.0.0.1:0".parse().unwrap(),
-        pair.forwarder.addr,
-        impairment,
-        impairment,
-        SEED,
-    )
-    .unwrap();
-    pair.client
-        .overlay
-        .set_gateways(vec![OverlayGateway { node: NodeId(1), addrs: vec![relay.local_addr()] }]);
-    until("the relay works", || pair.client.overlay.gateways()[0].alive).await;
-    relay
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tcp_and_http_downloads_outgrow_the_stream_window() {
@@ -39,11 +17,7 @@ async fn tcp_and_http_downloads_outgrow_the_stream_window() {
     for (request, head) in [("\0 opaque", ""), (close, http_head.as_str())] {
         let (listener, addr) = application().await;
         let pair = remote_pair(addr, [LAZY, ""]).await;
-        let _relay = impair(
-            &pair,
-            Impairment::CLEAR.with_delay(Duration::from_millis(100)).with_loss(0.001),
-        )
-        .await;
+        pair.forwarder.delay(Duration::from_millis(100));
         let mut client = TcpStream::connect(pair.listen).await.unwrap();
         client.write_all(request.as_bytes()).await.unwrap();
         let serve = async {

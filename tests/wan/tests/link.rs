@@ -26,7 +26,8 @@ struct Linked {
 impl Linked {
     fn new(test: &str, impairment: Impairment) -> Option<Self> {
         let (Some(first), Some(second)) = (namespace(), namespace()) else {
-            writeln!(stderr(), "SKIPPED {test}: needs root, /dev/net/tun, unshare and ip").unwrap();
+            let note = format!("SKIPPED {test}: needs root, /dev/net/tun, unshare and ip\n");
+            stderr().write_all(note.as_bytes()).unwrap();
             return None;
         };
         println!("seed {SEED}");

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow};
 use causeway_api::{CheckResult, StatusResponse};
 use causeway_identity::{BundleStore, ServerRule, TrustBundle, client_config, not_after};
 use causeway_model::{ClusterId, NodeId, TrustDomain};
+use causeway_transport::tunnel::{TunnelDialer, TunnelMetrics};
 use causeway_transport::{
     BootstrapEndpoint, Connection, ConnectionError, STANDARD_DATAGRAM, TransportSettings,
     close_reason_text, peer_chain,
@@ -22,6 +23,8 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::time::{sleep, timeout};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time allowed for the TCP fallback's handshake, after UDP has failed.
+const TCP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time allowed for path MTU discovery.
 const MTU_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A gateway renews its certificate long before only this much lifetime remains.
@@ -146,15 +149,26 @@ pub(super) fn probe_all(targets: &[(HandshakeTarget, SocketAddr)]) -> Result<Vec
 async fn probe(gateway: &HandshakeTarget, addr: SocketAddr) -> HandshakeResult {
     let any: IpAddr =
         if addr.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let endpoint = BootstrapEndpoint::bind(any, &TransportSettings::default())
-        .map_err(|error| error.to_string())?;
+    let endpoint = BootstrapEndpoint::bind(
+        any,
+        &TransportSettings { tcp_fallback: false, ..TransportSettings::default() },
+    )
+    .map_err(|error| error.to_string())?;
     let start = Instant::now();
     let connecting = endpoint
         .connect(addr, gateway.cluster, gateway.node, gateway.tls.clone(), "gateway")
         .map_err(|error| error.to_string())?;
     let result = match timeout(HANDSHAKE_TIMEOUT, connecting).await {
         Err(_) | Ok(Err(ConnectionError::TimedOut)) => {
-            Err(format!("no response within {} s", HANDSHAKE_TIMEOUT.as_secs()))
+            let dialer = TunnelDialer { sources: Vec::new(), metrics: TunnelMetrics::default() };
+            let over_tcp =
+                timeout(TCP_TIMEOUT, dialer.connect(&[addr])).await.is_ok_and(|tcp| tcp.is_ok());
+            let fallback = if over_tcp {
+                "; its TCP fallback responds, so traffic would use that"
+            } else {
+                ""
+            };
+            Err(format!("no response within {} s{fallback}", HANDSHAKE_TIMEOUT.as_secs()))
         }
         Ok(Err(error)) => Err(close_reason_text(&error)),
         Ok(Ok(connection)) => {

@@ -167,6 +167,7 @@ const SETTINGS: [(&str, &[SettingFlag]); 5] = [
             ("transport.datagram-receive-buffer", "BYTES", "Receive buffer size for datagrams"),
             ("transport.datagram-send-buffer", "BYTES", "Send buffer size for datagrams"),
             ("transport.redundancy-budget", "BYTES", "Maximum bytes per second sent twice"),
+            ("transport.tcp-fallback", "BOOL", "Reach the gateways over TCP while UDP is blocked"),
         ],
     ),
 ];

@@ -289,6 +289,9 @@ fn gateway_to_api(
     LinkGatewayInfo {
         node: facts.node.to_string(),
         addr: path.map_or_else(named, |path| path.addr.to_string()),
+        transport: path
+            .filter(|path| path.ports_alive + path.ports_draining > 0)
+            .map(|path| if path.over_tcp { "tcp" } else { "udp" }.to_owned()),
         ports: path.map_or((0, 0), |path| (path.ports_alive, path.ports)),
         rtt_us: path.and_then(|path| path.srtt_us),
         control: live.control.contains(&facts.node),
@@ -390,6 +393,7 @@ mod tests {
             cluster,
             node: NodeId(node),
             addr: "192.0.2.1:7443".parse().unwrap(),
+            over_tcp: false,
             ports_alive: 1,
             ports_draining: 0,
             ports: 2,

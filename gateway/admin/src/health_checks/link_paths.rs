@@ -146,6 +146,9 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> CheckResul
             gateway disappears from this list automatically";
         return warning(name, description, cause, fix);
     }
+    if let Some(path) = observed.paths.iter().find(|path| path.over_tcp) {
+        return super::tcp_fallback::gateway_warning(name, description, path);
+    }
     if observed.paths.iter().any(|path| path.ports_alive + path.ports_draining < path.ports) {
         return warning(name, description, PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX);
     }
@@ -253,6 +256,9 @@ pub(super) fn describe_path(path: &PathStatus) -> String {
         .srtt_us
         .map(|us| format!(", {}.{} ms", us / 1000, us % 1000 / 100))
         .unwrap_or_default();
+    if path.over_tcp {
+        return format!("at {} responds over TCP{rtt}", path.addr);
+    }
     format!("at {} responds on {} of {} ports{rtt}", path.addr, path.ports_alive, path.ports)
 }
 
@@ -267,6 +273,7 @@ pub(super) mod tests {
             cluster: None,
             node: NodeId(node),
             addr: "192.0.2.1:7443".parse().unwrap(),
+            over_tcp: false,
             ports_alive,
             ports_draining: 0,
             ports: 2,

@@ -94,6 +94,9 @@ pub(super) fn sibling(
             them, or its forwarder is hung";
         return failed(name, seen, cause, fix);
     }
+    if path.over_tcp {
+        return super::tcp_fallback::gateway_warning(name, seen, path);
+    }
     if path.ports_alive < path.ports {
         return warning(name, seen, PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX);
     }

@@ -77,7 +77,11 @@ fn is_own_socket(listen: &[SocketAddr], addr: SocketAddr) -> bool {
 /// data is sent to it.
 async fn probe_identity(addr: SocketAddr, settings: &TransportSettings) -> Option<SpiffeId> {
     let any: IpAddr = if addr.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
-    let endpoint = BootstrapEndpoint::bind(any, settings).ok()?;
+    let endpoint = BootstrapEndpoint::bind(
+        any,
+        &TransportSettings { tcp_fallback: false, ..settings.clone() },
+    )
+    .ok()?;
     let rule = ServerRule::GatewayOf(UNUSED_TRUST_DOMAIN.parse().ok()?);
     let tls = client_config(rule, &BundleStore::new(), None, alpn::RAFT).ok()?;
     // Gateways accept anonymous handshakes for any cluster id.

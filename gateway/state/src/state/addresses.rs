@@ -10,6 +10,7 @@ use causeway_catalog::Catalog;
 use causeway_model::{ClusterId, GatewayFacts, HostPort, NodeId};
 use causeway_transport::MAX_ADDRESSES;
 use causeway_transport::gateway::transit_cluster;
+use causeway_transport::tunnel::is_tunnel_addr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -54,8 +55,11 @@ impl GatewayState {
     /// Records the remote address of a new control connection with `gateway`.
     pub fn record_remote_addr(&self, gateway: GatewayKey, addr: SocketAddr) {
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
-        // A transit address does not locate the gateway.
-        if transit_cluster(addr).is_none() && lock(&self.addresses.connected).set(gateway, addr) {
+        // The synthetic addresses of transit and tunnels do not locate the gateway.
+        if transit_cluster(addr).is_none()
+            && !is_tunnel_addr(addr)
+            && lock(&self.addresses.connected).set(gateway, addr)
+        {
             self.addresses.changed.send_replace(());
             self.tables_work.notify_one();
         }

@@ -117,7 +117,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-fn verify_signature(
+pub(super) fn verify_signature(
     message: &[u8],
     cert: &CertificateDer<'_>,
     signature: &DigitallySignedStruct,
@@ -126,10 +126,10 @@ fn verify_signature(
     rustls::crypto::verify_tls13_signature(message, cert, signature, &algorithms)
 }
 
-fn tls12_unsupported() -> Error {
+pub(super) fn tls12_unsupported() -> Error {
     Error::General("the mesh does not support TLS 1.2".into())
 }
 
-fn schemes() -> Vec<SignatureScheme> {
+pub(super) fn schemes() -> Vec<SignatureScheme> {
     tls::provider().signature_verification_algorithms.supported_schemes()
 }

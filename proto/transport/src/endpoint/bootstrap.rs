@@ -4,10 +4,11 @@ use super::limit_datagram_size;
 use crate::error::ConnectError;
 use crate::quinn_config::{client_config, endpoint_config};
 use crate::settings::{STANDARD_DATAGRAM, TransportSettings};
+use crate::tunnel::{FirstContactSocket, TunnelDialer, TunnelMetrics};
 use crate::udp::{self, PortUse};
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::{Cid, CloseCode};
-use quinn::{Connecting, TransportConfig};
+use quinn::{Connecting, Runtime, TokioRuntime, TransportConfig};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -38,8 +39,14 @@ impl BootstrapEndpoint {
         let socket = udp::bind(SocketAddr::new(ip, 0), PortUse::Exclusive)
             .map_err(ConnectError::Endpoint)?
             .into();
-        let endpoint = quinn::Endpoint::new(config, None, socket, Arc::new(quinn::TokioRuntime))
-            .map_err(ConnectError::Endpoint)?;
+        let mut socket = TokioRuntime.wrap_udp_socket(socket).map_err(ConnectError::Endpoint)?;
+        if settings.tcp_fallback {
+            let dialer = TunnelDialer { sources: vec![ip], metrics: TunnelMetrics::default() };
+            socket = Arc::new(FirstContactSocket::new(socket, dialer));
+        }
+        let endpoint =
+            quinn::Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
+                .map_err(ConnectError::Endpoint)?;
         Ok(Self { endpoint, v6: ip.is_ipv6(), control: Arc::new(settings.control()) })
     }
 

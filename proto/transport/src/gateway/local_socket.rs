@@ -143,11 +143,15 @@ impl AsyncUdpSocket for LocalSocket {
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let to = canonical(transmit.destination);
+        let (exit, stride) = (
+            self.packets.exit.get(),
+            transmit.segment_size.unwrap_or(transmit.contents.len()).max(1),
+        );
         if let Some(cluster) = transit_cluster(to) {
-            if let Some(exit) = self.packets.exit.get() {
-                let stride = transmit.segment_size.unwrap_or(transmit.contents.len());
-                exit.send(cluster, transmit.contents, stride.max(1));
-            }
+            exit.inspect(|exit| exit.send(cluster, transmit.contents, stride));
+            return Ok(());
+        }
+        if exit.is_some_and(|exit| exit.send_tunneled(to, transmit.contents, stride)) {
             return Ok(());
         }
         // ignore errors: returning one would close every connection, not just the one to this peer
@@ -209,6 +213,10 @@ mod tests {
     impl TransitExit for Sent {
         fn send(&self, cluster: ClusterId, datagrams: &[u8], stride: usize) {
             self.0.lock().unwrap().push((cluster, datagrams.len(), stride));
+        }
+
+        fn send_tunneled(&self, _: SocketAddr, _: &[u8], _: usize) -> bool {
+            false
         }
     }
 

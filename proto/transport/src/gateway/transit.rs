@@ -30,11 +30,15 @@ pub fn transit_cluster(addr: SocketAddr) -> Option<ClusterId> {
     }
 }
 
-/// Sends packets of the gateway's own connections through other clusters.
+/// Sends packets of the gateway's own connections that cannot go directly over UDP.
 pub trait TransitExit: Debug + Send + Sync {
     /// Sends `datagrams` toward `cluster`. Each has `stride` bytes except the last. They are
     /// dropped if there is no path.
     fn send(&self, cluster: ClusterId, datagrams: &[u8], stride: usize);
+
+    /// Sends `datagrams` through a tunnel if `to` is one, or if only a tunnel reaches the gateway
+    /// that they are for. Returns whether it did.
+    fn send_tunneled(&self, to: SocketAddr, datagrams: &[u8], stride: usize) -> bool;
 }
 
 #[cfg(test)]

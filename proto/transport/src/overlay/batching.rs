@@ -106,8 +106,10 @@ impl Runtime for BatchingRuntime {
             }
             while socket.is_holding.load(Relaxed)
                 && socket.io.poll_writable(cx, &mut waiter).is_ready()
-                && socket.flush(&mut socket.held()).is_err()
-            {}
+            {
+                // after `WouldBlock`, the next poll waits for space
+                let _ = socket.flush(&mut socket.held());
+            }
             polled
         }));
     }

@@ -18,7 +18,7 @@ const LOG_TARGET: &str = "causeway_transport::overlay::table";
 #[cfg(test)]
 mod tests;
 
-/// A gateway and its addresses, best first. There is at least one.
+/// A gateway and its addresses, best first. There is at least one. A tunnel comes last.
 #[derive(Clone)]
 pub(super) struct GatewayHops {
     pub(super) node: NodeId,
@@ -49,6 +49,8 @@ pub(super) struct NextHopTable {
     pub(super) attached: Option<Arc<AttachedKeys>>,
     pub(super) gateways: Vec<GatewayHops>,
     pub(super) direct: FxHashMap<WorkloadId, Arc<NextHop>>,
+    /// The open tunnels. Each belongs to the gateway that has its address.
+    tunnels: Vec<Arc<NextHop>>,
     /// The accepted source addresses.
     sources: FxHashMap<SocketAddr, Arc<NextHop>>,
 }
@@ -88,14 +90,14 @@ impl NextHopTable {
         self.gateways.iter().find(|gateway| gateway.node == node)?.live_hop()
     }
 
-    /// Selects a responsive gateway by rendezvous hashing. If none responds, hashes over all of
-    /// them, so connections keep their gateway when the local network fails.
+    /// Selects a responsive gateway by rendezvous hashing, preferring UDP. If none responds, hashes
+    /// over all of them, so connections keep their gateway when the local network fails.
     #[inline]
     fn select_gateway(&self, key: u64) -> Option<&Arc<NextHop>> {
         let weigh = |gateway: &GatewayHops| rendezvous(key, gateway.hash_key);
         let live =
             self.gateways.iter().filter_map(|gateway| Some((weigh(gateway), gateway.live_hop()?)));
-        if let Some((_, hop)) = live.max_by_key(|(weight, _)| *weight) {
+        if let Some((_, hop)) = live.max_by_key(|(weight, hop)| (hop.tunnel.is_none(), *weight)) {
             return Some(hop);
         }
         self.gateways.iter().max_by_key(|gateway| weigh(gateway))?.last_alive()
@@ -154,7 +156,7 @@ impl NextHopTable {
     /// Reuses the existing hop for `addr`, even from another node, or creates one.
     fn hop_for_addr(&self, addr: SocketAddr) -> Arc<NextHop> {
         let mut hops = self.gateways.iter().flat_map(|gateway| &gateway.hops);
-        let found = hops.find(|hop| hop.addr == addr).cloned();
+        let found = hops.find(|hop| hop.source() == addr).cloned();
         found.unwrap_or_else(|| Arc::new(NextHop::new(NextHopKind::Gateway, addr)))
     }
 
@@ -194,11 +196,34 @@ impl NextHopTable {
         table.indexed()
     }
 
-    /// Rebuilds the source index. A gateway wins if a direct peer has the same address.
+    pub(super) fn with_tunnel(&self, hop: &Arc<NextHop>) -> Self {
+        let mut table = self.clone();
+        table.tunnels.push(Arc::clone(hop));
+        table.indexed()
+    }
+
+    pub(super) fn without_tunnel(&self, hop: &Arc<NextHop>) -> Self {
+        let mut table = self.clone();
+        table.tunnels.retain(|other| !Arc::ptr_eq(other, hop));
+        table.indexed()
+    }
+
+    /// Assigns the tunnels and rebuilds the source index. A gateway wins if a direct peer has the
+    /// same address.
     fn indexed(mut self) -> Self {
+        for GatewayHops { hops, .. } in &mut self.gateways {
+            hops.retain(|hop| hop.tunnel.is_none());
+            let tunnel =
+                self.tunnels.iter().find(|tunnel| hops.iter().any(|hop| hop.addr == tunnel.addr));
+            hops.extend(tunnel.cloned());
+        }
         let gateways = self.gateways.iter().flat_map(|gateway| &gateway.hops);
-        self.sources =
-            self.direct.values().chain(gateways).map(|hop| (hop.addr, Arc::clone(hop))).collect();
+        self.sources = self
+            .direct
+            .values()
+            .chain(gateways)
+            .map(|hop| (hop.source(), Arc::clone(hop)))
+            .collect();
         self
     }
 }

@@ -2,12 +2,13 @@
 
 use super::{AttachedKeys, GatewayPathStatus};
 use crate::path_liveness::{PathState, PathTransition, ProbeTiming};
+use crate::tunnel::Tunnel;
 use crate::udp::canonical;
 use causeway_model::{NodeId, WorkloadId};
 use causeway_wire::probe::{Probe, ProbeReply, ProbeScope};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long a hop counts as in use after a packet, in milliseconds. Several RTTs, so that a request
@@ -28,8 +29,9 @@ pub(super) enum NextHopKind {
 
 pub(super) struct NextHop {
     pub(super) peer: NextHopKind,
-    /// Normalized to the socket's family.
+    /// Normalized to the socket's family. With a tunnel, the UDP address that it replaces.
     pub(super) addr: SocketAddr,
+    pub(super) tunnel: Option<Arc<Tunnel>>,
     path: Mutex<PathState>,
     /// A lock-free copy of the liveness in `path`, for senders.
     alive: AtomicBool,
@@ -50,12 +52,29 @@ impl NextHop {
         Self {
             peer,
             addr,
+            tunnel: None,
             path: Mutex::new(PathState::new(timing)),
             alive: AtomicBool::new(false),
             last_sent: AtomicU64::new(0),
             last_answer: AtomicU64::new(0),
             failovers: AtomicU8::new(0),
         }
+    }
+
+    /// The hop to the gateway at `addr` through `tunnel`.
+    pub(super) fn tunneled(tunnel: Arc<Tunnel>, addr: SocketAddr) -> Self {
+        let path = Mutex::new(PathState::new(ProbeTiming::over_tcp()));
+        Self { tunnel: Some(tunnel), path, ..Self::new(NextHopKind::Gateway, addr) }
+    }
+
+    /// The address that its packets come from.
+    pub(super) fn source(&self) -> SocketAddr {
+        self.tunnel.as_ref().map_or(self.addr, |tunnel| tunnel.addr())
+    }
+
+    /// Whether the peer responds, but asks for no traffic.
+    pub(super) fn is_draining(&self) -> bool {
+        self.lock().is_draining()
     }
 
     #[inline]
@@ -70,6 +89,7 @@ impl NextHop {
     /// Describes the peer for logs.
     pub(super) fn peer_name(&self) -> String {
         match self.peer {
+            NextHopKind::Gateway if self.tunnel.is_some() => "gateway over TCP".to_owned(),
             NextHopKind::Gateway => "gateway".to_owned(),
             NextHopKind::Direct { workload, .. } => format!("workload {workload}"),
         }
@@ -153,6 +173,7 @@ impl NextHop {
         GatewayPathStatus {
             node,
             addr: canonical(self.addr),
+            over_tcp: self.tunnel.is_some(),
             alive: path.is_alive(),
             generation: path.generation(),
             cookie: path.cookie(),

@@ -84,14 +84,22 @@ impl Inner {
         let in_use = hop.in_use(clock);
         let Some(seq) = hop.update(|path| path.poll_probe(now, in_use)) else { return true };
         let (probe, key) = hop.probe(attached, seq, in_use);
-        match self.io.send(|socket| socket.send_to(&probe.encode(&key), hop.addr)) {
+        let bytes = probe.encode(&key);
+        let sent = match &hop.tunnel {
+            Some(tunnel) => {
+                tunnel.send(&bytes, PROBE_LEN);
+                Ok(())
+            }
+            None => self.io.send(|socket| socket.send_to(&bytes, hop.addr)).map(drop),
+        };
+        match sent {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 hop.update(|path| path.cancel(seq));
                 return false;
             }
             // no route or no buffers: the probe timeout will detect it
             Err(error) => tracing::debug!(addr = %hop.addr, %error, "cannot send a probe"),
-            Ok(_) => {}
+            Ok(()) => {}
         }
         self.metrics.probes_sent.inc();
         true

@@ -9,6 +9,7 @@ use super::next_hop::NextHop;
 use super::socket_readiness::WritableWaiter;
 use super::{Inner, virtual_addr};
 use crate::redundancy::take_mark;
+use crate::tunnel::{TunnelBatch, is_tunnel_addr};
 use causeway_wire::Cid;
 use causeway_wire::packet::{DatagramKind, dcid};
 use causeway_wire::probe::PROBE_LEN;
@@ -18,8 +19,8 @@ use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
@@ -49,25 +50,12 @@ impl AsyncUdpSocket for Inner {
         bufs: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let mut failures = 0;
-        let count = loop {
-            ready!(self.io.poll_readable(cx))?;
-            match self.receive(bufs, meta) {
-                Ok(count) => break count,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => {
-                    // UDP errors are transient and affect one packet, but quinn would close every
-                    // connection
-                    self.metrics.receive_errors.inc();
-                    tracing::debug!(%error, "receive failed");
-                    failures += 1;
-                    if failures == MAX_FAILURES {
-                        cx.waker().wake_by_ref();
-                        return Poll::Pending;
-                    }
-                }
-            }
-        };
+        let received = self.poll_udp(cx, bufs, meta);
+        let over_udp = if let Poll::Ready(count) = received { count? } else { 0 };
+        let count = over_udp + self.poll_tunnels(cx, &mut bufs[over_udp..], &mut meta[over_udp..]);
+        if count == 0 {
+            return Poll::Pending;
+        }
         let table = self.table.load();
         for (meta, buf) in meta.iter_mut().zip(bufs).take(count) {
             self.filter_batch(&table, meta, buf);
@@ -88,7 +76,8 @@ impl AsyncUdpSocket for Inner {
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.state.gro_segments()
+        // a tunnel's batches are as large as those of GRO, even if the kernel lacks it
+        self.state.gro_segments().max(64)
     }
 
     fn may_fragment(&self) -> bool {
@@ -97,6 +86,60 @@ impl AsyncUdpSocket for Inner {
 }
 
 impl Inner {
+    fn poll_udp(
+        &self,
+        cx: &mut Context<'_>,
+        bufs: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        let mut failures = 0;
+        loop {
+            ready!(self.io.poll_readable(cx))?;
+            match self.receive(bufs, meta) {
+                Ok(count) => {
+                    // a tunnel's address is valid only for what arrives through it
+                    let forged = meta[..count].iter_mut().filter(|meta| is_tunnel_addr(meta.addr));
+                    forged.for_each(|meta| meta.addr = virtual_addr());
+                    return Poll::Ready(Ok(count));
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => {
+                    // UDP errors are transient and affect one packet, but quinn would close every
+                    // connection
+                    self.metrics.receive_errors.inc();
+                    tracing::debug!(%error, "receive failed");
+                    failures += 1;
+                    if failures == MAX_FAILURES {
+                        cx.waker().wake_by_ref();
+                        return Poll::Pending;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Copies the batches that arrived through tunnels, and returns their number.
+    fn poll_tunnels(
+        &self,
+        cx: &mut Context<'_>,
+        bufs: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> usize {
+        let mut tunneled = self.tunneled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = 0;
+        for (buffer, meta) in bufs.iter_mut().zip(meta) {
+            let Poll::Ready(Some(TunnelBatch { from, stride, data })) = tunneled.poll_recv(cx)
+            else {
+                break;
+            };
+            let len = data.len().min(buffer.len() / stride * stride);
+            buffer[..len].copy_from_slice(&data[..len]);
+            *meta = RecvMeta { addr: from, len, stride, ecn: None, dst_ip: None };
+            count += 1;
+        }
+        count
+    }
+
     /// Sends a transmit from quinn. The only error is `WouldBlock`, before anything was sent: quinn
     /// would close the connection on any other, and probes detect failed paths.
     #[inline]
@@ -135,7 +178,10 @@ impl Inner {
         if hop.touch(self.clock()) {
             self.wake.notify_one();
         }
-        self.send_batched(transmit, hop.addr, size)
+        match &hop.tunnel {
+            Some(tunnel) => Ok(tunnel.send(transmit.contents, size)),
+            None => self.send_batched(transmit, hop.addr, size),
+        }
     }
 
     /// Sends a batch in as many calls as needed. Returns `false` if part of it was dropped. A full

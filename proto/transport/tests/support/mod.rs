@@ -97,6 +97,12 @@ pub struct FakeGateway {
     /// Signs its replies with the wrong key.
     pub forges: AtomicBool,
     pub forwarded: AtomicU64,
+    /// Delays forwarded packets.
+    pub delay: Mutex<Duration>,
+    /// Drops every n-th packet; none if 0.
+    pub loses_every: AtomicU64,
+    /// Drops larger datagrams.
+    pub max_datagram: AtomicU64,
     /// The cookie byte, which changes on every restart.
     process: AtomicU8,
     workloads: Mutex<HashMap<WorkloadId, SocketAddr>>,
@@ -112,6 +118,9 @@ impl FakeGateway {
             stopped: AtomicBool::new(false),
             forges: AtomicBool::new(false),
             forwarded: AtomicU64::new(0),
+            delay: Mutex::default(),
+            loses_every: AtomicU64::new(0),
+            max_datagram: AtomicU64::new(u64::MAX),
             process: AtomicU8::new(3),
             workloads: Mutex::default(),
         });
@@ -127,6 +136,18 @@ impl FakeGateway {
 
     async fn run(self: Arc<Self>, socket: UdpSocket) {
         let mut buffer = vec![0; 65_536];
+        let socket = Arc::new(socket);
+        let (delayed, mut due) =
+            tokio::sync::mpsc::channel::<(Instant, Vec<u8>, SocketAddr)>(100_000);
+        let later = Arc::clone(&socket);
+        tokio::spawn(async move {
+            while let Some((at, packet, to)) = due.recv().await {
+                if at > Instant::now() {
+                    tokio::time::sleep_until(at.into()).await;
+                }
+                let _ = later.send_to(&packet, to).await;
+            }
+        });
         loop {
             let Ok((len, from)) = socket.recv_from(&mut buffer).await else { return };
             if self.stopped.load(Ordering::Relaxed) {
@@ -138,8 +159,18 @@ impl FakeGateway {
                     let _ = socket.try_send_to(&answer, from);
                 }
             } else if let Some(to) = self.next_hop(packet) {
-                self.forwarded.fetch_add(1, Ordering::Relaxed);
-                let _ = socket.try_send_to(packet, to);
+                let count = self.forwarded.fetch_add(1, Ordering::Relaxed) + 1;
+                let delay = *self.delay.lock().unwrap();
+                if count.is_multiple_of(self.loses_every.load(Ordering::Relaxed))
+                    || len as u64 > self.max_datagram.load(Ordering::Relaxed)
+                {
+                    continue;
+                }
+                if delay.is_zero() {
+                    let _ = socket.try_send_to(packet, to);
+                } else {
+                    let _ = delayed.try_send((Instant::now() + delay, packet.to_vec(), to));
+                }
             }
         }
     }

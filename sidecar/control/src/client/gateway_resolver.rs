@@ -202,6 +202,7 @@ mod tests {
 
     fn answers(node: u64, addr: &str, alive: bool) -> GatewayPathStatus {
         GatewayPathStatus {
+            over_tcp: false,
             node: NodeId(node),
             addr: addr.parse().unwrap(),
             alive,

@@ -9,6 +9,8 @@ use std::net::SocketAddr;
 #[derive(Debug, Default)]
 pub(super) struct RestartDetector {
     seen: BTreeMap<SocketAddr, ProcessMarker>,
+    /// The cookie of the tunnel in use, if any.
+    tunnel: Option<[u8; 16]>,
 }
 
 /// Identifies a gateway process: `generation` at one address, `cookie` across addresses.
@@ -23,9 +25,18 @@ impl RestartDetector {
     /// checked: the others are probed less often and would report the same restart later.
     pub(super) fn detect_restart(&mut self, node: NodeId, statuses: &[GatewayPathStatus]) -> bool {
         let in_use = statuses.iter().find(|status| status.node == node && status.alive);
-        let Some(&GatewayPathStatus { addr, generation, cookie, .. }) = in_use else {
+        let Some(&GatewayPathStatus { addr, generation, cookie, over_tcp, .. }) = in_use else {
             return false;
         };
+        // each tunnel is a new address for the gateway, which a session does not survive
+        let (tunnel, is_first) =
+            (over_tcp.then_some(cookie), self.tunnel.is_none() && self.seen.is_empty());
+        if std::mem::replace(&mut self.tunnel, tunnel) != tunnel {
+            return !is_first;
+        }
+        if over_tcp {
+            return false;
+        }
         // a process gives a socket the same cookie at all of its addresses
         let elsewhere =
             !self.seen.is_empty() && self.seen.values().all(|known| known.cookie != cookie);
@@ -42,6 +53,7 @@ mod tests {
 
     fn status(port: u16, alive: bool, generation: u64, cookie: u8) -> GatewayPathStatus {
         GatewayPathStatus {
+            over_tcp: false,
             node: NodeId(1),
             addr: SocketAddr::from(([127, 0, 0, 1], port)),
             alive,

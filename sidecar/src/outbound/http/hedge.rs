@@ -18,7 +18,7 @@ pub(super) enum HedgeWinner {
     /// The first endpoint's response or error.
     First(Result<ResponseHead, MessageReadError>),
     /// The hedge's response.
-    Second(AcceptedRequest, ResponseHead),
+    Second(Box<AcceptedRequest>, ResponseHead),
 }
 
 /// The response to a hedge.
@@ -71,7 +71,7 @@ impl OutboundProxy {
                     loser.pick().into_iter().for_each(EndpointPick::record_hedge_loss);
                     loser.set_reason("outrun");
                 }
-                HedgeWinner::Second(accepted, head)
+                HedgeWinner::Second(Box::new(accepted), head)
             }
             (Some(head), None) => HedgeWinner::First(head),
             (None, None) => HedgeWinner::First(first.await),

@@ -152,7 +152,7 @@ impl OutboundProxy {
                     match self.hedged(head, routed, after, opener, route, access).await {
                         HedgeWinner::First(head) => Some(head),
                         HedgeWinner::Second(accepted, head) => {
-                            return Ok(RequestAttempt { accepted, head: Some(head) });
+                            return Ok(RequestAttempt { accepted: *accepted, head: Some(head) });
                         }
                     }
                 }

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 #[derive(Default)]
 struct Tables {
@@ -19,6 +19,8 @@ struct Tables {
     tags: HashMap<u64, WorkloadId>,
     /// Drop all QUIC packets.
     cut: bool,
+    /// Delay QUIC packets.
+    delay: Duration,
     /// Drop QUIC packets to and from this cluster.
     away: Option<ClusterId>,
     /// Drop QUIC packets to this cluster.
@@ -29,7 +31,7 @@ struct Tables {
 
 /// Replaces the gateways of all clusters: replies to probes and forwards by connection ID.
 pub(in crate::tests) struct Forwarder {
-    pub(in crate::tests) addr: SocketAddr,
+    pub(super) addr: SocketAddr,
     tables: Arc<Mutex<Tables>>,
     stop: Arc<AtomicBool>,
 }
@@ -44,6 +46,15 @@ impl Forwarder {
         let clusters = clusters.iter().map(|cluster| (cluster.facts.id, cluster.keys())).collect();
         let tables = Arc::new(Mutex::new(Tables { clusters, ..Tables::default() }));
         let (shared, stopped) = (Arc::clone(&tables), Arc::clone(&stop));
+        let (delayed, due) =
+            std::sync::mpsc::sync_channel::<(Instant, Vec<u8>, SocketAddr)>(100_000);
+        let later = socket.try_clone().unwrap();
+        std::thread::spawn(move || {
+            for (at, bytes, to) in due {
+                std::thread::sleep(at.saturating_duration_since(Instant::now()));
+                let _ = later.send_to(&bytes, to);
+            }
+        });
         std::thread::spawn(move || {
             let mut buffer = [0; 65_536];
             while !stopped.load(Ordering::Relaxed) {
@@ -55,6 +66,14 @@ impl Forwarder {
                         None => continue,
                     },
                     DatagramKind::Quic => match tables.route(&buffer[..length], from) {
+                        Some(to) if !tables.delay.is_zero() => {
+                            let _ = delayed.try_send((
+                                Instant::now() + tables.delay,
+                                buffer[..length].to_vec(),
+                                to,
+                            ));
+                            continue;
+                        }
                         Some(to) => (buffer[..length].to_vec(), to),
                         None => continue,
                     },
@@ -75,6 +94,11 @@ impl Forwarder {
     /// Drops QUIC packets to and from a cluster.
     pub(in crate::tests) fn cut_off(&self, cluster: Option<&Cluster>) {
         self.tables.lock().unwrap().away = cluster.map(|cluster| cluster.facts.id);
+    }
+
+    /// Delays QUIC packets in each direction.
+    pub(in crate::tests) fn delay(&self, delay: Duration) {
+        self.tables.lock().unwrap().delay = delay;
     }
 
     /// Drops QUIC packets to a cluster, but not those from it.

@@ -157,6 +157,7 @@ mod tests {
             cluster,
             node: NodeId(3),
             addr: "192.0.2.1:7443".parse().unwrap(),
+            over_tcp: false,
             ports_alive,
             ports_draining: 0,
             ports: 2,

@@ -1,0 +1,199 @@
+//! Decides for each other gateway whether it needs a tunnel, and dials it.
+
+use super::TcpFallback;
+use crate::gateway_paths::ForwardTarget;
+use crate::source::SourceClass;
+use crate::tunnels::TunnelAliases;
+use causeway_transport::tunnel::{Tunnel, TunnelDialer, is_tunnel_addr};
+use rustc_hash::FxHashMap;
+use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long UDP must have failed, after the probes have noticed it.
+const FALLBACK_AFTER: Duration = Duration::from_millis(150);
+/// The same for a new gateway, whose first probes need two round trips.
+const FIRST_FALLBACK_AFTER: Duration = Duration::from_secs(1);
+/// How long UDP must work before the tunnel closes. Traffic returns to it at once.
+const CLOSE_AFTER: Duration = Duration::from_secs(10);
+/// The time without a probe after which the other gateway's packets count as blocked. It probes
+/// twice a second.
+const PROBE_TIMEOUT_MS: u64 = 1_200;
+/// The time between attempts, which doubles up to the maximum.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// The state of UDP to one gateway. Pure: no I/O or clock.
+#[derive(Debug)]
+struct UdpHistory {
+    /// Whether it works in both directions, and since when that is so.
+    works: bool,
+    since: Instant,
+    next_attempt: Instant,
+    backoff: Duration,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum TunnelDemand {
+    Open,
+    Unchanged,
+    Close,
+}
+
+impl UdpHistory {
+    fn new(now: Instant) -> Self {
+        Self {
+            works: false,
+            since: now,
+            next_attempt: now + FIRST_FALLBACK_AFTER,
+            backoff: INITIAL_BACKOFF,
+        }
+    }
+
+    fn update(&mut self, now: Instant, works: bool, has_tunnel: bool) -> TunnelDemand {
+        if std::mem::replace(&mut self.works, works) != works {
+            (self.since, self.next_attempt, self.backoff) =
+                (now, now + FALLBACK_AFTER, INITIAL_BACKOFF);
+        }
+        if works && now.saturating_duration_since(self.since) >= CLOSE_AFTER {
+            return TunnelDemand::Close;
+        }
+        if works || has_tunnel || now < self.next_attempt {
+            return TunnelDemand::Unchanged;
+        }
+        self.next_attempt = now + self.backoff;
+        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        TunnelDemand::Open
+    }
+}
+
+struct DialedGateway {
+    udp: UdpHistory,
+    /// The address at which it last responded over UDP.
+    responded_at: Option<SocketAddr>,
+    /// The tunnel that this side has opened or is opening.
+    tunnel: Option<Arc<Tunnel>>,
+}
+
+impl Drop for DialedGateway {
+    fn drop(&mut self) {
+        self.tunnel.take().inspect(|tunnel| tunnel.close());
+    }
+}
+
+pub(super) async fn run(fallback: Arc<TcpFallback>, sources: Vec<IpAddr>) -> Infallible {
+    let shared = &fallback.shared;
+    let dialer = TunnelDialer { sources, metrics: shared.tunnels.metrics.clone() };
+    let mut gateways: FxHashMap<SourceClass, DialedGateway> = FxHashMap::default();
+    loop {
+        let (tables, now) = (shared.tables.load_full(), Instant::now());
+        let (mut before, mut aliases) = (std::mem::take(&mut gateways), TunnelAliases::default());
+        for targets in tables.targets.chunk_by(|a, b| a.class == b.class) {
+            let class = targets[0].class;
+            let new =
+                || DialedGateway { udp: UdpHistory::new(now), responded_at: None, tunnel: None };
+            let gateway =
+                gateways.entry(class).or_insert(before.remove(&class).unwrap_or_else(new));
+            fallback.review(gateway, targets, &dialer, &mut aliases, now);
+        }
+        drop((before, tables));
+        if **shared.tunnels.aliases.load() != aliases {
+            shared.tunnels.aliases.store(Arc::new(aliases));
+        }
+        let _ = timeout(CHECK_INTERVAL, shared.tunnels_changed.notified()).await;
+    }
+}
+
+impl TcpFallback {
+    /// Opens or closes the tunnel to the gateway with these `targets`, and adds its aliases.
+    fn review(
+        self: &Arc<Self>,
+        gateway: &mut DialedGateway,
+        targets: &[Arc<ForwardTarget>],
+        dialer: &TunnelDialer,
+        aliases: &mut TunnelAliases,
+        now: Instant,
+    ) {
+        let class = targets[0].class;
+        let (udp, tunnels) =
+            targets.split_at(targets.partition_point(|target| !is_tunnel_addr(target.addr)));
+        let responds = |target: &&Arc<ForwardTarget>| target.is_alive() || target.is_draining();
+        let responding = udp.iter().find(responds).map(|target| target.addr);
+        gateway.responded_at = responding.or(gateway.responded_at);
+        let since_ms = self.shared.millis(now).saturating_sub(PROBE_TIMEOUT_MS);
+        let works =
+            responding.is_some() && self.shared.inputs().sources.has_udp_probe(class, since_ms);
+        gateway.tunnel.take_if(|tunnel| tunnel.is_closed());
+        let has_tunnel = gateway.tunnel.is_some() || tunnels.iter().any(|target| responds(&target));
+        match gateway.udp.update(now, works, has_tunnel) {
+            TunnelDemand::Open if !udp.is_empty() => {
+                gateway.tunnel =
+                    Some(self.open(class, udp.iter().map(|target| target.addr).collect(), dialer));
+            }
+            TunnelDemand::Close => _ = gateway.tunnel.take().inspect(|tunnel| tunnel.close()),
+            TunnelDemand::Open | TunnelDemand::Unchanged => {}
+        }
+        let alias = udp
+            .iter()
+            .map(|target| target.addr)
+            .max_by_key(|addr| (Some(*addr) == gateway.responded_at, *addr == targets[0].addr));
+        aliases.sources.extend(tunnels.iter().filter_map(|tunnel| Some((tunnel.addr, alias?))));
+        let exit =
+            tunnels.iter().find(responds).or(tunnels.last()).filter(|_| responding.is_none());
+        aliases.exits.extend(exit.map(|tunnel| (class, tunnel.addr)));
+    }
+
+    fn open(
+        self: &Arc<Self>,
+        class: SourceClass,
+        addrs: Vec<SocketAddr>,
+        dialer: &TunnelDialer,
+    ) -> Arc<Tunnel> {
+        let tunnel = Tunnel::new(&dialer.metrics);
+        let (this, running, dialer) = (Arc::clone(self), Arc::clone(&tunnel), dialer.clone());
+        self.runtime().spawn(async move {
+            match running.unless_closed(dialer.connect(&addrs)).await {
+                Ok(stream) => {
+                    tracing::warn!(
+                        ?addrs,
+                        "UDP does not reach a gateway in both directions, trying TCP"
+                    );
+                    this.shared.tunnels.insert(&running);
+                    this.shared.inputs().add_tunnel(running.addr(), class);
+                    this.shared.dirty.notify_one();
+                    let cause = this.carry(&running, stream).await;
+                    this.remove(running.addr());
+                    tracing::info!(?addrs, %cause, "the TCP fallback to a gateway ended");
+                }
+                Err(error) => tracing::debug!(%error, "no TCP fallback to a gateway"),
+            }
+            running.close();
+        });
+        tunnel
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempts_back_off_and_the_tunnel_closes_only_after_udp_is_stable() {
+        let start = Instant::now();
+        let mut udp = UdpHistory::new(start);
+        let mut times = |range: std::ops::Range<u64>, works, wanted: TunnelDemand| -> Vec<u64> {
+            let at = |millis: &u64| start + Duration::from_millis(*millis);
+            range
+                .step_by(50)
+                .filter(|millis| udp.update(at(millis), works, false) == wanted)
+                .collect()
+        };
+        assert_eq!(times(0..3_000, false, TunnelDemand::Open), [1_000, 1_250, 1_750, 2_750]);
+        assert_eq!(times(3_000..12_000, true, TunnelDemand::Close), [0; 0]);
+        assert_eq!(times(12_000..12_200, false, TunnelDemand::Open), [12_150]);
+        assert_eq!(times(13_000..23_050, true, TunnelDemand::Close), [23_000]);
+    }
+}
