@@ -115,6 +115,12 @@ impl SidecarConfig {
         Some(Locality { region: self.region.clone()?, zone: self.zone.clone()? })
     }
 
+    /// The transport settings for other sidecars, with the stream limit that `limits` allows.
+    pub(crate) fn peer_transport(&self) -> TransportSettings {
+        let max_streams = self.transport.max_streams.min(self.limits.max_streams_per_peer);
+        TransportSettings { max_streams, ..self.transport.clone() }
+    }
+
     /// The served services and their ports.
     pub fn services(&self) -> BTreeMap<ServiceName, PortSet> {
         services(&self.serve)

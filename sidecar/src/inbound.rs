@@ -160,13 +160,13 @@ pub(crate) async fn serve_stream(
     if matches!(header.protocol, Protocol::Http | Protocol::Grpc) {
         return Box::pin(serve_request(inbound, peer, (send, recv), header, &mut access)).await;
     }
-    let stream = RelayStream::new((send, recv));
+    let mut stream = RelayStream::new((send, recv));
     if inbound.early_data != EarlyDataPolicy::All && !peer.wait_handshake().await {
         return record_unsent_reply(peer, &mut access);
     }
     match header.protocol {
         Protocol::Udp => Box::pin(serve_flow(inbound, peer, stream, header, &mut access)).await,
-        _ => serve_connection(inbound, peer, stream, header, &mut access).await,
+        _ => serve_connection(inbound, peer, &mut stream, header, &mut access).await,
     }
 }
 
@@ -174,19 +174,19 @@ pub(crate) async fn serve_stream(
 async fn serve_connection(
     inbound: &InboundProxy,
     peer: &PeerConnection,
-    mut stream: RelayStream,
+    stream: &mut RelayStream,
     header: &StreamHeader,
     access: &mut AccessLogEntry,
 ) {
     let would_refuse = match authorize_connection(inbound, peer, header) {
         Ok(would_refuse) => would_refuse,
-        Err(refused) => return refuse_stream(&mut stream, refused, access).await,
+        Err(refused) => return refuse_stream(stream, refused, access).await,
     };
     let (tcp, _permit) = match connect_to_application(inbound, header, access).await {
         Ok(connected) => connected,
-        Err(refused) => return refuse_stream(&mut stream, refused, access).await,
+        Err(refused) => return refuse_stream(stream, refused, access).await,
     };
-    let Some(prelude) = send_acceptance(&mut stream, would_refuse.is_some()).await else {
+    let Some(prelude) = send_acceptance(stream, would_refuse.is_some()).await else {
         if peer.local_close().is_none() && stream.is_abandoned().await {
             return access.set_reason(CloseCode::Done.reason());
         }
@@ -201,7 +201,7 @@ async fn serve_connection(
             biased;
             refused = poll_when_woken(revoked) => Err(refused),
             end = relay_connection(
-                &tcp, &mut stream, prelude, would_refuse, access, peer, idle
+                &tcp, stream, prelude, would_refuse, access, peer, idle
             ) => Ok(end),
         }
     };

@@ -141,7 +141,7 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
         tls = causeway_identity::with_tickets(&tls);
     }
     let over = overlay.clone();
-    let settings = config.transport.clone();
+    let settings = config.peer_transport();
     let endpoint = data.run(move || OverlayEndpoint::new(&over, Some(tls), &settings)).await??;
     let prober = overlay.run_prober(tasks.token());
     tasks.spawn_critical_on(data.handle(), "prober", prober);

@@ -62,7 +62,8 @@ class CausewayOverLink(OverLink, mesh.Causeway):
         """Starts a second gateway, and waits until both clusters' gateways can reach it."""
         token = self.run_cli("token", "create", "--context", cluster.name, "--role", "gateway")
         name, at = f"gateway-{cluster.name}-2", f"{cluster.prefix}.2"
-        self.start_gateway(name, at, ["--join", token, "--zone", "AD-2"])
+        place = ["--cluster", cluster.name, "--region", cluster.region, "--zone", "AD-2"]
+        self.start_gateway(name, at, ["--join", token, "--context", name, *place])
         self.wait_until(
             lambda: self.metric(cluster.sidecar(), "overlay_gateways_alive") == 2,
             f"the sidecar of {cluster.name} reaches {name}",

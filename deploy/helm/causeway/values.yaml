@@ -38,6 +38,8 @@ gateway:
     # The UDP node ports for NodePort and LoadBalancer, one per gateway. Empty: chosen by
     # Kubernetes.
     nodePorts: []
+    # Also exposes the same port numbers over TCP, for networks that block UDP.
+    tcp: false
     # The node addresses to advertise: ExternalIP or InternalIP. Empty: ExternalIP if the node has
     # one, else InternalIP.
     nodeAddress: ""

@@ -19,7 +19,7 @@ pub(crate) use reader::StripeReader;
 pub(crate) use writer::StripeWriter;
 
 use crate::congestion::CongestionHandle;
-use crate::settings::TransportSettings;
+use crate::settings::{TransportSettings, UNI_STREAMS};
 use budget::WindowReservation;
 use causeway_wire::data::DataMessage;
 use demand::WindowDemand;
@@ -42,8 +42,6 @@ pub(crate) const STRIPING_THRESHOLD: u64 = 256 << 10;
 /// The first stripe starts at a multiple of this offset. A stream that ends elsewhere is thus
 /// complete, without a message that says so.
 const FIRST_STRIPE_ALIGNMENT: u64 = 4096;
-/// Unidirectional streams that a peer may always open: one for its hello, one for control.
-pub(crate) const UNI_STREAMS: u32 = 2;
 /// The connection's windows are reviewed after this many bytes outside of stripes.
 const REVIEW_BYTES: u64 = 2 << 20;
 

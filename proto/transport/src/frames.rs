@@ -3,7 +3,6 @@
 //! `causeway-wire` defines the frame layout and the 1 MiB limit.
 
 use crate::error::FrameError;
-use crate::stream::DataRecvStream;
 use bytes::{Bytes, BytesMut};
 use causeway_wire::codec::{FRAME_HEADER, MAX_FRAME};
 use causeway_wire::{CodecError, Frame, FrameDecoder, Message};
@@ -27,16 +26,6 @@ pub trait FrameSource {
 }
 
 impl FrameSource for RecvStream {
-    fn poll_bytes(
-        &mut self,
-        cx: &mut Context<'_>,
-        buffer: &mut [u8],
-    ) -> Poll<Result<usize, ReadError>> {
-        self.poll_read(cx, buffer)
-    }
-}
-
-impl FrameSource for DataRecvStream {
     fn poll_bytes(
         &mut self,
         cx: &mut Context<'_>,

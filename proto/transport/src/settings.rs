@@ -1,7 +1,6 @@
 //! QUIC settings and the quinn configurations derived from them.
 
 use crate::congestion::CongestionFactory;
-use crate::flow_control::UNI_STREAMS;
 use quinn::{Connection, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
@@ -29,13 +28,17 @@ pub const HELLO_WINDOW: u32 = 64 << 10;
 /// Streams that a client may open before it is admitted, in addition to the hello stream. They are
 /// not read until then.
 pub const EARLY_STREAMS: u32 = 32;
+/// Unidirectional streams that a peer may always open: one for its hello, one for flow control.
+pub(crate) const UNI_STREAMS: u32 = 2;
 
 /// Allowed sizes of a datagram buffer, in bytes. The minimum holds dozens of datagrams of the
 /// default size.
 const DATAGRAM_BUFFER: RangeInclusive<u32> = 64 << 10..=64 << 20;
 
-/// The smallest step of the search for a path's MTU on a network with jumbo frames. On a path with
-/// an MTU of 1500, the search then ends at 1,439 bytes, which leaves room for an envelope.
+/// The start and the smallest step of the search for a path's MTU on a network with jumbo frames.
+/// On a path with an MTU of 1500, quinn's bisection then ends at [`STANDARD_DATAGRAM`], which
+/// leaves room for an envelope. The start fits the minimum MTU of IPv6.
+const JUMBO_SEARCH_START: u16 = 1213;
 const JUMBO_SEARCH_STEP: u16 = 64;
 /// How long a connection uses the minimum size after larger datagrams have stopped arriving.
 const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(10);
@@ -283,7 +286,8 @@ impl TransportSettings {
     fn base_config(&self) -> TransportConfig {
         let mut mtu = MtuDiscoveryConfig::default();
         mtu.upper_bound(self.datagram_size).black_hole_cooldown(BLACK_HOLE_COOLDOWN);
-        if self.datagram_size > STANDARD_DATAGRAM {
+        let is_jumbo = self.datagram_size > STANDARD_DATAGRAM;
+        if is_jumbo {
             mtu.minimum_change(JUMBO_SEARCH_STEP);
         }
         // always fits, since it is at most 300 s; the fallback is quinn's default
@@ -291,7 +295,7 @@ impl TransportSettings {
         let mut config = TransportConfig::default();
         config
             .congestion_controller_factory(Arc::new(CongestionFactory))
-            .initial_mtu(MIN_DATAGRAM)
+            .initial_mtu(if is_jumbo { JUMBO_SEARCH_START } else { MIN_DATAGRAM })
             .mtu_discovery_config(Some(mtu))
             .initial_rtt(self.initial_rtt)
             .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle))))

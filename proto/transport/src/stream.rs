@@ -2,6 +2,7 @@
 //! [stripes](crate::flow_control) once the stream's window limits a transfer.
 
 use crate::flow_control::{FlowControl, STRIPING_THRESHOLD, StripeReader, StripeWriter};
+use crate::frames::FrameSource;
 use bytes::Bytes;
 use quinn::{
     ClosedStream, ReadError, RecvStream, ResetError, SendStream, StoppedError, StreamId, VarInt,
@@ -117,6 +118,16 @@ impl DataSendStream {
                 (outcome, _) => outcome,
             }
         }
+    }
+}
+
+impl FrameSource for DataRecvStream {
+    fn poll_bytes(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<Result<usize, ReadError>> {
+        self.poll_read(cx, buffer)
     }
 }
 

@@ -16,7 +16,7 @@ const USUAL: usize = 1400;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_payload_of_1400_bytes_fits_after_mtu_discovery() {
-    let pair = Pair::connected().await;
+    let pair = Pair::with_max_datagram(1472).await;
     assert_eq!((pair.client.side(), pair.server.side()), (Side::Client, Side::Server));
     // Until path MTU discovery finishes, a payload of this size has to use a stream.
     assert!(pair.client.max_datagram_size().is_some_and(|size| size > 1100));

@@ -301,7 +301,7 @@ async fn the_largest_datagrams_are_found_and_given_up_in_a_black_hole() {
     // A new connection finds a size that leaves room for a transit envelope.
     let (client, _server) = a.connect(&b, identities.client("a", "b")).await;
     until("the search ends", || client.stats().path.lost_plpmtud_probes >= 15).await;
-    assert_eq!(client.stats().path.current_mtu, 1439);
+    assert_eq!(client.stats().path.current_mtu, causeway_transport::STANDARD_DATAGRAM);
 }
 
 #[tokio::test]

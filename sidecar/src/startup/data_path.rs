@@ -151,8 +151,6 @@ impl DataPathBuilder<'_> {
         spare: &SpareWindows,
     ) -> Arc<InboundProxy> {
         let limits = self.config.limits.clone();
-        let mut transport = self.config.transport.clone();
-        transport.max_streams = transport.max_streams.min(limits.max_streams_per_peer);
         let permits = || Arc::new(Semaphore::new(limits.max_connections as usize));
         let trust =
             ServerTrust { ca_file: self.config.issuer_ca_file.clone(), setting: "issuer-ca-file" };
@@ -168,7 +166,7 @@ impl DataPathBuilder<'_> {
             end_users: EndUserVerifier::new(publishers),
             clients: ClientRateLimits::new(self.control.routes()),
             app,
-            transport,
+            transport: self.config.peer_transport(),
             early_data: self.config.early_data,
             redundancy: self.config.redundancy.clone(),
             spare_windows: spare.clone(),

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 /// Bytes of IPv4 and UDP headers, which count against a real bottleneck too.
 const HEADERS: u64 = 28;
 
-/// Maximum bytes in flight per direction, regardless of the settings: 2 s at 1 Gbit/s.
+/// A direction with this many bytes in flight takes no more, whatever the settings: 2 s at 1
+/// Gbit/s.
 const MAX_IN_FLIGHT: u64 = 256 << 20;
 
 /// Datagram counts of one direction since the relay started.
@@ -161,7 +162,7 @@ impl<T: Delayed> Pipe<T> {
             self.counters.filtered += 1;
         } else if self.in_burst {
             self.counters.lost += 1;
-        } else if self.in_flight + size <= MAX_IN_FLIGHT
+        } else if self.in_flight < MAX_IN_FLIGHT
             && let Some(departure) = self.pass_bottleneck(now, size)
         {
             let is_held = reorder < self.impairment.reorder;

@@ -108,6 +108,11 @@ spec:
               {{- if eq .Values.gateway.exposure.type "HostPort" }}
               hostPort: {{ .Values.gateway.exposure.port }}
               {{- end }}
+            {{- if and .Values.gateway.exposure.tcp (eq .Values.gateway.exposure.type "HostPort") }}
+            - name: overlay-tcp
+              containerPort: 7443
+              hostPort: {{ .Values.gateway.exposure.port }}
+            {{- end }}
             - { name: metrics, containerPort: 7445 }
           startupProbe:
             httpGet: { path: /ready, port: metrics }

@@ -47,6 +47,10 @@ spec:
 {{- $wanted := printf "gateway.replicas is %d" (int .Values.gateway.replicas) }}
 {{- fail (printf "%s, but %s: give one port for each gateway, or none" $found $wanted) }}
 {{- end }}
+{{- if and $exposure.tcp (eq $exposure.type "NodePort") (not $exposure.nodePorts) }}
+{{- $found := "gateway.exposure.tcp is true, but gateway.exposure.nodePorts is empty" }}
+{{- fail (printf "%s: give one port for each gateway, which UDP and TCP share" $found) }}
+{{- end }}
 {{- range $replica := until (int .Values.gateway.replicas) }}
 ---
 apiVersion: v1
@@ -83,5 +87,14 @@ spec:
       {{- with $exposure.nodePorts }}
       nodePort: {{ index . $replica }}
       {{- end }}
+    {{- if $exposure.tcp }}
+    - name: overlay-tcp
+      port: {{ $exposure.port }}
+      targetPort: 7443
+      protocol: TCP
+      {{- with $exposure.nodePorts }}
+      nodePort: {{ index . $replica }}
+      {{- end }}
+    {{- end }}
 {{- end }}
 {{- end }}

@@ -48,9 +48,8 @@ variable "overlay_peers" {
 
 variable "overlay_protocols" {
   description = <<-EOT
-    The protocols to open port 7443 for. UDP is required, because it carries the overlay. TCP is for
-    gateways that also accept the overlay over TCP, for networks that block UDP: see
-    docs/firewall.md.
+    The protocols to open port 7443 for. UDP is required, because it carries the overlay. TCP is the
+    fallback for networks that block UDP: see docs/wan.md.
   EOT
   type        = set(string)
   default     = ["udp", "tcp"]

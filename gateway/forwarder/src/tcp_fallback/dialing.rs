@@ -53,15 +53,18 @@ impl UdpHistory {
         }
     }
 
-    fn update(&mut self, now: Instant, works: bool, has_tunnel: bool) -> TunnelDemand {
+    fn record(&mut self, now: Instant, works: bool) {
         if std::mem::replace(&mut self.works, works) != works {
             (self.since, self.next_attempt, self.backoff) =
                 (now, now + FALLBACK_AFTER, INITIAL_BACKOFF);
         }
-        if works && now.saturating_duration_since(self.since) >= CLOSE_AFTER {
+    }
+
+    fn demand(&mut self, now: Instant, has_tunnel: bool) -> TunnelDemand {
+        if self.works && now.saturating_duration_since(self.since) >= CLOSE_AFTER {
             return TunnelDemand::Close;
         }
-        if works || has_tunnel || now < self.next_attempt {
+        if self.works || has_tunnel || now < self.next_attempt {
             return TunnelDemand::Unchanged;
         }
         self.next_attempt = now + self.backoff;
@@ -70,7 +73,7 @@ impl UdpHistory {
     }
 }
 
-struct DialedGateway {
+struct FallbackState {
     udp: UdpHistory,
     /// The address at which it last responded over UDP.
     responded_at: Option<SocketAddr>,
@@ -78,7 +81,7 @@ struct DialedGateway {
     tunnel: Option<Arc<Tunnel>>,
 }
 
-impl Drop for DialedGateway {
+impl Drop for FallbackState {
     fn drop(&mut self) {
         self.tunnel.take().inspect(|tunnel| tunnel.close());
     }
@@ -87,14 +90,14 @@ impl Drop for DialedGateway {
 pub(super) async fn run(fallback: Arc<TcpFallback>, sources: Vec<IpAddr>) -> Infallible {
     let shared = &fallback.shared;
     let dialer = TunnelDialer { sources, metrics: shared.tunnels.metrics.clone() };
-    let mut gateways: FxHashMap<SourceClass, DialedGateway> = FxHashMap::default();
+    let mut gateways: FxHashMap<SourceClass, FallbackState> = FxHashMap::default();
     loop {
         let (tables, now) = (shared.tables.load_full(), Instant::now());
         let (mut before, mut aliases) = (std::mem::take(&mut gateways), TunnelAliases::default());
         for targets in tables.targets.chunk_by(|a, b| a.class == b.class) {
             let class = targets[0].class;
             let new =
-                || DialedGateway { udp: UdpHistory::new(now), responded_at: None, tunnel: None };
+                || FallbackState { udp: UdpHistory::new(now), responded_at: None, tunnel: None };
             let gateway =
                 gateways.entry(class).or_insert(before.remove(&class).unwrap_or_else(new));
             fallback.review(gateway, targets, &dialer, &mut aliases, now);
@@ -111,7 +114,7 @@ impl TcpFallback {
     /// Opens or closes the tunnel to the gateway with these `targets`, and adds its aliases.
     fn review(
         self: &Arc<Self>,
-        gateway: &mut DialedGateway,
+        gateway: &mut FallbackState,
         targets: &[Arc<ForwardTarget>],
         dialer: &TunnelDialer,
         aliases: &mut TunnelAliases,
@@ -128,7 +131,8 @@ impl TcpFallback {
             responding.is_some() && self.shared.inputs().sources.has_udp_probe(class, since_ms);
         gateway.tunnel.take_if(|tunnel| tunnel.is_closed());
         let has_tunnel = gateway.tunnel.is_some() || tunnels.iter().any(|target| responds(&target));
-        match gateway.udp.update(now, works, has_tunnel) {
+        gateway.udp.record(now, works);
+        match gateway.udp.demand(now, has_tunnel) {
             TunnelDemand::Open if !udp.is_empty() => {
                 gateway.tunnel =
                     Some(self.open(class, udp.iter().map(|target| target.addr).collect(), dialer));
@@ -188,7 +192,10 @@ mod tests {
             let at = |millis: &u64| start + Duration::from_millis(*millis);
             range
                 .step_by(50)
-                .filter(|millis| udp.update(at(millis), works, false) == wanted)
+                .filter(|millis| {
+                    udp.record(at(millis), works);
+                    udp.demand(at(millis), false) == wanted
+                })
                 .collect()
         };
         assert_eq!(times(0..3_000, false, TunnelDemand::Open), [1_000, 1_250, 1_750, 2_750]);

@@ -200,13 +200,19 @@ impl CongestionModel {
         } else {
             // a first loss is usually that of a probe, so it only removes the queue
             let is_first = self.ceiling > self.target && self.min_rtt != Duration::MAX;
-            let kept =
-                if is_first { bytes_in(self.bandwidth(), self.min_rtt) * 19 / 20 } else { 0 };
+            let kept = if is_first {
+                bytes_in(self.bandwidth(), self.min_rtt) * 19 / 20
+            } else {
+                self.previous.delivered.min(window * 7 / 8)
+            };
             (self.ceiling, self.reduced_at) = ((window * 7 / 10).max(kept), now);
-            if matches!(self.phase, CongestionPhase::Startup { .. } | CongestionPhase::Probe { .. })
-            {
-                self.phase = CongestionPhase::Cruise { rounds_left: 1 };
-            }
+            self.phase = match self.phase {
+                CongestionPhase::Startup { .. } => CongestionPhase::Cruise { rounds_left: 1 },
+                CongestionPhase::Probe { .. } => {
+                    CongestionPhase::Cruise { rounds_left: CRUISE_ROUNDS }
+                }
+                other => other,
+            };
         }
     }
 
@@ -268,7 +274,7 @@ impl CongestionModel {
         match next {
             CongestionPhase::Startup { .. } => self.ceiling = u64::MAX,
             CongestionPhase::Probe { rounds_left: 1, .. } => {
-                self.ceiling = self.ceiling.saturating_add(self.ceiling / 4 + self.mtu);
+                self.ceiling = self.ceiling.saturating_add(self.ceiling / 8 + self.mtu);
             }
             _ => {}
         }

@@ -317,8 +317,14 @@ pub struct Pair {
 
 impl Pair {
     pub async fn connected() -> Self {
+        Self::with_max_datagram(u64::MAX).await
+    }
+
+    /// Like [`connected`](Self::connected), through gateways that drop larger datagrams.
+    pub async fn with_max_datagram(size: u64) -> Self {
         let identities = Identities::new();
         let gateways = [FakeGateway::start(1).await, FakeGateway::start(2).await];
+        gateways.iter().for_each(|gateway| gateway.max_datagram.store(size, Ordering::Relaxed));
         let both = [&*gateways[0], &*gateways[1]];
         let a = Sidecar::start(10, Some(identities.server("a"))).with_gateways(&both).await;
         let b = Sidecar::start(11, Some(identities.server("b"))).with_gateways(&both).await;

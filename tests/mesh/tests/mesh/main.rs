@@ -67,6 +67,7 @@ mod routes;
 mod service_declarations;
 mod startup_errors;
 mod streams;
+mod tcp_fallback;
 mod tokens;
 mod traffic;
 mod transit;

@@ -121,7 +121,8 @@ fn a_shallow_buffer_causes_little_loss() {
     let mut link = Bottleneck::new(2 * MS, 0.0);
     link.run(RTT * 30);
     let usage = link.run(30_000 * MS);
-    assert!(usage.goodput >= 80 && usage.lost <= 3, "{usage:?}");
+    // quinn paces at 1.25 times the window's rate, so only 80 % of the link is free of loss
+    assert!(usage.goodput >= 70 && usage.lost <= 1, "{usage:?}");
 }
 
 #[test]
