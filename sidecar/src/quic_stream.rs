@@ -93,7 +93,7 @@ impl RelayStream {
 
     /// Completes the stream and waits for the acknowledgment. Otherwise a connection close could
     /// overtake the last bytes.
-    pub(crate) async fn done(mut self) {
+    pub(crate) async fn done(&mut self) {
         self.ended = true;
         self.wait_acknowledged().await;
     }

@@ -225,8 +225,10 @@ class Round:
                     for cluster in (IAD, PHX):
                         start = self.kill_busiest_gateway(setup, cluster)
                         end = self.warm_up()
-                        pauses = [longest_pause(t.times, start, end) for t in (transfer, requests)]
-                        self.record(f"{name}.kill_{cluster.name}_pause_ms", 1000 * max(pauses))
+                        key = f"{name}.kill_{cluster.name}"
+                        pause = longest_pause(transfer.times, start, end)
+                        self.record(f"{key}_pause_ms", 1000 * pause)
+                        self.record(f"{key}_delay_ms", 1000 * max(requests.since(start)) - RTT_MS)
 
     def kill_busiest_gateway(self, setup: CausewayOverLink, cluster: mesh.Cluster) -> float:
         gateways = [setup[f"gateway-{cluster.name}{suffix}"] for suffix in ("", "-2")]

@@ -58,6 +58,15 @@ def _blocked_goals() -> list[Goal]:
     ]
 
 
+def _failover_goals() -> list[Goal]:
+    return [
+        Goal(f"{side} gateway killed, {label}, ms", f"causeway.kill_{at}_{key}_ms", "", "<=", bound)
+        for bound in [RTT_MS + 150]
+        for at, side in (("iad", "client's"), ("phx", "server's"))
+        for label, key in (("pause of an upload", "pause"), ("longest delay of a request", "delay"))
+    ]
+
+
 P99 = "causeway.requests_p99_ms"
 GOALS = [
     *_bulk_goals(),
@@ -71,8 +80,7 @@ GOALS = [
     Goal("same next to a download", "causeway.requests_with_bulk_p99_ms", P99, "<=", 1.5),
     *_first_byte_goals(),
     *_blocked_goals(),
-    Goal("sending gateway killed, pause, ms", "causeway.kill_iad_pause_ms", "", "<=", RTT_MS + 150),
-    Goal("remote gateway killed, pause, ms", "causeway.kill_phx_pause_ms", "", "<=", RTT_MS + 150),
+    *_failover_goals(),
     Goal(
         "download next to 100 slow readers, Mbit/s",
         "causeway.next_to_slow_mbit",

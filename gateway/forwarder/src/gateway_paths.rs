@@ -16,6 +16,9 @@ use std::time::{Duration, Instant};
 pub(super) const IN_USE_MS: u64 = 100;
 /// How long after its last reply an unresponsive gateway remains the last resort.
 const OVERDUE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long after its last reply on an interrupted path a gateway is avoided on all paths. By then,
+/// the idle ones have been probed too.
+const INTERRUPTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The path from one source port of this gateway to another gateway.
 #[derive(Debug, Default)]
@@ -30,23 +33,14 @@ pub(super) struct PortPath {
     /// Whether the gateway has missed probes only briefly. A growing queue on the path has the same
     /// effect, so it is used if nothing else responds.
     pub overdue: AtomicBool,
+    /// Whether the replies have just stopped.
+    interrupted: AtomicBool,
     /// Smoothed round-trip time in microseconds; 0 before the first reply.
     pub srtt_us: AtomicU32,
     /// When a packet was last sent on the path, in milliseconds since the forwarder started.
     pub last_sent_ms: AtomicU64,
     /// The number of probes that timed out.
     pub missed: AtomicU64,
-}
-
-impl PortPath {
-    /// Copies the liveness from the probe state.
-    pub(super) fn update(&self, state: &PathState, now: Instant) {
-        let is_recent = |at| now.saturating_duration_since(at) < OVERDUE_TIMEOUT;
-        self.overdue
-            .store(state.is_unanswered() && state.last_answer().is_some_and(is_recent), Relaxed);
-        self.alive.store(state.is_alive(), Relaxed);
-        self.draining.store(state.is_draining(), Relaxed);
-    }
 }
 
 /// One address of a sibling or of a linked cluster's gateway.
@@ -62,6 +56,8 @@ pub(super) struct ForwardTarget {
     pub(super) epoch_bits: u8,
     /// One path per source port, and thus per thread.
     pub ports: Box<[PortPath]>,
+    /// How many of them are interrupted.
+    interrupted: AtomicU32,
 }
 
 impl ForwardTarget {
@@ -81,7 +77,38 @@ impl ForwardTarget {
             key,
             epoch_bits,
             ports: (0..ports).map(|_| PortPath { over_tcp, ..PortPath::default() }).collect(),
+            interrupted: AtomicU32::new(0),
         }
+    }
+
+    /// Copies the liveness of the path from `port`. Returns whether an interruption has begun.
+    pub(super) fn update(&self, port: usize, state: &PathState, now: Instant) -> bool {
+        let Some(path) = self.ports.get(port) else { return false };
+        let silence =
+            state.last_answer().map_or(Duration::MAX, |at| now.saturating_duration_since(at));
+        path.overdue.store(state.is_unanswered() && silence < OVERDUE_TIMEOUT, Relaxed);
+        path.alive.store(state.is_alive(), Relaxed);
+        path.draining.store(state.is_draining(), Relaxed);
+        let is_late = state.interrupted_at().is_some_and(|at| at <= now);
+        self.set_interrupted(path, is_late && silence < INTERRUPTION_TIMEOUT)
+    }
+
+    /// Returns whether that begins an interruption.
+    pub(super) fn set_interrupted(&self, path: &PortPath, is_interrupted: bool) -> bool {
+        if path.interrupted.swap(is_interrupted, Relaxed) == is_interrupted {
+            return false;
+        }
+        if is_interrupted {
+            self.interrupted.fetch_add(1, Relaxed);
+        } else {
+            self.interrupted.fetch_sub(1, Relaxed);
+        }
+        is_interrupted
+    }
+
+    /// Whether the replies have just stopped on any path, so that the gateway may be gone.
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.interrupted.load(Relaxed) > 0
     }
 
     /// The gateway's node id.

@@ -18,6 +18,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+/// A failure within this time after the last packet may have hit it, even on the longest paths.
+const RECENT_USE_MS: u64 = 500;
+
 /// A probe that passed verification.
 pub(super) struct VerifiedProbe {
     /// The reply to send.
@@ -187,7 +190,7 @@ impl GatewayProber {
             let timing = if is_tunnel_addr(target.addr) {
                 ProbeTiming::over_tcp()
             } else {
-                ProbeTiming::default()
+                ProbeTiming::between_gateways()
             };
             let fresh = || (target.clone(), PathState::new(timing));
             self.states.entry((target.class, target.addr)).or_insert_with(fresh);
@@ -206,10 +209,11 @@ impl GatewayProber {
         let mut wait = Duration::from_millis(50);
         for (target, state) in self.states.values_mut() {
             let Some(path) = target.ports.get(self.port) else { continue };
-            let in_use = now_ms.saturating_sub(path.last_sent_ms.load(Relaxed)) < IN_USE_MS;
+            let idle_ms = now_ms.saturating_sub(path.last_sent_ms.load(Relaxed));
+            let in_use = idle_ms < IN_USE_MS;
             let has_failed = state.on_timeout(now).is_some();
-            path.update(state, now);
-            if has_failed && in_use {
+            let is_interrupted = target.update(self.port, state, now);
+            if (has_failed || is_interrupted) && idle_ms < RECENT_USE_MS {
                 self.failovers.fetch_add(1, Relaxed);
             }
             path.missed.store(state.missed(), Relaxed);
@@ -217,8 +221,9 @@ impl GatewayProber {
                 counts.probes_sent += 1;
                 send(&encode_probe(tables, target, seq, state, in_use), target.addr);
             }
-            let due = state.next_due(in_use).into_iter().chain(state.next_timeout()).min();
-            if let Some(due) = due {
+            let interrupted_at = state.interrupted_at().filter(|at| *at > now);
+            let due = [state.next_due(in_use), state.next_timeout(), interrupted_at];
+            if let Some(due) = due.into_iter().flatten().min() {
                 wait = wait.min(due.saturating_duration_since(now));
             }
         }
@@ -243,7 +248,7 @@ impl GatewayProber {
         let change =
             state.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
         if let Some(path) = target.ports.get(self.port) {
-            path.update(state, now);
+            target.update(self.port, state, now);
             if change == Some(PathTransition::Alive) {
                 self.failovers.fetch_add(1, Relaxed);
             }

@@ -269,8 +269,10 @@ pub(super) fn select_path(
     key: u64,
     ports: usize,
 ) -> Option<GatewayPath<'_>> {
-    select_path_where(targets, key, ports, |path| path.alive.load(Relaxed) && !path.over_tcp)
-        .or_else(|| select_path_where(targets, key, ports, |path| path.alive.load(Relaxed)))
+    let is_udp = |path: &PortPath| path.alive.load(Relaxed) && !path.over_tcp;
+    select_path_where(targets, key, ports, |target, path| is_udp(path) && !target.is_interrupted())
+        .or_else(|| select_path_where(targets, key, ports, |_, path| is_udp(path)))
+        .or_else(|| select_path_where(targets, key, ports, |_, path| path.alive.load(Relaxed)))
 }
 
 /// Like [`select_path`], among draining gateways and then overdue ones. Used as a last resort.
@@ -279,20 +281,22 @@ fn select_draining_path(
     key: u64,
     ports: usize,
 ) -> Option<GatewayPath<'_>> {
-    select_path_where(targets, key, ports, |path| path.draining.load(Relaxed))
-        .or_else(|| select_path_where(targets, key, ports, |path| path.overdue.load(Relaxed)))
+    select_path_where(targets, key, ports, |_, path| path.draining.load(Relaxed))
+        .or_else(|| select_path_where(targets, key, ports, |_, path| path.overdue.load(Relaxed)))
 }
 
 fn select_path_where(
     targets: &[Arc<ForwardTarget>],
     key: u64,
     ports: usize,
-    usable: impl Fn(&PortPath) -> bool,
+    usable: impl Fn(&ForwardTarget, &PortPath) -> bool,
 ) -> Option<GatewayPath<'_>> {
     let ports = ports.max(1);
     let first = usize::try_from((key >> 32) % ports as u64).unwrap_or(0);
     (0..ports).map(|step| (first + step) % ports).find_map(|port| {
-        let usable = targets.iter().filter(|target| target.ports.get(port).is_some_and(&usable));
+        let usable = targets
+            .iter()
+            .filter(|target| target.ports.get(port).is_some_and(|path| usable(target, path)));
         // max_by_key returns the last of equal elements, but a gateway's first address is preferred
         usable
             .rev()

@@ -17,7 +17,7 @@ pub enum SourceClass {
     Control,
 }
 
-/// Per-source probe limit: four times what the shortest probe interval needs.
+/// Per-source probe limit: twice what the shortest probe interval needs.
 const MAX_PROBES_PER_SECOND: u64 = 200;
 
 /// Per-source packet and handshake rate limits.

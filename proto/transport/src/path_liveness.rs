@@ -23,6 +23,8 @@ const MAX_PROBE_AGE: Duration = Duration::from_secs(3);
 const MAX_REQUESTED_INTERVAL: Duration = Duration::from_secs(5);
 /// The clock granularity of RFC 6298, which allows for timer and scheduler delay.
 const GRANULARITY: Duration = Duration::from_millis(2);
+/// How much later than the previous reply a reply must be to count as an interruption.
+const INTERRUPTION_MARGIN: Duration = Duration::from_millis(10);
 
 /// Probe intervals and failure thresholds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +51,12 @@ impl Default for ProbeTiming {
 }
 
 impl ProbeTiming {
+    /// The timing between gateways. A path is dead after the same time as with the default, but an
+    /// [interruption](PathState::interrupted_at) is noticed earlier.
+    pub fn between_gateways() -> Self {
+        Self { fast: Duration::from_millis(10), misses: 5, ..Self::default() }
+    }
+
     /// The timing for a tunnel. TCP delays probes while it repairs a loss, and reports most
     /// failures itself.
     pub fn over_tcp() -> Self {
@@ -121,6 +129,7 @@ pub struct PathState {
     ready: bool,
     requested_interval: Duration,
     rtt: Option<SmoothedRtt>,
+    latest_rtt: Duration,
     answered: u64,
     misses: u32,
     alive: bool,
@@ -146,6 +155,7 @@ impl PathState {
             ready: false,
             requested_interval: Duration::ZERO,
             rtt: None,
+            latest_rtt: Duration::ZERO,
             answered: 0,
             misses: 0,
             alive: false,
@@ -238,7 +248,7 @@ impl PathState {
         if seq < self.answered {
             return None;
         }
-        self.answered = seq;
+        (self.answered, self.latest_rtt) = (seq, sample);
         self.last_answer = Some(now);
         self.update_cookie(cookie, &sent);
         self.requested_interval =
@@ -261,6 +271,13 @@ impl PathState {
         if before != [0; 16] {
             self.generation += 1;
         }
+    }
+
+    /// When three replies in a row will be late, judging by the latest RTT. On a long path with a
+    /// queue, that is well before the path is dead, but it is wrong more often.
+    pub fn interrupted_at(&self) -> Option<Instant> {
+        let third = self.sent.iter().filter(|sent| sent.seq > self.answered).nth(2)?;
+        Some(third.at + (self.latest_rtt + INTERRUPTION_MARGIN).max(self.timing.min_timeout))
     }
 
     /// Whether the consecutive misses have reached the threshold.

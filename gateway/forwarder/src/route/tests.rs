@@ -324,6 +324,23 @@ fn connections_spread_evenly_and_move_only_off_a_dead_gateway() {
 }
 
 #[test]
+fn an_interruption_on_one_port_moves_all_ports_to_another_gateway() {
+    let targets = [target(1), target(2)];
+    targets.iter().flat_map(|t| &t.ports).for_each(|path| path.alive.store(true, Relaxed));
+    let used = || -> FxHashSet<u64> {
+        let pick = |key| select_path(&targets, causeway_wire::cid::mix(key), 2).unwrap();
+        (0..64).map(|key| pick(key).target.node().0).collect()
+    };
+    let interrupt = |at: usize, is_on| targets[at].set_interrupted(&targets[at].ports[0], is_on);
+    assert!(interrupt(0, true) && !interrupt(0, true));
+    assert_eq!(used(), FxHashSet::from_iter([2]));
+    interrupt(1, true);
+    assert_eq!(used(), FxHashSet::from_iter([1, 2]));
+    interrupt(0, false);
+    assert_eq!(used(), FxHashSet::from_iter([1]));
+}
+
+#[test]
 fn only_the_port_with_a_live_path_is_selected() {
     let targets = [target(1)];
     targets[0].ports[1].alive.store(true, Relaxed);

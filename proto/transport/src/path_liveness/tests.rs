@@ -341,3 +341,23 @@ fn a_not_ready_responder_is_draining_until_unresponsive() {
     }
     assert!(!path.is_draining());
 }
+
+#[test]
+fn an_interruption_is_noticed_before_the_path_is_dead() {
+    let mut world = World::new(ms(80), true);
+    world.path = PathState::new(ProbeTiming::between_gateways());
+    let is_interrupted =
+        |world: &World| world.path.interrupted_at().is_some_and(|at| at <= world.now);
+    // a queue that comes and goes lengthens the timeout, but is no interruption
+    for step in 0..200 {
+        world.rtt = ms(80 + 3 * u64::abs_diff(step % 20, 10));
+        world.run(ms(20));
+        assert!(step < 20 || !is_interrupted(&world), "step {step}");
+    }
+    world.answers = false;
+    world.run(world.rtt + ms(41));
+    assert!(is_interrupted(&world) && world.path.is_alive());
+    world.answers = true;
+    world.run(ms(200));
+    assert!(!is_interrupted(&world));
+}
