@@ -191,7 +191,7 @@ def first_byte_seconds(address: Address) -> float:
 def longest_pause(times: list[float], start: float, end: float) -> float:
     """The longest time without an event that overlaps the interval."""
     inside = times[max(bisect.bisect(times, start) - 1, 0) : bisect.bisect(times, end)] + [end]
-    return max((b - a for a, b in zip(inside, inside[1:])), default=end - start)
+    return max((inside[at] - inside[at - 1] for at in range(1, len(inside))), default=end - start)
 
 
 def percentile(values: list[float], percent: float) -> float:

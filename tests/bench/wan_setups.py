@@ -22,9 +22,11 @@ class OverLink(Path):
 
     network: Network
 
-    def start(self, name: str, *args: Any, **options: Any) -> Process:
+    def start(
+        self, name: str, argv: list[Any], workdir: Any, env: Any = None, new_session: bool = False
+    ) -> Process:
         with self.network.inside("phx" if "phx" in name else "iad"):
-            return super().start(name, *args, **options, new_session=False)
+            return super().start(name, argv, workdir, env, new_session)
 
 
 class DirectTcp(OverLink):

@@ -144,6 +144,13 @@ impl Forwarder {
         gateways.filter_map(used).collect()
     }
 
+    /// The lowest round-trip time to a responsive gateway of `cluster`, in microseconds.
+    pub fn link_rtt_us(&self, cluster: ClusterId) -> Option<u32> {
+        let tables = self.shared.tables.load();
+        let paths = tables.links.get(&cluster)?.iter().map(|to| PathStatus::from_target(to));
+        paths.filter_map(|path| path.srtt_us.filter(|_| path.ports_alive > 0)).min()
+    }
+
     /// Whether any gateway of `cluster` responds; `None` if the cluster is not linked.
     pub fn reaches(&self, cluster: ClusterId) -> Option<bool> {
         self.shared

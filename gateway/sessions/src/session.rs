@@ -21,8 +21,8 @@ use causeway_model::{ClusterId, Locality, ServiceName, WorkloadId};
 use causeway_presence::WorkloadRow;
 use causeway_transport::Connection;
 use causeway_wire::control::{
-    Draining, InstancesGone, Issued, MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS, MAX_WATCHED,
-    Register, Registered, RenewNow, ToGateway,
+    Draining, InstancesGone, Issued, LinkRtt, MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS,
+    MAX_WATCHED, Register, Registered, RenewNow, ToGateway,
 };
 use causeway_wire::view::ServiceView;
 use configuration::SentConfiguration;
@@ -44,6 +44,8 @@ struct SidecarSession<'h> {
     subscribed: BTreeSet<ServiceName>,
     /// The last view sent of each subscribed service.
     sent_services: BTreeMap<ServiceName, ServiceView>,
+    /// The linked clusters whose round-trip time was sent.
+    sent_rtts: BTreeSet<ClusterId>,
     serves: BTreeSet<ServiceName>,
     registered: bool,
     /// The locality it registered, or the cluster's by default.
@@ -80,6 +82,7 @@ pub(crate) async fn run(
         limits: SidecarRateLimits::new(),
         subscribed: BTreeSet::new(),
         sent_services: BTreeMap::new(),
+        sent_rtts: BTreeSet::new(),
         serves: BTreeSet::new(),
         registered: false,
         locality: state.cluster().locality,
@@ -359,7 +362,21 @@ impl SidecarSession<'_> {
         }
         if self.sent_services.get(name) != Some(&merged.view) {
             self.sent_services.insert(name.clone(), merged.view.clone());
+            self.send_link_rtts(&merged.view).await?;
             self.out.send(merged.view).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets the sidecar's first handshakes with the clusters in `view` use the right timeouts.
+    async fn send_link_rtts(&mut self, view: &ServiceView) -> Result<(), SidecarSessionError> {
+        for cluster in view.offers.iter().map(|offer| offer.cluster.id) {
+            if !self.sent_rtts.contains(&cluster)
+                && let Some(rtt_us) = self.state.forwarder.link_rtt_us(cluster)
+            {
+                self.sent_rtts.insert(cluster);
+                self.out.send(LinkRtt { cluster, rtt_us }).await?;
+            }
         }
         Ok(())
     }

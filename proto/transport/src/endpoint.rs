@@ -4,7 +4,7 @@
 
 mod bootstrap;
 
-use crate::congestion::{CongestionHandle, KnownPaths};
+use crate::congestion::CongestionHandle;
 use crate::error::ConnectError;
 use crate::overlay::{Overlay, virtual_addr};
 use crate::quinn_config::{client_config, endpoint_config, server_config};
@@ -88,7 +88,6 @@ pub struct OverlayEndpoint {
     endpoint: quinn::Endpoint,
     overlay: Overlay,
     settings: Arc<TransportSettings>,
-    paths: Arc<KnownPaths>,
     server: Option<Arc<ServerConfig>>,
     /// The datagram size that the server is configured for.
     server_datagram: Arc<AtomicU16>,
@@ -128,7 +127,6 @@ impl OverlayEndpoint {
             endpoint,
             overlay: overlay.clone(),
             settings: Arc::new(settings.clone()),
-            paths: Arc::default(),
             server: server.map(Arc::new),
             server_datagram: Arc::default(),
             control: Arc::new(settings.control()),
@@ -162,7 +160,7 @@ impl OverlayEndpoint {
 
     fn data_client(&self, destination: OverlayDestination) -> TransportConfig {
         let mut config = for_routes(&self.settings, &self.overlay).data_client();
-        let known = destination.cid().cluster().and_then(|cluster| self.paths.rtt(cluster));
+        let known = destination.cid().cluster().and_then(|cluster| self.known_rtt(cluster));
         if let Some(rtt) = known {
             // quinn repeats the first flight after three times this value
             config
@@ -171,15 +169,15 @@ impl OverlayEndpoint {
         config
     }
 
-    /// The RTT that earlier connections to `cluster` measured.
+    /// The RTT to `cluster` that earlier connections or a gateway measured.
     pub fn known_rtt(&self, cluster: ClusterId) -> Option<Duration> {
-        self.paths.rtt(cluster)
+        self.overlay.known_paths().rtt(cluster)
     }
 
     /// Lets an authenticated `connection` to `cluster` start with the bandwidth that earlier ones
     /// measured, and record its own measurements for later ones.
     pub fn share_path(&self, connection: &Connection, cluster: ClusterId) {
-        CongestionHandle::of(connection).set_path(self.paths.entry(cluster));
+        CongestionHandle::of(connection).set_path(self.overlay.known_paths().entry(cluster));
     }
 
     /// The next incoming handshake; `None` once the endpoint is closed.

@@ -17,6 +17,7 @@ mod tcp_fallback;
 #[cfg(test)]
 mod tests;
 
+use crate::congestion::KnownPaths;
 use crate::metrics::OverlayMetrics;
 use crate::redundancy::RedundancyBudget;
 use crate::settings::{STANDARD_DATAGRAM, TransportSettings};
@@ -148,6 +149,7 @@ struct Inner {
     switches: AtomicU64,
     /// Changes when packets in flight were probably lost with a path.
     failovers: watch::Sender<()>,
+    paths: KnownPaths,
     metrics: OverlayMetrics,
 }
 
@@ -207,6 +209,7 @@ impl Overlay {
             tunneled: Mutex::new(tunneled),
             switches: AtomicU64::new(0),
             failovers: watch::Sender::new(()),
+            paths: KnownPaths::default(),
             metrics: OverlayMetrics::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -318,6 +321,16 @@ impl Overlay {
     /// The runtime for the endpoint on this socket.
     pub(crate) fn runtime(&self) -> Arc<dyn quinn::Runtime> {
         Arc::new(BatchingRuntime(Arc::clone(&self.inner)))
+    }
+
+    /// Lets connections to `cluster` start with `rtt`, until one of them has measured it.
+    pub fn suggest_rtt(&self, cluster: ClusterId, rtt: Duration) {
+        self.inner.paths.suggest_rtt(cluster, rtt);
+    }
+
+    /// What is known about the paths to other clusters.
+    pub(crate) fn known_paths(&self) -> &KnownPaths {
+        &self.inner.paths
     }
 
     /// The largest datagram size for new connections to try.

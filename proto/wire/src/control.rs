@@ -437,6 +437,15 @@ pub struct RenewNow {
     pub within_ms: u32,
 }
 
+/// The gateway's round-trip time to a linked cluster. Sent before that cluster's first offer.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LinkRtt {
+    /// The linked cluster.
+    pub cluster: ClusterId,
+    /// The round-trip time, in microseconds.
+    pub rtt_us: u32,
+}
+
 /// The reply to [`AskVip`] and [`FindVip`]. The mapping is permanent and cluster-wide.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VipIs {
@@ -570,5 +579,7 @@ messages! {
         20 = Assigned(Assigned),
         /// The endpoint at an address.
         21 = EndpointIs(EndpointIs),
+        /// The round-trip time to a linked cluster.
+        22 = LinkRtt(LinkRtt),
     }
 }

@@ -1,4 +1,4 @@
-//! What earlier connections have measured on the path to each cluster.
+//! What earlier connections and the gateways have measured on the path to each cluster.
 
 use causeway_model::ClusterId;
 use rustc_hash::FxHashMap;
@@ -7,8 +7,11 @@ use std::time::{Duration, Instant};
 
 /// How long a bandwidth is used for new connections.
 const BANDWIDTH_TTL: Duration = Duration::from_secs(600);
+/// A suggested RTT is capped at this, and ignored once this many clusters are known.
+const MAX_SUGGESTED_RTT: Duration = Duration::from_secs(1);
+const MAX_SUGGESTED_PATHS: usize = 4096;
 
-/// The paths by cluster. Only clusters with an authenticated connection have an entry.
+/// The paths by cluster. Only a gateway or an authenticated connection creates an entry.
 #[derive(Debug, Default)]
 pub(crate) struct KnownPaths(Mutex<FxHashMap<ClusterId, Arc<KnownPath>>>);
 
@@ -18,6 +21,14 @@ impl KnownPaths {
         Arc::clone(
             self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(cluster).or_default(),
         )
+    }
+
+    /// Sets the RTT to `cluster` if none is known.
+    pub(crate) fn suggest_rtt(&self, cluster: ClusterId, rtt: Duration) {
+        let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if paths.len() < MAX_SUGGESTED_PATHS {
+            paths.entry(cluster).or_default().lock().rtt.get_or_insert(rtt.min(MAX_SUGGESTED_RTT));
+        }
     }
 
     /// The latest RTT to `cluster`.
@@ -74,8 +85,11 @@ mod tests {
         let (now, rtt) = (Instant::now(), Duration::from_millis(80));
         assert_eq!((paths.rtt(cluster), paths.entry(cluster).take_window(now, rtt)), (None, 0));
         let path = paths.entry(cluster);
+        paths.suggest_rtt(cluster, Duration::MAX);
+        assert_eq!(paths.rtt(cluster), Some(MAX_SUGGESTED_RTT));
         path.record(now, rtt, Some(100_000_000));
         path.record(now, rtt, None);
+        paths.suggest_rtt(cluster, rtt / 2);
         assert_eq!(paths.rtt(cluster), Some(rtt));
         assert_eq!([(); 2].map(|()| path.take_window(now, rtt)), [4_000_000, 2_000_000]);
         assert_eq!(path.take_window(now + BANDWIDTH_TTL, rtt), 0);

@@ -98,6 +98,7 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
         .with("keys", Keys { cid_keys: cid_keys(), probe_key: probe_key() })
         .with("draining", Draining {})
         .with("renew-now", RenewNow { root: [7; 8], within_ms: 70_000 })
+        .with("link-rtt", LinkRtt { cluster: cluster_id(7), rtt_us: 80_000 })
         .with("vip-is", VipIs { request: 5, name: parsed("payments.shop"), vip: vip() })
         .with("service-access", access())
         .with("service-access-with-an-issuer", believing())

@@ -83,6 +83,19 @@ mod tests {
     }
 
     #[test]
+    fn each_change_of_transport_or_tunnel_counts_once() {
+        let udp = || status(1, true, 0, 1);
+        let tunnel = |cookie| GatewayPathStatus { over_tcp: true, ..status(1, true, 0, cookie) };
+        let detect = |paths: Vec<GatewayPathStatus>| -> Vec<bool> {
+            let mut session = RestartDetector::default();
+            paths.into_iter().map(|path| session.detect_restart(NodeId(1), &[path])).collect()
+        };
+        assert_eq!(detect(vec![tunnel(7), tunnel(7), tunnel(8)]), [false, false, true]);
+        let there_and_back = vec![udp(), tunnel(7), tunnel(7), udp(), udp()];
+        assert_eq!(detect(there_and_back), [false, true, false, true, false]);
+    }
+
+    #[test]
     fn a_restart_at_another_address_is_detected() {
         let mut session = RestartDetector::default();
         let mut grown =

@@ -125,6 +125,8 @@ fn application_that_stops_listening_is_ejected_and_later_restored() {
         flaky.scrape().sum("causeway_sidecar_outcomes_total", labels)
     };
     drop(stops);
+    // A connection in the backlog of a closing listener would be reset, not refused.
+    wait_until(SOON, "the listener is closed", || std::net::TcpStream::connect(bad).is_err());
     // Refused connections are retried on another endpoint, so none fails.
     let connecting = ConnectionLoad::start(addr, 4);
     wait_until(SOON, "a connection is refused", || refused() > 0.0);

@@ -311,3 +311,17 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
     assert_eq!(hidden.taken(), 0);
     drop(victim);
 }
+
+#[test]
+fn a_member_knows_the_rtt_to_a_cluster_before_it_connects() {
+    let (mesh, service) = (Mesh::new("link-rtt"), Service::echo());
+    let (iad, phx) = mesh.pair(1);
+    let _pay = mesh.sidecar(&phx, "pay").serve("open.shop:80", service.addr()).start();
+    mesh.ok(&["export", "open.shop", "--context", "phx"]);
+    mesh.wait_offer("iad", "open.shop", "phx", 1);
+    runtime().block_on(async {
+        let member = Member::join(&mesh, &iad).await;
+        let offer = member.offer("open.shop").await;
+        assert!(member.endpoint.known_rtt(offer.cluster.id).is_some_and(|rtt| !rtt.is_zero()));
+    });
+}

@@ -163,6 +163,11 @@ impl SessionReader {
                 }
                 true
             }
+            ToSidecar::LinkRtt(received) => {
+                let rtt = Duration::from_micros(received.rtt_us.into());
+                shared.overlay.suggest_rtt(received.cluster, rtt);
+                true
+            }
             ToSidecar::RenewNow(received) => {
                 let within = Duration::from_millis(received.within_ms.into());
                 shared.svid_status.schedule_renewal(received.root, within);
