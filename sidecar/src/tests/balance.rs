@@ -82,15 +82,13 @@ async fn whose(listen: SocketAddr) -> Option<u8> {
 
 /// Waits until the client is connected to all endpoints of `place`.
 async fn connected(many: &ManyEndpoints, place: usize, instances: std::ops::Range<u64>) {
-    assert!(whose(many.listen).await.is_some());
-    assert!(whose(many.listen).await.is_some());
     let cluster = many.clusters[place].facts.id;
-    until("connections to all", || {
-        let mut targets =
-            instances.clone().map(|instance| PeerTarget::Endpoint(cluster, WorkloadId(instance)));
-        targets.all(|target| many.client.pool.up(target).is_some())
-    })
-    .await;
+    let is_up = |id| many.client.pool.up(PeerTarget::Endpoint(cluster, WorkloadId(id))).is_some();
+    assert!(whose(many.listen).await.is_some());
+    // A call can end before its dial does. The first call after that dials the other endpoints.
+    until("the first connection", || instances.clone().any(is_up)).await;
+    assert!(whose(many.listen).await.is_some());
+    until("connections to all", || instances.clone().all(is_up)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
