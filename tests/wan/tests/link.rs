@@ -139,7 +139,7 @@ fn blocked_udp_and_the_mtu_change_at_runtime() {
 #[test]
 #[ignore = "measures timing, so it needs an idle machine and an optimized build"]
 fn delays_are_accurate_while_the_link_carries_over_two_gigabits() {
-    let delay = 10 * MS;
+    let delay = 2 * MS;
     let impairment = Impairment::CLEAR.with_delay(delay);
     let Some(linked) = Linked::new("delays_are_accurate", impairment) else { return };
     // The datagrams travel back, where no bottleneck queue adds to their delay.
