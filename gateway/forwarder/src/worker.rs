@@ -354,14 +354,22 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             PacketAction::Own if transit_cluster(message.from).is_some() => {
                 self.counts.record_drop(DropReason::UnknownSource, count());
             }
-            PacketAction::Own => self.deliver_locally(
-                self.alias(message.from),
-                self.local_ip(),
-                data,
-                stride,
-                message,
-            ),
+            PacketAction::Own => {
+                self.record_own_packet(message.from, data);
+                let from = self.alias(message.from);
+                self.deliver_locally(from, self.local_ip(), data, stride, message);
+            }
             PacketAction::Drop(reason) => self.counts.record_drop(reason, count()),
+        }
+    }
+
+    /// Records that an established control connection with `from` is active.
+    fn record_own_packet(&self, from: SocketAddr, data: &[u8]) {
+        if let Some(source) = self.tables.sources.get(&from)
+            && source.class == SourceClass::Control
+            && PacketHeader::parse(data).is_ok_and(|header| header.packet_type == PacketType::Short)
+        {
+            source.last_seen_ms.store(self.now_ns / 1_000_000, Relaxed);
         }
     }
 

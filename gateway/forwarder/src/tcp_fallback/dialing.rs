@@ -9,6 +9,7 @@ use rustc_hash::FxHashMap;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
@@ -22,6 +23,11 @@ const CLOSE_AFTER: Duration = Duration::from_secs(10);
 /// The time without a probe after which the other gateway's packets count as blocked. It probes
 /// twice a second.
 const PROBE_TIMEOUT_MS: u64 = 1_200;
+/// A control connection over UDP counts as working for this time after a packet. Its keep-alive
+/// interval is 1 s.
+const CONTROL_TIMEOUT_MS: u64 = 2_500;
+/// How long only a tunnel must respond before that is logged. UDP is probed twice a second.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
 /// The time between attempts, which doubles up to the maximum.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -75,10 +81,35 @@ impl UdpHistory {
 
 struct FallbackState {
     udp: UdpHistory,
+    /// Since when only a tunnel responds, and whether that was logged.
+    tcp_only_since: Option<Instant>,
+    is_reported: bool,
     /// The address at which it last responded over UDP.
     responded_at: Option<SocketAddr>,
     /// The tunnel that this side has opened or is opening.
     tunnel: Option<Arc<Tunnel>>,
+}
+
+impl FallbackState {
+    fn new(now: Instant) -> Self {
+        let udp = UdpHistory::new(now);
+        Self { udp, tcp_only_since: None, is_reported: false, responded_at: None, tunnel: None }
+    }
+
+    /// Logs lasting changes of the transport to the gateway with these `udp` addresses.
+    fn report(&mut self, now: Instant, is_tcp_only: bool, udp: &[Arc<ForwardTarget>]) {
+        let addrs = || udp.iter().map(|target| target.addr).collect::<Vec<_>>();
+        self.tcp_only_since = is_tcp_only.then(|| self.tcp_only_since.unwrap_or(now));
+        let has_lasted = self.tcp_only_since.is_some_and(|since| now >= since + REPORT_AFTER);
+        if has_lasted && !std::mem::replace(&mut self.is_reported, true) {
+            tracing::warn!(
+                addrs = ?addrs(),
+                "UDP does not reach a gateway, so traffic uses TCP: allow UDP to it and its replies"
+            );
+        } else if self.udp.works && std::mem::take(&mut self.is_reported) {
+            tracing::info!(addrs = ?addrs(), "UDP reaches the gateway again");
+        }
+    }
 }
 
 impl Drop for FallbackState {
@@ -96,8 +127,7 @@ pub(super) async fn run(fallback: Arc<TcpFallback>, sources: Vec<IpAddr>) -> Inf
         let (mut before, mut aliases) = (std::mem::take(&mut gateways), TunnelAliases::default());
         for targets in tables.targets.chunk_by(|a, b| a.class == b.class) {
             let class = targets[0].class;
-            let new =
-                || FallbackState { udp: UdpHistory::new(now), responded_at: None, tunnel: None };
+            let new = || FallbackState::new(now);
             let gateway =
                 gateways.entry(class).or_insert(before.remove(&class).unwrap_or_else(new));
             fallback.review(gateway, targets, &dialer, &mut aliases, now);
@@ -145,9 +175,21 @@ impl TcpFallback {
             .map(|target| target.addr)
             .max_by_key(|addr| (Some(*addr) == gateway.responded_at, *addr == targets[0].addr));
         aliases.sources.extend(tunnels.iter().filter_map(|tunnel| Some((tunnel.addr, alias?))));
-        let exit =
-            tunnels.iter().find(responds).or(tunnels.last()).filter(|_| responding.is_none());
+        let working = tunnels.iter().find(responds);
+        gateway.report(now, working.is_some() && responding.is_none(), udp);
+        // A gateway that is joining answers no probes until Raft has brought it the keys. Its
+        // control connection shows which transport works.
+        let untested = || tunnels.last().filter(|_| !self.has_udp_control(udp, now));
+        let exit = working.or_else(untested).filter(|_| responding.is_none());
         aliases.exits.extend(exit.map(|tunnel| (class, tunnel.addr)));
+    }
+
+    /// Whether a control connection with one of these addresses works over UDP.
+    fn has_udp_control(&self, udp: &[Arc<ForwardTarget>], now: Instant) -> bool {
+        let tables = self.shared.tables.load();
+        let since_ms = self.shared.millis(now).saturating_sub(CONTROL_TIMEOUT_MS);
+        let mut sources = udp.iter().filter_map(|target| tables.sources.get(&target.addr));
+        sources.any(|source| source.last_seen_ms.load(Relaxed) > since_ms)
     }
 
     fn open(
@@ -161,16 +203,12 @@ impl TcpFallback {
         self.runtime().spawn(async move {
             match running.unless_closed(dialer.connect(&addrs)).await {
                 Ok(stream) => {
-                    tracing::warn!(
-                        ?addrs,
-                        "UDP does not reach a gateway in both directions, trying TCP"
-                    );
                     this.shared.tunnels.insert(&running);
                     this.shared.inputs().add_tunnel(running.addr(), class);
                     this.shared.dirty.notify_one();
                     let cause = this.carry(&running, stream).await;
                     this.remove(running.addr());
-                    tracing::info!(?addrs, %cause, "the TCP fallback to a gateway ended");
+                    tracing::debug!(?addrs, %cause, "the TCP fallback to a gateway ended");
                 }
                 Err(error) => tracing::debug!(%error, "no TCP fallback to a gateway"),
             }

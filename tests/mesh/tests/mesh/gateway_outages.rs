@@ -245,8 +245,15 @@ fn killing_gateways_in_turn_breaks_no_connection_or_flow() {
     // once.
     let before = (broken(&web), broken(&pay));
 
-    for cluster in [&mut iad, &mut phx] {
-        for gateway in &mut cluster.gateways {
+    for (cluster, own) in [(&mut iad, &web), (&mut phx, &pay)] {
+        // A connection may move when a gateway returns, so go on until the one in use was killed.
+        for turn in 0.. {
+            let switches = own.scrape().sum("causeway_overlay_gateway_switches_total", "");
+            if turn >= 2 && switches >= 1.0 {
+                break;
+            }
+            assert!(turn < 20, "the gateway that {} used was never killed", own.process.name());
+            let gateway = &mut cluster.gateways[turn % 2];
             let name = gateway.process.name().to_owned();
             gateway.process.kill();
             talks.wait_progress(&format!("{name} is killed"));
@@ -267,14 +274,6 @@ fn killing_gateways_in_turn_breaks_no_connection_or_flow() {
     assert_eq!((broken(&web), broken(&pay)), before, "connections ended");
     let begun = web.scrape().sum("causeway_sidecar_udp_flows_total", "direction=\"outbound\"");
     assert_eq!(begun, flows as f64, "each flow is the one that was begun");
-    for sidecar in [&web, &pay] {
-        let switches = sidecar.scrape().sum("causeway_overlay_gateway_switches_total", "");
-        assert!(
-            switches >= 1.0,
-            "the gateway that {} used was never killed",
-            sidecar.process.name()
-        );
-    }
     let carried = talks.assert_no_failures();
     println!("{carried} bytes each way, none lost");
     for (sidecar, direction, before) in [(&web, "outbound", before.0), (&pay, "inbound", before.1)]

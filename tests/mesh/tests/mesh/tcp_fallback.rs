@@ -145,6 +145,7 @@ fn a_transfer_survives_blocked_udp_between_gateways() {
     transfer.wait_progress();
     assert!(mesh.ok(&["link", "show", "phx", "--context", "iad"]).contains(":7443 (TCP)"));
     wait_check(&mesh, "traffic uses the TCP fallback");
+    iad.gateways[0].process.wait_log("UDP does not reach a gateway, so traffic uses TCP");
     assert!(iad.gateways[0].scrape().sum(TUNNELS, "") >= 1.0);
     // the registry's updates cross as well
     let _second = mesh.sidecar(&phx, "second").serve(SERVICE, service.addr()).start();
@@ -194,6 +195,28 @@ fn a_mesh_forms_where_udp_never_works() {
         assert_eq!((response.status, response.body.len()), (200, 3_000_000));
     }
     wait_transport(&mesh, SOON, "tcp");
+}
+
+#[test]
+fn control_connections_stay_on_udp_while_a_tunnel_gets_no_response() {
+    let Some(firewall) = Firewall::new("stay_on_udp") else { return };
+    let mesh = Mesh::new("tcp-unanswered");
+    let iad = mesh.cluster("iad").gateways(2).start();
+    let [first, second] = [0, 1].map(|at| iad.gateways[at].ip);
+    let between = format!("ip saddr {{ {first}, {second} }} ip daddr {{ {first}, {second} }}");
+    // Like a gateway that is still joining, neither answers probes over UDP or through a tunnel:
+    // this drops their datagrams, and the TLS records that have one as their only frame.
+    std::fs::write("/proc/sys/net/ipv4/tcp_retrans_collapse", "0").unwrap();
+    firewall.drop_packets(&format!("{between} udp length 72"));
+    firewall.drop_packets(&format!("{between} meta l4proto tcp ip length 142"));
+    let tunnels = || iad.gateways[0].scrape().sum(TUNNELS, "");
+    wait_until(SOON, "a tunnel opens", || tunnels() >= 1.0);
+    let opened = Instant::now();
+    // longer than the idle timeout of a control connection
+    while opened.elapsed() < Duration::from_secs(6) {
+        mesh.ok(&["token", "create", "--account", "web", "--context", &iad.gateways[1].context]);
+    }
+    assert!(!iad.gateways[0].process.log().contains("lost the connection"));
 }
 
 #[test]
