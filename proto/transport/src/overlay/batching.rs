@@ -19,7 +19,7 @@ use std::time::Instant;
 
 /// The most datagrams that quinn puts in a transmit.
 const QUINN_SEGMENTS: usize = 10;
-/// quinn's task yields after two full transmits. It is polled again to fill the batch.
+/// quinn's task yields after twenty datagrams. It is polled again to fill the batch.
 const EXTRA_POLLS: usize = 2;
 
 /// Datagrams of equal size for one next hop.
@@ -41,7 +41,9 @@ impl Inner {
     ) -> io::Result<bool> {
         let (contents, key) = (transmit.contents, Some((to, transmit.ecn, size)));
         let limit = MAX_BATCH.min(self.state.max_gso_segments() * size);
-        let is_full = contents.len() == QUINN_SEGMENTS * size && 2 * contents.len() <= limit;
+        // fewer than ten if this host has jumbo frames, whatever the MTU of the path
+        let segments = QUINN_SEGMENTS.min(self.max_transmit_segments());
+        let is_full = contents.len() == segments * size && 2 * contents.len() <= limit;
         if !is_full && !self.is_holding.load(Relaxed) {
             return self.send_batch(transmit, to, size);
         }

@@ -48,6 +48,28 @@ async fn a_batch_of_more_than_64_kib_is_split() {
 }
 
 #[tokio::test]
+async fn full_transmits_are_joined_whether_or_not_the_host_has_jumbo_frames() {
+    for limit in [1452, 8900] {
+        let receiver = UdpSocket::bind("127.0.0.1:0").unwrap();
+        receiver.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        let gro = quinn_udp::UdpSocketState::new((&receiver).into()).unwrap();
+        receiver.set_nonblocking(false).unwrap();
+        let overlay = overlay(limit);
+        let addrs = vec![receiver.local_addr().unwrap()];
+        overlay.set_gateways(vec![OverlayGateway { node: NodeId(1), addrs }]);
+        let socket = overlay.socket();
+        if gro.gro_segments() == 1 || socket.max_transmit_segments() == 1 {
+            return println!("SKIPPED: this kernel does not batch UDP");
+        }
+        let full = packet(1452).repeat(socket.max_transmit_segments().min(10));
+        for contents in [&full, &full, &packet(1452)] {
+            socket.try_send(&transmit(contents, Some(1452))).unwrap();
+        }
+        assert_eq!(receiver.recv(&mut [0; 65_536]).unwrap(), 2 * full.len() + 1452, "{limit}");
+    }
+}
+
+#[tokio::test]
 async fn unroutable_packets_are_counted_without_an_error() {
     let overlay = overlay(1452);
     let socket = overlay.socket();
