@@ -23,11 +23,9 @@ pub const LINK_DEVICE: &str = "wan0";
 /// Packets that are due within this time are delivered together, when the last of them is due.
 const MAX_GROUP_SPAN: Duration = Duration::from_micros(200);
 /// The minimum wait, so that a busy link wakes once for several packets.
-const MIN_WAIT: Duration = Duration::from_micros(100);
+const MIN_WAIT: Duration = Duration::from_micros(50);
 /// How often an idle thread checks whether it should stop.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum reads from one device before due packets are delivered again.
-const READ_BUDGET: usize = 16;
 
 /// The devices and pipes, forward direction first.
 #[derive(Debug)]
@@ -104,6 +102,7 @@ impl LinkEnds {
         let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1_000));
         tun::use_realtime_priority();
         let mut buffer = vec![0; ip_batch::MAX_READ];
+        // One write and one read per direction and turn, so that a burst delays little else.
         while !self.stop.load(Ordering::Acquire) {
             let readable = self.wait();
             for (from, readable) in readable.into_iter().enumerate() {
@@ -120,7 +119,8 @@ impl LinkEnds {
         let due = (0..2).filter_map(|from| self.pipe(from).next_due()).min();
         let left =
             due.map_or(STOP_CHECK_INTERVAL, |due| due.saturating_duration_since(Instant::now()));
-        let timeout = Timespec::try_from(left.clamp(MIN_WAIT, STOP_CHECK_INTERVAL)).ok();
+        let wait = if left.is_zero() { left } else { left.clamp(MIN_WAIT, STOP_CHECK_INTERVAL) };
+        let timeout = Timespec::try_from(wait).ok();
         let mut polled = self.devices.each_ref().map(|device| PollFd::new(device, PollFlags::IN));
         // An interrupted wait only returns early.
         let _ready = poll(&mut polled, timeout.as_ref());
@@ -132,20 +132,19 @@ impl LinkEnds {
     }
 
     fn receive(&self, from: usize, buffer: &mut [u8]) {
-        for _ in 0..READ_BUDGET {
-            let Ok(length) = self.devices[from].read(buffer) else { return };
-            if let Some(batch) = IpBatch::parse(&buffer[..length]) {
-                offer(&mut self.pipe(from), Instant::now(), &Arc::new(batch));
-            }
+        let now = Instant::now();
+        let Ok(length) = self.devices[from].read(buffer) else { return };
+        if let Some(batch) = IpBatch::parse(&buffer[..length]) {
+            offer(&mut self.pipe(from), now, &Arc::new(batch));
         }
     }
 
     fn deliver(&self, from: usize) {
         let (mut pipe, now) = (self.pipe(from), Instant::now());
-        while let Some(part) = pipe.poll(now) {
-            if part.with_slices(|slices| self.devices[1 - from].write(slices)).is_err() {
-                pipe.send_failed(part.range.len() as u64);
-            }
+        if let Some(part) = pipe.poll(now)
+            && part.with_slices(|slices| self.devices[1 - from].write(slices)).is_err()
+        {
+            pipe.send_failed(part.range.len() as u64);
         }
     }
 }

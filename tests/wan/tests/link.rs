@@ -139,9 +139,21 @@ fn blocked_udp_and_the_mtu_change_at_runtime() {
 #[test]
 #[ignore = "measures timing, so it needs an idle machine and an optimized build"]
 fn delays_are_accurate_while_the_link_carries_over_two_gigabits() {
+    let Some(runs) = (0..5).map(|_| measure_under_load()).collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    let (mut gigabits, mut p99): (Vec<_>, Vec<_>) = runs.into_iter().unzip();
+    gigabits.sort_by(f64::total_cmp);
+    p99.sort();
+    println!("medians: {:.2} Gbit/s, p99 {:?}", gigabits[2], p99[2]);
+    assert!(gigabits[2] > 2.0 && p99[2] <= MS / 2);
+}
+
+/// Returns the throughput of a TCP connection in Gbit/s, and the p99 error of the delay next to it.
+fn measure_under_load() -> Option<(f64, Duration)> {
     let delay = 2 * MS;
     let impairment = Impairment::CLEAR.with_delay(delay);
-    let Some(linked) = Linked::new("delays_are_accurate", impairment) else { return };
+    let linked = Linked::new("delays_are_accurate", impairment)?;
     // The datagrams travel back, where no bottleneck queue adds to their delay.
     linked.link.set(
         Direction::Forward,
@@ -179,11 +191,13 @@ fn delays_are_accurate_while_the_link_carries_over_two_gigabits() {
             receiver.recv(&mut [0]).unwrap();
             errors.push(sent.elapsed().abs_diff(delay));
         }
+        // The threads of the next run would inherit it.
+        schedule("--other", "0");
         (bytes.join().unwrap(), errors)
     });
     let gigabits = bytes as f64 * 8.0 / start.elapsed().as_secs_f64() / 1e9;
     errors.sort();
     let [p50, p99] = [50, 99].map(|percent| errors[errors.len() * percent / 100]);
     println!("{gigabits:.2} Gbit/s; error of {} delays: p50 {p50:?}, p99 {p99:?}", errors.len());
-    assert!(gigabits > 2.0 && p99 <= MS / 2);
+    Some((gigabits, p99))
 }
