@@ -1,5 +1,5 @@
 //! Process infrastructure: named tasks, shutdown and drain, readiness, configuration, logs,
-//! metrics, HTTP servers, atomic files and socket handover.
+//! metrics, HTTP servers, atomic files, TCP reads and socket handover.
 //!
 //! This crate has no mesh concepts (clusters, services, gateways) or protocols. Its only global
 //! state is the log subscriber and the signal handlers.
@@ -23,6 +23,7 @@ pub mod runtimes;
 pub mod signals;
 pub mod suggest;
 pub mod tasks;
+pub mod tcp;
 pub mod telemetry;
 
 mod http_connections;

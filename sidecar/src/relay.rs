@@ -8,6 +8,7 @@
 mod capsules;
 mod first_bytes;
 mod plain;
+mod quick_ack;
 mod reset;
 mod stop_check;
 mod tunnel;
@@ -25,9 +26,11 @@ use crate::quic_stream::{
 };
 use crate::wake_filter::poll_when_woken;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use causeway_runtime::tcp::try_read_draining;
 use causeway_transport::DataSendStream;
 use causeway_wire::CloseCode;
 use libc::MSG_MORE;
+use quick_ack::{QuickAck, acknowledge};
 use reset::{flush_and_reset_stream, flush_and_reset_tcp};
 use socket2::SockRef;
 use std::cell::RefCell;
@@ -106,9 +109,9 @@ pub(crate) async fn relay(
     idle: Duration,
 ) -> RelayEnd {
     let received = prelude.as_mut().and_then(|prelude| prelude.received.take());
-    let stop_check = StopCheck::default();
-    let mut to_peer = ToPeerCopier::new(prelude, &stop_check);
-    let mut from_peer = FromPeerCopier::new(received, &stop_check);
+    let shared = CopierShared::default();
+    let mut to_peer = ToPeerCopier::new(prelude, &shared);
+    let mut from_peer = FromPeerCopier::new(received, &shared);
     let end = relay_both_ways(tcp, stream, &mut to_peer, &mut from_peer, context, idle).await;
     // boxed, because most relays end normally
     match end {
@@ -197,7 +200,7 @@ async fn relay_both_ways(
             RelayStep::FromPeer(Ok(())) => {
                 state = FromPeerState::Done;
                 finish_tcp(tcp);
-                from_peer.stop_check.set_peer_finished();
+                from_peer.shared.stop_check.set_peer_finished();
                 if to_peer_open {
                     context.meter.peer_finished_first();
                 }
@@ -219,11 +222,18 @@ async fn maybe_yield(since_yield: &mut usize, count: usize) {
     }
 }
 
+/// What both directions of a relay share.
+#[derive(Debug, Default)]
+struct CopierShared {
+    stop_check: StopCheck,
+    quick_ack: QuickAck,
+}
+
 /// Holds TCP data not yet written to the stream. It outlives the copy futures, so dropping them
 /// loses nothing.
 #[derive(Debug)]
 struct ToPeerCopier<'a> {
-    stop_check: &'a StopCheck,
+    shared: &'a CopierShared,
     prelude: Option<Box<RelayPrelude>>,
     chunk: Bytes,
     since_yield: usize,
@@ -232,8 +242,8 @@ struct ToPeerCopier<'a> {
 }
 
 impl<'a> ToPeerCopier<'a> {
-    fn new(prelude: Option<Box<RelayPrelude>>, stop_check: &'a StopCheck) -> Self {
-        Self { stop_check, prelude, chunk: Bytes::new(), since_yield: 0, eof: false }
+    fn new(prelude: Option<Box<RelayPrelude>>, shared: &'a CopierShared) -> Self {
+        Self { shared, prelude, chunk: Bytes::new(), since_yield: 0, eof: false }
     }
 
     /// Copies until the TCP side finishes. Cancel safe.
@@ -259,10 +269,13 @@ impl<'a> ToPeerCopier<'a> {
             let read = tokio::select! {
                 biased;
                 read = read_tcp(tcp) => read,
-                end = self.stop_check.stopped(send) => return Err(end),
+                end = self.shared.stop_check.stopped(send) => return Err(end),
             };
             self.eof = read.as_ref().map_or(true, Bytes::is_empty);
             self.chunk = read?;
+            if self.shared.quick_ack.record_read() {
+                acknowledge(tcp, self.chunk.len());
+            }
         }
     }
 
@@ -292,7 +305,7 @@ impl<'a> ToPeerCopier<'a> {
 /// nothing.
 #[derive(Debug)]
 struct FromPeerCopier<'a> {
-    stop_check: &'a StopCheck,
+    shared: &'a CopierShared,
     received: Option<Box<ChunksResult>>,
     chunks: Vec<Bytes>,
     /// The size of `chunks` when they were read.
@@ -302,9 +315,9 @@ struct FromPeerCopier<'a> {
 }
 
 impl<'a> FromPeerCopier<'a> {
-    fn new(received: Option<ChunksResult>, stop_check: &'a StopCheck) -> Self {
+    fn new(received: Option<ChunksResult>, shared: &'a CopierShared) -> Self {
         Self {
-            stop_check,
+            shared,
             received: received.map(Box::new),
             chunks: Vec::new(),
             count: 0,
@@ -387,7 +400,7 @@ impl<'a> FromPeerCopier<'a> {
         RelayContext { meter, readers }: RelayContext<'_>,
     ) -> Result<(), RelayEnd> {
         let blocked = async {
-            self.stop_check.set_write_blocked(true);
+            self.shared.stop_check.set_write_blocked(true);
             // lets the other direction see that
             tokio::task::yield_now().await;
             readers.track_stall().await
@@ -397,7 +410,8 @@ impl<'a> FromPeerCopier<'a> {
             written = write_tcp(tcp, &mut self.chunks, more) => written?,
             never = blocked => match never {},
         }
-        self.stop_check.set_write_blocked(false);
+        self.shared.stop_check.set_write_blocked(false);
+        self.shared.quick_ack.record_write();
         self.chunks.clear();
         let count = std::mem::take(&mut self.count);
         meter.add_from_mesh(count);
@@ -413,19 +427,13 @@ async fn read_tcp(tcp: &TcpStream) -> io::Result<Bytes> {
 
 /// Like [`read_tcp`], limited to `most` bytes.
 pub(crate) async fn read_tcp_up_to(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
-    let read = loop {
+    loop {
         tcp.readable().await?;
         match try_read_slab(tcp, most) {
             Err(error) if should_retry(&error) => {}
-            result => break result?,
+            result => return result,
         }
-    };
-    if (1..=SMALL_MESSAGE_BYTES).contains(&read.len()) {
-        // if the application writes a message in parts, Nagle's algorithm holds the next part until
-        // this ACK, which would be delayed by 40 ms
-        let _ = tcp.set_quickack(true);
     }
-    Ok(read)
 }
 
 thread_local! {
@@ -434,31 +442,13 @@ thread_local! {
     static SLAB: RefCell<BytesMut> = RefCell::new(BytesMut::new());
 }
 
-/// Reads once. A short read has drained the socket, so readiness is cleared immediately, which
-/// saves an empty system call later. Events for new data and EOF are not cleared.
-fn read_into(tcp: &TcpStream, slab: &mut BytesMut, most: usize) -> io::Result<usize> {
-    let mut slab = slab.limit(most);
-    let capacity = slab.chunk_mut().len();
-    let mut result = Err(ErrorKind::WouldBlock.into());
-    let cleared: io::Result<()> = tcp.try_io(Interest::READABLE, || {
-        result = tcp.try_read_buf(&mut slab);
-        match &result {
-            Ok(count) if (1..capacity).contains(count) => Err(ErrorKind::WouldBlock.into()),
-            _ => Ok(()),
-        }
-    });
-    // `WouldBlock` only serves to clear readiness
-    drop(cleared);
-    result
-}
-
 /// Reads up to `most` bytes without waiting; empty at EOF.
 fn try_read_slab(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
     SLAB.with_borrow_mut(|slab| {
         if slab.capacity() < MIN_READ_CAPACITY && !slab.try_reclaim(SLAB_SIZE) {
             *slab = BytesMut::with_capacity(SLAB_SIZE);
         }
-        let count = read_into(tcp, slab, most)?;
+        let count = try_read_draining(tcp, &mut slab.limit(most))?;
         if count > MAX_COPIED_BYTES {
             return Ok(slab.split().freeze());
         }

@@ -313,14 +313,16 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
 
 /// Keeps only the forwarded codings in `Transfer-Encoding`. Each connection has its own framing.
 fn strip_chunked(headers: &mut HeaderMap) {
+    if !headers.contains_key(TRANSFER_ENCODING) {
+        return;
+    }
     let all: Vec<&str> = tokens(headers, &TRANSFER_ENCODING).collect();
     let codings: Vec<&str> = all.iter().copied().filter(|coding| is_coding(coding)).collect();
     let codings =
         HeaderValue::try_from(codings.join(", ")).ok().filter(|codings| !codings.is_empty());
-    if headers.remove(TRANSFER_ENCODING).is_some() {
-        // RFC 9112 section 6.3: an overridden length must not be forwarded.
-        headers.remove(CONTENT_LENGTH);
-    }
+    headers.remove(TRANSFER_ENCODING);
+    // RFC 9112 section 6.3: an overridden length must not be forwarded.
+    headers.remove(CONTENT_LENGTH);
     headers.extend(codings.map(|codings| (TRANSFER_ENCODING, codings)));
 }
 

@@ -33,7 +33,7 @@ pub use http1::{
     TunnelWriter, serve as serve_http1,
 };
 pub use http2::{Http2StreamPermit, ResetStream, serve as serve_http2};
-pub use interim::{InterimResponses, MAX_INTERIM};
+pub use interim::{InterimResponses, InterimSender, MAX_INTERIM};
 pub use pool::{AppConnectionPool, AppHttpVersion, AppPoolError, AppSender};
 pub use refusal::{HttpRefusal, RATE_LIMITED, RefusingHop, is_denied, is_rate_limited};
 pub use replay::ReplayBody;

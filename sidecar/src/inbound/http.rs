@@ -1,5 +1,6 @@
 //! The pipeline of an inbound HTTP request: from a peer's stream to the application, and back.
 
+mod half_close;
 mod responder;
 mod upstream_error;
 
@@ -12,23 +13,22 @@ use crate::peer::PeerConnection;
 use crate::quic_stream::StreamHalves;
 use crate::relay::relay_tunnel;
 use causeway_http::{
-    AppBody, AppError, AppHttpVersion, AppPoolError, AppSender, HalfCloseHandle, InterimResponses,
-    MeshBody, MessageReader, MessageWriteError, ReplayBody, RequestHead, ResponseHead,
-    SendRequestError, TunnelSource, binds_connection, frame, is_grpc,
+    AppBody, AppError, AppHttpVersion, AppPoolError, AppSender, InterimResponses, MeshBody,
+    MessageReader, MessageWriteError, ReplayBody, RequestHead, ResponseHead, SendRequestError,
+    TunnelSource, binds_connection, frame, is_grpc,
 };
 use causeway_transport::{DataRecvStream, VarInt};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{EarlyDataPolicy, StreamHeader};
+use half_close::HalfCloseForwarder;
 use http::{Response, Version};
 use responder::PeerResponder;
-use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until, timeout};
 use upstream_error::UpstreamRequestError;
 
@@ -50,7 +50,7 @@ pub(super) async fn serve_request(
     access: &mut AccessLogEntry,
 ) {
     access.convert_to_request();
-    let (half, stream) = (watch::Sender::new(None), VarInt::from(send.id()).into_inner());
+    let (half, stream) = (HalfCloseForwarder::default(), VarInt::from(send.id()).into_inner());
     let mut responder = PeerResponder::new(send);
     let mut reader = MessageReader::new(recv);
     let refused = match authorize_request(inbound, peer, header, &mut reader, access).await {
@@ -65,7 +65,7 @@ pub(super) async fn serve_request(
                 () = forward_request(
                     inbound, peer, &mut responder, reader, header, &admitted.head, &half, access
                 ) => None,
-                never = forward_half_close(peer, stream, &half) => match never {},
+                never = half.forward(peer, stream) => match never {},
                 refused = admitted.revoked(inbound, peer, header) => Some(refused),
                 // a fallback in case the client's cancellation does not arrive
                 () = deadline_passed(&admitted) => {
@@ -121,7 +121,7 @@ async fn forward_request(
     reader: MessageReader<DataRecvStream>,
     header: &StreamHeader,
     head: &RequestHead,
-    half_close: &watch::Sender<Option<HalfCloseHandle>>,
+    half_close: &HalfCloseForwarder,
     access: &mut AccessLogEntry,
 ) {
     let Ok(_permit) = Arc::clone(&inbound.streams).try_acquire_owned() else {
@@ -266,8 +266,7 @@ struct UpstreamRequest<'a> {
     head: &'a RequestHead,
     /// The application's address.
     addr: SocketAddr,
-    /// Publishes the half-close handle of the connection most recently used.
-    half_close: &'a watch::Sender<Option<HalfCloseHandle>>,
+    half_close: &'a HalfCloseForwarder,
 }
 
 impl UpstreamRequest<'_> {
@@ -287,7 +286,7 @@ impl UpstreamRequest<'_> {
         loop {
             let (mut sender, reused) = self.connect(fresh).await?;
             access.mark_connected();
-            self.half_close.send_replace(sender.half_close());
+            self.half_close.set_connection(sender.half_close());
             let request = self.head.request_in(upstream_version(sender.version(), self.head), body);
             let request = request.map_err(|error| {
                 UpstreamRequestError::Refused(StreamRefusal::new(
@@ -296,17 +295,19 @@ impl UpstreamRequest<'_> {
                 ))
             })?;
             sent += 1;
-            let response = async {
-                match &mut sender {
-                    AppSender::Http1(connection) => connection.send(request, &interim).await,
-                    AppSender::Http2(stream) => stream.send(request, &interim).await,
+            let response = match &mut sender {
+                AppSender::Http1(connection) => {
+                    let response = pin!(connection.send(request, &interim));
+                    await_response(response, &interim, responder).await
+                }
+                AppSender::Http2(stream) => {
+                    await_response(pin!(stream.send(request, &interim)), &interim, responder).await
                 }
             };
-            let SendRequestError { error, unprocessed } =
-                match await_response(response, &interim, responder).await {
-                    Ok(response) => return Ok((response, sender)),
-                    Err(error) => error,
-                };
+            let SendRequestError { error, unprocessed } = match response {
+                Ok(response) => return Ok((response, sender)),
+                Err(error) => error,
+            };
             let again =
                 unprocessed.and_then(ReplayBody::rewind).filter(|_| sent < MAX_SEND_ATTEMPTS);
             let retryable = reused && self.head.empty && self.head.is_idempotent();
@@ -377,11 +378,10 @@ fn upstream_version(negotiated: AppHttpVersion, head: &RequestHead) -> http::Ver
 /// Awaits the response and forwards interim responses. Sends the acceptance on its own after
 /// [`ACCEPT_DELAY`].
 async fn await_response<T>(
-    response: impl Future<Output = T>,
+    mut response: Pin<&mut impl Future<Output = T>>,
     interim: &InterimResponses,
     responder: &mut PeerResponder,
 ) -> T {
-    let mut response = pin!(response);
     let response = loop {
         tokio::select! {
             biased;
@@ -403,31 +403,5 @@ async fn deadline_passed(admitted: &AdmittedRequest) {
     match admitted.deadline.filter(|_| !admitted.head.may_tunnel()) {
         Some(until) => sleep_until(until).await,
         None => pending().await,
-    }
-}
-
-/// Half-closes the application's connection when the client of the request on `stream` does.
-async fn forward_half_close(
-    peer: &PeerConnection,
-    stream: u64,
-    half: &watch::Sender<Option<HalfCloseHandle>>,
-) -> Infallible {
-    peer.half_closed.wait_for(stream).await;
-    let mut half = half.subscribe();
-    loop {
-        let connection = half.borrow_and_update().clone();
-        let ended = async {
-            if let Some(connection) = connection {
-                connection.after_request().await;
-            }
-            pending().await
-        };
-        tokio::select! {
-            never = ended => return never,
-            // the request may be resent on another connection
-            changed = half.changed() => if changed.is_err() {
-                return pending().await;
-            },
-        }
     }
 }

@@ -21,6 +21,7 @@ use crate::access_log::{AccessLogEntry, HttpLogFields};
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::metrics::TrafficDirection;
 use crate::routing::{OutboundRoute, RoutedRequest};
+use crate::wake_filter::poll_when_woken;
 use causeway_http::{
     AppBody, HttpRefusal, PendingUpgrade, RefusingHop, RequestHead, is_denied, serve_http1,
     serve_http2,
@@ -76,9 +77,10 @@ pub(super) async fn serve_http(
     let OutboundAdmission { limits, drain, force_close, .. } = &outbound.admission;
     let requests = RequestTracker::default();
     let idle = requests.idle(limits.idle_timeout.get());
-    let mut stop = pin!(async {
+    let stop = pin!(async {
         tokio::select! { () = drain.started() => {}, () = idle => {} }
     });
+    let mut stop = pin!(poll_when_woken(stop));
     let handle = |request, interim, half_close: Option<HalfCloseNotifier>, upgrade| {
         let open = requests.begin(half_close.as_ref());
         let interim = InterimForwarder::new(interim);
@@ -110,7 +112,8 @@ pub(super) async fn serve_http(
         });
         tokio::select! { biased; refusal = served => refusal, () = half_close.watch(&tcp) => None }
     };
-    tokio::select! { biased; refusal = served => refusal, () = force_close.cancelled() => None }
+    let force_close = pin!(force_close.cancelled());
+    tokio::select! { biased; refusal = served => refusal, () = poll_when_woken(force_close) => None }
 }
 
 impl OutboundProxy {

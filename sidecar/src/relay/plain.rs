@@ -1,5 +1,6 @@
 //! Relays between two TCP connections. Data sent before a reset is delivered before the reset.
 
+use super::quick_ack::acknowledge;
 use super::reset::{DELIVERY_TIMEOUT, reset_tcp, wait_flushed};
 use super::{WriteHint, finish_tcp, maybe_yield, read_tcp, write_tcp};
 use bytes::Bytes;
@@ -51,6 +52,7 @@ impl TcpCopier {
             let read = read_tcp(from).await;
             self.eof = read.as_ref().map_or(true, Bytes::is_empty);
             self.chunk = read.map_err(|_| CopyError::Read)?;
+            acknowledge(from, self.chunk.len());
             count(self.chunk.len());
             maybe_yield(&mut self.since_yield, self.chunk.len()).await;
         }

@@ -20,6 +20,7 @@ async fn a_message_written_in_parts_is_not_delayed() {
         far.try_write(b"head").unwrap();
         far.try_write(b"body").unwrap();
         let mut answer = read_tcp(&near).await.unwrap().to_vec();
+        acknowledge(&near, answer.len());
         let mut fds = [PollFd::new(&near, PollFlags::IN)];
         let hint = poll(&mut fds, Some(&Timespec::default())).unwrap() > 0;
         at_once += usize::from(hint || answer.len() == 8);

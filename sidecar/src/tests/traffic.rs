@@ -33,6 +33,34 @@ async fn bulk_arrives_whole_both_ways() {
     assert!(got == sent, "{} bytes", got.len());
 }
 
+/// Nagle's algorithm delays the second part until the first is acknowledged.
+#[tokio::test]
+async fn an_application_may_start_to_write_its_messages_in_parts() {
+    const WHOLE: u8 = 30;
+    let (listener, addr) = application().await;
+    tokio::spawn(async move {
+        let (mut tcp, _) = listener.accept().await.unwrap();
+        while let Ok(number) = tcp.read_u8().await {
+            for part in b"headbody".chunks(if number < WHOLE { 8 } else { 4 }) {
+                tcp.write_all(part).await.unwrap();
+            }
+        }
+    });
+    let pair = pair(addr).await;
+    let mut client = TcpStream::connect(pair.listen).await.unwrap();
+    let mut times = Vec::new();
+    for number in 0..WHOLE + 50 {
+        let began = std::time::Instant::now();
+        client.write_u8(number).await.unwrap();
+        timeout(SOON, client.read_u64()).await.unwrap().unwrap();
+        times.push(began.elapsed());
+    }
+    // Delayed ACKs would add 40 ms to almost every one of them.
+    let last = &times[usize::from(WHOLE)..];
+    let fast = last.iter().filter(|time| **time < Duration::from_millis(35)).count();
+    assert!(fast > 10, "{last:?}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_waits_for_an_application_that_starts_again() {
     let (listener, addr) = application().await;

@@ -6,6 +6,7 @@ use crate::head::{MAX_HEADER_COUNT, ReasonPhrase, is_bodyless};
 use crate::headers::{has_token, is_coding, parse_length, tokens};
 use crate::request_target::{RawTarget, forwarded_target, normalize_target};
 use bytes::{Buf, Bytes, BytesMut};
+use causeway_runtime::tcp::try_read_draining;
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::uri::PathAndQuery;
 use http::{
@@ -13,6 +14,7 @@ use http::{
 };
 use httparse::{Header, ParserConfig, Status};
 use hyper::body::{Body, Frame, SizeHint};
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::mem::MaybeUninit;
@@ -30,6 +32,11 @@ const MAX_HEAD: usize = 64 << 10;
 const MAX_CHUNK_LINE: usize = 4096;
 const INVALID_CHUNK_SIZE: Http1ParseError = Http1ParseError::Syntax("invalid chunk size");
 
+thread_local! {
+    /// The buffer for the first read of a message.
+    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(Vec::with_capacity(READ_SIZE));
+}
+
 /// The read half of a connection. It frees its buffer while idle.
 #[derive(Debug)]
 pub(super) struct Http1Reader {
@@ -38,35 +45,51 @@ pub(super) struct Http1Reader {
     pub(super) buffer: BytesMut,
     /// Whether a message is partly read.
     pub(super) mid_message: bool,
+    /// Whether data was read since the last wait.
+    has_read: bool,
 }
 
 impl Http1Reader {
     pub(super) fn new(tcp: Arc<TcpStream>) -> Self {
-        Self { tcp, buffer: BytesMut::new(), mid_message: false }
+        Self { tcp, buffer: BytesMut::new(), mid_message: false, has_read: false }
     }
 
     /// Reads more data. Returns the number of bytes, or 0 at the end.
     pub(super) fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        loop {
-            ready!(self.tcp.poll_read_ready(cx))?;
-            self.buffer.reserve(READ_SIZE);
-            match self.tcp.try_read_buf(&mut self.buffer) {
+        while self.tcp.poll_read_ready(cx)?.is_ready() {
+            match self.try_read() {
                 Ok(count) => {
                     self.mid_message |= count > 0;
+                    self.has_read = true;
                     return Poll::Ready(Ok(count));
                 }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.on_would_block(),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Poll::Ready(Err(error)),
             }
         }
+        self.prepare_to_wait();
+        Poll::Pending
     }
 
-    /// Prepares to wait for more data.
-    fn on_would_block(&mut self) {
+    fn try_read(&mut self) -> io::Result<usize> {
+        if self.mid_message {
+            self.buffer.reserve(READ_SIZE);
+            return try_read_draining(&self.tcp, &mut self.buffer);
+        }
+        // Most messages are short, and copying one is cheaper than allocating a whole buffer.
+        SCRATCH.with_borrow_mut(|scratch| {
+            scratch.clear();
+            let count = try_read_draining(&self.tcp, scratch)?;
+            self.buffer.extend_from_slice(scratch);
+            Ok(count)
+        })
+    }
+
+    fn prepare_to_wait(&mut self) {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
-        if self.mid_message {
+        if std::mem::take(&mut self.has_read) && self.mid_message {
             // With Nagle's algorithm, the sender holds the next part of a message until this one is
             // acknowledged. A delayed ACK would add 40 ms.
             let _ = self.tcp.set_quickack(true);

@@ -6,7 +6,7 @@ use super::{BodyFraming, Http1Tunnel, LINGER, PendingUpgrade};
 use crate::app_error::Http1ParseError;
 use crate::head::{ReasonPhrase, ResponseHead, is_bodyless, is_tunnel};
 use crate::headers::{content_length, has_token};
-use crate::interim::MAX_INTERIM;
+use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use crate::refusal::{HttpRefusal, RefusingHop};
 use crate::{AppBody, HEADER_TIMEOUT};
 use bytes::{Bytes, BytesMut};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// How long an application gets to read the response to an invalid request and close the
@@ -32,7 +32,7 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Http1Requester {
     /// Sends interim responses.
-    pub interim: mpsc::Sender<ResponseHead>,
+    pub interim: InterimSender,
     /// The pending upgrade, if the request asks for one.
     pub upgrade: Option<PendingUpgrade>,
 }
@@ -69,9 +69,11 @@ where
             Err(invalid) => return Some(refuse(&tcp, invalid).await),
         };
         let (request, client) = request;
-        let response =
-            await_response(&tcp, handler(request, client), interim_rx, &mut stop, &mut exchange)
-                .await?;
+        let response = {
+            // pinned here, because each move would copy this large future
+            let handler = pin!(handler(request, client));
+            await_response(&tcp, handler, interim_rx, &mut stop, &mut exchange).await?
+        };
         exchange.keep_alive &= !stop.done;
         reader = respond(&tcp, response, exchange).await?;
     }
@@ -148,8 +150,8 @@ async fn sleep_until_deadline(at: Option<Instant>) {
 fn begin_exchange(
     reader: Http1Reader,
     Http1Head { message, framing, keep_alive }: Http1Head<Request<()>>,
-) -> ((Request<AppBody>, Http1Requester), Http1Exchange, mpsc::Receiver<ResponseHead>) {
-    let (interim, interim_rx) = mpsc::channel(MAX_INTERIM);
+) -> ((Request<AppBody>, Http1Requester), Http1Exchange, InterimReceiver) {
+    let (interim, interim_rx) = interim_channel();
     let (return_reader, returned_reader) = oneshot::channel();
     let headers = message.headers();
     let upgrades = message.version() == Version::HTTP_11
@@ -172,16 +174,15 @@ fn begin_exchange(
 /// Waits for the final response while writing interim ones; `None` if the application disconnected.
 async fn await_response<B>(
     tcp: &TcpStream,
-    handler: impl Future<Output = Response<B>>,
-    mut interim_rx: mpsc::Receiver<ResponseHead>,
+    mut handler: Pin<&mut impl Future<Output = Response<B>>>,
+    mut interim_rx: InterimReceiver,
     stop: &mut StopSignal<'_, impl Future<Output = ()>>,
     exchange: &mut Http1Exchange,
 ) -> Option<Response<B>> {
-    let mut handler = pin!(handler);
     let response = loop {
         tokio::select! {
             biased;
-            Some(head) = interim_rx.recv() => write_interim(tcp, head, exchange).await?,
+            Some(head) = interim_rx.recv() => write_interim(tcp, *head, exchange).await?,
             response = &mut handler => break response,
             // Only for tunnels. Other requests are still delivered, because only the server can
             // interpret the close.
@@ -190,7 +191,7 @@ async fn await_response<B>(
         }
     };
     while let Ok(head) = interim_rx.try_recv() {
-        write_interim(tcp, head, exchange).await?;
+        write_interim(tcp, *head, exchange).await?;
     }
     Some(response)
 }

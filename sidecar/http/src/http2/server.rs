@@ -7,7 +7,7 @@ use crate::AppBody;
 use crate::HEADER_TIMEOUT;
 use crate::app_error::ResetCode;
 use crate::head::ResponseHead;
-use crate::interim::MAX_INTERIM;
+use crate::interim::{InterimReceiver, InterimSender, interim_channel};
 use bytes::Bytes;
 use h2::server::{Builder, SendResponse};
 use http::{Request, Response};
@@ -16,7 +16,6 @@ use hyper::body::Body;
 use std::future::poll_fn;
 use std::pin::pin;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// Maximum number of concurrent requests per connection.
@@ -34,7 +33,7 @@ pub struct ResetStream(pub u32);
 pub async fn serve<F, B>(
     io: impl AsyncRead + AsyncWrite + Unpin,
     stop: impl Future<Output = ()>,
-    answer: impl Fn(Request<AppBody>, mpsc::Sender<ResponseHead>) -> F,
+    answer: impl Fn(Request<AppBody>, InterimSender) -> F,
 ) -> Result<(), h2::Error>
 where
     F: Future<Output = Response<B>> + Send + 'static,
@@ -69,7 +68,7 @@ where
         let (request, response) = accepted?;
         let (head, stream) = request.into_parts();
         let body = Http2Body::new(stream, &head.headers, None).boxed();
-        let (interim, interim_rx) = mpsc::channel(MAX_INTERIM);
+        let (interim, interim_rx) = interim_channel();
         tokio::spawn(respond(
             response,
             interim_rx,
@@ -82,7 +81,7 @@ where
 /// stream.
 async fn respond<B>(
     mut stream: SendResponse<Bytes>,
-    mut interim: mpsc::Receiver<ResponseHead>,
+    mut interim: InterimReceiver,
     handler: impl Future<Output = Response<B>>,
 ) where
     B: Body<Data = Bytes> + Unpin,
@@ -92,13 +91,13 @@ async fn respond<B>(
     let response = loop {
         tokio::select! {
             biased;
-            Some(head) = interim.recv() => send_interim(&mut stream, head),
+            Some(head) = interim.recv() => send_interim(&mut stream, *head),
             response = &mut handler => break response,
             _ = poll_fn(|cx| stream.poll_reset(cx)) => return,
         }
     };
     while let Ok(head) = interim.try_recv() {
-        send_interim(&mut stream, head);
+        send_interim(&mut stream, *head);
     }
     if let Some(ResetStream(code)) = response.extensions().get() {
         return stream.send_reset((*code).into());

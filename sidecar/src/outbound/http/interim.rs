@@ -1,20 +1,19 @@
 //! Forwards interim (1xx) responses to the application (RFC 9110 section 15.2).
 
-use causeway_http::ResponseHead;
+use causeway_http::{InterimSender, ResponseHead};
 use http::{HeaderMap, StatusCode};
-use tokio::sync::mpsc;
 
 /// Forwards interim responses to a client that accepts them. Clones share the channel.
 #[derive(Clone, Debug, Default)]
 pub(super) struct InterimForwarder {
-    interim: Option<mpsc::Sender<ResponseHead>>,
+    interim: Option<InterimSender>,
     /// Forward only `100 Continue`.
     only_continue: bool,
 }
 
 impl InterimForwarder {
     /// Forwards to `interim`.
-    pub(super) fn new(interim: mpsc::Sender<ResponseHead>) -> Self {
+    pub(super) fn new(interim: InterimSender) -> Self {
         Self { interim: Some(interim), only_continue: false }
     }
 
@@ -33,7 +32,7 @@ impl InterimForwarder {
     pub(super) fn forward(&self, head: ResponseHead) {
         let allowed = !self.only_continue || head.status == StatusCode::CONTINUE;
         if let Some(interim) = self.interim.as_ref().filter(|_| allowed) {
-            let _ = interim.try_send(head);
+            let _ = interim.try_send(Box::new(head));
         }
     }
 }
