@@ -50,6 +50,8 @@ class Round:
         self.causeway, self.envoy = binaries["causeway"], binaries["envoy"]
         self.seconds: int = arguments.seconds
         self.figures: dict[str, float] = {}
+        # The use of all cores during the last measurement of goodput.
+        self.busy_percent = 0.0
 
     def record(self, key: str, value: float | None) -> None:
         print(f"  {key}: {value if value is None else round(value, 2)}", file=sys.stderr)
@@ -94,8 +96,9 @@ class Round:
 
     def goodput(self, transfer: Transfer) -> float:
         with transfer:
-            start = self.warm_up()
+            start, idle = self.warm_up(), self.network.idle_seconds()
             time.sleep(self.seconds)
+            self.busy_percent = 100 - 100 * (self.network.idle_seconds() - idle) / self.seconds
             return transfer.mbit(start, time.monotonic())
 
     def bulk(self) -> None:
@@ -111,6 +114,7 @@ class Round:
                         if (loss, direction) == (0, "up"):
                             took = transfer.seconds_to_full_speed(2 * RTT_MS / 1000)
                             self.record(f"{name}.full_speed_s", took)
+                            self.record(f"{name}.busy_percent", self.busy_percent)
 
     def far(self) -> None:
         for name in self.each("causeway", "direct-bbr", rtt_ms=200):

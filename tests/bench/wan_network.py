@@ -74,6 +74,7 @@ class Network(ExitStack):
         self.binary, self.workdir, self.seed = emulator, workdir, seed
         self.names: dict[str, str] = {}
         self.rtt_ms = 0
+        self.idle_loops = ProcessSet()
 
     def up(self) -> None:
         for side in PREFIX:
@@ -105,10 +106,15 @@ class Network(ExitStack):
     def _keep_cores_awake(self) -> None:
         """A hypervisor can take milliseconds to wake a halted core, which would distort the
         delays. These loops run only when nothing else does."""
-        loops = self.enter_context(ProcessSet())
+        self.enter_context(self.idle_loops)
         for core in os.sched_getaffinity(0):
             argv = ["taskset", "-c", core, "chrt", "--idle", "0", "sh", "-c", "while :; do :; done"]
-            loops.start(f"idle-{core}", argv, self.workdir, new_session=False)
+            self.idle_loops.start(f"idle-{core}", argv, self.workdir, new_session=False)
+
+    def idle_seconds(self) -> float:
+        """The time that nothing else has used, as the mean of the cores."""
+        loops = self.idle_loops.cpu()
+        return float(sum(loops.values()) / len(loops))
 
     @contextmanager
     def inside(self, side: str) -> Iterator[None]:

@@ -70,6 +70,7 @@ def _failover_goals() -> list[Goal]:
 P99 = "causeway.requests_p99_ms"
 GOALS = [
     *_bulk_goals(),
+    Goal("CPU use during the first upload, %", "causeway.busy_percent", "direct-bbr.busy_percent"),
     Goal("time to full speed, s", "causeway.full_speed_s", "direct-bbr.full_speed_s", "<=", 1.5),
     Goal("share of the link next to TCP with BBR, %", "causeway-bbr.share_percent"),
     Goal("share of the link next to TCP with cubic, %", "causeway-cubic.share_percent"),
