@@ -270,13 +270,14 @@ async fn timeouts_apply_per_attempt_and_in_total() {
     let timeouts =
         |timeouts: Value| rules(&pair, &json!([{ "timeouts": timeouts, "retry": retry }]));
     let mut sender = one(pair.listen).await;
-    timeouts(json!({ "backendRequest": "100ms" }));
+    // The first attempt includes the handshake.
+    timeouts(json!({ "backendRequest": "2s" }));
     assert_eq!(outcome(&mut sender, get("/")).await, (200, String::new()));
     assert_eq!(asked.swap(0, Relaxed), 2, "the second try was answered");
-    timeouts(json!({ "request": "200ms" }));
+    timeouts(json!({ "request": "1s" }));
     let began = Instant::now();
     assert_eq!(outcome(&mut sender, get("/")).await, (504, "request-timeout".into()));
-    assert!(began.elapsed() >= Duration::from_millis(200) && asked.load(Relaxed) == 1);
+    assert!(began.elapsed() >= Duration::from_secs(1) && asked.load(Relaxed) == 1);
     assert_eq!(outcome(&mut sender, get("/")).await, (200, String::new()), "in time");
 }
 

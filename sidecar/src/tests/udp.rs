@@ -84,14 +84,18 @@ async fn answer(socket: &UdpSocket) -> Vec<u8> {
     buffer
 }
 
-/// Resends `question` until a reply arrives, and returns the reply.
+/// Resends `question` until its echo arrives, and returns that. Skips the echoes of earlier
+/// questions, which may have been resent.
 async fn insist(socket: &UdpSocket, question: &[u8]) -> Vec<u8> {
     let mut buffer = vec![0; 65_536];
     let talk = async {
         loop {
             socket.send(question).await.unwrap();
-            if let Ok(length) = timeout(AGAIN, socket.recv(&mut buffer)).await {
-                return length.unwrap();
+            while let Ok(length) = timeout(AGAIN, socket.recv(&mut buffer)).await {
+                let length = length.unwrap();
+                if buffer[..length].ends_with(question) {
+                    return length;
+                }
             }
         }
     };
@@ -199,8 +203,6 @@ async fn an_idle_flow_ends_on_both_sides_and_later_data_starts_another() {
     world.servers[0].ended(Inbound, "done", 1).await;
     let open = || world.servers[0].metric("udp_flows_open{direction=\"inbound\"}");
     until("the server's socket is closed", || open() == 0).await;
-    // Discard the replies to any resent datagrams.
-    while socket.try_recv(&mut [0; 8]).is_ok() {}
     assert_eq!(insist(&socket, b"two").await, b"two");
     assert_eq!(callers.lock().unwrap().len(), 2);
 }

@@ -1,7 +1,7 @@
 //! One voter and its learners.
 
 use super::mesh::{Cut, Mesh, init, port, refused_command, set_port, until};
-use crate::{ProposeError, Registry, RegistryRole, StoreConfig};
+use crate::{ProposeError, RaftTiming, Registry, RegistryRole, StoreConfig};
 use causeway_catalog::CommandOutcome;
 use causeway_model::{NodeId, Revision};
 use causeway_wire::peer::RegistryMethod;
@@ -18,11 +18,17 @@ struct Group {
 impl Group {
     /// Node 1 is the voter. Nodes 2 and 3 are learners.
     async fn new() -> Self {
+        Self::with_timing(RaftTiming::default()).await
+    }
+
+    async fn with_timing(timing: RaftTiming) -> Self {
         let mesh = Arc::new(Mesh::default());
         let dirs: Vec<TempDir> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
         let mut nodes = Vec::new();
         for (dir, node) in dirs.iter().zip(1..) {
-            nodes.push(mesh.open(dir.path(), node).await);
+            let mut config = StoreConfig::new(dir.path(), NodeId(node));
+            config.timing = timing.clone();
+            nodes.push(mesh.open_with(config).await.unwrap());
         }
         nodes[0].initialise(init()).await.unwrap();
         for node in [2, 3] {
@@ -193,7 +199,9 @@ async fn a_new_member_gets_a_chunked_snapshot_after_compaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_backlog_is_sent_in_calls_of_bounded_size() {
-    let group = Group::new().await;
+    // Each call must complete within a heartbeat, and a debug build is slow with large ones.
+    let [heartbeat, election_min, election_max] = [1, 2, 3].map(Duration::from_secs);
+    let group = Group::with_timing(RaftTiming { heartbeat, election_min, election_max }).await;
     group.mesh.cut(2, Cut::Refused);
     for _ in 0..8 {
         let error = group.nodes[0].propose(refused_command(200 << 10)).await.unwrap_err();
