@@ -112,8 +112,8 @@ pub(super) async fn serve_http(
         });
         tokio::select! { biased; refusal = served => refusal, () = half_close.watch(&tcp) => None }
     };
-    let force_close = pin!(force_close.cancelled());
-    tokio::select! { biased; refusal = served => refusal, () = poll_when_woken(force_close) => None }
+    let closed = pin!(force_close.cancelled());
+    tokio::select! { biased; refusal = served => refusal, () = poll_when_woken(closed) => None }
 }
 
 impl OutboundProxy {
