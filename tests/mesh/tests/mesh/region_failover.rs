@@ -11,15 +11,16 @@ const PHX: Ipv4Addr = Ipv4Addr::new(10, 233, 1, 2);
 const FRA: Ipv4Addr = Ipv4Addr::new(10, 233, 2, 2);
 /// The address of the relay that delays traffic to `fra`.
 const FRA_FAR: Ipv4Addr = Ipv4Addr::new(10, 233, 2, 6);
-/// One-way delay to `fra`, which makes `phx` the nearer region.
-const FAR: Duration = Duration::from_millis(15);
+/// One-way delay to `fra`, which makes `phx` the nearer region. Sidecars compare measured round
+/// trips, so it must exceed the scheduling delays of a busy machine.
+const FAR: Duration = Duration::from_millis(50);
 
 const SERVICE: &str = "pool.test";
 const PORT: &str = "pool.test:80";
 const ENDPOINTS: usize = 3;
 const CLIENTS: usize = 4;
 /// Interval between the connections of one client.
-const EVERY: Duration = Duration::from_millis(25);
+const EVERY: Duration = Duration::from_millis(40);
 /// Time limit for new connections to fail over to the next region.
 const AWAY: Duration = Duration::from_secs(1);
 /// Time limit for traffic to return after the partition heals.
