@@ -30,7 +30,7 @@ use causeway_runtime::tcp::try_read_draining;
 use causeway_transport::DataSendStream;
 use causeway_wire::CloseCode;
 use libc::MSG_MORE;
-use quick_ack::{QuickAck, acknowledge};
+use quick_ack::{QuickAckPolicy, acknowledge};
 use reset::{flush_and_reset_stream, flush_and_reset_tcp};
 use socket2::SockRef;
 use std::cell::RefCell;
@@ -109,7 +109,7 @@ pub(crate) async fn relay(
     idle: Duration,
 ) -> RelayEnd {
     let received = prelude.as_mut().and_then(|prelude| prelude.received.take());
-    let shared = CopierShared::default();
+    let shared = RelayState::default();
     let mut to_peer = ToPeerCopier::new(prelude, &shared);
     let mut from_peer = FromPeerCopier::new(received, &shared);
     let end = relay_both_ways(tcp, stream, &mut to_peer, &mut from_peer, context, idle).await;
@@ -224,16 +224,16 @@ async fn maybe_yield(since_yield: &mut usize, count: usize) {
 
 /// What both directions of a relay share.
 #[derive(Debug, Default)]
-struct CopierShared {
+struct RelayState {
     stop_check: StopCheck,
-    quick_ack: QuickAck,
+    quick_ack: QuickAckPolicy,
 }
 
 /// Holds TCP data not yet written to the stream. It outlives the copy futures, so dropping them
 /// loses nothing.
 #[derive(Debug)]
 struct ToPeerCopier<'a> {
-    shared: &'a CopierShared,
+    shared: &'a RelayState,
     prelude: Option<Box<RelayPrelude>>,
     chunk: Bytes,
     since_yield: usize,
@@ -242,7 +242,7 @@ struct ToPeerCopier<'a> {
 }
 
 impl<'a> ToPeerCopier<'a> {
-    fn new(prelude: Option<Box<RelayPrelude>>, shared: &'a CopierShared) -> Self {
+    fn new(prelude: Option<Box<RelayPrelude>>, shared: &'a RelayState) -> Self {
         Self { shared, prelude, chunk: Bytes::new(), since_yield: 0, eof: false }
     }
 
@@ -305,7 +305,7 @@ impl<'a> ToPeerCopier<'a> {
 /// nothing.
 #[derive(Debug)]
 struct FromPeerCopier<'a> {
-    shared: &'a CopierShared,
+    shared: &'a RelayState,
     received: Option<Box<ChunksResult>>,
     chunks: Vec<Bytes>,
     /// The size of `chunks` when they were read.
@@ -315,7 +315,7 @@ struct FromPeerCopier<'a> {
 }
 
 impl<'a> FromPeerCopier<'a> {
-    fn new(received: Option<ChunksResult>, shared: &'a CopierShared) -> Self {
+    fn new(received: Option<ChunksResult>, shared: &'a RelayState) -> Self {
         Self {
             shared,
             received: received.map(Box::new),

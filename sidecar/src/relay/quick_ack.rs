@@ -16,13 +16,13 @@ const IN_PARTS: u8 = u8::MAX;
 
 /// How the application writes, shared by both directions of a relay.
 #[derive(Debug, Default)]
-pub(super) struct QuickAck {
+pub(super) struct QuickAckPolicy {
     /// Nothing was written to the application since the last read.
     is_mid_message: AtomicBool,
     whole_messages: AtomicU8,
 }
 
-impl QuickAck {
+impl QuickAckPolicy {
     /// Records a write to the application, which ends its message.
     pub(super) fn record_write(&self) {
         self.is_mid_message.store(false, Relaxed);
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     /// Which of `count` whole messages are acknowledged at once.
-    fn exchange(acks: &QuickAck, count: u8) -> Vec<bool> {
+    fn exchange(acks: &QuickAckPolicy, count: u8) -> Vec<bool> {
         let message = |_| {
             acks.record_write();
             acks.record_read()
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn acks_stop_after_whole_messages_and_resume_for_good_after_one_in_parts() {
-        let acks = QuickAck::default();
+        let acks = QuickAckPolicy::default();
         assert!(!exchange(&acks, WHOLE_MESSAGES - 1).contains(&false));
         assert!(!exchange(&acks, u8::MAX).contains(&true));
         assert!(acks.record_read());

@@ -107,7 +107,7 @@ impl FallbackState {
                 "UDP does not reach a gateway, so traffic uses TCP: allow UDP to it and its replies"
             );
         } else if self.udp.works && std::mem::take(&mut self.is_reported) {
-            tracing::info!(addrs = ?addrs(), "UDP reaches the gateway again");
+            tracing::info!(addrs = ?addrs(), "traffic to a gateway uses UDP again");
         }
     }
 }
