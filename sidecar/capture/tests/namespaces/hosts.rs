@@ -5,7 +5,7 @@ use rustix::fs::{Mode, OFlags, open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The `ip` commands that set up the namespaces. `HOST` and `PEER` are placeholders for their
 /// names.
@@ -27,23 +27,32 @@ const SETUP: &str = "\
 -n PEER route add 240.0.0.0/8 via 10.77.0.1
 -n PEER -6 route add fd9c:43a6:77c1::/48 via fd77::1";
 
+/// The number of tests so far. Each holds the lock while it runs: a child process has copies of all
+/// sockets until it has started, so another test could not bind a port that it has just closed.
+static TESTS: Mutex<u32> = Mutex::new(0);
+
 /// The namespaces of one test. The creating thread stays in `host` until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Hosts {
     home: OwnedFd,
     host: String,
     peer: String,
+    _lock: MutexGuard<'static, u32>,
 }
 
 impl Hosts {
     pub(crate) fn new() -> Result<Self, String> {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let mut tests = TESTS.lock().unwrap_or_else(PoisonError::into_inner);
+        *tests += 1;
+        if let Some(tool) = ["nft", "ip"].into_iter().find(|tool| !has(tool)) {
+            return Err(format!("there is no {tool}"));
+        }
         if !rustix::process::geteuid().is_root() {
             return Err("network namespaces need root".to_owned());
         }
-        let id = format!("{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
+        let id = format!("{}-{tests}", std::process::id());
         let home = file("/proc/thread-self/ns/net")?;
-        let hosts = Self { home, host: format!("cwh{id}"), peer: format!("cwp{id}") };
+        let hosts = Self { home, host: format!("cwh{id}"), peer: format!("cwp{id}"), _lock: tests };
         for name in [&hosts.host, &hosts.peer] {
             ip(&format!("netns add {name}"))?;
         }
@@ -76,7 +85,7 @@ impl Drop for Hosts {
 }
 
 /// Whether `tool` is installed.
-pub(crate) fn has(tool: &str) -> bool {
+fn has(tool: &str) -> bool {
     Command::new(tool).arg("-V").output().is_ok()
 }
 

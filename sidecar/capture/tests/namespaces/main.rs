@@ -50,12 +50,7 @@ fn config(mode: CaptureMode, options: CaptureOptions) -> CaptureConfig {
 
 /// Two connected hosts. Reports a skip and returns `None` if this machine cannot create them.
 fn hosts(test: &str) -> Option<Hosts> {
-    let missing = ["nft", "ip"].into_iter().find(|tool| !hosts::has(tool));
-    let made = match missing {
-        Some(tool) => Err(format!("there is no {tool}")),
-        None => Hosts::new(),
-    };
-    match made {
+    match Hosts::new() {
         Ok(hosts) => Some(hosts),
         Err(why) => {
             skip(test, &why);
