@@ -153,9 +153,11 @@ class Round:
     def first(self) -> None:
         for name in self.each("causeway"):
             with self.started(name, ManyEndpoints) as setup:
-                for loss in (0, 1):
+                for loss, clients in ((0, 1), (1, 3)):
                     self.network.impair(loss)
-                    for kind, times in self.first_bytes(setup).items():
+                    samples = [self.first_bytes(setup) for _ in range(clients)]
+                    for kind in samples[0]:
+                        times = [seconds for sample in samples for seconds in sample[kind]]
                         for percent in (50, 95):
                             took = 1000 * percentile(times, percent)
                             self.record(f"{name}.first_{kind}_{loss}_p{percent}_ms", took)

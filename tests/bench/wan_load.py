@@ -3,6 +3,7 @@ clock."""
 
 import bisect
 import contextlib
+import math
 import os
 import selectors
 import socket
@@ -195,6 +196,7 @@ def longest_pause(times: list[float], start: float, end: float) -> float:
 
 
 def percentile(values: list[float], percent: float) -> float:
+    """The nearest-rank percentile."""
     if not values:
         raise BenchError("no request completed")
-    return sorted(values)[min(int(len(values) * percent / 100), len(values) - 1)]
+    return sorted(values)[math.ceil(len(values) * percent / 100) - 1]

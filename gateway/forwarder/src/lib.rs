@@ -12,6 +12,7 @@ mod admission;
 mod config;
 mod counters;
 mod envelope_arena;
+mod failover_notices;
 mod gateway_paths;
 mod handle;
 mod metrics;

@@ -19,18 +19,21 @@ use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// A failure within this time after the last packet may have hit it, even on the longest paths.
-const RECENT_USE_MS: u64 = 500;
+pub(super) const RECENT_USE_MS: u64 = 500;
 
 /// A probe that passed verification.
 pub(super) struct VerifiedProbe {
-    /// The reply to send.
-    pub(super) reply: [u8; PROBE_LEN],
+    /// The reply to send, and the key for its tag.
+    pub(super) reply: ProbeReply,
+    pub(super) key: [u8; 32],
     /// The sender.
     pub(super) class: SourceClass,
     /// Whether the probe echoed the cookie, which validates its source address.
     pub(super) cookie_echoed: bool,
     /// Whether the sender reports that it receives no replies from this gateway.
     pub(super) misses_replies: bool,
+    /// Whether the sender has traffic on this path.
+    pub(super) in_use: bool,
 }
 
 /// What a reply reports besides the tables' state.
@@ -70,10 +73,12 @@ pub(super) fn verify_probe(
         cookie,
     };
     Some(VerifiedProbe {
-        reply: answer.encode(&key),
+        reply: answer,
+        key,
         class,
         cookie_echoed: probe.cookie == cookie,
         misses_replies: probe.replies_lost,
+        in_use: probe.in_use,
     })
 }
 
@@ -320,7 +325,7 @@ mod tests {
             verify_probe(&tables, &[3; 32], &probe(7, [0; 16]), from, ResponderStatus::default())
                 .unwrap();
         assert!(!first.cookie_echoed, "nobody is admitted before the cookie came back");
-        let answer = ProbeReply::decode(&first.reply).unwrap();
+        let answer = first.reply;
         assert_eq!(answer.state, ResponderState::NotReady);
         let second = verify_probe(
             &tables,

@@ -1,12 +1,15 @@
 //! A forwarder thread: receives a batch, routes each run of packets and sends the results.
 
+mod probes;
+
 use super::config::{MAX_LISTENERS, MAX_THREADS};
 use super::counters::{BatchCounters, DropReason, SharedCounters};
 use super::envelope_arena::{ArenaCursor, EnvelopeArena};
+use super::failover_notices::FailoverNotices;
 use super::gateway_paths::{GatewayPath, LinkSockets};
-use super::probing::{GatewayProber, ProbeThrottle, ResponderStatus, verify_probe};
+use super::probing::{GatewayProber, ProbeThrottle};
 use super::route::{PacketAction, route};
-use super::shared::{ForwarderShared, SourceAdmission};
+use super::shared::ForwarderShared;
 use super::source::{AdmittedSource, SourceClass};
 use super::tables::ForwardingTables;
 use super::transit::{EnvelopeAction, decide_envelope};
@@ -19,7 +22,7 @@ use causeway_wire::Envelope;
 use causeway_wire::cid::CID_LEN;
 use causeway_wire::envelope::{ENVELOPE_LEN, MAX_HOPS};
 use causeway_wire::packet::{DatagramKind, PacketHeader, PacketType, dcid};
-use causeway_wire::probe::{PROBE_LEN, Probe};
+use causeway_wire::probe::PROBE_LEN;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
@@ -63,6 +66,7 @@ struct WorkerState {
     arena: EnvelopeArena,
     prober: GatewayProber,
     throttle: ProbeThrottle,
+    notices: FailoverNotices,
     counts: BatchCounters,
 }
 
@@ -74,6 +78,7 @@ struct BatchProcessor<'t, 'q, 'd> {
     cursor: ArenaCursor<'d>,
     prober: &'t mut GatewayProber,
     throttle: &'t mut ProbeThrottle,
+    notices: &'t mut FailoverNotices,
     counts: &'t mut BatchCounters,
     ingress: IngressSocket,
     now: Instant,
@@ -94,6 +99,7 @@ impl ForwarderWorker {
             arena: EnvelopeArena::new(),
             prober: GatewayProber::new(self.index, Arc::clone(&self.shared.failovers)),
             throttle: ProbeThrottle::new(),
+            notices: FailoverNotices::default(),
             counts: BatchCounters::default(),
         };
         let mut tables = self.shared.tables.load_full();
@@ -110,6 +116,11 @@ impl ForwarderWorker {
                 _ = self.links.send_one(&self.shared.tunnels, self.index, probe, to)
             };
             let wait = state.prober.run(&tables, send, now, now_ms, &mut state.counts);
+            let failovers = self.shared.failovers.load(Relaxed);
+            // without the notice, the sidecar learns from its next probe
+            state.notices.send_due(failovers, now_ms, |notice, to, listener| {
+                _ = self.listeners[listener].send_to(notice, to)
+            });
             state.counts.flush_to(&self.counters);
             for ingress in self.wait(wait) {
                 match (self.socket(ingress), &mut tunneled) {
@@ -207,7 +218,7 @@ impl ForwarderWorker {
         messages: impl Iterator<Item = ReceivedMessage<'d>>,
         state: &mut WorkerState,
     ) {
-        let WorkerState { queues, arena, prober, throttle, counts } = state;
+        let WorkerState { queues, arena, prober, throttle, notices, counts } = state;
         let now = Instant::now();
         let mut begun = queues.iter_mut().map(SendQueue::begin);
         let mut processor = BatchProcessor {
@@ -217,6 +228,7 @@ impl ForwarderWorker {
             cursor: arena.begin(),
             prober,
             throttle,
+            notices,
             counts,
             ingress,
             now,
@@ -494,89 +506,12 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         }
     }
 
-    fn handle_probe(&mut self, datagram: &[u8], message: &ReceivedMessage<'_>) {
-        let Ok(bytes) = <&[u8; PROBE_LEN]>::try_from(datagram) else {
-            return self.counts.record_drop(DropReason::BadProbe, 1);
-        };
-        let outcome = match self.ingress {
-            IngressSocket::Listener(listener) => self.reply_to_probe(bytes, message, listener),
-            IngressSocket::Tunnel if Probe::decode(bytes).is_some() => {
-                self.reply_to_probe(bytes, message, 0)
-            }
-            IngressSocket::Link(_) | IngressSocket::Tunnel => {
-                self.prober.on_reply(self.now, message.from, bytes)
-            }
-        };
-        if let Err(reason) = outcome {
-            self.counts.record_drop(reason, 1);
-        }
-    }
-
-    fn reply_to_probe(
-        &mut self,
-        bytes: &[u8; PROBE_LEN],
-        message: &ReceivedMessage<'_>,
-        listener: usize,
-    ) -> Result<(), DropReason> {
-        let shared = &self.worker.shared;
-        let now_ms = self.now_ns / 1_000_000;
-        let known = self.tables.sources.get(&message.from);
-        if known.is_some_and(|source| !source.probes.try_acquire(self.now_ns, 1)) {
-            return Err(DropReason::RateLimit);
-        }
-        let status = ResponderStatus {
-            interval_ms: self.throttle.interval(),
-            failovers: shared.failovers.load(Relaxed),
-        };
-        let verified =
-            verify_probe(self.tables, &shared.cookie_secret, bytes, message.from, status)
-                .ok_or(DropReason::BadProbe)?;
-        if verified.cookie_echoed {
-            self.throttle.record_reply(now_ms);
-            let known = known.filter(|source| source.class == verified.class);
-            if let Some(source) = known {
-                source.last_seen_ms.store(now_ms, Relaxed);
-                source.suspect.store(verified.misses_replies, Relaxed);
-            }
-            if known.is_none() || self.has_moved(verified.class, message.from) {
-                // if the queue is full, the next probe retries
-                let _ = shared.admissions.try_send(SourceAdmission {
-                    addr: message.from,
-                    class: verified.class,
-                    listener,
-                });
-            }
-        }
-        // the sender treats an unsent reply as a missed probe
-        let is_sent = match self.ingress {
-            IngressSocket::Tunnel => shared.tunnels.send(message.from, &verified.reply, PROBE_LEN),
-            _ => self.worker.listeners[listener].send_to(&verified.reply, message.from).is_ok(),
-        };
-        self.counts.probes_answered += u64::from(is_sent);
-        Ok(())
-    }
-
     /// The local address on which the batch arrived, unless the socket is bound to a wildcard.
     fn local_ip(&self) -> Option<IpAddr> {
         match self.ingress {
             IngressSocket::Listener(index) => Some(self.worker.listeners[index].local_addr().ip())
                 .filter(|ip| !ip.is_unspecified()),
             IngressSocket::Link(_) | IngressSocket::Tunnel => None,
-        }
-    }
-
-    /// Whether the tables have no address, or a different one, for this workload.
-    fn has_moved(&self, class: SourceClass, from: SocketAddr) -> bool {
-        match class {
-            SourceClass::Workload(workload) => {
-                let sources = if is_tunnel_addr(from) {
-                    &self.tables.tunneled
-                } else {
-                    &self.tables.workloads
-                };
-                sources.get(&workload).is_none_or(|source| source.addr != from)
-            }
-            _ => false,
         }
     }
 

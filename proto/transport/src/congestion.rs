@@ -6,7 +6,7 @@ mod model;
 
 pub(crate) use known_paths::{KnownPath, KnownPaths};
 
-use crate::redundancy::{MAX_REDUNDANT_IN_FLIGHT, mark_next};
+use crate::redundancy::{CopyReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, mark_next};
 use model::{CongestionModel, INITIAL_WINDOW};
 use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory};
@@ -25,6 +25,7 @@ impl ControllerFactory for CongestionFactory {
         Box::new(CongestionController {
             model: CongestionModel::new(now, mtu),
             shared: Arc::default(),
+            sent: 0,
             in_flight: 0,
             acked: 0,
             is_seeded: false,
@@ -68,6 +69,8 @@ impl CongestionHandle {
 struct CongestionController {
     model: CongestionModel,
     shared: Arc<CongestionHandle>,
+    /// The bytes sent so far.
+    sent: u64,
     /// An upper bound of the bytes in flight.
     in_flight: u64,
     /// The bytes that the current ACK has acknowledged.
@@ -79,7 +82,12 @@ impl Controller for CongestionController {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
         self.in_flight += bytes;
         let is_small = bytes < self.model.mtu() || self.in_flight <= MAX_REDUNDANT_IN_FLIGHT;
-        mark_next(is_small && self.shared.is_redundant.load(Relaxed));
+        mark_next(if is_small && self.shared.is_redundant.load(Relaxed) {
+            Some(CopyReason::Requested)
+        } else {
+            (self.sent < FIRST_FLIGHT_BYTES).then_some(CopyReason::FirstFlight)
+        });
+        self.sent += bytes;
         // only a connection that is about to fill its window takes a share of the known bandwidth
         if !self.is_seeded
             && self.in_flight > INITIAL_WINDOW / 2

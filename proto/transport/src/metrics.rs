@@ -16,6 +16,8 @@ pub struct OverlayMetrics {
     pub direct_datagrams: Counter,
     /// Second copies of datagrams, for services that request redundancy.
     pub redundant_datagrams: Counter,
+    /// Second copies of the first datagrams of connections to other clusters.
+    pub first_flight_copies: Counter,
     /// Second copies that the budget did not allow.
     pub redundancy_skipped: Counter,
     /// QUIC datagrams received from gateways and direct peers.
@@ -61,8 +63,13 @@ impl OverlayMetrics {
             ("direct_datagrams", "QUIC datagrams sent directly to a peer", &self.direct_datagrams),
             (
                 "redundant_datagrams",
-                "Second copies of QUIC datagrams sent",
+                "Second copies of QUIC datagrams sent for services with redundancy",
                 &self.redundant_datagrams,
+            ),
+            (
+                "first_flight_copies",
+                "Second copies of the first QUIC datagrams of connections to other clusters",
+                &self.first_flight_copies,
             ),
             (
                 "redundancy_skipped",

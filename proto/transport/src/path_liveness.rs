@@ -25,6 +25,8 @@ const MAX_REQUESTED_INTERVAL: Duration = Duration::from_secs(5);
 const GRANULARITY: Duration = Duration::from_millis(2);
 /// How much later than the previous reply a reply must be to count as an interruption.
 const INTERRUPTION_MARGIN: Duration = Duration::from_millis(10);
+/// After this many replies in a row, a path counts as free of loss.
+const LOSSLESS_REPLIES: u64 = 100;
 
 /// Probe intervals and failure thresholds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +133,8 @@ pub struct PathState {
     rtt: Option<SmoothedRtt>,
     latest_rtt: Duration,
     answered: u64,
+    /// The probes up to `answered` that got a reply in a row.
+    answered_in_a_row: u64,
     misses: u32,
     alive: bool,
     cookie: [u8; 16],
@@ -157,6 +161,7 @@ impl PathState {
             rtt: None,
             latest_rtt: Duration::ZERO,
             answered: 0,
+            answered_in_a_row: 0,
             misses: 0,
             alive: false,
             cookie: [0; 16],
@@ -248,6 +253,8 @@ impl PathState {
         if seq < self.answered {
             return None;
         }
+        self.answered_in_a_row =
+            if seq == self.answered + 1 { self.answered_in_a_row + 1 } else { 0 };
         (self.answered, self.latest_rtt) = (seq, sample);
         self.last_answer = Some(now);
         self.update_cookie(cookie, &sent);
@@ -273,11 +280,13 @@ impl PathState {
         }
     }
 
-    /// When three replies in a row will be late, judging by the latest RTT. On a long path with a
-    /// queue, that is well before the path is dead, but it is wrong more often.
+    /// When three replies in a row will be late, or two on a path without loss, judging by the
+    /// latest RTT. On a long path with a queue, that is well before the path is dead, but it is
+    /// wrong more often.
     pub fn interrupted_at(&self) -> Option<Instant> {
-        let third = self.sent.iter().filter(|sent| sent.seq > self.answered).nth(2)?;
-        Some(third.at + (self.latest_rtt + INTERRUPTION_MARGIN).max(self.timing.min_timeout))
+        let tolerated = if self.answered_in_a_row < LOSSLESS_REPLIES { 2 } else { 1 };
+        let late = self.sent.iter().filter(|sent| sent.seq > self.answered).nth(tolerated)?;
+        Some(late.at + (self.latest_rtt + INTERRUPTION_MARGIN).max(self.timing.min_timeout))
     }
 
     /// Whether the consecutive misses have reached the threshold.

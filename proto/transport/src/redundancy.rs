@@ -10,21 +10,33 @@ use std::time::{Duration, Instant};
 
 /// With more bytes in flight, a connection's full-size packets belong to a bulk transfer.
 pub(crate) const MAX_REDUNDANT_IN_FLIGHT: u64 = 256 << 10;
+/// A connection to another cluster sends this much twice: its handshake and first request. Until it
+/// has several RTT samples, QUIC needs three round trips or more to repair a loss.
+pub(crate) const FIRST_FLIGHT_BYTES: u64 = 8 << 10;
 /// The budget may be used this far in advance.
 const BURST: Duration = Duration::from_millis(250);
 
+/// Why a transmit is sent twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CopyReason {
+    /// It is among the connection's first bytes. Applies only between clusters.
+    FirstFlight,
+    /// A service has requested redundancy.
+    Requested,
+}
+
 thread_local! {
-    static IS_REDUNDANT: Cell<bool> = const { Cell::new(false) };
+    static NEXT: Cell<Option<CopyReason>> = const { Cell::new(None) };
 }
 
 /// Sets whether this thread's next transmit is sent twice.
-pub(crate) fn mark_next(is_redundant: bool) {
-    IS_REDUNDANT.set(is_redundant);
+pub(crate) fn mark_next(reason: Option<CopyReason>) {
+    NEXT.set(reason);
 }
 
 /// Returns and clears the mark.
-pub(crate) fn take_mark() -> bool {
-    IS_REDUNDANT.replace(false)
+pub(crate) fn take_mark() -> Option<CopyReason> {
+    NEXT.take()
 }
 
 /// Limits the rate of second copies.

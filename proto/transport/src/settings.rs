@@ -94,7 +94,7 @@ pub struct TransportSettings {
     /// it is full. The default of 1 MiB is 100 ms at 84 Mbit/s, which covers a failover without
     /// delivering very stale datagrams.
     pub datagram_send_buffer: u32,
-    /// Maximum rate of the second copies that redundancy sends, in bytes per second.
+    /// Maximum rate of the second copies of packets, in bytes per second.
     pub redundancy_budget: u32,
     /// Whether to reach gateways over TCP while UDP does not get through.
     pub tcp_fallback: bool,

@@ -78,6 +78,20 @@ async fn a_request_to_a_new_endpoint_waits_only_for_the_handshake() {
 }
 
 #[tokio::test]
+async fn a_first_request_needs_no_retransmission_if_one_copy_of_each_packet_is_lost() {
+    let (listener, addr) = application().await;
+    let new = (remote_pair(addr, [LAZY, ""]).await, listener);
+    for (pair, listener) in [new, known_endpoint("").await] {
+        pair.forwarder.drop_first_copies();
+        let mut client = send(&pair, GET).await;
+        succeeds(&mut client, &mut received(&listener, GET).await).await;
+        // The request is served once.
+        let again = listener.into_std().unwrap().accept();
+        assert_eq!(again.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    }
+}
+
+#[tokio::test]
 async fn only_safe_requests_to_a_known_endpoint_skip_the_handshake() {
     let (pair, listener) = known_endpoint("").await;
     pair.forwarder.block_replies(Some(&pair.iad));

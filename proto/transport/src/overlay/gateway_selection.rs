@@ -112,6 +112,11 @@ impl NextHopTable {
         others.max_by_key(|(weight, _)| *weight).map_or(first, |(_, hop)| hop)
     }
 
+    /// Whether `cid` belongs to another cluster.
+    pub(super) fn is_remote(&self, cid: &Cid) -> bool {
+        self.attached.as_ref().is_some_and(|own| cid.cluster() != Some(own.attachment.cluster))
+    }
+
     /// The hop with the address `source`.
     #[inline]
     pub(super) fn source(&self, source: &SocketAddr) -> Option<&Arc<NextHop>> {

@@ -361,3 +361,22 @@ fn an_interruption_is_noticed_before_the_path_is_dead() {
     world.run(ms(200));
     assert!(!is_interrupted(&world));
 }
+
+#[test]
+fn two_lost_probes_are_an_interruption_only_on_a_path_without_loss() {
+    let mut world = World::new(ms(80), true);
+    world.path = PathState::new(ProbeTiming::between_gateways());
+    let mut is_interrupted_after = |lossless| {
+        world.run(lossless);
+        world.answers = false;
+        world.run(ms(20));
+        world.answers = true;
+        // the probe after the lost ones is 5 ms slower
+        world.rtt += ms(5);
+        (0..200).fold(false, |was, _| {
+            world.run(ms(1));
+            was || world.path.interrupted_at().is_some_and(|at| at <= world.now)
+        })
+    };
+    assert_eq!([2000, 500, 2000].map(|time| is_interrupted_after(ms(time))), [true, false, true]);
+}

@@ -5,7 +5,7 @@ use causeway_model::{ClusterId, ServiceHandle, WorkloadId};
 use causeway_wire::packet::{DatagramKind, PacketHeader, PacketType};
 use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ResponderState, verify, workload_key};
 use causeway_wire::{Cid, CidKeys, CidKind};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -27,6 +27,8 @@ struct Tables {
     blocked: Option<ClusterId>,
     /// Set `blocked` to this cluster when it has finished a handshake.
     blocked_after_handshake: Option<ClusterId>,
+    /// If set, drop each QUIC packet unless it is in here, and add it.
+    seen: Option<HashSet<Vec<u8>>>,
 }
 
 /// Replaces the gateways of all clusters: replies to probes and forwards by connection ID.
@@ -111,6 +113,11 @@ impl Forwarder {
         self.tables.lock().unwrap().blocked_after_handshake = Some(cluster.facts.id);
     }
 
+    /// Forwards only the second copy of each QUIC packet. A retransmission is a different packet.
+    pub(in crate::tests) fn drop_first_copies(&self) {
+        self.tables.lock().unwrap().seen = Some(HashSet::new());
+    }
+
     /// Routes initial packets for `handle` to `instance`.
     pub(in crate::tests) fn export(&self, handle: ServiceHandle, instance: u64) {
         self.tables.lock().unwrap().handles.insert(handle, WorkloadId(instance));
@@ -150,7 +157,7 @@ impl Tables {
     }
 
     fn route(&mut self, bytes: &[u8], from: SocketAddr) -> Option<SocketAddr> {
-        if self.cut {
+        if self.cut || self.seen.as_mut().is_some_and(|seen| seen.insert(bytes.to_vec())) {
             return None;
         }
         let header = PacketHeader::parse(bytes).ok()?;
