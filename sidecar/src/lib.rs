@@ -27,6 +27,7 @@ mod routing;
 mod served_services;
 mod socket_ownership;
 mod startup;
+mod tcp_options;
 mod udp;
 mod wake_filter;
 

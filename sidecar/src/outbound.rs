@@ -56,6 +56,7 @@ use crate::peer::StreamLease;
 use crate::quic_stream::{RelayEnd, RelayStream};
 use crate::relay::{RelayContext, RelayPrelude, relay, reset_tcp};
 use crate::routing::{BackendConnectionPermit, OutboundRoute, OutboundRouting};
+use crate::tcp_options::set_tcp_options;
 use crate::udp::FlowLimits;
 use crate::wake_filter::poll_when_woken;
 use attempts::{AttemptRound, FailedAttempts, ROUND_BACKOFF};
@@ -323,7 +324,7 @@ async fn accept_loop(
     route: Option<&OutboundRoute>,
     mut on_accept: impl FnMut(TcpStream, SocketAddr) -> ControlFlow<()>,
 ) -> io::Result<()> {
-    let listener = with_nodelay(listener)?;
+    let listener = with_tcp_options(listener)?;
     let mut draining = pin!(drain.started());
     loop {
         let accepted = tokio::select! {
@@ -355,10 +356,8 @@ async fn accept_loop(
     }
 }
 
-/// Sets `TCP_NODELAY`, which accepted connections inherit. Writes are already whole messages, so
-/// batching only adds delay.
-fn with_nodelay(listener: std::net::TcpListener) -> io::Result<TcpListener> {
-    SockRef::from(&listener).set_tcp_nodelay(true)?;
+fn with_tcp_options(listener: std::net::TcpListener) -> io::Result<TcpListener> {
+    set_tcp_options(&SockRef::from(&listener), listener.local_addr()?)?;
     TcpListener::from_std(listener)
 }
 
@@ -476,7 +475,7 @@ mod tests {
     async fn accepted_connections_have_nodelay() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
-        let listener = with_nodelay(listener).unwrap();
+        let listener = with_tcp_options(listener).unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (accepted, _) = listener.accept().await.unwrap();
         assert!(accepted.nodelay().unwrap());

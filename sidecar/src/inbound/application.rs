@@ -4,6 +4,7 @@ mod source_port;
 
 use crate::config::{ServeSpec, SidecarConfig};
 use crate::peer::own_addresses;
+use crate::tcp_options::set_tcp_options;
 use crate::udp;
 use arc_swap::ArcSwap;
 use causeway_http::AppConnectionPool;
@@ -207,7 +208,7 @@ async fn connect_to(addr: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStr
         source_port::defer_port_choice(&socket)?;
         socket.bind(&SocketAddr::new(ip, 0).into())?;
     }
-    socket.set_tcp_nodelay(true)?;
+    set_tcp_options(&socket, addr)?;
     let addr = addr.into();
     let connected = match socket.connect(&addr) {
         Err(error) if in_progress(&error) => match socket.connect(&addr) {

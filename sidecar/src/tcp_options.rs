@@ -1,0 +1,37 @@
+//! Options for the TCP sockets between the sidecar and its application.
+
+use socket2::Socket;
+use std::io;
+use std::net::SocketAddr;
+
+/// Configures a socket that connects to `addr`, or listens on it. Accepted connections inherit the
+/// options.
+///
+/// # Errors
+/// The system error.
+pub(crate) fn set_tcp_options(socket: &Socket, addr: SocketAddr) -> io::Result<()> {
+    if addr.ip().is_loopback() {
+        // if the host's default is BBR, its pacing costs CPU time where nothing can be congested;
+        // Reno is always allowed, except on some emulated kernels
+        let _ = socket.set_tcp_congestion(b"reno");
+    }
+    // writes are already whole messages, so batching only adds delay
+    socket.set_tcp_nodelay(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use socket2::{Domain, Type};
+
+    #[test]
+    fn only_loopback_replaces_the_congestion_control_of_the_host() {
+        let new = || Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        let default = new().tcp_congestion().unwrap();
+        for (addr, expected) in [("127.0.0.1:80", &b"reno\0"[..]), ("0.0.0.0:80", &default)] {
+            let socket = new();
+            set_tcp_options(&socket, addr.parse().unwrap()).unwrap();
+            assert!(socket.tcp_congestion().unwrap().starts_with(expected), "{addr}");
+        }
+    }
+}
