@@ -172,10 +172,18 @@ impl Spillover {
     /// Allocates shares from near to far. A share grows by at most `up` plus what nearer tiers
     /// released.
     fn allocate(&self, parts: &mut [TierAllocation], up: f64, now: Instant) {
-        // the endpoints of a vanished tier may have moved to another tier
+        // The endpoints of a vanished tier may have moved to another tier. If there is a new one,
+        // only that takes their share, so that a recovering tier keeps its rate.
+        let is_new = |part: &TierAllocation| {
+            part.offered && self.entries.get(&part.tier).is_none_or(|entry| entry.gone.is_some())
+        };
+        let has_new = parts.iter().any(is_new);
         let lost = parts.iter().filter(|part| !part.offered).map(|part| part.entry.share);
-        let (mut left, mut released) = (1.0, lost.sum::<f64>());
+        let (mut left, mut lost, mut released) = (1.0, lost.sum::<f64>(), 0.0);
         for part in parts {
+            if is_new(part) || !has_new {
+                released += std::mem::take(&mut lost);
+            }
             let back = match part.entry.gone {
                 Some((before, at)) if now.saturating_duration_since(at) <= BRIEF_OUTAGE => before,
                 _ => 0.0,
@@ -203,5 +211,28 @@ fn distribute_remainder(parts: &mut [TierAllocation]) {
     if shares.iter().sum::<f64>() > 0.0 {
         normalize(&mut shares);
         parts.iter_mut().zip(shares).for_each(|(part, share)| part.share = share);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recovering_tier_keeps_its_rate_when_the_rtt_of_another_changes() {
+        let load = |path, available| TierLoad {
+            tier: LocalityTier { stale: false, last_resort: false, distance: 2, path },
+            total: 3.0,
+            available,
+            in_flight: 0.0,
+        };
+        let (mut spillover, start) =
+            (Spillover::new(&BalancerSettings::default(), 1.0), Instant::now());
+        assert_eq!(spillover.step(&[load(1, 0.0), load(5, 3.0)], start), [0.0, 1.0]);
+        for (second, far, expected) in [(1, 5, 0.2), (2, 6, 0.4), (3, 5, 0.6)] {
+            let now = start + Duration::from_secs(second);
+            let shares = spillover.step(&[load(1, 3.0), load(far, 3.0)], now);
+            assert!((shares[0] - expected).abs() < 1e-9, "after {second} s: {shares:?}");
+        }
     }
 }
