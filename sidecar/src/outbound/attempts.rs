@@ -97,6 +97,13 @@ impl EndpointAttempt {
         if self.has_alternatives() { self.deadline.min(now + self.timeout) } else { self.deadline }
     }
 
+    /// The error for a dial that timed out at `now`. It names the time that the application has
+    /// waited, including earlier attempts.
+    fn dial_timeout(&self, now: Instant) -> OutboundError {
+        let waited = self.limit.saturating_sub(self.deadline.saturating_duration_since(now));
+        OutboundError::Timeout { what: "could not connect to any endpoint", limit: waited }
+    }
+
     /// The endpoint's fault in an attempt that started at `began`. `alive` is whether its
     /// connection is responsive.
     pub(super) fn fault(
@@ -172,7 +179,7 @@ impl OutboundProxy {
         {
             self.probe(cluster, route);
         }
-        Err(OutboundError::Timeout { what: "could not connect to any endpoint", limit })
+        Err(attempt.dial_timeout(Instant::now()))
     }
 }
 
@@ -193,5 +200,31 @@ fn most_informative(before: Option<OutboundError>, now: OutboundError) -> Outbou
             refused
         }
         _ => now,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_model::{ClusterId, WorkloadId};
+
+    #[test]
+    fn a_dial_timeout_names_the_time_of_all_attempts() {
+        let (began, limit) = (Instant::now(), Duration::from_secs(5));
+        let attempt = EndpointAttempt {
+            target: PeerTarget::Endpoint(ClusterId::new(1).unwrap(), WorkloadId(1)),
+            limit,
+            deadline: began + limit,
+            may_abandon: true,
+            is_only_choice: true,
+            timeout: Duration::from_millis(500),
+        };
+        for (waited, shown) in [(1_500, "1.5s"), (5_000, "5s"), (5_200, "5s")] {
+            let error = attempt.dial_timeout(began + Duration::from_millis(waited));
+            assert_eq!(
+                error.to_string(),
+                format!("could not connect to any endpoint within {shown}")
+            );
+        }
     }
 }

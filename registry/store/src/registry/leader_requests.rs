@@ -122,9 +122,9 @@ impl Registry {
             Ok(Err(RaftWriteError::APIError(_))) if self.is_sole_voter() => {
                 return Err(LeaderError::NotLeader);
             }
-            Ok(Err(RaftWriteError::APIError(error))) => {
+            Ok(Err(RaftWriteError::APIError(_))) => {
                 return Err(ProposeError::Timeout {
-                    cause: format!("leadership was lost during the change ({error})"),
+                    cause: "leadership was lost during the change".to_owned(),
                 }
                 .into());
             }
