@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 const MAX_SIDECARS: usize = 1024;
 
 /// A probe reply to a sidecar that was sending traffic.
-pub(super) struct SentReply {
+pub(super) struct SentProbeReply {
     pub(super) reply: ProbeReply,
     pub(super) key: [u8; 32],
     pub(super) listener: usize,
@@ -20,14 +20,14 @@ pub(super) struct SentReply {
 /// The sidecars that one thread notifies.
 #[derive(Default)]
 pub(super) struct FailoverNotices {
-    replies: FxHashMap<SocketAddr, SentReply>,
+    replies: FxHashMap<SocketAddr, SentProbeReply>,
     failovers: u8,
     expired_at_ms: u64,
 }
 
 impl FailoverNotices {
     /// Records a reply. The address must be validated.
-    pub(super) fn record(&mut self, to: SocketAddr, sent: SentReply) {
+    pub(super) fn record(&mut self, to: SocketAddr, sent: SentProbeReply) {
         if sent.at_ms >= self.expired_at_ms + RECENT_USE_MS {
             self.expired_at_ms = sent.at_ms;
             self.replies.retain(|_, old| old.at_ms + RECENT_USE_MS > sent.at_ms);
@@ -48,7 +48,7 @@ impl FailoverNotices {
         if std::mem::replace(&mut self.failovers, failovers) == failovers {
             return;
         }
-        for (to, SentReply { reply, key, listener, at_ms }) in self.replies.drain() {
+        for (to, SentProbeReply { reply, key, listener, at_ms }) in self.replies.drain() {
             if reply.failovers != failovers && at_ms + RECENT_USE_MS > now_ms {
                 send(&ProbeReply { failovers, ..reply }.encode(&key), to, listener);
             }
@@ -75,7 +75,7 @@ mod tests {
         };
         notices.record(
             ([127, 0, 0, 1], port).into(),
-            SentReply { reply, key: KEY, listener: 0, at_ms },
+            SentProbeReply { reply, key: KEY, listener: 0, at_ms },
         );
     }
 

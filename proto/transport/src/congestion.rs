@@ -6,7 +6,9 @@ mod model;
 
 pub(crate) use known_paths::{KnownPath, KnownPaths};
 
-use crate::redundancy::{CopyReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, mark_next};
+use crate::redundancy::{
+    DuplicationReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, mark_next,
+};
 use model::{CongestionModel, INITIAL_WINDOW};
 use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory};
@@ -83,9 +85,9 @@ impl Controller for CongestionController {
         self.in_flight += bytes;
         let is_small = bytes < self.model.mtu() || self.in_flight <= MAX_REDUNDANT_IN_FLIGHT;
         mark_next(if is_small && self.shared.is_redundant.load(Relaxed) {
-            Some(CopyReason::Requested)
+            Some(DuplicationReason::Requested)
         } else {
-            (self.sent < FIRST_FLIGHT_BYTES).then_some(CopyReason::FirstFlight)
+            (self.sent < FIRST_FLIGHT_BYTES).then_some(DuplicationReason::FirstFlight)
         });
         self.sent += bytes;
         // only a connection that is about to fill its window takes a share of the known bandwidth

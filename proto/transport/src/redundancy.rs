@@ -18,7 +18,7 @@ const BURST: Duration = Duration::from_millis(250);
 
 /// Why a transmit is sent twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CopyReason {
+pub(crate) enum DuplicationReason {
     /// It is among the connection's first bytes. Applies only between clusters.
     FirstFlight,
     /// A service has requested redundancy.
@@ -26,16 +26,16 @@ pub(crate) enum CopyReason {
 }
 
 thread_local! {
-    static NEXT: Cell<Option<CopyReason>> = const { Cell::new(None) };
+    static NEXT: Cell<Option<DuplicationReason>> = const { Cell::new(None) };
 }
 
 /// Sets whether this thread's next transmit is sent twice.
-pub(crate) fn mark_next(reason: Option<CopyReason>) {
+pub(crate) fn mark_next(reason: Option<DuplicationReason>) {
     NEXT.set(reason);
 }
 
 /// Returns and clears the mark.
-pub(crate) fn take_mark() -> Option<CopyReason> {
+pub(crate) fn take_mark() -> Option<DuplicationReason> {
     NEXT.take()
 }
 

@@ -2,7 +2,7 @@
 
 use super::{BatchProcessor, IngressSocket};
 use crate::counters::DropReason;
-use crate::failover_notices::SentReply;
+use crate::failover_notices::SentProbeReply;
 use crate::probing::{ResponderStatus, VerifiedProbe, verify_probe};
 use crate::shared::SourceAdmission;
 use crate::source::SourceClass;
@@ -69,7 +69,8 @@ impl BatchProcessor<'_, '_, '_> {
         let VerifiedProbe { reply, key, class, cookie_echoed, in_use, .. } = verified;
         let is_active_sidecar = in_use && matches!(class, SourceClass::Workload(_));
         if is_active_sidecar && cookie_echoed && self.ingress != IngressSocket::Tunnel {
-            self.notices.record(message.from, SentReply { reply, key, listener, at_ms: now_ms });
+            self.notices
+                .record(message.from, SentProbeReply { reply, key, listener, at_ms: now_ms });
         }
         let reply = reply.encode(&key);
         // the sender treats an unsent reply as a missed probe

@@ -8,7 +8,7 @@ use super::gateway_selection::NextHopTable;
 use super::next_hop::NextHop;
 use super::socket_readiness::WritableWaiter;
 use super::{Inner, virtual_addr};
-use crate::redundancy::{CopyReason, take_mark};
+use crate::redundancy::{DuplicationReason, take_mark};
 use crate::tunnel::{TunnelBatch, is_tunnel_addr};
 use causeway_wire::Cid;
 use causeway_wire::packet::{DatagramKind, dcid};
@@ -148,7 +148,7 @@ impl Inner {
         let size = transmit.segment_size.unwrap_or(contents.len()).max(1);
         let datagrams = contents.len().div_ceil(size) as u64;
         let table = self.table.load();
-        let copy_reason = take_mark();
+        let duplication = take_mark();
         let routed =
             dcid(contents).map(|id| Cid(*id)).and_then(|id| Some((id, table.select_hop(&id)?)));
         let Some((id, hop)) = routed else {
@@ -162,12 +162,12 @@ impl Inner {
                 self.metrics.direct_datagrams.inc_by(datagrams);
             }
         }
-        let (hop, copies) = match copy_reason {
-            Some(CopyReason::Requested) => {
+        let (hop, copies) = match duplication {
+            Some(DuplicationReason::Requested) => {
                 (table.second_hop(&id, hop), &self.metrics.redundant_datagrams)
             }
             // another gateway might pick another endpoint for the handshake
-            Some(CopyReason::FirstFlight) if table.is_remote(&id) => {
+            Some(DuplicationReason::FirstFlight) if table.is_remote(&id) => {
                 (hop, &self.metrics.first_flight_copies)
             }
             _ => return Ok(()),
