@@ -6,7 +6,7 @@
 mod ip_batch;
 mod tun;
 
-use crate::pipe::Pipe;
+use crate::pipe::{Delayed, Pipe};
 use crate::{Counters, Direction, Impairment, RelayError};
 use ip_batch::{IpBatch, IpBatchPart};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -24,6 +24,10 @@ pub const LINK_DEVICE: &str = "wan0";
 const MAX_GROUP_SPAN: Duration = Duration::from_micros(200);
 /// The minimum wait, so that a busy link wakes once for several packets.
 const MIN_WAIT: Duration = Duration::from_micros(50);
+/// How much one direction reads or writes before the other has its turn.
+const TURN_BYTES: u64 = 32 << 10;
+/// The fixed cost of a read or write, as the bytes that take as long to copy.
+const SYSTEM_CALL_BYTES: u64 = 4 << 10;
 /// How often an idle thread checks whether it should stop.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -102,13 +106,12 @@ impl LinkEnds {
         let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1_000));
         tun::use_realtime_priority();
         let mut buffer = vec![0; ip_batch::MAX_READ];
-        // One write and one read per direction and turn, so that a burst delays little else.
         while !self.stop.load(Ordering::Acquire) {
             let readable = self.wait();
             for (from, readable) in readable.into_iter().enumerate() {
-                self.deliver(from);
+                take_turn(|| self.deliver(from));
                 if readable {
-                    self.receive(from, &mut buffer);
+                    take_turn(|| self.receive(from, &mut buffer));
                 }
             }
         }
@@ -131,21 +134,35 @@ impl LinkEnds {
         polled.map(|device| device.revents().contains(PollFlags::IN))
     }
 
-    fn receive(&self, from: usize, buffer: &mut [u8]) {
+    /// Reads one batch, if there is one, and returns its size.
+    fn receive(&self, from: usize, buffer: &mut [u8]) -> Option<u64> {
         let now = Instant::now();
-        let Ok(length) = self.devices[from].read(buffer) else { return };
+        let length = self.devices[from].read(buffer).ok()?;
         if let Some(batch) = IpBatch::parse(&buffer[..length]) {
             offer(&mut self.pipe(from), now, &Arc::new(batch));
         }
+        Some(length as u64)
     }
 
-    fn deliver(&self, from: usize) {
+    /// Writes one batch, if one is due, and returns its size.
+    fn deliver(&self, from: usize) -> Option<u64> {
         let (mut pipe, now) = (self.pipe(from), Instant::now());
-        if let Some(part) = pipe.poll(now)
-            && part.with_slices(|slices| self.devices[1 - from].write(slices)).is_err()
-        {
+        let part = pipe.poll(now)?;
+        if part.with_slices(|slices| self.devices[1 - from].write(slices)).is_err() {
             pipe.send_failed(part.range.len() as u64);
         }
+        Some(part.size())
+    }
+}
+
+/// Moves batches until none is left or the turn is used up. Turns of equal cost keep a burst in one
+/// direction from delaying the small packets in the other.
+fn take_turn(mut move_batch: impl FnMut() -> Option<u64>) {
+    let mut used = 0;
+    while used < TURN_BYTES
+        && let Some(size) = move_batch()
+    {
+        used += size + SYSTEM_CALL_BYTES;
     }
 }
 
