@@ -12,6 +12,9 @@ use causeway_wire::probe::{PROBE_LEN, Probe};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
+#[cfg(test)]
+mod tests;
+
 impl BatchProcessor<'_, '_, '_> {
     pub(super) fn handle_probe(&mut self, datagram: &[u8], message: &ReceivedMessage<'_>) {
         let Ok(bytes) = <&[u8; PROBE_LEN]>::try_from(datagram) else {

@@ -1,0 +1,60 @@
+use crate::{BoundForwarder, ForwarderConfig, SourceLimits};
+use causeway_model::{ClusterId, Epoch, NodeId, WorkloadId};
+use causeway_runtime::Tasks;
+use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ProbeScope, verify, workload_key};
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::net::UdpSocket;
+use tokio::time::timeout;
+
+const CLUSTER_KEY: [u8; 32] = [9; 32];
+
+/// The next reply, unless it takes longer than a notice can be due.
+async fn next_reply(socket: &UdpSocket, key: &[u8; 32]) -> Option<ProbeReply> {
+    let mut bytes = [0; PROBE_LEN];
+    let wait = Duration::from_millis(crate::probing::RECENT_USE_MS);
+    timeout(wait, socket.recv(&mut bytes)).await.ok()?.unwrap();
+    assert!(verify(&bytes, key));
+    ProbeReply::decode(&bytes)
+}
+
+#[tokio::test]
+async fn an_active_sidecar_learns_of_a_failover_without_another_probe() {
+    let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
+    let config =
+        ForwarderConfig { listen: vec![loopback], threads: 1, limits: SourceLimits::default() };
+    let (tasks, cluster) = (Tasks::new(), ClusterId::new(7).unwrap());
+    let bound = BoundForwarder::bind(&config).unwrap();
+    let socket = UdpSocket::bind(loopback).await.unwrap();
+    socket.connect(bound.local_addrs()[0]).await.unwrap();
+    let forwarder = bound.start(cluster, NodeId(1), [7; 32], &tasks).unwrap();
+    forwarder.update(|inputs| inputs.probe_keys = vec![(Epoch(1), CLUSTER_KEY)]);
+
+    let key = workload_key(&CLUSTER_KEY, WorkloadId(5));
+    let mut probe = Probe {
+        scope: ProbeScope::Workload,
+        epoch_bits: Epoch(1).low_bits(),
+        cluster,
+        sender: 5,
+        seq: 0,
+        cookie: [0; 16],
+        in_use: true,
+        replies_lost: false,
+    };
+    // a notice needs the published keys, and a probe that echoes the cookie
+    let notified = async {
+        loop {
+            probe.seq += 1;
+            socket.send(&probe.encode(&key)).await.unwrap();
+            let Some(reply) = next_reply(&socket, &key).await else { continue };
+            probe.cookie = reply.cookie;
+            let failovers = forwarder.shared.failovers.fetch_add(1, Relaxed) + 1;
+            if next_reply(&socket, &key).await == Some(ProbeReply { failovers, ..reply }) {
+                break;
+            }
+        }
+    };
+    timeout(Duration::from_secs(20), notified).await.expect("no reply was sent again");
+    tasks.shutdown(Duration::from_secs(5)).await.unwrap();
+}
