@@ -403,7 +403,8 @@ impl<'a> FromPeerCopier<'a> {
             self.shared.stop_check.set_write_blocked(true);
             // lets the other direction see that
             tokio::task::yield_now().await;
-            readers.track_stall().await
+            // boxed, so that an idle relay has no room reserved for it
+            Box::pin(readers.track_stall()).await
         };
         tokio::select! {
             biased;
@@ -487,7 +488,8 @@ async fn write_tcp(tcp: &TcpStream, chunks: &mut [Bytes], hint: WriteHint) -> io
             Ok(count) => advance(rest, count),
             Err(error) if should_retry(&error) => {
                 waited = true;
-                tcp.writable().await?;
+                // boxed, because few relays ever wait here
+                Box::pin(tcp.writable()).await?;
             }
             Err(error) => return Err(error),
         }
