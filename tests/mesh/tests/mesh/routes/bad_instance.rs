@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const POOL: usize = 10;
 
 /// `orders.shop` on ten instances, and a caller in the same cluster.
-struct Pool {
+struct TenInstances {
     webs: Vec<Web>,
     caller: Sidecar,
     _served: Vec<Sidecar>,
@@ -18,7 +18,7 @@ struct Pool {
     mesh: Mesh,
 }
 
-impl Pool {
+impl TenInstances {
     fn start(name: &str) -> Self {
         let mesh = Mesh::new(name);
         let cluster = mesh.cluster("iad").gateways(1).start();
@@ -46,7 +46,7 @@ impl Pool {
 
 #[test]
 fn one_bad_instance_of_ten_is_not_seen_by_clients() {
-    let pool = Pool::start("bad-instance");
+    let pool = TenInstances::start("bad-instance");
     let retry =
         json!({ "attempts": 2, "on": ["5xx"], "budget": { "percent": 20, "minPerSecond": 0 } });
     let seen =
@@ -67,7 +67,7 @@ fn one_bad_instance_of_ten_is_not_seen_by_clients() {
 }
 
 /// The p99 latency of `count` requests for `path` from `callers` concurrent clients.
-fn percentile_99(pool: &Pool, path: &str, callers: usize, count: usize) -> Duration {
+fn percentile_99(pool: &TenInstances, path: &str, callers: usize, count: usize) -> Duration {
     let mut took: Vec<Duration> = std::thread::scope(|scope| {
         let asking = (0..callers).map(|_| {
             let mut client = pool.client();
@@ -95,7 +95,7 @@ fn one_slow_instance_of_ten_is_hardly_felt() {
             "it measures: set CAUSEWAY_SLOW=1",
         );
     }
-    let pool = Pool::start("slow-instance");
+    let pool = TenInstances::start("slow-instance");
     let callers = 4;
     wait_until(SOON, "all instances answer", || {
         percentile_99(&pool, "/steady", callers, 100);
