@@ -8,8 +8,9 @@ use causeway_test_mesh::{CommandOutput, Service};
 use std::net::Ipv6Addr;
 
 const INIT: &str = "--capture redirect --uid 64999 --unprivileged-ports";
-/// The exit codes of curl for a connection that is refused, or closed or reset later.
-const REFUSED: [Option<i32>; 3] = [Some(7), Some(52), Some(56)];
+/// The exit codes of curl for a connection that is refused (7) or closed (52), or that is reset
+/// before (55) or after (56) curl sends its request.
+const REFUSED: [Option<i32>; 4] = [Some(7), Some(52), Some(55), Some(56)];
 
 struct Client<'a>(&'a Clusters);
 
