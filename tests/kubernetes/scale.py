@@ -136,19 +136,25 @@ def time_to_first_response(api: Api, kubectl: list[str], number: int) -> float:
         "selector": {"app": "orders"},
         "ports": [{"name": "http", "port": 80, "targetPort": 8080}],
     }
-    with open("/proc/uptime", encoding="utf-8") as file:
-        began = float(file.read().split()[0])
-    api.call(
-        "POST",
-        "/api/v1/namespaces/shop/services",
-        {"metadata": {"name": f"new-{number}"}, "spec": spec},
-    )
+    service = {"metadata": {"name": f"new-{number}"}, "spec": spec}
+    # The shell starts before the clock, because kubectl exec can take longer than the mesh.
     script = (
-        f"until curl -sf -m 5 -o /dev/null http://new-{number}.shop.mesh/; "
-        "do usleep 10000; done; cat /proc/uptime"
+        "echo ready; read -r _; timeout 60 sh -c "
+        f"'until curl -sf -m 5 -o /dev/null http://new-{number}.shop.mesh/; do usleep 10000; done'"
+        " && cat /proc/uptime"
     )
-    loop = [*kubectl, "-n", "shop", "exec", "deploy/client", "-c", "app", "--", "sh", "-c", script]
-    ended = subprocess.run(loop, check=True, capture_output=True, timeout=60).stdout
+    loop = [*kubectl, "-n", "shop", "exec", "-i", "deploy/client", "-c", "app", "--"]
+    with subprocess.Popen(
+        [*loop, "sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as shell:
+        if not shell.stdout or shell.stdout.readline() != "ready\n":
+            sys.exit("cannot start a shell in the client's pod")
+        with open("/proc/uptime", encoding="utf-8") as file:
+            began = float(file.read().split()[0])
+        api.call("POST", "/api/v1/namespaces/shop/services", service)
+        ended, _ = shell.communicate("\n")
+    if shell.returncode != 0:
+        sys.exit(f"the Service new-{number} did not respond within 60 s")
     api.call("DELETE", f"/api/v1/namespaces/shop/services/new-{number}")
     return float(ended.split()[0]) - began
 
