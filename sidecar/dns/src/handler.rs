@@ -167,7 +167,7 @@ impl DnsHandler {
                 .ok_or(DnsLookup::Reverse(vip)),
             ZoneNode::Service(name, ports) => match self.names.cached(&name) {
                 Some(resolved) => Ok(ZoneLookup::Service(Ok(resolved), ports)),
-                None if self.negative_cache.contains(&name, Instant::now()) => {
+                None if self.is_cached_as_unknown(&name) => {
                     Ok(ZoneLookup::Service(Err(MeshNameError::Unknown), ports))
                 }
                 None => Err(DnsLookup::Service(name)),
@@ -212,8 +212,12 @@ impl DnsHandler {
                 ))
             });
         }
-        (!self.negative_cache.contains(&name, Instant::now()))
+        (!self.is_cached_as_unknown(&name))
             .then_some(ImmediateAnswer::Deferred(DnsLookup::Kubernetes(name)))
+    }
+
+    fn is_cached_as_unknown(&self, name: &VipName) -> bool {
+        self.negative_cache.contains(name, Instant::now()) && !self.names.has_appeared(name)
     }
 
     fn look_up_other(&self, question: &DnsQuestion, out: &mut Vec<u8>) -> ImmediateAnswer {

@@ -39,6 +39,13 @@ pub trait MeshNames: Send + Sync + 'static {
         name: VipName,
     ) -> Pin<Box<dyn Future<Output = Result<ResolvedVip, MeshNameError>> + Send + 'static>>;
 
+    /// Whether a name that was unknown has been offered since, so that its negative answer is no
+    /// longer valid. Must not block. Defaults to `false`.
+    fn has_appeared(&self, name: &VipName) -> bool {
+        let _ = name;
+        false
+    }
+
     /// Hints that a client is resolving `name` through the cluster DNS and may connect next. Must
     /// not block.
     fn prefetch(&self, name: &VipName) {

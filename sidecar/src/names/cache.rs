@@ -53,6 +53,12 @@ impl UnknownName {
         }
     }
 
+    /// Whether gateways have reported an offer since it was cached.
+    fn is_offered(&self) -> bool {
+        let MissingNamePart::Offers(subscribed) = &self.missing else { return false };
+        subscribed.view.borrow().as_deref().is_some_and(|view| !offered_ports(view).is_empty())
+    }
+
     /// Whether it is subscribed and waiting for an offer.
     fn is_awaited(&self) -> bool {
         matches!(self.missing, MissingNamePart::Offers(_))
@@ -147,6 +153,11 @@ impl NameCache {
     /// Whether `name` is cached as unknown for a query at `now`.
     pub(super) fn is_unknown(&self, name: &VipName, now: Instant) -> bool {
         self.unknown.get(name).is_some_and(|unknown| unknown.is_still_unknown(now))
+    }
+
+    /// Whether `name` is cached as unknown, but has an offer now.
+    pub(super) fn has_appeared(&self, name: &VipName) -> bool {
+        self.unknown.get(name).is_some_and(UnknownName::is_offered)
     }
 
     pub(super) fn add_unknown(&mut self, name: VipName, missing: MissingNamePart, now: Instant) {

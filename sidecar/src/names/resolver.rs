@@ -68,6 +68,10 @@ impl MeshNames for MeshNameResolver {
         Some(ResolvedVip { vip: known.vip, ports, is_local: known.is_local() })
     }
 
+    fn has_appeared(&self, name: &VipName) -> bool {
+        self.names.get().is_some_and(|names| names.table().has_appeared(name))
+    }
+
     fn prefetch(&self, name: &VipName) {
         let Some(names) = self.names.get() else { return };
         let known = names.table().by_name(name);

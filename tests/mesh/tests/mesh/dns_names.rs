@@ -173,6 +173,22 @@ fn a_remote_service_has_the_same_vip_across_sidecars_and_restarts() {
 }
 
 #[test]
+fn a_negative_answer_does_not_delay_a_new_service() {
+    let mesh = Mesh::new("new-names");
+    let iad = mesh.cluster("iad").start();
+    let client = DnsSidecar::start(mesh.sidecar(&iad, "client").flag("--dns-negative-ttl", "1h"));
+    wait_until(SOON, "the name does not exist", || {
+        client.ask("late.shop.mesh.", RecordType::A).0 == ResponseCode::NXDomain
+    });
+
+    let service = Service::echo();
+    let _late = mesh.sidecar(&iad, "late").serve("late.shop:80", service.addr()).start();
+    wait_until(SOON, "the name resolves", || {
+        !client.ask("late.shop.mesh.", RecordType::A).1.is_empty()
+    });
+}
+
+#[test]
 fn a_known_name_is_answered_in_less_than_a_millisecond() {
     let mesh = Mesh::new("known-names");
     let iad = mesh.cluster("iad").start();
