@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import backends
+import machine
 import mesh
 from processes import BenchError
 from wan_load import (
@@ -57,6 +58,12 @@ class Round:
         print(f"  {key}: {value if value is None else round(value, 2)}", file=sys.stderr)
         if value is not None:
             self.figures[key] = value
+
+    def run(self, group: str) -> None:
+        """Measures a group. It takes minutes, so stolen CPU time is reported, not avoided."""
+        _, stolen = machine.undisturbed(getattr(self, group), stolen=1, attempts=1)
+        key = "machine.stolen_percent"
+        self.record(key, max(100 * stolen, self.figures.get(key, 0)))
 
     def each(self, *names: str, rtt_ms: int = RTT_MS) -> Iterator[str]:
         """The names whose program is available, with the link prepared for each."""
@@ -282,7 +289,7 @@ def measure(
             for group in (group for group in GROUPS if group in arguments.only):
                 print(f"run {number}/{arguments.runs}, seed {number}: {group}", file=sys.stderr)
                 try:
-                    getattr(one, group)()
+                    one.run(group)
                 except BenchError as error:
                     failures.append(f"{group}, run {number}: {error}")
                     print(f"error: {failures[-1]}", file=sys.stderr)

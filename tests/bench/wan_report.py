@@ -91,6 +91,7 @@ GOALS = [
     ),
     # The sum of connection-receive-window, stalled-receive-window and bulk-window.
     Goal("RSS of their sidecar, MiB", "causeway.slow_readers_mib", "", "<=", 32 + 256 + 256),
+    Goal("CPU time stolen by the hypervisor, worst group, %", "machine.stolen_percent"),
 ]
 
 
