@@ -143,9 +143,9 @@ def time_to_first_response(api: Api, kubectl: list[str], number: int) -> float:
         f"'until curl -sf -m 5 -o /dev/null http://new-{number}.shop.mesh/; do usleep 10000; done'"
         " && cat /proc/uptime"
     )
-    loop = [*kubectl, "-n", "shop", "exec", "-i", "deploy/client", "-c", "app", "--"]
+    loop = ["timeout", "90", *kubectl, "-n", "shop", "exec", "-i", "deploy/client", "-c", "app"]
     with subprocess.Popen(
-        [*loop, "sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        [*loop, "--", "sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as shell:
         if not shell.stdout or shell.stdout.readline() != "ready\n":
             sys.exit("cannot start a shell in the client's pod")
