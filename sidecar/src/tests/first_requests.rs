@@ -33,7 +33,11 @@ async fn known_endpoint(server_settings: &str) -> (RemotePair, TcpListener) {
 }
 
 async fn disconnect(pair: &RemotePair) {
-    until("the dial ends", || connection(pair).is_some()).await;
+    // A resumed dial ends a round trip before the next ticket, which comes with HANDSHAKE_DONE.
+    until("the client has a ticket", || {
+        connection(pair).is_some_and(|peer| peer.connection.stats().frame_rx.handshake_done > 0)
+    })
+    .await;
     close(&connection(pair).unwrap().connection, CloseCode::Done, "idle");
     until("both sides disconnect", || {
         pair.client.trust().monitored() + pair.server.trust().monitored() == 0
