@@ -66,7 +66,11 @@ impl UnknownName {
 
     fn is_expired(&self, now: Instant) -> bool {
         let keep = if self.is_awaited() { AWAITED_TTL } else { NEGATIVE_TTL };
-        now >= *self.last_query.lock().unwrap_or_else(PoisonError::into_inner) + keep
+        now >= self.last_query() + keep
+    }
+
+    fn last_query(&self) -> Instant {
+        *self.last_query.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -120,7 +124,7 @@ impl NameCache {
         let full = self.by_name.len() >= self.capacity;
         let evicted = full.then(|| self.evict_oldest()).flatten();
         if !self.has_room() {
-            self.evict_awaited();
+            self.evict_unknown(UnknownName::is_awaited);
         }
         let name = Arc::new(name);
         self.by_vip.insert(name.vip, name.name.clone());
@@ -143,9 +147,11 @@ impl NameCache {
         self.by_name.len() + awaited < self.capacity
     }
 
-    fn evict_awaited(&mut self) {
-        let mut awaited = self.unknown.iter().filter(|(_, unknown)| unknown.is_awaited());
-        if let Some(name) = awaited.next().map(|(name, _)| name.clone()) {
+    /// Removes the unknown name that was queried longest ago, among those that are `eligible`.
+    fn evict_unknown(&mut self, eligible: fn(&UnknownName) -> bool) {
+        let names = self.unknown.iter().filter(|(_, unknown)| eligible(unknown));
+        let oldest = names.min_by_key(|(_, unknown)| unknown.last_query());
+        if let Some(name) = oldest.map(|(name, _)| name.clone()) {
             self.unknown.remove(&name);
         }
     }
@@ -160,12 +166,17 @@ impl NameCache {
         self.unknown.get(name).is_some_and(UnknownName::is_offered)
     }
 
+    /// Caches `name` as unknown. It displaces another unknown name if necessary.
     pub(super) fn add_unknown(&mut self, name: VipName, missing: MissingNamePart, now: Instant) {
-        if self.unknown.len() >= MAX_UNKNOWN {
-            self.expire_unknown(now);
-        }
         let unknown = UnknownName { missing, last_query: Mutex::new(now) };
-        if self.unknown.len() < MAX_UNKNOWN && (!unknown.is_awaited() || self.has_room()) {
+        self.unknown.remove(&name);
+        if unknown.is_awaited() && !self.has_room() {
+            self.evict_unknown(UnknownName::is_awaited);
+        }
+        if self.unknown.len() >= MAX_UNKNOWN {
+            self.evict_unknown(|_| true);
+        }
+        if !unknown.is_awaited() || self.has_room() {
             self.unknown.insert(name, unknown);
         }
     }

@@ -276,6 +276,22 @@ fn the_cache_of_unknown_names_is_bounded() {
 }
 
 #[test]
+fn a_new_unknown_name_displaces_the_one_queried_longest_ago() {
+    for capacity in [8, 4_000] {
+        let (mut table, start) = (NameCache::new(capacity), Instant::now());
+        let at = |n: u64| start + Duration::from_millis(n);
+        for n in 0..1_100 {
+            let (_tell, view) = watch::channel(Some(Arc::new(view("s.shop", &[]))));
+            let missing = MissingNamePart::Offers(SubscribedService { view, guard: Box::new(()) });
+            table.add_unknown(name(&format!("s{n}.shop")), missing, at(n));
+            assert!(table.is_unknown(&name("s0.shop"), at(n)));
+        }
+        assert!(table.is_unknown(&name("s1099.shop"), at(1_100)));
+        assert!(!table.is_unknown(&name("s1.shop"), at(1_100)));
+    }
+}
+
+#[test]
 fn names_in_use_displace_names_without_offers() {
     let (mut table, now, held) = (NameCache::new(2), Instant::now(), Arc::new(()));
     let subscribed = |name: &str| {

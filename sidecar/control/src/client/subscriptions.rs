@@ -39,6 +39,8 @@ struct ServiceCacheEntries {
     by_name: BTreeMap<ServiceName, ServiceCacheEntry>,
     /// Number of entries with subscribers.
     in_use: usize,
+    /// Number of subscriptions that have ended.
+    releases: u64,
     /// Whether any entry has a report that will expire.
     expiring: bool,
 }
@@ -49,7 +51,13 @@ struct ServiceCacheEntry {
     reports: ServiceReports,
     users: usize,
     idle_since: Instant,
+    /// The number of the release that last left it without subscribers.
+    last_release: u64,
 }
+
+/// The number of releases when a session last sent its subscriptions.
+#[derive(Debug, Default)]
+pub(super) struct SubscriptionCursor(Option<u64>);
 
 /// The result of publishing a service view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,8 +73,7 @@ pub(super) enum PublishOutcome {
 impl ServiceCache {
     /// Creates a cache from saved services, without subscribers.
     pub(super) fn new(saved: Vec<ServiceView>, now: Instant, metrics: ClientMetrics) -> Self {
-        let offered =
-            saved.into_iter().filter(|view| is_within_limits(view) && !view.offers.is_empty());
+        let offered = saved.into_iter().filter(|view| is_within_limits(view) && is_offered(view));
         let entries = offered.take(MAX_SUBSCRIPTIONS).map(|view| {
             let name = view.name.clone();
             let view = Arc::new(view);
@@ -78,11 +85,11 @@ impl ServiceCache {
                     reports,
                     users: 0,
                     idle_since: now,
+                    last_release: 0,
                 },
             )
         });
-        let entries =
-            ServiceCacheEntries { by_name: entries.collect(), in_use: 0, expiring: false };
+        let entries = ServiceCacheEntries { by_name: entries.collect(), ..Default::default() };
         Self { entries: Mutex::new(entries), version: watch::Sender::new(0), metrics }
     }
 
@@ -124,12 +131,14 @@ impl ServiceCache {
 
     fn release(&self, name: &ServiceName) {
         let mut entries = lock(&self.entries);
+        entries.releases += 1;
+        let release = entries.releases;
         let Some(entry) = entries.by_name.get_mut(name) else { return };
         entry.users = entry.users.saturating_sub(1);
         if entry.users == 0 {
             entry.idle_since = Instant::now();
-            // updates stop here, so drop an empty view: it may be outdated by the next use
-            let known = entry.view.borrow().clone().filter(|view| !view.offers.is_empty());
+            entry.last_release = release;
+            let known = entry.view.borrow().clone().filter(|view| is_offered(view));
             entry.reports = known.map(ServiceReports::from_cache).unwrap_or_default();
             entry.publish();
             entries.in_use = entries.in_use.saturating_sub(1);
@@ -186,18 +195,24 @@ impl ServiceCache {
         lock(&self.entries).by_name.contains_key(name)
     }
 
-    /// The services with subscribers.
-    pub(super) fn in_use(&self) -> Vec<ServiceName> {
+    /// The lists of services to send to a gateway, in order. The last has all that have
+    /// subscribers.
+    ///
+    /// A service that had no subscribers for a moment since the previous list has missed updates.
+    /// It is left out of a first list, so that the gateway sends it again.
+    pub(super) fn lists(&self, cursor: &mut SubscriptionCursor) -> Vec<Vec<ServiceName>> {
         let entries = lock(&self.entries);
-        entries
-            .by_name
-            .iter()
-            .filter(|(_, entry)| entry.users > 0)
-            .map(|(name, _)| name.clone())
-            .collect()
+        let previous = cursor.0.replace(entries.releases).unwrap_or(u64::MAX);
+        let in_use = entries.by_name.iter().filter(|(_, entry)| entry.users > 0);
+        let all: Vec<_> = in_use.clone().map(|(name, _)| name.clone()).collect();
+        if in_use.clone().all(|(_, entry)| entry.last_release <= previous) {
+            return vec![all];
+        }
+        let uninterrupted = in_use.filter(|(_, entry)| entry.last_release <= previous);
+        vec![uninterrupted.map(|(name, _)| name.clone()).collect(), all]
     }
 
-    /// Changes whenever [`ServiceCache::in_use`] does.
+    /// Changes whenever the set of services with subscribers does.
     pub(super) fn version(&self) -> watch::Receiver<u64> {
         self.version.subscribe()
     }
@@ -210,7 +225,7 @@ impl ServiceCache {
         });
         let views =
             entries.by_name.values().filter_map(|entry| entry.view.borrow().as_deref().cloned());
-        views.filter(|view| !view.offers.is_empty()).collect()
+        views.filter(is_offered).collect()
     }
 
     /// Number of services with cached data.
@@ -226,6 +241,7 @@ impl ServiceCacheEntry {
             reports: ServiceReports::default(),
             users: 0,
             idle_since: Instant::now(),
+            last_release: 0,
         }
     }
 
@@ -352,6 +368,12 @@ impl ServiceReports {
             (live, lost) => live.or(lost),
         }
     }
+}
+
+/// Whether a view has any port. Only such a view stays cached without updates, because an outdated
+/// one without ports would hide a service that has appeared since.
+fn is_offered(view: &ServiceView) -> bool {
+    view.offers.iter().any(|offer| !offer.ports.is_empty())
 }
 
 /// Whether a view is within the protocol limits. The 1 MiB frame limit already bounds memory, but

@@ -127,7 +127,7 @@ fn view(service: &str) -> ServiceView {
             locality: Locality { region: "us-phoenix-1".to_owned(), zone: "AD-1".to_owned() },
         },
         handle: None,
-        ports: PortSet::default(),
+        ports: PortSet::try_from(vec!["80".parse().unwrap()]).unwrap(),
         identities: Vec::new(),
         healthy: 1,
         total: 1,

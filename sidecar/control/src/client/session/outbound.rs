@@ -2,6 +2,7 @@
 
 use super::super::registration::{LocalRegistration, RegistrationUpdate};
 use super::super::session_request::ENDPOINT_UNKNOWN;
+use super::super::subscriptions::SubscriptionCursor;
 use super::{ClientState, SessionContext, SessionRequest};
 use crate::control_stream::ControlStreamError;
 use crate::refusal::{RefusalSeverity, registration_severity};
@@ -59,6 +60,7 @@ pub(super) struct SessionWriter {
     requests: mpsc::Receiver<SessionRequest>,
     registration: watch::Receiver<LocalRegistration>,
     services: watch::Receiver<u64>,
+    subscriptions: SubscriptionCursor,
     instances: watch::Receiver<u64>,
     trust: watch::Receiver<TrustReport>,
     exposed: watch::Receiver<Exposed>,
@@ -94,6 +96,7 @@ impl SessionWriter {
             last_sent,
             registration,
             services: shared.services.version(),
+            subscriptions: SubscriptionCursor::default(),
             instances: shared.watches.version(),
             trust: shared.svid_status.report(),
             exposed: shared.exposed.subscribe(),
@@ -213,8 +216,10 @@ impl SessionWriter {
     async fn subscribe(&mut self) -> Result<(), FrameError> {
         self.services.mark_unchanged();
         self.last_services = Instant::now();
-        let services = self.shared.services.in_use();
-        self.send(Subscribe { services }).await
+        for services in self.shared.services.lists(&mut self.subscriptions) {
+            self.send(Subscribe { services }).await?;
+        }
+        Ok(())
     }
 
     async fn watch(&mut self) -> Result<(), FrameError> {

@@ -19,7 +19,7 @@ pub(super) fn view(service: &str, healthy: u32) -> ServiceView {
             locality: Locality { region: "r".to_owned(), zone: "z".to_owned() },
         },
         handle: None,
-        ports: PortSet::default(),
+        ports: PortSet::try_from(vec!["80".parse().unwrap()]).unwrap(),
         identities: Vec::new(),
         healthy,
         total: healthy,
@@ -32,6 +32,10 @@ pub(super) fn view(service: &str, healthy: u32) -> ServiceView {
 fn views(saved: Vec<ServiceView>) -> (Arc<ServiceCache>, ClientMetrics) {
     let metrics = ClientMetrics::default();
     (Arc::new(ServiceCache::new(saved, Instant::now(), metrics.clone())), metrics)
+}
+
+fn in_use(views: &ServiceCache) -> Vec<ServiceName> {
+    views.lists(&mut SubscriptionCursor::default()).concat()
 }
 
 #[tokio::test]
@@ -58,10 +62,10 @@ fn a_service_is_in_use_until_its_last_user_goes() {
     version.mark_unchanged();
     drop(first);
     assert!(!version.has_changed().unwrap(), "there is a user left");
-    assert_eq!((views.in_use(), metrics.subscriptions.get()), (vec![name("pay.shop")], 1));
+    assert_eq!((in_use(&views), metrics.subscriptions.get()), (vec![name("pay.shop")], 1));
     drop(second);
     assert!(version.has_changed().unwrap());
-    assert_eq!((views.in_use().len(), metrics.subscriptions.get()), (0, 0));
+    assert_eq!((in_use(&views).len(), metrics.subscriptions.get()), (0, 0));
     assert_eq!(
         views.publish(A, view("pay.shop", 1), Instant::now()),
         PublishOutcome::Ignored,
@@ -72,7 +76,7 @@ fn a_service_is_in_use_until_its_last_user_goes() {
 #[test]
 fn saved_services_are_available_at_once_and_unused_ones_stay_for_an_hour() {
     let (views, _) = views(vec![view("pay.shop", 3)]);
-    assert!(views.in_use().is_empty());
+    assert!(in_use(&views).is_empty());
     let subscription = views.subscribe(&name("pay.shop"));
     assert_eq!(subscription.current().unwrap().offers[0].healthy, 3);
     views.publish(A, view("pay.shop", 4), Instant::now());
@@ -84,16 +88,31 @@ fn saved_services_are_available_at_once_and_unused_ones_stay_for_an_hour() {
 }
 
 #[test]
-fn an_empty_view_is_not_cached_for_the_next_subscriber() {
-    let nobody = ServiceView { name: name("pay.shop"), offers: Vec::new() };
-    let (views, _) = views(vec![nobody.clone()]);
-    let subscription = views.subscribe(&name("pay.shop"));
-    assert!(subscription.current().is_none(), "no gateway was asked since the start");
-    views.publish(A, nobody, Instant::now());
-    assert!(subscription.current().is_some_and(|view| view.offers.is_empty()));
-    assert!(views.snapshot(Instant::now()).is_empty(), "nor is it saved");
-    drop(subscription);
-    assert!(views.subscribe(&name("pay.shop")).current().is_none());
+fn a_view_without_ports_is_not_cached_for_the_next_subscriber() {
+    let mut declared = view("pay.shop", 0);
+    declared.offers[0].ports = PortSet::default();
+    for empty in [ServiceView { name: name("pay.shop"), offers: Vec::new() }, declared] {
+        let (views, _) = views(vec![empty.clone()]);
+        let subscription = views.subscribe(&name("pay.shop"));
+        assert!(subscription.current().is_none(), "no gateway was asked since the start");
+        views.publish(A, empty.clone(), Instant::now());
+        assert_eq!(subscription.current().as_deref(), Some(&empty));
+        assert!(views.snapshot(Instant::now()).is_empty(), "nor is it saved");
+        drop(subscription);
+        assert!(views.subscribe(&name("pay.shop")).current().is_none());
+    }
+}
+
+#[test]
+fn a_subscription_that_was_interrupted_between_two_lists_is_requested_again() {
+    let ((views, _), mut cursor) = (views(Vec::new()), SubscriptionCursor::default());
+    let both = [name("cart.shop"), name("pay.shop")];
+    let (_cart, pay) = (views.subscribe(&both[0]), views.subscribe(&both[1]));
+    assert_eq!(views.lists(&mut cursor), [&both[..]]);
+    drop(pay);
+    let _pay = views.subscribe(&both[1]);
+    assert_eq!(views.lists(&mut cursor), [&both[..1], &both[..]]);
+    assert_eq!(views.lists(&mut cursor), [&both[..]]);
 }
 
 #[test]
@@ -112,7 +131,7 @@ fn services_in_use_are_bounded_and_idle_ones_make_room() {
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     assert!(waiting.poll(&mut context).is_pending());
     drop(held);
-    assert!(views.in_use().is_empty());
+    assert!(in_use(&views).is_empty());
 }
 
 #[test]
