@@ -7,7 +7,8 @@ mod model;
 pub(crate) use known_paths::{KnownPath, KnownPaths};
 
 use crate::redundancy::{
-    DuplicationReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, mark_next,
+    DuplicationReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, TransmitMark, mark_next,
+    resend_period,
 };
 use model::{CongestionModel, INITIAL_WINDOW};
 use quinn::Connection;
@@ -84,11 +85,13 @@ impl Controller for CongestionController {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
         self.in_flight += bytes;
         let is_small = bytes < self.model.mtu() || self.in_flight <= MAX_REDUNDANT_IN_FLIGHT;
-        mark_next(if is_small && self.shared.is_redundant.load(Relaxed) {
+        let duplication = if is_small && self.shared.is_redundant.load(Relaxed) {
             Some(DuplicationReason::Requested)
         } else {
             (self.sent < FIRST_FLIGHT_BYTES).then_some(DuplicationReason::FirstFlight)
-        });
+        };
+        let resend = resend_period(self.shared.min_rtt()).filter(|_| is_small);
+        mark_next(TransmitMark { duplication, resend_until: resend.map(|period| now + period) });
         self.sent += bytes;
         // only a connection that is about to fill its window takes a share of the known bandwidth
         if !self.is_seeded

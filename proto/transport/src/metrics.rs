@@ -18,6 +18,8 @@ pub struct OverlayMetrics {
     pub redundant_datagrams: Counter,
     /// Second copies of the first datagrams of connections to other clusters.
     pub first_flight_copies: Counter,
+    /// Datagrams sent again after a failover.
+    pub failover_copies: Counter,
     /// Second copies that the budget did not allow.
     pub redundancy_skipped: Counter,
     /// QUIC datagrams received from gateways and direct peers.
@@ -70,6 +72,11 @@ impl OverlayMetrics {
                 "first_flight_copies",
                 "Second copies of the first QUIC datagrams of connections to other clusters",
                 &self.first_flight_copies,
+            ),
+            (
+                "failover_copies",
+                "QUIC datagrams sent again after a failover",
+                &self.failover_copies,
             ),
             (
                 "redundancy_skipped",

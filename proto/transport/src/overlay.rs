@@ -11,6 +11,7 @@ mod bind;
 mod gateway_selection;
 mod next_hop;
 mod prober;
+mod resend;
 mod socket;
 mod socket_readiness;
 mod tcp_fallback;
@@ -29,6 +30,7 @@ use causeway_model::{ClusterId, NodeId, WorkloadId};
 use causeway_wire::CidKeys;
 use gateway_selection::NextHopTable;
 use quinn_udp::UdpSocketState;
+use resend::KeptTransmits;
 use socket_readiness::PolledSocket;
 use std::fmt;
 use std::io;
@@ -132,6 +134,7 @@ struct Inner {
     /// Whether `held` has datagrams, readable without the lock.
     is_holding: AtomicBool,
     redundancy: RedundancyBudget,
+    kept: Mutex<KeptTransmits>,
     /// Number of buffers for the next receive call: about twice what the last one filled.
     slots: AtomicUsize,
     table: ArcSwap<NextHopTable>,
@@ -197,6 +200,7 @@ impl Overlay {
             held: Mutex::default(),
             is_holding: AtomicBool::new(false),
             redundancy: RedundancyBudget::new(settings.redundancy_budget, Instant::now()),
+            kept: Mutex::default(),
             slots: AtomicUsize::new(quinn_udp::BATCH_SIZE),
             table: ArcSwap::default(),
             edits: Mutex::new(()),

@@ -13,6 +13,10 @@ pub(crate) const MAX_REDUNDANT_IN_FLIGHT: u64 = 256 << 10;
 /// A connection to another cluster sends this much twice: its handshake and first request. Until it
 /// has several RTT samples, QUIC needs three round trips or more to repair a loss.
 pub(crate) const FIRST_FLIGHT_BYTES: u64 = 8 << 10;
+/// On shorter paths, packets are not kept for a failover.
+const MIN_RESEND_RTT: Duration = Duration::from_millis(10);
+/// The time that probes need to detect a failed gateway, beyond the round trip.
+const FAILURE_DETECTION: Duration = Duration::from_millis(100);
 /// The budget may be used this far in advance.
 const BURST: Duration = Duration::from_millis(250);
 
@@ -25,18 +29,35 @@ pub(crate) enum DuplicationReason {
     Requested,
 }
 
-thread_local! {
-    static NEXT: Cell<Option<DuplicationReason>> = const { Cell::new(None) };
+/// Which copies of a transmit are wanted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TransmitMark {
+    /// Why it is sent twice immediately.
+    pub(crate) duplication: Option<DuplicationReason>,
+    /// It is sent again after a failover before this time.
+    pub(crate) resend_until: Option<Instant>,
 }
 
-/// Sets whether this thread's next transmit is sent twice.
-pub(crate) fn mark_next(reason: Option<DuplicationReason>) {
-    NEXT.set(reason);
+const UNMARKED: TransmitMark = TransmitMark { duplication: None, resend_until: None };
+
+thread_local! {
+    static NEXT: Cell<TransmitMark> = const { Cell::new(UNMARKED) };
+}
+
+/// Marks this thread's next transmit.
+pub(crate) fn mark_next(mark: TransmitMark) {
+    NEXT.set(mark);
 }
 
 /// Returns and clears the mark.
-pub(crate) fn take_mark() -> Option<DuplicationReason> {
-    NEXT.take()
+pub(crate) fn take_mark() -> TransmitMark {
+    NEXT.replace(UNMARKED)
+}
+
+/// How long a packet on a path with this `rtt` is kept for a failover: until a sidecar would have
+/// learned of the failure that lost it. `None` if QUIC repairs the loss quickly enough.
+pub(crate) fn resend_period(rtt: Duration) -> Option<Duration> {
+    (rtt >= MIN_RESEND_RTT).then(|| rtt + FAILURE_DETECTION)
 }
 
 /// Limits the rate of second copies.

@@ -321,3 +321,26 @@ async fn redundant_packets_take_both_gateways() {
         gateway.loses_every.store(0, Ordering::Relaxed);
     }
 }
+
+#[tokio::test]
+async fn packets_lost_on_a_long_path_are_sent_again_after_a_failover() {
+    let (identities, gateway) = (Identities::new(), FakeGateway::start(1).await);
+    // Packets are kept for about one RTT, which must outlast a stall of the test.
+    *gateway.delay.lock().unwrap() = Duration::from_millis(1500);
+    let a = Sidecar::start(10, None).with_gateways(&[&gateway]).await;
+    let b = Sidecar::start(11, Some(identities.server("b"))).with_gateways(&[&gateway]).await;
+    let (client, server) = a.connect(&b, identities.client("a", "b")).await;
+
+    // QUIC itself never retransmits a datagram.
+    gateway.loses_every.store(1, Ordering::Relaxed);
+    client.send_datagram("lost".into()).unwrap();
+    until("the datagram is sent", || client.stats().frame_tx.datagram == 1).await;
+    let sent = Instant::now();
+    until("the gateway has dropped it", || a.overlay.gateways()[0].last_answer > Some(sent)).await;
+    gateway.loses_every.store(0, Ordering::Relaxed);
+    gateway.failovers.store(1, Ordering::Relaxed);
+
+    let received = tokio::time::timeout(Duration::from_secs(10), server.read_datagram()).await;
+    assert_eq!(received.unwrap().unwrap(), "lost");
+    assert!(a.overlay.metrics().failover_copies.get() > 0);
+}

@@ -55,6 +55,7 @@ impl Inner {
     /// Handles all expired timers.
     fn probe_round(&self) -> ProberWait {
         let (now, clock) = (Instant::now(), self.clock());
+        self.kept().expire(now);
         let table = self.table.load();
         let mut wait = ProberWait { until: None, writable: false };
         for hop in table.hops() {
@@ -155,7 +156,7 @@ impl Inner {
             let (change, due) = hop.answer(Instant::now(), clock, answer);
             self.on_change(hop, change, clock);
             if hop.has_new_failovers(answer.failovers) && hop.was_used_recently(clock) {
-                self.failovers.send_replace(());
+                self.on_failover();
             }
             if due {
                 self.wake.notify_one();
@@ -212,7 +213,7 @@ impl Inner {
         if change == PathTransition::Dead && !hop.is_direct() && hop.in_use(clock) {
             self.switches.fetch_add(1, Ordering::Relaxed);
             self.metrics.gateway_switches.inc();
-            self.failovers.send_replace(());
+            self.on_failover();
         }
         self.publish_liveness();
         let (peer, addr) = (hop.peer_name(), canonical(hop.addr));

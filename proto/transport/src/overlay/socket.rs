@@ -148,7 +148,7 @@ impl Inner {
         let size = transmit.segment_size.unwrap_or(contents.len()).max(1);
         let datagrams = contents.len().div_ceil(size) as u64;
         let table = self.table.load();
-        let duplication = take_mark();
+        let mark = take_mark();
         let routed =
             dcid(contents).map(|id| Cid(*id)).and_then(|id| Some((id, table.select_hop(&id)?)));
         let Some((id, hop)) = routed else {
@@ -162,7 +162,10 @@ impl Inner {
                 self.metrics.direct_datagrams.inc_by(datagrams);
             }
         }
-        let (hop, copies) = match duplication {
+        if let Some(expires) = mark.resend_until {
+            self.keep(transmit, id, size, expires);
+        }
+        let (hop, copies) = match mark.duplication {
             Some(DuplicationReason::Requested) => {
                 (table.second_hop(&id, hop), &self.metrics.redundant_datagrams)
             }

@@ -109,7 +109,7 @@ impl Drop for OpenTunnel<'_> {
     fn drop(&mut self) {
         self.inner.edit(|table| table.without_tunnel(&self.hop));
         if self.hop.in_use(self.inner.clock()) {
-            self.inner.failovers.send_replace(());
+            self.inner.on_failover();
         }
     }
 }

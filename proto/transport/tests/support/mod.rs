@@ -103,6 +103,8 @@ pub struct FakeGateway {
     pub loses_every: AtomicU64,
     /// Drops larger datagrams.
     pub max_datagram: AtomicU64,
+    /// The count of failovers in its probe replies.
+    pub failovers: AtomicU8,
     /// The cookie byte, which changes on every restart.
     process: AtomicU8,
     workloads: Mutex<HashMap<WorkloadId, SocketAddr>>,
@@ -121,6 +123,7 @@ impl FakeGateway {
             delay: Mutex::default(),
             loses_every: AtomicU64::new(0),
             max_datagram: AtomicU64::new(u64::MAX),
+            failovers: AtomicU8::new(0),
             process: AtomicU8::new(3),
             workloads: Mutex::default(),
         });
@@ -196,7 +199,7 @@ impl FakeGateway {
             responder: self.node.0,
             seq: probe.seq,
             cookie,
-            failovers: 0,
+            failovers: self.failovers.load(Ordering::Relaxed),
         };
         Some(answer.encode(&key))
     }

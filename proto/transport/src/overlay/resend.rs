@@ -1,0 +1,127 @@
+//! Sends the latest small packets again after a failover.
+//!
+//! QUIC needs a round trip on the new path to learn which packets were lost on the old one. A
+//! second copy of each saves that round trip, and the peer discards those that it already has.
+
+use super::Inner;
+use causeway_wire::Cid;
+use quinn_udp::{EcnCodepoint, Transmit};
+use std::collections::VecDeque;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Instant;
+
+/// The memory limit of all kept transmits. The oldest are dropped first.
+const MAX_KEPT_BYTES: usize = 512 << 10;
+
+/// A transmit that may be sent again.
+struct KeptTransmit {
+    destination: Cid,
+    ecn: Option<EcnCodepoint>,
+    datagram_size: usize,
+    contents: Box<[u8]>,
+    expires: Instant,
+}
+
+impl KeptTransmit {
+    fn memory(&self) -> usize {
+        size_of::<Self>() + self.contents.len()
+    }
+}
+
+/// The kept transmits, oldest first.
+#[derive(Default)]
+pub(super) struct KeptTransmits {
+    queue: VecDeque<KeptTransmit>,
+    memory: usize,
+}
+
+impl KeptTransmits {
+    fn push(&mut self, transmit: KeptTransmit) {
+        self.memory += transmit.memory();
+        self.queue.push_back(transmit);
+        while self.memory > MAX_KEPT_BYTES
+            && let Some(oldest) = self.queue.pop_front()
+        {
+            self.memory -= oldest.memory();
+        }
+    }
+
+    /// Drops the oldest transmits if they have expired at `now`.
+    pub(super) fn expire(&mut self, now: Instant) {
+        while let Some(oldest) = self.queue.pop_front_if(|oldest| oldest.expires <= now) {
+            self.memory -= oldest.memory();
+        }
+        if self.queue.is_empty() {
+            self.queue.shrink_to_fit();
+        }
+    }
+}
+
+impl Inner {
+    /// Keeps a copy of `transmit`, whose datagrams have `datagram_size` bytes, until it `expires`.
+    pub(super) fn keep(
+        &self,
+        transmit: &Transmit<'_>,
+        destination: Cid,
+        datagram_size: usize,
+        expires: Instant,
+    ) {
+        let (ecn, contents) = (transmit.ecn, transmit.contents.into());
+        self.kept().push(KeptTransmit { destination, ecn, datagram_size, contents, expires });
+    }
+
+    /// Sends the kept transmits again, and reports the failover. They stay kept, because a gateway
+    /// may report a failover before this sidecar has noticed that its own next hop is dead.
+    pub(super) fn on_failover(&self) {
+        let (now, table) = (Instant::now(), self.table.load());
+        for kept in self.kept().queue.iter().filter(|kept| now < kept.expires) {
+            let Some(hop) = table.select_hop(&kept.destination) else { continue };
+            let (contents, size) = (&kept.contents[..], kept.datagram_size);
+            let datagrams = contents.len().div_ceil(size) as u64;
+            if !self.redundancy.try_take(contents.len(), now) {
+                self.metrics.redundancy_skipped.inc_by(datagrams);
+                continue;
+            }
+            let (destination, ecn) = (hop.addr, kept.ecn);
+            let copy = Transmit { destination, ecn, contents, segment_size: None, src_ip: None };
+            let is_sent = match &hop.tunnel {
+                Some(tunnel) => tunnel.send(contents, size),
+                None => self.send_batch(&copy, destination, size).unwrap_or(false),
+            };
+            if is_sent {
+                self.metrics.failover_copies.inc_by(datagrams);
+            }
+        }
+        self.failovers.send_replace(());
+    }
+
+    pub(super) fn kept(&self) -> MutexGuard<'_, KeptTransmits> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn kept_transmits_are_bounded_and_expire() {
+        let (mut kept, start) = (KeptTransmits::default(), Instant::now());
+        let at = |millis| start + Duration::from_millis(millis);
+        for millis in 1..=100 {
+            kept.push(KeptTransmit {
+                destination: Cid(Default::default()),
+                ecn: None,
+                datagram_size: 1000,
+                contents: vec![0; 10_000].into(),
+                expires: at(millis),
+            });
+        }
+        assert_eq!((kept.queue.len(), kept.queue[0].expires), (52, at(49)));
+        kept.expire(at(90));
+        assert_eq!(kept.queue.len(), 10);
+        kept.expire(at(100));
+        assert_eq!((kept.memory, kept.queue.capacity()), (0, 0));
+    }
+}
