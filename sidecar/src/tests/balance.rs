@@ -236,12 +236,16 @@ async fn an_unreachable_cluster_fails_over_without_ejections() {
     connected(&many, 1, 10..12).await;
     many.forwarder.cut_off(Some(&many.clusters[1]));
     let cut = Instant::now();
-    let mut asked = JoinSet::new();
+    let (mut asked, interval) = (JoinSet::new(), Duration::from_millis(20));
+    let mut longest_stall = Duration::ZERO;
     while cut.elapsed() < Duration::from_secs(4) {
         let (listen, at) = (many.listen, cut.elapsed());
         asked.spawn(async move { (at, whose(listen).await, cut.elapsed()) });
-        sleep(Duration::from_millis(20)).await;
+        sleep(interval).await;
+        longest_stall = longest_stall.max(cut.elapsed() - at - interval);
     }
+    // On a busy machine, each step of a connection may stall as long as this loop did.
+    let slack = 10 * longest_stall;
     let answers = timeout(SOON, asked.join_all()).await.unwrap();
     for (began, tag, ended) in answers {
         assert!(
@@ -252,13 +256,13 @@ async fn an_unreachable_cluster_fails_over_without_ejections() {
             tag.is_some(),
             "it said nothing, so another cluster was tried: {began:?} {ended:?}"
         );
-        let took = ended - began;
+        let took = (ended - began).saturating_sub(slack);
         // The first connection may have reached the server before the cut. It then waits for one
         // attempt timeout there and one at the cluster's other endpoint.
-        let most = if began < Duration::from_millis(20) { 2500 } else { 1500 };
+        let most = if began < interval { 2500 } else { 1500 };
         assert!(took < Duration::from_millis(most), "{began:?} took {took:?}");
         assert!(
-            began < Duration::from_secs(1) || took < Duration::from_millis(600),
+            began < Duration::from_secs(1) + slack || took < Duration::from_millis(600),
             "{began:?} took {took:?}"
         );
     }

@@ -300,8 +300,8 @@ async fn a_stalled_response_body_ends_at_the_timeout() {
         assert_eq!(some.into_data().unwrap(), "some");
         body
     };
-    let mut stays = begun(json!({ "backendRequest": "200ms" })).await;
-    let mut ends = begun(json!({ "backendResponse": "200ms" })).await;
+    let mut stays = begun(json!({ "backendRequest": "3s" })).await;
+    let mut ends = begun(json!({ "backendResponse": "3s" })).await;
     assert!(timeout(SOON, ends.frame()).await.unwrap().unwrap().is_err());
     // This response started earlier and is still open.
     assert!(stays.frame().now_or_never().is_none());

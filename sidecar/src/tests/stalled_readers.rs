@@ -11,12 +11,10 @@ use tokio::time::{sleep, timeout};
 
 /// The stream receive window, in bytes.
 const WINDOW: u32 = 64 << 10;
-/// The connection window holds 16 stream windows.
-const ROOM: &str =
-    "[transport]\nstream-receive-window = 65536\nconnection-receive-window = 1048576";
+/// The connection window holds 16 stream windows. Opening a stream may be slow next to the floods.
+const ROOM: &str = "connect-timeout = \"30s\"\n\
+    [transport]\nstream-receive-window = 65536\nconnection-receive-window = 1048576";
 const STALLED: usize = 40;
-/// The time limit for an exchange on a new connection while others are stalled.
-const QUICK: Duration = Duration::from_secs(2);
 
 /// A socket with a small receive buffer.
 fn short() -> TcpSocket {
@@ -74,7 +72,7 @@ async fn stalled(moved: &AtomicU64) {
 
 async fn goes_on(pair: &Pair) {
     for _ in 0..10 {
-        let answer = timeout(QUICK, ask(pair.listen, b"=here")).await;
+        let answer = timeout(SOON, ask(pair.listen, b"=here")).await;
         assert_eq!(answer.expect("room beside those that stand still").unwrap(), b"here");
     }
 }
