@@ -7,8 +7,8 @@ mod model;
 pub(crate) use known_paths::{KnownPath, KnownPaths};
 
 use crate::redundancy::{
-    DuplicationReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, TransmitMark, mark_next,
-    resend_period,
+    DuplicationReason, FIRST_FLIGHT_BYTES, MAX_REDUNDANT_IN_FLIGHT, ResendMark, TransmitMark,
+    mark_next, resend_period,
 };
 use model::{CongestionModel, INITIAL_WINDOW};
 use quinn::Connection;
@@ -18,6 +18,11 @@ use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+
+/// Larger writes count as bulk data.
+const MAX_SMALL_WRITE: usize = 8 << 10;
+/// An allowance for the packet and frame headers of a write, in bytes.
+const WRITE_OVERHEAD: u64 = 128;
 
 /// Creates the congestion controller for each connection.
 #[derive(Debug, Default)]
@@ -42,6 +47,8 @@ pub(crate) struct CongestionHandle {
     min_rtt_us: AtomicU64,
     path: OnceLock<Arc<KnownPath>>,
     is_redundant: AtomicBool,
+    /// About how many packet bytes the small writes need that were not sent yet.
+    small_writes: AtomicU64,
 }
 
 impl CongestionHandle {
@@ -59,6 +66,13 @@ impl CongestionHandle {
     /// Sends the connection's small packets twice from now on. Returns whether that is new.
     pub(crate) fn enable_redundancy(&self) -> bool {
         !self.is_redundant.swap(true, Relaxed)
+    }
+
+    /// Records that a whole message of `bytes` was written to a stream.
+    pub(crate) fn on_write(&self, bytes: usize) {
+        if bytes <= MAX_SMALL_WRITE {
+            self.small_writes.fetch_add(bytes as u64 + WRITE_OVERHEAD, Relaxed);
+        }
     }
 
     /// Lets the connection start from what is known about `path`, and add to it.
@@ -81,6 +95,25 @@ struct CongestionController {
     is_seeded: bool,
 }
 
+impl CongestionController {
+    /// Which part of a transmit of `bytes` is not bulk data. `None` on a short path.
+    fn resend_mark(&self, now: Instant, bytes: u64) -> Option<ResendMark> {
+        let expires = now + resend_period(self.shared.min_rtt())?;
+        let is_bulk = self.in_flight > MAX_REDUNDANT_IN_FLIGHT;
+        if is_bulk && bytes < self.model.mtu() {
+            // probably an ACK, while the written data waits for the window
+            return Some(ResendMark { bytes, expires });
+        }
+        let written = self.shared.small_writes.swap(0, Relaxed).min(MAX_REDUNDANT_IN_FLIGHT);
+        if !is_bulk {
+            return Some(ResendMark { bytes, expires });
+        }
+        // small writes have a higher priority, so they are at the start
+        self.shared.small_writes.fetch_add(written.saturating_sub(bytes), Relaxed);
+        (written > 0).then_some(ResendMark { bytes: written.min(bytes), expires })
+    }
+}
+
 impl Controller for CongestionController {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
         self.in_flight += bytes;
@@ -90,8 +123,7 @@ impl Controller for CongestionController {
         } else {
             (self.sent < FIRST_FLIGHT_BYTES).then_some(DuplicationReason::FirstFlight)
         };
-        let resend = resend_period(self.shared.min_rtt()).filter(|_| is_small);
-        mark_next(TransmitMark { duplication, resend_until: resend.map(|period| now + period) });
+        mark_next(TransmitMark { duplication, resend: self.resend_mark(now, bytes) });
         self.sent += bytes;
         // only a connection that is about to fill its window takes a share of the known bandwidth
         if !self.is_seeded
@@ -154,5 +186,29 @@ impl Controller for CongestionController {
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redundancy::take_mark;
+
+    #[test]
+    fn on_a_long_path_everything_but_bulk_data_is_kept_for_a_failover() {
+        let now = Instant::now();
+        let built = Arc::new(CongestionFactory).build(now, 1200).into_any();
+        let mut controller = built.downcast::<CongestionController>().unwrap();
+        let handle = Arc::clone(&controller.shared);
+        let mut kept = |bytes| {
+            controller.on_sent(now, bytes, 0);
+            take_mark().resend.map_or(0, |mark| mark.bytes)
+        };
+        assert_eq!(kept(100), 0);
+        handle.min_rtt_us.store(80_000, Relaxed);
+        assert_eq!([kept(12_000), kept(1 << 20), kept(12_000)], [12_000, 0, 0]);
+        handle.on_write(64 << 10);
+        handle.on_write(3000 - 128);
+        assert_eq!([kept(50), kept(2400), kept(12_000), kept(12_000)], [50, 2400, 600, 0]);
     }
 }

@@ -159,6 +159,11 @@ impl FlowControl {
         self.count(&self.written, bytes);
     }
 
+    /// Records that a stream took all of a write of `bytes`.
+    pub(crate) fn on_whole_write(&self, bytes: usize) {
+        self.congestion.on_write(bytes);
+    }
+
     pub(crate) fn count_read(&self, bytes: usize) {
         self.count(&self.read, bytes);
     }

@@ -34,11 +34,19 @@ pub(crate) enum DuplicationReason {
 pub(crate) struct TransmitMark {
     /// Why it is sent twice immediately.
     pub(crate) duplication: Option<DuplicationReason>,
-    /// It is sent again after a failover before this time.
-    pub(crate) resend_until: Option<Instant>,
+    /// What is sent again after a failover.
+    pub(crate) resend: Option<ResendMark>,
 }
 
-const UNMARKED: TransmitMark = TransmitMark { duplication: None, resend_until: None };
+/// The part of a transmit that is kept for a failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ResendMark {
+    /// The datagrams that hold its first so many bytes.
+    pub(crate) bytes: u64,
+    pub(crate) expires: Instant,
+}
+
+const UNMARKED: TransmitMark = TransmitMark { duplication: None, resend: None };
 
 thread_local! {
     static NEXT: Cell<TransmitMark> = const { Cell::new(UNMARKED) };

@@ -80,6 +80,9 @@ impl DataSendStream {
             None => ready!(pin!(self.main.write_chunks(chunks)).poll(cx))?,
         };
         self.offset += written.bytes as u64;
+        if written.chunks == chunks.len() {
+            self.flow_control.on_whole_write(written.bytes);
+        }
         if self.long.is_none() {
             self.flow_control.count_written(written.bytes);
             if self.offset >= STRIPING_THRESHOLD {

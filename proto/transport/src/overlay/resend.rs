@@ -4,6 +4,7 @@
 //! second copy of each saves that round trip, and the peer discards those that it already has.
 
 use super::Inner;
+use crate::redundancy::ResendMark;
 use causeway_wire::Cid;
 use quinn_udp::{EcnCodepoint, Transmit};
 use std::collections::VecDeque;
@@ -58,15 +59,17 @@ impl KeptTransmits {
 }
 
 impl Inner {
-    /// Keeps a copy of `transmit`, whose datagrams have `datagram_size` bytes, until it `expires`.
+    /// Keeps the marked part of `transmit`, whose datagrams have `datagram_size` bytes.
     pub(super) fn keep(
         &self,
         transmit: &Transmit<'_>,
         destination: Cid,
         datagram_size: usize,
-        expires: Instant,
+        ResendMark { bytes, expires }: ResendMark,
     ) {
-        let (ecn, contents) = (transmit.ecn, transmit.contents.into());
+        let marked = usize::try_from(bytes).map(|bytes| bytes.next_multiple_of(datagram_size));
+        let length = transmit.contents.len().min(marked.unwrap_or(usize::MAX));
+        let (ecn, contents) = (transmit.ecn, transmit.contents[..length].into());
         self.kept().push(KeptTransmit { destination, ecn, datagram_size, contents, expires });
     }
 

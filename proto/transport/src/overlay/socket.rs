@@ -162,8 +162,8 @@ impl Inner {
                 self.metrics.direct_datagrams.inc_by(datagrams);
             }
         }
-        if let Some(expires) = mark.resend_until {
-            self.keep(transmit, id, size, expires);
+        if let Some(resend) = mark.resend {
+            self.keep(transmit, id, size, resend);
         }
         let (hop, copies) = match mark.duplication {
             Some(DuplicationReason::Requested) => {
