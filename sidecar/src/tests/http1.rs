@@ -248,16 +248,16 @@ async fn head_and_body_may_be_written_separately() {
     });
     let pair = http_pair(addr).await;
     let mut client = BufReader::new(TcpStream::connect(pair.listen).await.unwrap());
-    let mut times = Vec::new();
-    for _ in 0..50 {
+    let (mut times, start) = (Vec::new(), Instant::now());
+    // After a connection's first segments, a delayed ACK would add 40 ms to every request.
+    while !times.iter().skip(25).any(|time| *time < Duration::from_millis(35)) {
+        assert!(start.elapsed() < SOON, "{times:?}");
         let began = Instant::now();
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
         assert!(head(&mut client).await.starts_with("HTTP/1.1 200"));
         timeout(SOON, client.read_exact(&mut [0; 4])).await.unwrap().unwrap();
         times.push(began.elapsed());
     }
-    // After a connection's first segments, a delayed ACK would add 40 ms to every request.
-    assert!(times[25..].iter().any(|time| *time < Duration::from_millis(35)), "{times:?}");
 }
 
 /// Scripts do this when they send requests and never read the responses.

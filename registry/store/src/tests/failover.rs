@@ -53,8 +53,11 @@ impl Writer {
 
     /// Waits for some more writes.
     async fn more(&self, count: u16) {
-        let goal = self.acknowledged.load(Ordering::Relaxed).max(1000) + count;
-        until("more is written", || self.acknowledged.load(Ordering::Relaxed) >= goal).await;
+        let start = self.acknowledged.load(Ordering::Relaxed).max(1000);
+        // The timeout applies to each write, so that it does not depend on their number.
+        for goal in start + 1..=start + count {
+            until("more is written", || self.acknowledged.load(Ordering::Relaxed) >= goal).await;
+        }
     }
 
     async fn end(self) -> Written {

@@ -218,8 +218,8 @@ pub(super) async fn fill(registry: &Registry) {
         (1001..=1064).map(|number: u16| number.to_string().parse().unwrap()).collect();
     let ports = PortSet::try_from(ports).unwrap();
     let service: ServiceName = format!("{}.{}", "s".repeat(60), "n".repeat(60)).parse().unwrap();
-    for _ in 0..20 {
-        let changes = (0..50).map(|_| {
+    for _ in 0..100 {
+        let changes = (0..10).map(|_| {
             let mut command =
                 command(DeclarePorts { service: service.clone(), ports: ports.clone() });
             command.by = "a".repeat(256);
