@@ -1,11 +1,13 @@
-//! Operations on an established connection: the peer's identity, exported keys and closing.
+//! Operations on an established connection: the peer's identity, exported keys, RTT and closing.
 
+use crate::congestion::CongestionHandle;
 use crate::error::{ConnectError, PeerError};
 use causeway_model::SpiffeId;
 use causeway_wire::CloseCode;
 use quinn::Connection;
 use quinn::crypto::rustls::HandshakeData;
 use rustls::pki_types::CertificateDer;
+use std::time::Duration;
 
 /// The peer's certificate chain, leaf first, or `None` if it presented none.
 pub fn peer_chain(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
@@ -41,6 +43,13 @@ pub fn exporter(
         .export_keying_material(&mut key, label, context)
         .map_err(|_| ConnectError::Export)?;
     Ok(key)
+}
+
+/// The RTT without queues and stalls: the lowest of the last ten seconds. The smoothed RTT of a
+/// connection with little traffic stays high long after a few late ACKs.
+pub fn unloaded_rtt(connection: &Connection) -> Duration {
+    let (lowest, smoothed) = (CongestionHandle::of(connection).min_rtt(), connection.rtt());
+    if lowest.is_zero() { smoothed } else { lowest.min(smoothed) }
 }
 
 /// Closes a connection; `message` is for the peer's operator.

@@ -29,7 +29,7 @@ pub mod tunnel;
 mod udp;
 
 pub use close_reason::{close_reason, close_reason_text, is_admission_refusal, is_revoked_close};
-pub use connection::{alpn, close, exporter, peer_chain, peer_identity};
+pub use connection::{alpn, close, exporter, peer_chain, peer_identity, unloaded_rtt};
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
 pub use flow_control::{FlowControl, WindowBudget};

@@ -7,7 +7,8 @@ mod support;
 use causeway_model::{ServiceHandle, WorkloadId};
 use causeway_transport::{
     ConnectionKind, HELLO_WINDOW, OverlayDestination, OverlayGateway, SendStream,
-    TransportSettings, alpn, close, close_reason, exporter, peer_identity, virtual_addr,
+    TransportSettings, alpn, close, close_reason, exporter, peer_identity, unloaded_rtt,
+    virtual_addr,
 };
 use causeway_wire::CloseCode;
 use std::sync::Arc;
@@ -343,4 +344,16 @@ async fn packets_lost_on_a_long_path_are_sent_again_after_a_failover() {
     let received = tokio::time::timeout(Duration::from_secs(10), server.read_datagram()).await;
     assert_eq!(received.unwrap().unwrap(), "lost");
     assert!(a.overlay.metrics().failover_copies.get() > 0);
+}
+
+#[tokio::test]
+async fn late_acknowledgements_do_not_raise_the_unloaded_rtt() {
+    let pair = Pair::connected().await;
+    echo(&pair).await;
+    let before = pair.client.rtt();
+    let late = before * 4 + Duration::from_millis(200);
+    pair.gateways.iter().for_each(|gateway| *gateway.delay.lock().unwrap() = late);
+    pair.client.send_datagram("late".into()).unwrap();
+    until("the smoothed RTT rises", || pair.client.rtt() > before + late / 8).await;
+    assert!(unloaded_rtt(&pair.client) < before + late / 8);
 }

@@ -3,6 +3,7 @@
 use crate::peer::PeerConnection;
 use causeway_balance::{UNKNOWN_PATH, path_class};
 use causeway_model::ClusterId;
+use causeway_transport::unloaded_rtt;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -61,29 +62,28 @@ impl ClusterRtts {
             return;
         }
         self.last_measured = Some(now);
-        let mut shortest: FxHashMap<ClusterId, Duration> = FxHashMap::default();
+        let mut shortest: FxHashMap<ClusterId, (Duration, Duration)> = FxHashMap::default();
         for peer in peers().iter().filter(|peer| peer.is_usable()) {
-            let rtt = peer.connection.rtt();
-            shortest
-                .entry(peer.cluster)
-                .and_modify(|least| *least = rtt.min(*least))
-                .or_insert(rtt);
+            let (rtt, unloaded) = (peer.connection.rtt(), unloaded_rtt(&peer.connection));
+            let least = shortest.entry(peer.cluster).or_insert((rtt, unloaded));
+            *least = (least.0.min(rtt), least.1.min(unloaded));
         }
-        for (cluster, rtt) in shortest {
-            self.record(cluster, rtt, now);
+        for (cluster, (rtt, unloaded)) in shortest {
+            self.record(cluster, rtt, unloaded, now);
         }
     }
 
-    fn record(&mut self, cluster: ClusterId, rtt: Duration, measured_at: Instant) {
+    /// The class follows the `unloaded` RTT, so that a queue or a stall does not reorder clusters.
+    fn record(&mut self, cluster: ClusterId, rtt: Duration, unloaded: Duration, now: Instant) {
         let before = self.by_cluster.get(&cluster).map(|path| path.class);
-        let class = path_class(before, rtt);
+        let class = path_class(before, unloaded);
         if before != Some(class) {
             tracing::debug!(
-                target: LOG_TARGET, %cluster, ?rtt, class,
+                target: LOG_TARGET, %cluster, rtt = ?unloaded, class,
                 "cluster path class changed"
             );
         }
-        self.by_cluster.insert(cluster, RttMeasurement { class, rtt, measured_at });
+        self.by_cluster.insert(cluster, RttMeasurement { class, rtt, measured_at: now });
     }
 }
 
@@ -91,18 +91,19 @@ impl ClusterRtts {
 mod tests {
     use super::*;
 
+    fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
     #[test]
     fn measurements_are_kept() {
         let (mut paths, cluster, now) =
             (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
         assert_eq!((paths.class(cluster), paths.round_trip(cluster)), (UNKNOWN_PATH, None));
-        paths.record(cluster, Duration::from_millis(80), now);
+        paths.record(cluster, ms(80), ms(80), now);
         let class = paths.class(cluster);
-        paths.record(cluster, Duration::from_millis(84), now);
-        assert_eq!(
-            (paths.class(cluster), paths.round_trip(cluster)),
-            (class, Some(Duration::from_millis(84)))
-        );
+        paths.record(cluster, ms(300), ms(84), now);
+        assert_eq!((paths.class(cluster), paths.round_trip(cluster)), (class, Some(ms(300))));
         paths.measure(Vec::new, now);
         assert_eq!(paths.class(cluster), class);
     }
@@ -112,11 +113,11 @@ mod tests {
         let (mut paths, cluster, now) =
             (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
         assert!(paths.is_due(cluster, now));
-        paths.record(cluster, Duration::from_millis(300), now);
+        paths.record(cluster, ms(300), ms(300), now);
         assert!(!paths.is_due(cluster, now + MEASUREMENT_TTL));
         let later = now + MEASUREMENT_TTL + Duration::from_secs(1);
         assert!(paths.is_due(cluster, later), "the detour may be over");
-        paths.record(cluster, Duration::from_millis(10), later);
+        paths.record(cluster, ms(10), ms(10), later);
         assert!(!paths.is_due(cluster, later));
     }
 }
