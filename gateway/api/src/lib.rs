@@ -37,6 +37,13 @@
 //! | `POST /v1/revocations` | [`RevokeRequest`] | list of new [`RevocationInfo`] |
 //! | `DELETE /v1/revocations?subject=SUBJECT` | | `{}` |
 //! | `GET /v1/check` | | list of [`CheckResult`] |
+//! | `GET /v1/diagnose` | | [`diagnosis::Diagnosis`] |
+//! | `GET /v1/stats` | [`stats::StatsQuery`] | [`stats::StatsResponse`] |
+//! | `GET /v1/stats/SERVICE.NAMESPACE` | `window` | [`stats::ServiceActivity`] |
+//! | `GET /v1/edges` | [`stats::StatsQuery`] | [`stats::EdgesResponse`] |
+//! | `GET /v1/tap` | [`tap::TapQuery`] | [`tap::TapPage`] |
+//! | `GET /v1/sidecars` | | list of [`sidecars::SidecarInfo`] |
+//! | `PUT /v1/log-level` | [`sidecars::LogLevelRequest`] | [`sidecars::LogLevelResponse`] |
 //! | `GET /v1/audit` | [`AuditQuery`] | list of [`AuditEntryInfo`], newest first |
 //! | `GET /v1/credentials` | | list of [`CredentialInfo`] |
 //! | `POST /v1/credentials` | [`CreateCredentialRequest`] | [`CreatedCredential`] |
@@ -63,14 +70,19 @@ pub mod check;
 pub mod context;
 mod credentials;
 mod descriptions;
+pub mod diagnosis;
 mod documents;
 mod error;
 mod exports;
 mod gateways;
 mod links;
+pub mod paths;
 mod revocations;
 mod services;
+pub mod sidecars;
+pub mod stats;
 mod status;
+pub mod tap;
 pub mod text;
 mod tokens;
 mod workloads;

@@ -207,6 +207,7 @@ impl SidecarSession<'_> {
                 self.root = Some(root);
                 self.request_renewal().await
             }
+            ToGateway::Traffic(_) => {}
             ToGateway::DryRuns(report) => {
                 let (catalog, identity) = (self.state.catalog(), &self.sidecar.identity);
                 let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();

@@ -9,6 +9,7 @@
 pub use crate::evidence::{Evidence, SignedEvidence};
 
 use crate::codec::{at_most, messages};
+use crate::telemetry::{SetLogFilter, Taps, TrafficReport};
 use crate::view::{
     BundleView, CidSecret, EndpointView, ProbeSecret, Refusal, ServiceRoutes, ServiceView,
     VersionInfo,
@@ -64,9 +65,12 @@ pub const ASSIGNMENTS: u16 = 5;
 /// The first protocol version in which gateways support cloud instance identities in [`Attest`].
 pub const INSTANCE_IDENTITIES: u16 = 6;
 
+/// The first protocol version with [`TrafficReport`], [`Taps`] and [`SetLogFilter`].
+pub const TELEMETRY: u16 = 7;
+
 /// The version that this release sends in [`Hello`] and [`Welcome`].
 pub fn own_version() -> VersionInfo {
-    VersionInfo { protocol: INSTANCE_IDENTITIES, ..VersionInfo::current() }
+    VersionInfo { protocol: TELEMETRY, ..VersionInfo::current() }
 }
 
 /// The sidecar's first message.
@@ -302,6 +306,8 @@ messages! {
         17 = RunsAs(RunsAs),
         /// Requests the endpoint at an address.
         18 = FindEndpoint(FindEndpoint),
+        /// Reports traffic and status.
+        19 = Traffic(TrafficReport),
     }
 }
 
@@ -581,5 +587,9 @@ messages! {
         21 = EndpointIs(EndpointIs),
         /// The round-trip time to a linked cluster.
         22 = LinkRtt(LinkRtt),
+        /// Starts or renews taps.
+        23 = Taps(Taps),
+        /// Changes the log filter.
+        24 = SetLogFilter(SetLogFilter),
     }
 }

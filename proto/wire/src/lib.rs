@@ -19,6 +19,7 @@ mod mac;
 pub mod packet;
 pub mod peer;
 pub mod probe;
+pub mod telemetry;
 pub mod view;
 
 pub use cid::{Cid, CidKey, CidKeys, CidKind};

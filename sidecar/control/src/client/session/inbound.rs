@@ -163,6 +163,7 @@ impl SessionReader {
                 }
                 true
             }
+            ToSidecar::Taps(_) | ToSidecar::SetLogFilter(_) => {}
             ToSidecar::LinkRtt(received) => {
                 let rtt = Duration::from_micros(received.rtt_us.into());
                 shared.overlay.suggest_rtt(received.cluster, rtt);

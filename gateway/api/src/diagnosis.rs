@@ -1,0 +1,50 @@
+//! Types for the ranked causes of what is broken or slow.
+
+use serde::{Deserialize, Serialize};
+
+/// What is wrong in this cluster, its links and the services that it uses.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Diagnosis {
+    /// The responding gateway's cluster.
+    pub cluster: String,
+    /// Its time, in Unix seconds.
+    pub at: u64,
+    /// The number of checks that ran.
+    pub checks: usize,
+    /// Most important first. Empty if everything is healthy.
+    pub causes: Vec<DiagnosedCause>,
+}
+
+/// One cause.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct DiagnosedCause {
+    /// A stable name, such as `dead-gateway` or `failing-service`.
+    pub reason: String,
+    /// `critical` if traffic or changes fail, or else `warning`.
+    pub severity: String,
+    /// Where it is.
+    pub location: CauseLocation,
+    /// What is wrong, in one line that names the location.
+    pub summary: String,
+    /// Why: the observations and the likely cause.
+    pub detail: String,
+    /// What to do.
+    pub remedy: String,
+    /// When it began, or else when it was first noticed, in Unix seconds.
+    pub since: Option<u64>,
+    /// The affected callers, as `ACCOUNT.NAMESPACE in CLUSTER`.
+    pub affected: Vec<String>,
+}
+
+/// The part of the mesh that has a problem.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CauseLocation {
+    /// `service`, `endpoint`, `sidecar`, `gateway`, `link`, `registry`, `certificate` or `cluster`.
+    pub kind: String,
+    /// Its name or ID. For a link, the linked cluster.
+    pub name: String,
+    /// The cluster that it is in.
+    pub cluster: String,
+    /// The service that it belongs to, if any.
+    pub service: Option<String>,
+}

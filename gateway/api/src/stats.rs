@@ -1,0 +1,190 @@
+//! Types for traffic statistics. Rates and latencies cover the requested window.
+
+use serde::{Deserialize, Serialize};
+
+/// Selects traffic statistics.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StatsQuery {
+    /// Length of the window, in seconds: 2 to 3,600. Defaults to 60.
+    pub window: Option<u32>,
+    /// Only services in this namespace.
+    pub namespace: Option<String>,
+    /// Only this service. Edges match if it is the caller or the callee.
+    pub service: Option<String>,
+    /// Only services in this cluster.
+    pub cluster: Option<String>,
+}
+
+/// Rates, success and latency of some traffic.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TrafficSummary {
+    /// HTTP and gRPC requests.
+    pub requests: u64,
+    /// Those with a 5xx status, a gRPC server error, or a refusal or reset by the mesh.
+    pub failed_requests: u64,
+    /// TCP connections and UDP flows that carry no HTTP.
+    pub connections: u64,
+    /// Those that were refused, or reached no endpoint.
+    pub failed_connections: u64,
+    /// Attempts after the first.
+    pub retries: u64,
+    /// Requests per second.
+    pub requests_per_second: f64,
+    /// Connections per second.
+    pub connections_per_second: f64,
+    /// Application bytes per second, in both directions.
+    pub bytes_per_second: f64,
+    /// Share of requests and connections that did not fail, from 0 to 1. Null without any.
+    pub success_ratio: Option<f64>,
+    /// Median time until the response head, in milliseconds. Null without requests.
+    pub p50_ms: Option<f64>,
+    /// Its 95th percentile.
+    pub p95_ms: Option<f64>,
+    /// Its 99th percentile.
+    pub p99_ms: Option<f64>,
+    /// Its maximum.
+    pub max_ms: Option<f64>,
+    /// Requests that took at least 500 ms and five times the median.
+    pub slow_requests: u64,
+    /// Why requests and connections failed, most frequent first.
+    pub failures: Vec<FailureInfo>,
+}
+
+/// One cause of failures.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FailureInfo {
+    /// A reason of the access log, `http-STATUS` or `grpc-STATUS`.
+    pub reason: String,
+    /// How often.
+    pub count: u64,
+    /// A recent one's detail, or else its method and path. May be empty.
+    pub example: String,
+}
+
+/// The traffic of all known services, including idle ones, ordered by service and cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StatsResponse {
+    /// The responding gateway's time, in Unix seconds.
+    pub at: u64,
+    /// The time covered, which is shorter than requested if the gateway started later.
+    pub window_seconds: u32,
+    /// This cluster first, then the linked ones.
+    pub clusters: Vec<ClusterStats>,
+    /// One entry per service and cluster.
+    pub services: Vec<ServiceStats>,
+}
+
+/// A cluster in [`StatsResponse`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ClusterStats {
+    /// Its name.
+    pub cluster: String,
+    /// Its region.
+    pub region: String,
+    /// Whether it is the responding gateway's cluster.
+    pub local: bool,
+    /// Why only this cluster's calls to it are known, if it did not answer.
+    pub incomplete: Option<String>,
+    /// Application bytes per second between it and this cluster; 0 for this cluster.
+    pub link_bytes_per_second: f64,
+}
+
+/// The traffic of a service in one cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ServiceStats {
+    /// The service.
+    pub service: String,
+    /// The cluster that runs it. Null for calls that found no endpoint in any cluster, unless only
+    /// one cluster offers the service.
+    pub cluster: Option<String>,
+    /// Endpoints that accept new requests.
+    pub healthy_endpoints: u32,
+    /// All endpoints.
+    pub endpoints: u32,
+    /// Its traffic, from all callers.
+    pub traffic: TrafficSummary,
+}
+
+/// The calls from, to and within this cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EdgesResponse {
+    /// As in [`StatsResponse`].
+    pub window_seconds: u32,
+    /// Ordered by service, cluster and caller.
+    pub edges: Vec<EdgeStats>,
+}
+
+/// The calls of one identity to one service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EdgeStats {
+    /// The caller's SPIFFE ID.
+    pub caller: String,
+    /// The same as `ACCOUNT.NAMESPACE`.
+    pub caller_name: String,
+    /// Its cluster.
+    pub caller_cluster: String,
+    /// The services that the caller is known to serve there.
+    pub caller_services: Vec<String>,
+    /// The called service.
+    pub service: String,
+    /// As in [`ServiceStats::cluster`].
+    pub cluster: Option<String>,
+    /// The sidecar that measured it: `client` for this cluster's callers, or else `server`.
+    pub observed_by: String,
+    /// The traffic.
+    pub traffic: TrafficSummary,
+}
+
+/// Everything about the traffic of one service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ServiceActivity {
+    /// The service.
+    pub service: String,
+    /// As in [`StatsResponse`].
+    pub window_seconds: u32,
+    /// Its traffic in each cluster.
+    pub clusters: Vec<ServiceStats>,
+    /// Calls to it.
+    pub callers: Vec<EdgeStats>,
+    /// Calls by the identities that serve it.
+    pub callees: Vec<EdgeStats>,
+    /// Its endpoints with traffic, over at most the last minute.
+    pub endpoints: Vec<EndpointStats>,
+    /// The sum of `callers` for each minute of the last hour, oldest first.
+    pub history: Vec<TrafficPoint>,
+    /// The same for every two seconds of the last minute.
+    pub recent: Vec<TrafficPoint>,
+}
+
+/// The traffic of one endpoint: as its sidecar saw it, or for remote ones as local callers did.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EndpointStats {
+    /// Its workload ID.
+    pub id: String,
+    /// Its cluster.
+    pub cluster: String,
+    /// Its host or pod, if it is in this cluster.
+    pub host: Option<String>,
+    /// Its zone, if it is in this cluster.
+    pub zone: Option<String>,
+    /// The traffic.
+    pub traffic: TrafficSummary,
+}
+
+/// One interval of a time series.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TrafficPoint {
+    /// Its start, in Unix seconds.
+    pub at: u64,
+    /// Requests and connections per second.
+    pub per_second: f64,
+    /// As in [`TrafficSummary`].
+    pub success_ratio: Option<f64>,
+    /// As in [`TrafficSummary`].
+    pub p50_ms: Option<f64>,
+    /// As in [`TrafficSummary`].
+    pub p99_ms: Option<f64>,
+    /// As in [`TrafficSummary`].
+    pub slow_requests: u64,
+}

@@ -1,0 +1,1 @@
+//! Time series of a cluster's traffic, in bounded memory. Pure.
