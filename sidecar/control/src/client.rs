@@ -3,7 +3,7 @@
 //! [`ControlClient`] is the public handle. It reads from memory and only waits for a gateway to
 //! look up an endpoint or an uncached virtual address. A supervisor keeps sessions with two
 //! gateways and merges their updates into one shared state. Background tasks renew the SVID,
-//! resolve gateway names, save the state, and reattach when all gateways are lost.
+//! resolve gateway names, report traffic, save the state, and reattach when all gateways are lost.
 //!
 //! A sidecar whose SVID is revoked rejoins if it has a credential. Otherwise the "control-reattach"
 //! task fails, which stops the process.
@@ -19,6 +19,7 @@ mod outage_recovery;
 mod reattach;
 mod reconnect_jitter;
 mod registration;
+mod report_queues;
 mod restart_detection;
 mod revision_gate;
 mod session;
@@ -30,6 +31,7 @@ mod subscriptions;
 mod supervisor;
 mod svid_renewal;
 mod svid_status;
+mod traffic_reports;
 mod vip_lookup;
 mod vips;
 
@@ -88,6 +90,8 @@ impl ControlClient {
         let (shared, enroller) = ClientState::new(joined, overlay.clone(), config);
         let shared = Arc::new(shared);
         let token = tasks.token();
+        traffic_reports::describe_workload(&shared);
+        tasks.spawn("control-reports", traffic_reports::run(shared.clone(), token.clone()));
         tasks.spawn_critical(
             "control-outages",
             outage_recovery::run(endpoint.clone(), overlay.clone(), token.clone()),
@@ -248,6 +252,7 @@ impl ControlClient {
     /// Deregisters this workload from every gateway and stops opening control connections. Takes at
     /// most 500 ms.
     pub async fn deregister(&self) {
+        traffic_reports::report_traffic(&self.shared);
         self.shared.leaving.cancel();
         let mut pending = JoinSet::new();
         for requests in self.shared.sessions() {

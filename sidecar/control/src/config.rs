@@ -6,6 +6,7 @@ use crate::dry_runs::DryRunBuffer;
 use crate::metrics::ClientMetrics;
 use causeway_model::Locality;
 use causeway_runtime::files::DirLock;
+use causeway_telemetry::TrafficSink;
 use causeway_wire::control::ServedService;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -42,6 +43,8 @@ pub struct ControlConfig {
     pub metrics: ClientMetrics,
     /// Dry-run denials to report to gateways.
     pub dry_runs: DryRunBuffer,
+    /// The traffic and status to report to gateways.
+    pub traffic: TrafficSink,
     /// The map in which to record cluster names.
     pub cluster_names: ClusterNames,
     /// Number of gateways to keep control connections to, 1 to 3.
@@ -53,6 +56,7 @@ impl Default for ControlConfig {
         Self {
             metrics: ClientMetrics::default(),
             dry_runs: DryRunBuffer::default(),
+            traffic: TrafficSink::default(),
             cluster_names: ClusterNames::default(),
             gateways: 2,
         }

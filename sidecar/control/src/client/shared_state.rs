@@ -6,6 +6,7 @@ use super::assignment::AssignmentCache;
 use super::exports::{ExportedDomains, merge_exports};
 use super::instance_watches::InstanceWatches;
 use super::registration::{LocalRegistration, RegistrationError};
+use super::report_queues::ReportQueues;
 use super::revision_gate::RevisionGate;
 use super::session_request::SessionRequest;
 use super::subscriptions::ServiceCache;
@@ -26,6 +27,7 @@ use causeway_model::{
     ClusterFacts, Epoch, GatewayFacts, Locality, NodeId, Revision, ServiceName, TrustDomain,
     WorkloadId,
 };
+use causeway_telemetry::TrafficSink;
 use causeway_transport::{Overlay, OverlayAttachment};
 use causeway_wire::CidKeys;
 use causeway_wire::control::{Bundles, Exposed, Register};
@@ -132,6 +134,9 @@ pub(super) struct ClientState {
     pub(super) metrics: ClientMetrics,
     /// Dry-run denials to report to gateways.
     pub(super) dry_runs: DryRunBuffer,
+    /// Traffic and status to report to gateways.
+    pub(super) traffic: TrafficSink,
+    pub(super) report_queues: ReportQueues,
     pub(super) cluster_names: ClusterNames,
     pub(super) logged_advice: LoggedAdvice,
     /// The services that are reachable without the sidecar.
@@ -151,7 +156,7 @@ impl ClientState {
     pub(super) fn new(
         joined: JoinedSidecar,
         overlay: Overlay,
-        ControlConfig { metrics, dry_runs, cluster_names, .. }: ControlConfig,
+        ControlConfig { metrics, dry_runs, traffic, cluster_names, .. }: ControlConfig,
     ) -> (Self, Enroller) {
         let JoinedSidecar { config, svid, bundles, cluster, attached, restored, state, enroller } =
             joined;
@@ -190,6 +195,8 @@ impl ClientState {
             roots_changed: Notify::new(),
             metrics,
             dry_runs,
+            traffic,
+            report_queues: ReportQueues::default(),
             cluster_names,
             logged_advice: LoggedAdvice::default(),
             exposed: watch::Sender::default(),
@@ -246,6 +253,7 @@ impl ClientState {
     /// Handles the end of the session with `node`: updates from other gateways now take precedence.
     pub(super) fn on_session_closed(&self, node: NodeId) {
         self.set_session(node, None);
+        self.report_queues.remove(node);
         self.assignment.on_session_closed(node);
         if self.services.remove_gateway(node) {
             self.services_changed();

@@ -6,9 +6,11 @@ use crate::access_policies::PendingPolicies;
 use crate::control_stream::ControlStreamError;
 use crate::refusal::{RefusalTracker, registration_severity};
 use crate::trust_bundles::PendingBundles;
+use causeway_runtime::logs;
 use causeway_transport::FrameReader;
 use causeway_wire::CloseCode;
 use causeway_wire::control::{ACCESS_POLICIES, ExportedTo, MAX_ADVICE, ToSidecar, VipIs};
+use causeway_wire::telemetry::{MAX_TEXT, SetLogFilter};
 use causeway_wire::view::{Offer, Refusal, ServiceView};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -163,7 +165,11 @@ impl SessionReader {
                 }
                 true
             }
-            ToSidecar::Taps(_) | ToSidecar::SetLogFilter(_) => {}
+            ToSidecar::Taps(received) => {
+                shared.traffic.lease_taps(received, Instant::now());
+                true
+            }
+            ToSidecar::SetLogFilter(received) => self.set_log_filter(&received),
             ToSidecar::LinkRtt(received) => {
                 let rtt = Duration::from_micros(received.rtt_us.into());
                 shared.overlay.suggest_rtt(received.cluster, rtt);
@@ -180,6 +186,20 @@ impl SessionReader {
             shared.count_invalid_message();
             tracing::debug!(target: LOG_TARGET, gateway = %node, "dropped an invalid message");
         }
+    }
+
+    /// Changes the log filter for a while. Returns whether the message was valid.
+    fn set_log_filter(&self, SetLogFilter { filter, seconds }: &SetLogFilter) -> bool {
+        if filter.len() > MAX_TEXT {
+            return false;
+        }
+        if let Err(error) = logs::override_filter(filter, Duration::from_secs((*seconds).into())) {
+            tracing::warn!(
+                target: LOG_TARGET, gateway = %self.context.node, %error,
+                "cannot change the log filter"
+            );
+        }
+        true
     }
 
     /// Passes a service to its subscribers. Returns whether it was valid.

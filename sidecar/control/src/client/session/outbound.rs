@@ -1,6 +1,7 @@
 //! Sends the sidecar's state on a control connection: in full at first, then as it changes.
 
 use super::super::registration::{LocalRegistration, RegistrationUpdate};
+use super::super::report_queues::QUEUED_REPORTS;
 use super::super::session_request::ENDPOINT_UNKNOWN;
 use super::super::subscriptions::SubscriptionCursor;
 use super::{ClientState, SessionContext, SessionRequest};
@@ -10,8 +11,9 @@ use causeway_transport::{FrameError, FrameWriter};
 use causeway_wire::Message;
 use causeway_wire::control::{
     ACCESS_POLICIES, ASSIGNMENTS, Deregister, Exposed, MAX_PENDING_VIP_REQUESTS, Renew, RunsAs,
-    Subscribe, ToGateway, TrustReport, WatchInstances,
+    Subscribe, TELEMETRY, ToGateway, TrustReport, WatchInstances,
 };
+use causeway_wire::telemetry::TrafficReport;
 use causeway_wire::view::Refusal;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,6 +77,10 @@ pub(super) struct SessionWriter {
     supports_assignments: bool,
     /// Timer for dry-run reports. `None` if the gateway does not support access policies.
     dry_runs: Option<Interval>,
+    reports: mpsc::Receiver<TrafficReport>,
+    /// The sender for `reports`, until the gateway has responded to the registration. `None` if the
+    /// gateway does not support reports.
+    report_queue: Option<mpsc::Sender<TrafficReport>>,
 }
 
 impl SessionWriter {
@@ -90,6 +96,7 @@ impl SessionWriter {
         let now = Instant::now();
         let mut dry_runs = interval(DRY_RUN_REPORT_INTERVAL);
         dry_runs.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (report_queue, reports) = mpsc::channel(QUEUED_REPORTS);
         Self {
             writer,
             requests,
@@ -107,6 +114,8 @@ impl SessionWriter {
             last_instances: now,
             supports_assignments: protocol >= ASSIGNMENTS,
             dry_runs: (protocol >= ACCESS_POLICIES).then_some(dry_runs),
+            reports,
+            report_queue: (protocol >= TELEMETRY).then_some(report_queue),
             shared,
             context,
         }
@@ -146,7 +155,11 @@ impl SessionWriter {
                 }
                 _ = self.trust.changed() => self.report_trust().await?,
                 _ = self.exposed.changed() => self.report_exposed().await?,
-                _ = self.register_result.changed() => self.schedule_retry(),
+                _ = self.register_result.changed() => {
+                    self.schedule_retry();
+                    self.accept_reports();
+                }
+                Some(report) = self.reports.recv() => self.send(report).await?,
                 Some(request) = self.requests.recv() => self.send_request(request).await?,
                 () = tick(self.dry_runs.as_mut()) => self.report_dry_runs().await?,
                 () = tokio::time::sleep_until(register_at.unwrap_or_else(Instant::now)),
@@ -211,6 +224,13 @@ impl SessionWriter {
         self.refusals = if refused.is_some() { self.refusals.saturating_add(1) } else { 0 };
         self.register_at =
             refused.map(|severity| Instant::now() + retry_delay(severity, self.refusals));
+    }
+
+    /// Offers this session for traffic reports, now that the gateway knows the workload.
+    fn accept_reports(&mut self) {
+        if let Some(queue) = self.report_queue.take() {
+            self.shared.report_queues.add(self.context.node, queue);
+        }
     }
 
     async fn subscribe(&mut self) -> Result<(), FrameError> {
@@ -305,6 +325,10 @@ impl SessionWriter {
     async fn deregister(&mut self, done: oneshot::Sender<()>) -> Result<(), FrameError> {
         if self.dry_runs.is_some() {
             self.report_dry_runs().await?;
+        }
+        self.reports.close();
+        while let Ok(report) = self.reports.try_recv() {
+            self.send(report).await?;
         }
         self.send(Deregister {}).await?;
         self.writer.finish()?;

@@ -1,0 +1,100 @@
+//! Sends traffic statistics and the sidecar's status, each report to one gateway.
+//!
+//! Sessions take reports from a short queue between their other messages. A report that no session
+//! can take now is discarded, because a gateway attributes counts to the second of their arrival.
+
+use super::shared_state::ClientState;
+use causeway_runtime::clock::{unix_now, unix_secs};
+use causeway_runtime::logs;
+use causeway_telemetry::ObservingWorkload;
+use causeway_wire::telemetry::{
+    REPORT_INTERVAL, STATUS_INTERVAL, SidecarStatus, TrafficReport, bounded_text,
+};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+/// Minimum time between reports of changed problems.
+const MIN_PROBLEM_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Tells the sink which workload it observes.
+pub(super) fn describe_workload(shared: &ClientState) {
+    let names = shared.cluster_names.clone();
+    shared.traffic.set_workload(ObservingWorkload {
+        identity: shared.svid.current().id().clone(),
+        locality: shared.locality(),
+        cluster_name: Box::new(move |domain| names.get(domain)),
+    });
+}
+
+/// Reports until `stop` is cancelled. Without traffic, it only wakes for the status.
+pub(super) async fn run(shared: Arc<ClientState>, stop: CancellationToken) {
+    let mut queues = shared.report_queues.changes();
+    // both timers stay in phase, so the status needs no wakeup of its own while there is traffic
+    let [mut traffic, mut status] = [REPORT_INTERVAL, STATUS_INTERVAL].map(interval);
+    traffic.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    status.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut last_status = Instant::now();
+    loop {
+        let traffic_due = async {
+            shared.traffic.has_traffic().await;
+            traffic.tick().await
+        };
+        let problems_changed = async {
+            if last_status.elapsed() < MIN_PROBLEM_INTERVAL {
+                sleep_until(last_status + MIN_PROBLEM_INTERVAL).await;
+            }
+            shared.traffic.problems_changed().await;
+        };
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = traffic_due => {
+                report_traffic(&shared);
+                continue;
+            }
+            _ = status.tick() => {}
+            // the state owns the sender
+            _ = queues.changed() => {}
+            () = problems_changed => {}
+        }
+        last_status = Instant::now();
+        if let Some(queue) = reserve(&shared) {
+            queue.send(TrafficReport { status: Some(status_of(&shared)), ..Default::default() });
+        }
+    }
+}
+
+/// Queues the traffic since the last report, if there was any.
+pub(super) fn report_traffic(shared: &ClientState) {
+    let report = shared.traffic.take_report(std::time::Instant::now());
+    if report == TrafficReport::default() {
+        return;
+    }
+    match reserve(shared) {
+        Some(queue) => drop(queue.send(report)),
+        None => shared.traffic.count_discarded(&report),
+    }
+}
+
+/// Reserves a place in the queue of the oldest session whose gateway responds to probes. Reports to
+/// a stalled gateway would arrive all at once later.
+fn reserve(shared: &ClientState) -> Option<mpsc::OwnedPermit<TrafficReport>> {
+    let paths = shared.overlay.gateways();
+    shared.report_queues.reserve(|node| paths.iter().any(|path| path.node == node && path.alive))
+}
+
+fn status_of(shared: &ClientState) -> SidecarStatus {
+    let gateway = shared.overlay.gateways().into_iter().find(|path| path.alive);
+    let rtt = gateway.as_ref().and_then(|path| path.srtt);
+    SidecarStatus {
+        host: bounded_text(&rustix::system::uname().nodename().to_string_lossy()),
+        unix_time: unix_now(),
+        svid_expires_at: unix_secs(shared.svid.current().not_after()),
+        gateway_rtt_us: rtt.map(|rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
+        uses_tcp: gateway.is_some_and(|path| path.over_tcp),
+        log_filter: bounded_text(&logs::current_filter()),
+        ..shared.traffic.status()
+    }
+}

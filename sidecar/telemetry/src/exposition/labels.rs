@@ -1,0 +1,59 @@
+//! The label values that describe the two ends of a pair.
+
+use crate::pairs::{LabeledPair, OTHER, UNKNOWN};
+use crate::tables::ObservingWorkload;
+use causeway_model::{Locality, SpiffeId, SpiffeRole};
+use causeway_wire::telemetry::ObservedBy;
+
+/// The source or the destination.
+pub(super) struct PartyLabels {
+    pub(super) identity: String,
+    /// The service account.
+    pub(super) workload: String,
+    pub(super) namespace: String,
+    pub(super) cluster: String,
+    pub(super) region: String,
+    pub(super) zone: String,
+}
+
+impl PartyLabels {
+    /// The source and the destination of `pair`.
+    pub(super) fn of_pair(pair: &LabeledPair, local: &ObservingWorkload) -> [Self; 2] {
+        let own = Self::new(Some(&local.identity), Some(&local.locality), local, UNKNOWN);
+        let peer = Self::new(pair.peer.as_ref(), pair.peer_locality.as_ref(), local, missing(pair));
+        match pair.side {
+            ObservedBy::Client => [own, peer],
+            ObservedBy::Server => [peer, own],
+        }
+    }
+
+    fn new(
+        identity: Option<&SpiffeId>,
+        locality: Option<&Locality>,
+        local: &ObservingWorkload,
+        missing: &str,
+    ) -> Self {
+        let (namespace, account) = match identity.map(SpiffeId::role) {
+            Some(SpiffeRole::Workload { namespace, account }) => (Some(namespace), Some(account)),
+            _ => (None, None),
+        };
+        let cluster = identity.and_then(|identity| (local.cluster_name)(identity.trust_domain()));
+        Self {
+            identity: text_or(identity, missing),
+            workload: text_or(account, missing),
+            namespace: text_or(namespace, missing),
+            cluster: text_or(cluster, missing),
+            region: text_or(locality.map(|locality| &locality.region), missing),
+            zone: text_or(locality.map(|locality| &locality.zone), missing),
+        }
+    }
+}
+
+/// The value of the labels that `pair` has no data for.
+pub(super) fn missing(pair: &LabeledPair) -> &'static str {
+    if pair.is_overflow { OTHER } else { UNKNOWN }
+}
+
+pub(super) fn text_or(value: Option<impl ToString>, missing: &str) -> String {
+    value.map_or_else(|| missing.to_owned(), |value| value.to_string())
+}

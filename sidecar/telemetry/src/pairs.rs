@@ -1,0 +1,265 @@
+//! The bounded table behind the metrics by source and destination.
+
+use crate::failure::FailureReason;
+use crate::histogram::{BucketCounts, ISTIO_BYTES, ISTIO_MILLISECONDS, RESPONSE_SECONDS};
+use crate::open::LiveCounts;
+use crate::record::{RecordKind, TrafficParties, TrafficRecord, micros};
+use causeway_model::{Locality, ServiceName, SpiffeId};
+use causeway_wire::telemetry::ObservedBy;
+use rustc_hash::{FxBuildHasher, FxHashMap};
+use std::hash::BuildHasher;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// Maximum number of pairs with their own labels. Further ones count as `other`.
+pub(crate) const MAX_LABELED_PAIRS: usize = 256;
+/// Maximum number of outcomes with their own labels, over all pairs.
+pub(crate) const MAX_OUTCOMES: usize = 768;
+/// The same for one pair, so that one application cannot use them up.
+pub(crate) const MAX_OUTCOMES_PER_PAIR: usize = 32;
+/// How long a pair must be idle to be removed from a table that is more than half full.
+pub(crate) const IDLE_PAIR_EXPIRY: Duration = Duration::from_secs(600);
+/// The label value for everything beyond a limit.
+pub(crate) const OTHER: &str = "other";
+/// The label value for something that this sidecar does not know.
+pub(crate) const UNKNOWN: &str = "unknown";
+
+/// What the labels of a pair derive from. Different keys have different labels.
+#[derive(Clone, Debug)]
+pub(crate) struct LabeledPair {
+    pub(crate) side: ObservedBy,
+    pub(crate) protocol: &'static str,
+    pub(crate) service: Option<ServiceName>,
+    pub(crate) peer: Option<SpiffeId>,
+    pub(crate) peer_locality: Option<Locality>,
+    /// Whether it stands for all pairs beyond the limit.
+    pub(crate) is_overflow: bool,
+}
+
+impl LabeledPair {
+    fn of(parties: &TrafficParties<'_>) -> Self {
+        Self {
+            service: parties.known_service().cloned(),
+            peer: parties.peer_identity().cloned(),
+            peer_locality: label_locality(parties).cloned(),
+            is_overflow: false,
+            ..Self::overflow(parties)
+        }
+    }
+
+    fn overflow(parties: &TrafficParties<'_>) -> Self {
+        let (side, protocol) = (parties.side, parties.protocol_name());
+        Self { side, protocol, service: None, peer: None, peer_locality: None, is_overflow: true }
+    }
+
+    fn hash_of(parties: &TrafficParties<'_>) -> u64 {
+        let (service, peer) = (parties.known_service(), parties.peer_identity());
+        let (side, protocol) = (parties.side, parties.protocol_name());
+        FxBuildHasher.hash_one((side, protocol, service, peer, label_locality(parties)))
+    }
+
+    fn includes(&self, parties: &TrafficParties<'_>) -> bool {
+        (self.side == parties.side && self.protocol == parties.protocol_name())
+            && (self.is_overflow
+                || self.service.as_ref() == parties.known_service()
+                    && self.peer.as_ref() == parties.peer_identity()
+                    && self.peer_locality.as_ref() == label_locality(parties))
+    }
+
+    /// Whether it counts requests rather than connections.
+    pub(crate) fn has_requests(&self) -> bool {
+        matches!(self.protocol, "http" | "grpc")
+    }
+}
+
+/// The peer's locality, unless it is too long or has the labels of a missing one.
+pub(crate) fn label_locality<'a>(parties: &TrafficParties<'a>) -> Option<&'a Locality> {
+    parties.peer_locality.filter(|Locality { region, zone }| {
+        region.len().max(zone.len()) <= Locality::MAX_LEN && (region != UNKNOWN || zone != UNKNOWN)
+    })
+}
+
+/// How a request ended, or whether a connection was accepted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TrafficOutcome {
+    pub(crate) status: Option<u16>,
+    pub(crate) grpc_status: Option<u8>,
+    pub(crate) failure: Option<FailureReason>,
+    /// Whether it stands for all failures, or all successes, beyond the limit.
+    pub(crate) is_overflow: bool,
+}
+
+/// The histograms that only Istio's metrics need.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IstioHistograms {
+    pub(crate) duration: BucketCounts,
+    pub(crate) request_bytes: BucketCounts,
+    pub(crate) response_bytes: BucketCounts,
+}
+
+/// How often a pair had one outcome.
+#[derive(Clone, Debug)]
+pub(crate) struct OutcomeCounts {
+    pub(crate) outcome: TrafficOutcome,
+    pub(crate) count: u64,
+    pub(crate) istio: Option<Box<IstioHistograms>>,
+}
+
+/// The counters of one pair.
+#[derive(Clone, Debug)]
+pub(crate) struct PairCounts {
+    pub(crate) key: LabeledPair,
+    pub(crate) outcomes: Vec<OutcomeCounts>,
+    pub(crate) retries: u64,
+    pub(crate) response_time: BucketCounts,
+    pub(crate) live: Arc<LiveCounts>,
+    /// The first expiry check since its last use.
+    idle_since: Option<Instant>,
+}
+
+impl PairCounts {
+    fn new(key: LabeledPair) -> Box<Self> {
+        let (outcomes, response_time, live) = Default::default();
+        Box::new(Self { key, outcomes, retries: 0, response_time, live, idle_since: None })
+    }
+
+    /// Counts `outcome`. `used` is the number of outcomes in the table.
+    fn count(&mut self, mut outcome: TrafficOutcome, used: &mut usize) -> &mut OutcomeCounts {
+        let position = |outcome| self.outcomes.iter().position(|known| known.outcome == outcome);
+        let is_full = *used >= MAX_OUTCOMES || self.outcomes.len() >= MAX_OUTCOMES_PER_PAIR;
+        let mut at = position(outcome);
+        // an accepted connection has no labels to save
+        if at.is_none() && is_full && outcome != TrafficOutcome::default() {
+            let failure = outcome.failure.map(|_| FailureReason::Mesh(OTHER));
+            outcome = TrafficOutcome { failure, is_overflow: true, ..TrafficOutcome::default() };
+            at = position(outcome);
+        }
+        let at = at.unwrap_or_else(|| {
+            *used += 1;
+            self.outcomes.push(OutcomeCounts { outcome, count: 0, istio: None });
+            self.outcomes.len() - 1
+        });
+        self.outcomes[at].count += 1;
+        &mut self.outcomes[at]
+    }
+
+    /// The number of open connections.
+    pub(crate) fn open_connections(&self) -> u64 {
+        let opened: u64 = self.outcomes.iter().map(|outcome| outcome.count).sum();
+        opened.saturating_sub(self.live.closed.load(Relaxed))
+    }
+}
+
+/// The counters of all pairs.
+#[derive(Debug, Default)]
+pub(crate) struct PairTable {
+    pairs: PairSlots,
+    outcomes: usize,
+    /// Whether requests are also counted in [`IstioHistograms`].
+    pub(crate) has_istio_histograms: bool,
+}
+
+#[derive(Debug, Default)]
+struct PairSlots {
+    /// By the hash of their key, so that a lookup needs no owned key.
+    labeled: FxHashMap<u64, Box<PairCounts>>,
+    /// One for each side and protocol.
+    overflow: Vec<PairCounts>,
+    overflowed: u64,
+}
+
+impl PairSlots {
+    fn get(&mut self, parties: &TrafficParties<'_>) -> &mut PairCounts {
+        let hash = LabeledPair::hash_of(parties);
+        let pair = if self.labeled.len() < MAX_LABELED_PAIRS {
+            let new = || PairCounts::new(LabeledPair::of(parties));
+            Some(self.labeled.entry(hash).or_insert_with(new))
+        } else {
+            self.labeled.get_mut(&hash)
+        };
+        if let Some(pair) = pair.filter(|pair| pair.key.includes(parties)) {
+            pair.idle_since = None;
+            return pair;
+        }
+        self.overflowed += 1;
+        let at = self.overflow.iter().position(|pair| pair.key.includes(parties));
+        let at = at.unwrap_or_else(|| {
+            self.overflow.push(*PairCounts::new(LabeledPair::overflow(parties)));
+            self.overflow.len() - 1
+        });
+        &mut self.overflow[at]
+    }
+}
+
+impl PairTable {
+    /// Counts an accepted connection, and returns the counters for its bytes.
+    pub(crate) fn open(&mut self, parties: &TrafficParties<'_>) -> Arc<LiveCounts> {
+        let pair = self.pairs.get(parties);
+        if parties.kind == RecordKind::Connection {
+            pair.count(TrafficOutcome::default(), &mut self.outcomes);
+        }
+        Arc::clone(&pair.live)
+    }
+
+    /// Counts what [`Self::open`] has not.
+    pub(crate) fn record(&mut self, record: &TrafficRecord<'_>, failure: Option<FailureReason>) {
+        let pair = self.pairs.get(&record.parties);
+        pair.retries += record.retries();
+        pair.live.add_bytes(record.uncounted_bytes());
+        let outcome = TrafficOutcome { failure, ..TrafficOutcome::default() };
+        match record.parties.kind {
+            RecordKind::Request => {
+                pair.response_time.record(&RESPONSE_SECONDS, micros(record.latency()));
+                let (status, grpc_status) = (record.status, record.grpc_status);
+                let outcome = TrafficOutcome { status, grpc_status, ..outcome };
+                let counts = pair.count(outcome, &mut self.outcomes);
+                if self.has_istio_histograms {
+                    let istio = counts.istio.get_or_insert_default();
+                    istio.duration.record(&ISTIO_MILLISECONDS, micros(record.duration));
+                    istio.request_bytes.record(&ISTIO_BYTES, record.bytes_to_server);
+                    istio.response_bytes.record(&ISTIO_BYTES, record.bytes_to_client);
+                }
+            }
+            RecordKind::Connection if !record.was_opened => {
+                pair.count(outcome, &mut self.outcomes);
+                pair.live.closed.fetch_add(1, Relaxed);
+            }
+            RecordKind::Connection | RecordKind::UnusedAttempt => {}
+        }
+    }
+
+    /// Removes idle pairs if room is getting short. Otherwise they stay, because Prometheus misses
+    /// the first increase of a series that reappears.
+    pub(crate) fn expire(&mut self, now: Instant) {
+        let is_crowded =
+            self.labeled_pairs() > MAX_LABELED_PAIRS / 2 || self.outcomes > MAX_OUTCOMES / 2;
+        self.pairs.labeled.retain(|_, pair| {
+            if Arc::strong_count(&pair.live) > 1 {
+                pair.idle_since = None;
+            }
+            let idle = now.saturating_duration_since(*pair.idle_since.get_or_insert(now));
+            let is_expired = is_crowded && idle >= IDLE_PAIR_EXPIRY;
+            if is_expired {
+                self.outcomes -= pair.outcomes.len();
+            }
+            !is_expired
+        });
+    }
+
+    /// The number of pairs with their own labels.
+    pub(crate) fn labeled_pairs(&self) -> usize {
+        self.pairs.labeled.len()
+    }
+
+    /// How often something was counted as `other`.
+    pub(crate) fn overflowed(&self) -> u64 {
+        self.pairs.overflowed
+    }
+
+    /// A copy of all pairs, to encode without the lock.
+    pub(crate) fn snapshot(&self) -> Vec<PairCounts> {
+        let labeled = self.pairs.labeled.values().map(Box::as_ref);
+        labeled.chain(&self.pairs.overflow).cloned().collect()
+    }
+}

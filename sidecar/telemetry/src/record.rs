@@ -1,0 +1,135 @@
+//! The record of one request or connection.
+
+use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, WorkloadId};
+use causeway_wire::telemetry::ObservedBy;
+use std::time::Duration;
+
+/// What a record describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordKind {
+    /// An HTTP or gRPC request.
+    Request,
+    /// A TCP connection or UDP flow that carries no HTTP.
+    Connection,
+    /// The attempt of a hedged request whose response was not used. It counts as a retry.
+    UnusedAttempt,
+}
+
+/// Who talks to whom, as one sidecar sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct TrafficParties<'a> {
+    /// This sidecar's side.
+    pub side: ObservedBy,
+    /// What they exchange.
+    pub kind: RecordKind,
+    /// The protocol. Only `Grpc` matters for a request, and only `Udp` for a connection.
+    pub protocol: Protocol,
+    /// The called service. `None` for traffic that leaves the mesh.
+    pub service: Option<&'a ServiceName>,
+    /// Whether the server serves it, or the client found it in the registry. Other names come
+    /// from the caller and never become labels.
+    pub is_known_service: bool,
+    /// The caller's identity, which is this sidecar's own if it is the client.
+    pub caller: Option<&'a SpiffeId>,
+    /// The server's identity. Only used by the client.
+    pub server: Option<&'a SpiffeId>,
+    /// The other sidecar.
+    pub peer: Option<(ClusterId, WorkloadId)>,
+    /// Where the other sidecar runs.
+    pub peer_locality: Option<&'a Locality>,
+}
+
+impl<'a> TrafficParties<'a> {
+    /// The identity of the other sidecar.
+    pub(crate) fn peer_identity(&self) -> Option<&'a SpiffeId> {
+        match self.side {
+            ObservedBy::Client => self.server,
+            ObservedBy::Server => self.caller,
+        }
+    }
+
+    /// The service, unless the caller made up its name.
+    pub(crate) fn known_service(&self) -> Option<&'a ServiceName> {
+        self.service.filter(|_| self.is_known_service)
+    }
+
+    /// The service in reports. A client also reports unknown ones, which helps to find typos.
+    pub(crate) fn reported_service(&self) -> Option<&'a ServiceName> {
+        self.service.filter(|_| self.is_known_service || self.side == ObservedBy::Client)
+    }
+
+    /// `http`, `grpc`, `tcp` or `udp`.
+    pub(crate) fn protocol_name(&self) -> &'static str {
+        match (self.kind, self.protocol) {
+            (RecordKind::Connection, Protocol::Udp) => "udp",
+            (RecordKind::Connection, _) => "tcp",
+            (_, Protocol::Grpc) => "grpc",
+            _ => "http",
+        }
+    }
+}
+
+/// A finished request or connection.
+#[derive(Clone, Copy, Debug)]
+pub struct TrafficRecord<'a> {
+    /// Who talked to whom.
+    pub parties: TrafficParties<'a>,
+    /// The service's port.
+    pub port: u16,
+    /// The HTTP method.
+    pub method: Option<&'a str>,
+    /// The HTTP path, without the query.
+    pub path: Option<&'a str>,
+    /// The HTTP status, if there was a response.
+    pub status: Option<u16>,
+    /// The gRPC status.
+    pub grpc_status: Option<u8>,
+    /// Why it ended, as in the access log.
+    pub reason: &'static str,
+    /// Details about the end; may be empty.
+    pub detail: &'a str,
+    /// The `causeway-reason` of a response that the server's sidecar generated.
+    pub peer_refusal: Option<&'a str>,
+    /// Whether the server broke off its response. Otherwise `tcp-reset` means that the caller
+    /// cancelled.
+    pub is_aborted_by_server: bool,
+    /// The number of endpoints tried.
+    pub attempts: u32,
+    /// The time from its start to its end.
+    pub duration: Duration,
+    /// The time until the response head.
+    pub response_time: Option<Duration>,
+    /// Application bytes, in total.
+    pub bytes_to_server: u64,
+    /// Application bytes, in total.
+    pub bytes_to_client: u64,
+    /// Whether it has an [`OpenTraffic`](crate::OpenTraffic), which has counted all its bytes.
+    pub was_opened: bool,
+    /// Its trace ID.
+    pub trace_id: Option<[u8; 16]>,
+}
+
+impl TrafficRecord<'_> {
+    /// Attempts after the first.
+    pub(crate) fn retries(&self) -> u64 {
+        match self.parties.kind {
+            RecordKind::UnusedAttempt => 1,
+            _ => self.attempts.saturating_sub(1).into(),
+        }
+    }
+
+    /// The bytes that no open handle has counted: to the server and to the client.
+    pub(crate) fn uncounted_bytes(&self) -> [u64; 2] {
+        if self.was_opened { [0, 0] } else { [self.bytes_to_server, self.bytes_to_client] }
+    }
+
+    /// The time that the caller waited for a response.
+    pub(crate) fn latency(&self) -> Duration {
+        self.response_time.unwrap_or(self.duration)
+    }
+}
+
+/// `time` in microseconds.
+pub(crate) fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,49 @@
+//! Everything that a record updates, under one lock.
+
+use crate::pairs::PairTable;
+use crate::rows::RowTable;
+use crate::taps::ActiveTaps;
+use crate::transfers::TransferTable;
+use causeway_model::{ClusterName, Locality, SpiffeId, TrustDomain};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Looks up the name of the cluster with a trust domain.
+pub type ClusterNameLookup = Box<dyn Fn(&TrustDomain) -> Option<ClusterName> + Send + Sync>;
+
+/// The workload that a sidecar belongs to.
+pub struct ObservingWorkload {
+    /// Its identity.
+    pub identity: SpiffeId,
+    /// Where it runs.
+    pub locality: Locality,
+    /// The names of its own and other clusters.
+    pub cluster_name: ClusterNameLookup,
+}
+
+#[derive(Default)]
+pub(crate) struct TrafficTables {
+    /// Set once the sidecar has joined, which is before it carries traffic.
+    pub(crate) local: Option<Arc<ObservingWorkload>>,
+    pub(crate) pairs: PairTable,
+    pub(crate) transfers: TransferTable,
+    pub(crate) rows: RowTable,
+    pub(crate) taps: ActiveTaps,
+    /// Requests and connections in reports that no gateway took.
+    pub(crate) discarded: u64,
+}
+
+/// A shared handle to the tables.
+#[derive(Clone, Default)]
+pub(crate) struct SharedTables(Arc<Mutex<TrafficTables>>);
+
+impl SharedTables {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, TrafficTables> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl std::fmt::Debug for SharedTables {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SharedTables").finish_non_exhaustive()
+    }
+}
