@@ -11,6 +11,7 @@ pub mod bind;
 pub mod channel;
 pub mod clock;
 pub mod config;
+pub mod cpu_wait;
 pub mod drain;
 pub mod files;
 pub mod handover;

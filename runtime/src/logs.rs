@@ -4,14 +4,22 @@
 //! stall traffic.
 
 mod access_log_queue;
+mod filter_override;
+mod line_format;
 
-use access_log_queue::LogSink;
+pub use access_log_queue::{flush_access_lines, register_metrics, write_access_line};
+pub use filter_override::{check_filter, current_filter, override_filter};
+pub use line_format::set_access_format;
+
+use access_log_queue::STDERR;
 use derive_more::Display;
+use line_format::SelectedFormat;
 use serde::{Deserialize, Serialize};
 use std::io::IsTerminal;
 use std::str::FromStr;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
+use tracing_subscriber::{EnvFilter, fmt, reload};
 
 /// The default filter: `info` for Causeway and mostly `warn` for libraries.
 pub const DEFAULT_FILTER: &str = "info";
@@ -83,6 +91,9 @@ pub enum LogError {
     /// Logging was already initialized.
     #[error("logging is already initialized: {0}")]
     AlreadyInitialized(#[from] TryInitError),
+    /// The filter of the running process could not be replaced.
+    #[error("cannot change the log filter: {0}")]
+    Override(String),
 }
 
 impl LogError {
@@ -92,6 +103,7 @@ impl LogError {
             Self::Filter { .. } => "log_filter",
             Self::Format(_) => "log_format",
             Self::AlreadyInitialized(_) => "log_again",
+            Self::Override(_) => "log_override",
         }
     }
 }
@@ -103,27 +115,38 @@ impl LogError {
 /// The filter is invalid, or logging is already initialized.
 pub fn init_logs(filter: Option<&str>, format: LogFormat) -> Result<(), LogError> {
     let variable = |index: usize| std::env::var(FILTER_SOURCES[index]).ok();
-    let filter = select_filter([filter.map(str::to_owned), variable(1), variable(2)])?;
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(LogSink::start());
+    let (from, given) = select_filter([filter.map(str::to_owned), variable(1), variable(2)]);
+    // disabled statements stay free, because their call sites cache the filter's decision
+    let (filter, handle) = reload::Layer::new(parse_filter(from, &given)?);
     // otherwise a failed write is reported with `eprintln!`, which panics in the task that logs
-    let lines = lines.log_internal_errors(false);
-    match format {
-        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).finish().try_init()?,
-        LogFormat::Json => lines.json().flatten_event(true).finish().try_init()?,
-    }
+    let text = fmt::layer().with_writer(STDERR.clone()).log_internal_errors(false);
+    let text = text.with_ansi(std::io::stderr().is_terminal()).map_event_format(|formatter| {
+        SelectedFormat { formatter, format: LogFormat::Text, default: format }
+    });
+    let json = fmt::layer().with_writer(STDERR.clone()).log_internal_errors(false);
+    let json = json.json().flatten_event(true).map_event_format(|formatter| SelectedFormat {
+        formatter,
+        format: LogFormat::Json,
+        default: format,
+    });
+    tracing_subscriber::registry().with(filter).with(text).with(json).try_init()?;
+    filter_override::install(handle, given);
     Ok(())
 }
 
-/// Parses the first non-empty filter of [`FILTER_SOURCES`].
-fn select_filter(given: [Option<String>; 3]) -> Result<EnvFilter, LogError> {
+/// The first non-empty filter of [`FILTER_SOURCES`], after its source.
+fn select_filter(given: [Option<String>; 3]) -> (&'static str, String) {
     let given =
         FILTER_SOURCES.into_iter().zip(given).filter_map(|(from, text)| Some((from, text?)));
     let first = given.into_iter().find(|(_, text)| !text.trim().is_empty());
-    let (from, filter) = first.unwrap_or(("the default", DEFAULT_FILTER.to_owned()));
-    EnvFilter::builder().parse(with_libraries(&filter)).map_err(|error| LogError::Filter {
+    first.unwrap_or(("the default", DEFAULT_FILTER.to_owned()))
+}
+
+fn parse_filter(from: &'static str, filter: &str) -> Result<EnvFilter, LogError> {
+    EnvFilter::builder().parse(with_libraries(filter)).map_err(|error| LogError::Filter {
         from,
         problem: error.to_string(),
-        filter,
+        filter: filter.to_owned(),
     })
 }
 
@@ -146,6 +169,12 @@ fn with_libraries(filter: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::{Duration, Instant};
+
+    fn selected(given: [Option<String>; 3]) -> Result<EnvFilter, LogError> {
+        let (from, filter) = select_filter(given);
+        parse_filter(from, &filter)
+    }
 
     fn some(text: &str) -> Option<String> {
         Some(text.to_owned())
@@ -153,7 +182,7 @@ mod tests {
 
     #[test]
     fn filter_precedence_is_flag_then_causeway_log_then_rust_log() {
-        let chosen = |given| select_filter(given).unwrap().to_string();
+        let chosen = |given| selected(given).unwrap().to_string();
         assert_eq!(chosen([some("debug"), some("warn"), some("error")]), "debug");
         assert_eq!(chosen([None, some("off"), some("error")]), "off");
         assert_eq!(chosen([None, some(" "), some("error")]), "error");
@@ -175,7 +204,7 @@ mod tests {
 
     #[test]
     fn an_invalid_filter_is_named_with_its_source() {
-        let error = select_filter([None, some("causeway=loud"), None]).unwrap_err();
+        let error = selected([None, some("causeway=loud"), None]).unwrap_err();
         assert_eq!(error.reason(), "log_filter");
         let said = error.to_string();
         assert!(
@@ -194,9 +223,27 @@ mod tests {
     }
 
     #[test]
-    fn logs_are_set_up_once() {
+    fn logs_are_set_up_once_and_the_filter_can_be_overridden_for_a_time() {
         init_logs(Some("off"), LogFormat::Json).unwrap();
         assert_eq!(init_logs(Some("off"), LogFormat::Text).unwrap_err().reason(), "log_again");
         assert_eq!(init_logs(Some("a=b=c"), LogFormat::Text).unwrap_err().reason(), "log_filter");
+
+        let enabled = || tracing::enabled!(target: "overridden", tracing::Level::DEBUG);
+        let hour = Duration::from_secs(3600);
+        assert!(!enabled());
+        override_filter("overridden=debug", hour).unwrap();
+        assert_eq!(override_filter("a=b=c", hour).unwrap_err().reason(), "log_filter");
+        assert!(enabled() && current_filter() == "overridden=debug");
+        override_filter("", hour).unwrap();
+        assert!(!enabled() && current_filter() == "off");
+
+        override_filter("overridden=debug", Duration::from_millis(10)).unwrap();
+        let start = Instant::now();
+        while current_filter() != "off" {
+            assert!(start.elapsed() < Duration::from_secs(20), "the override did not end");
+            std::thread::yield_now();
+        }
+        assert!(!enabled());
+        assert!(check_filter("").is_ok() && check_filter("a=loud").is_err());
     }
 }

@@ -1,9 +1,12 @@
-//! The process's metrics registry, in the OpenMetrics text format for Prometheus.
+//! The process's metrics registry, encoded as OpenMetrics or in the Prometheus text format.
 //!
 //! Provides the `causeway` prefix, the standard `process_*` metrics and `causeway_build_info`. Each
 //! component defines its own metrics struct and registers it here.
 
 mod process;
+mod text_format;
+
+pub(crate) use text_format::prefers_open_metrics;
 
 use process::ProcessCollector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
@@ -17,6 +20,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The content type of [`Metrics::encode`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// The content type of [`Metrics::encode_text`].
+pub const TEXT_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The metrics of this process. Clones are handles to the same registry.
 #[derive(Clone)]
@@ -56,7 +61,7 @@ impl Metrics {
             standard: Registry::default(),
             prefixed: Registry::with_prefix("causeway"),
         };
-        registries.standard.register_collector(Box::new(ProcessCollector));
+        registries.standard.register_collector(Box::<ProcessCollector>::default());
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         registries.prefixed.register("build", "Build information", build);
         let channels = ChannelMetrics::default();
@@ -80,6 +85,16 @@ impl Metrics {
     /// Registers metrics under the prefix `causeway_PREFIX`, as in [`Metrics::registry`].
     pub fn sub<R>(&self, prefix: &str, register: impl FnOnce(&mut Registry) -> R) -> R {
         register(self.lock().prefixed.sub_registry_with_prefix(prefix))
+    }
+
+    /// Registers metrics whose names another project defines, as in [`Metrics::registry`].
+    pub fn unprefixed<R>(&self, register: impl FnOnce(&mut Registry) -> R) -> R {
+        register(&mut self.lock().standard)
+    }
+
+    /// Encodes all metrics as [`TEXT_CONTENT_TYPE`].
+    pub fn encode_text(&self) -> String {
+        text_format::from_open_metrics(&self.encode())
     }
 
     /// Encodes all metrics as [`CONTENT_TYPE`].
@@ -155,6 +170,7 @@ mod tests {
         assert!(value("process_resident_memory_bytes") > 1e6);
         assert!(value("process_virtual_memory_bytes") > value("process_resident_memory_bytes"));
         assert!(value("process_cpu_seconds_total") >= 0.0);
+        assert!(value("process_cpu_wait_seconds_total") >= 0.0);
         assert!(value("process_open_fds") >= 3.0);
         assert!(value("process_max_fds") >= value("process_open_fds"));
         assert!(value("process_threads") >= 1.0);

@@ -9,7 +9,7 @@ use crate::http_connections::{ConnectionLimiter, serve_until_cancelled, with_tim
 use crate::metrics::{self, Metrics};
 use crate::readiness::Readiness;
 use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -100,8 +100,14 @@ impl TelemetryServer {
     }
 }
 
-async fn scrape(State(metrics): State<Metrics>) -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics.encode())
+async fn scrape(State(metrics): State<Metrics>, headers: HeaderMap) -> impl IntoResponse {
+    let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    let (content_type, body) = if accept.is_some_and(metrics::prefers_open_metrics) {
+        (metrics::CONTENT_TYPE, metrics.encode())
+    } else {
+        (metrics::TEXT_CONTENT_TYPE, metrics.encode_text())
+    };
+    ([(header::CONTENT_TYPE, content_type), (header::VARY, "accept")], body)
 }
 
 async fn ready(
@@ -163,7 +169,7 @@ mod tests {
         let telemetry = start();
         let metrics = request(telemetry.addr, "/metrics").await;
         assert!(metrics.starts_with("HTTP/1.1 200 OK\r\n"), "{metrics}");
-        assert!(metrics.contains("application/openmetrics-text"), "{metrics}");
+        assert!(metrics.contains("text/plain; version=0.0.4"), "{metrics}");
         assert!(metrics.contains("process_cpu_seconds_total"), "{metrics}");
         assert!(request(telemetry.addr, "/live").await.ends_with("\r\n\r\nalive\n"));
         assert!(request(telemetry.addr, "/other").await.starts_with("HTTP/1.1 404"));

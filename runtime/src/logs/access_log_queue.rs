@@ -2,27 +2,75 @@
 //!
 //! A dedicated thread drains the queue. When it is full, lines are dropped and counted. Other log
 //! lines are rare and written synchronously, so a failing process does not lose its last messages.
+//! They are queued only while that thread is writing, because they would have to wait for it.
 
+use crate::metrics::Metrics;
+use prometheus_client::metrics::counter::Counter;
+use std::cell::Cell;
 use std::io::{self, Write};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 use tracing::Metadata;
 use tracing_subscriber::fmt::MakeWriter;
 
 const LOG_TARGET: &str = "causeway_runtime::logs::queue";
 
 /// The log target whose lines are queued.
-const QUEUED_TARGET: &str = "access";
+pub(super) const QUEUED_TARGET: &str = "access";
 /// Maximum number of queued lines: about 2 MiB at 500 bytes each.
 const QUEUE_CAPACITY: usize = 4096;
+/// Lines are joined up to this size, `PIPE_BUF`, so that other writers to a pipe cannot split one.
+const MAX_WRITE_BYTES: usize = 4096;
+/// The pause after the queue runs empty. Lines that arrive in it need no system call to wake the
+/// thread, and share writes.
+const BATCH_PAUSE: Duration = Duration::from_millis(5);
+
+/// The sink for standard error. Its thread runs until the process exits.
+pub(super) static STDERR: LazyLock<LogSink> = LazyLock::new(LogSink::start);
+
+thread_local! {
+    static IS_WRITER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Queues a formatted access log line and appends the newline. Never blocks, and does not consult
+/// the log filter.
+pub fn write_access_line(mut line: Vec<u8>) {
+    line.push(b'\n');
+    STDERR.enqueue(line);
+}
+
+/// Blocks until the queued lines are written, for at most `timeout`.
+pub fn flush_access_lines(timeout: Duration) {
+    let start = Instant::now();
+    while STDERR.state.pending.load(Relaxed) > 0 && start.elapsed() < timeout {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Registers `causeway_access_log_dropped_lines_total`.
+pub fn register_metrics(metrics: &Metrics) {
+    let help = "Log lines dropped because standard error is read too slowly";
+    let dropped = STDERR.state.dropped.clone();
+    metrics.registry(|registry| registry.register("access_log_dropped_lines", help, dropped));
+}
 
 /// The destination of log lines.
 #[derive(Clone, Debug)]
 pub(super) struct LogSink {
     /// `None` if the thread could not be started. Lines are then written synchronously.
     queue: Option<SyncSender<Vec<u8>>>,
-    dropped: Arc<AtomicU64>,
+    state: Arc<LogQueueState>,
+}
+
+#[derive(Debug, Default)]
+struct LogQueueState {
+    dropped: Counter,
+    /// Lines that were queued and are not yet written.
+    pending: AtomicU64,
+    /// Whether the thread is writing, and therefore possibly blocked.
+    writing: AtomicBool,
 }
 
 /// The writer for one log line.
@@ -33,12 +81,11 @@ pub(super) struct LogLineWriter<'a> {
 }
 
 impl LogSink {
-    /// Creates a sink for standard error and starts its thread, which runs until the process exits.
-    pub(super) fn start() -> Self {
+    fn start() -> Self {
         let (lines, queued) = Self::new(QUEUE_CAPACITY);
-        let dropped = Arc::clone(&lines.dropped);
+        let state = Arc::clone(&lines.state);
         let thread = std::thread::Builder::new().name("access-log".to_owned());
-        match thread.spawn(move || write_out(&queued, &dropped, io::stderr())) {
+        match thread.spawn(move || write_out(&queued, &state, io::stderr())) {
             Ok(_) => lines,
             Err(_) => Self { queue: None, ..lines },
         }
@@ -46,27 +93,58 @@ impl LogSink {
 
     fn new(capacity: usize) -> (Self, Receiver<Vec<u8>>) {
         let (queue, queued) = sync_channel(capacity);
-        (Self { queue: Some(queue), dropped: Arc::default() }, queued)
+        (Self { queue: Some(queue), state: Arc::default() }, queued)
     }
 
     fn line(&self, target: &str) -> LogLineWriter<'_> {
-        let sink = (target == QUEUED_TARGET && self.queue.is_some()).then_some(self);
-        LogLineWriter { sink, text: Vec::new() }
+        let queued =
+            target == QUEUED_TARGET || (self.state.writing.load(Relaxed) && !IS_WRITER.get());
+        LogLineWriter { sink: queued.then_some(self), text: Vec::new() }
+    }
+
+    fn enqueue(&self, line: Vec<u8>) {
+        let Some(queue) = &self.queue else {
+            let _ = io::stderr().write_all(&line);
+            return;
+        };
+        self.state.pending.fetch_add(1, Relaxed);
+        if queue.try_send(line).is_err() {
+            self.state.pending.fetch_sub(1, Relaxed);
+            self.state.dropped.inc();
+        }
     }
 }
 
 /// Writes queued lines until all senders are gone.
-fn write_out(queued: &Receiver<Vec<u8>>, dropped: &AtomicU64, mut out: impl Write) {
-    for line in queued {
+fn write_out(queued: &Receiver<Vec<u8>>, state: &LogQueueState, mut out: impl Write) {
+    IS_WRITER.set(true);
+    let (mut next, mut reported) = (None, 0);
+    while let Some(mut batch) = next.take().or_else(|| queued.recv().ok()) {
+        let mut lines = 1;
+        for line in queued.try_iter() {
+            if batch.len() + line.len() > MAX_WRITE_BYTES {
+                next = Some(line);
+                break;
+            }
+            batch.extend_from_slice(&line);
+            lines += 1;
+        }
+        state.writing.store(true, Relaxed);
         // a failed log write cannot be reported anywhere
-        let _ = out.write_all(&line);
-        let lost = dropped.swap(0, Relaxed);
+        let _ = out.write_all(&batch);
+        let lost = state.dropped.get() - reported;
         if lost > 0 {
+            reported += lost;
             tracing::warn!(
                 target: LOG_TARGET,
                 lost,
                 "dropped access log lines because standard error is read too slowly"
             );
+        }
+        state.pending.fetch_sub(lines, Relaxed);
+        if next.is_none() {
+            state.writing.store(false, Relaxed);
+            std::thread::sleep(BATCH_PAUSE);
         }
     }
 }
@@ -99,9 +177,8 @@ impl Write for LogLineWriter<'_> {
 
 impl Drop for LogLineWriter<'_> {
     fn drop(&mut self) {
-        let Some(LogSink { queue: Some(queue), dropped }) = self.sink else { return };
-        if queue.try_send(std::mem::take(&mut self.text)).is_err() {
-            dropped.fetch_add(1, Relaxed);
+        if let Some(sink) = self.sink.filter(|_| !self.text.is_empty()) {
+            sink.enqueue(std::mem::take(&mut self.text));
         }
     }
 }
@@ -116,19 +193,32 @@ mod tests {
         for number in 0..5 {
             write!(lines.line(QUEUED_TARGET), "line {number};").unwrap();
         }
-        let dropped = Arc::clone(&lines.dropped);
-        assert_eq!(dropped.load(Relaxed), 3);
+        let state = Arc::clone(&lines.state);
         drop(lines);
         let mut out = Vec::new();
-        write_out(&queued, &dropped, &mut out);
+        write_out(&queued, &state, &mut out);
         assert_eq!(out, b"line 0;line 1;");
-        assert_eq!(dropped.load(Relaxed), 0);
+        assert_eq!((state.dropped.get(), state.pending.load(Relaxed)), (3, 0));
     }
 
     #[test]
-    fn only_access_log_lines_are_queued() {
+    fn lines_of_any_length_are_written_in_order() {
+        let (lines, queued) = LogSink::new(8);
+        let texts = ["a".repeat(3000), "b".repeat(3000), "c".into(), "d".repeat(9000), "e".into()];
+        texts.iter().for_each(|text| lines.enqueue(text.clone().into_bytes()));
+        let state = Arc::clone(&lines.state);
+        drop(lines);
+        let mut out = Vec::new();
+        write_out(&queued, &state, &mut out);
+        assert_eq!(out, texts.concat().as_bytes());
+    }
+
+    #[test]
+    fn other_lines_are_queued_only_while_the_thread_writes() {
         let (lines, _queued) = LogSink::new(2);
         assert!(lines.line("causeway_sidecar").sink.is_none());
         assert!(lines.line(QUEUED_TARGET).sink.is_some());
+        lines.state.writing.store(true, Relaxed);
+        assert!(lines.line("causeway_sidecar").sink.is_some());
     }
 }

@@ -1,5 +1,6 @@
 //! The standard process metrics, read from `/proc` on each scrape. Unreadable values are omitted.
 
+use crate::cpu_wait::CpuWaitMeter;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -8,10 +9,13 @@ use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 use std::fmt;
 use std::fs;
+use std::sync::{Mutex, PoisonError};
 
 /// Collects the metrics of this process.
-#[derive(Debug)]
-pub(super) struct ProcessCollector;
+#[derive(Debug, Default)]
+pub(super) struct ProcessCollector {
+    cpu_wait: Mutex<CpuWaitMeter>,
+}
 
 impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
@@ -49,6 +53,9 @@ impl Collector for ProcessCollector {
                 &ConstGauge::new(resident * page),
             )?;
         }
+        let waited = self.cpu_wait.lock().unwrap_or_else(PoisonError::into_inner).total();
+        let waited = ConstCounter::new(waited.as_secs_f64());
+        encode("process_cpu_wait_seconds", "Time that runnable threads waited for a CPU", &waited)?;
         if let Some(open) = open_fds() {
             encode("process_open_fds", "Open descriptors", &ConstGauge::new(open))?;
         }
