@@ -1,0 +1,82 @@
+//! Pushes all metrics of the registry to the collector.
+//!
+//! A failed push is not repeated, because the next one has the cumulative values.
+
+use crate::client::CollectorClient;
+use crate::conversion::{self, PointTimes};
+use causeway_runtime::Metrics;
+use opentelemetry::KeyValue;
+use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
+use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
+use opentelemetry_proto::tonic::metrics::v1::{Metric, ResourceMetrics, ScopeMetrics};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use prometheus_client::metrics::counter::Counter;
+use prost::Message;
+
+/// Maximum number of series in a request, which bounds its size and the memory to build it.
+const BATCH_SERIES: usize = 256;
+
+/// Pushes the metrics of this process to one collector.
+pub(crate) struct MetricsPush {
+    client: CollectorClient,
+    url: String,
+    resource: Resource,
+    metrics: Metrics,
+    start: u64,
+    pub(crate) failed: Counter,
+}
+
+impl MetricsPush {
+    pub(crate) fn new(
+        client: CollectorClient,
+        endpoint: &str,
+        resource: &[KeyValue],
+        metrics: Metrics,
+    ) -> Self {
+        let convert =
+            |pair: &KeyValue| conversion::attribute(pair.key.as_str(), pair.value.clone());
+        let attributes = resource.iter().map(convert).collect();
+        Self {
+            client,
+            url: format!("{endpoint}/v1/metrics"),
+            resource: Resource { attributes, ..Resource::default() },
+            metrics,
+            start: unix_nanos(),
+            failed: Counter::default(),
+        }
+    }
+
+    /// Sends the current values. Blocks, and gives up at the first failed request.
+    pub(crate) fn push(&self) {
+        let text = self.metrics.encode_text();
+        let times = PointTimes { start: self.start, now: unix_nanos() };
+        let mut series = conversion::series(&text, times).peekable();
+        while series.peek().is_some() {
+            if !self.post(series.by_ref().take(BATCH_SERIES).collect()) {
+                self.failed.inc();
+                return;
+            }
+        }
+    }
+
+    /// Returns whether the collector accepted the request.
+    fn post(&self, mut metrics: Vec<Metric>) -> bool {
+        conversion::merge(&mut metrics);
+        let scope = Some(InstrumentationScope { name: "causeway".into(), ..Default::default() });
+        let resource_metrics = vec![ResourceMetrics {
+            resource: Some(self.resource.clone()),
+            scope_metrics: vec![ScopeMetrics { scope, metrics, ..ScopeMetrics::default() }],
+            ..ResourceMetrics::default()
+        }];
+        let body = ExportMetricsServiceRequest { resource_metrics }.encode_to_vec();
+        let request = http::Request::post(&self.url)
+            .header(http::header::CONTENT_TYPE, "application/x-protobuf")
+            .body(body.into());
+        let response = request.ok().and_then(|request| self.client.send(request).ok());
+        response.is_some_and(|response| response.status().is_success())
+    }
+}
+
+fn unix_nanos() -> u64 {
+    u64::try_from(causeway_runtime::clock::since_epoch().as_nanos()).unwrap_or(u64::MAX)
+}
