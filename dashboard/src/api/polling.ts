@@ -1,0 +1,105 @@
+// Repeats the requests of the mounted components while the page is visible and not paused.
+
+import { useLayoutEffect } from "preact/hooks";
+import { Observable, useObservable } from "../observable";
+import { ApiError, get } from "./client";
+
+/** Intervals between a response and the next request, in milliseconds. */
+export const FAST = 1000;
+export const NORMAL = 2000;
+export const SLOW = 5000;
+/** Data counts as stale once a request has taken this long, in milliseconds. */
+const OVERDUE = 4000;
+
+export interface Polled<T> {
+  /** The latest response. It stays when a later request fails. */
+  data?: T;
+  receivedAt?: number;
+  error?: ApiError;
+}
+
+export const paused = new Observable(false);
+/** Set while a request fails or is overdue: why, and when the oldest such data was received. */
+export const staleness = new Observable<{ why: string; since?: number } | null>(null);
+
+const pollers = new Map<string, Poller<unknown>>();
+
+class Poller<T> {
+  readonly state = new Observable<Polled<T>>({});
+  users = 0;
+  problem?: string;
+  private timer?: number;
+  private loading = false;
+
+  constructor(
+    private readonly load: (previous: unknown) => Promise<T>,
+    private readonly interval: number,
+  ) {}
+
+  async poll(): Promise<void> {
+    clearTimeout(this.timer);
+    const frozen = paused.value && this.state.value.data !== undefined;
+    if (this.loading || this.users === 0 || document.hidden || frozen) return;
+    this.loading = true;
+    const overdue = setTimeout(() => this.report("the gateway is slow to respond"), OVERDUE);
+    const state = await this.request();
+    clearTimeout(overdue);
+    this.loading = false;
+    if (!paused.value || this.state.value.data === undefined) this.state.set(state);
+    // A name that does not exist is an answer, which the page shows.
+    this.report(state.error?.status === 404 ? undefined : state.error?.message);
+    this.timer = window.setTimeout(() => void this.poll(), this.interval);
+  }
+
+  private async request(): Promise<Polled<T>> {
+    try {
+      return { data: await this.load(this.state.value.data), receivedAt: Date.now() };
+    } catch (thrown) {
+      const error = thrown instanceof ApiError ? thrown : new ApiError(String(thrown));
+      return error.status === 404 ? { error } : { ...this.state.value, error };
+    }
+  }
+
+  private report(problem?: string): void {
+    this.problem = problem;
+    updateStaleness();
+  }
+}
+
+function updateStaleness(): void {
+  const failing = [...pollers.values()].filter((poller) => poller.problem !== undefined);
+  const times = failing.flatMap((poller) => poller.state.value.receivedAt ?? []);
+  const why = failing[0]?.problem;
+  staleness.set(why === undefined ? null : { why, since: times.sort((a, b) => a - b)[0] });
+}
+
+function pollAll(): void {
+  for (const poller of pollers.values()) void poller.poll();
+}
+
+document.addEventListener("visibilitychange", pollAll);
+paused.subscribe(pollAll);
+
+/** Polls with `load`. Components that pass the same `key` share the requests. */
+export function usePolled<T>(
+  key: string,
+  load: (previous?: T) => Promise<T>,
+  interval: number,
+): Polled<T> {
+  const poller =
+    pollers.get(key) ?? new Poller<unknown>((previous) => load(previous as T), interval);
+  pollers.set(key, poller);
+  useLayoutEffect(() => {
+    pollers.set(key, poller);
+    if (poller.users++ === 0) void poller.poll();
+    return () => {
+      if (--poller.users === 0) pollers.delete(key);
+      updateStaleness();
+    };
+  }, [key, poller]);
+  return useObservable(poller.state) as Polled<T>;
+}
+
+export function useApi<T>(path: string, interval = NORMAL): Polled<T> {
+  return usePolled(path, () => get<T>(path), interval);
+}

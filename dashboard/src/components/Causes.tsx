@@ -1,0 +1,88 @@
+// The diagnosed causes: what, since when, where, why and what to do.
+
+import { useState } from "preact/hooks";
+import { FAST, useApi } from "../api/polling";
+import type { DiagnosedCause, Diagnosis } from "../api/traffic";
+import { clock, dateTime, duration } from "../format";
+import { causeLevel, causeService } from "../health";
+import { serviceHref } from "../router";
+import { Facts, Message, Status } from "./layout";
+
+const FIRST_CAUSES = 10;
+const PAGES: Record<string, string | undefined> = {
+  gateway: "#/gateways",
+  sidecar: "#/gateways",
+  link: "#/links",
+  registry: "#/registry",
+  certificate: "#/certificates",
+};
+
+export function useDiagnosis() {
+  return useApi<Diagnosis>("/v1/diagnose", FAST);
+}
+
+function Cause({ cause, now }: { cause: DiagnosedCause; now: number }) {
+  const { location, since, affected } = cause;
+  const service = causeService(cause);
+  const href = service ? serviceHref(service) : (PAGES[location.kind] ?? "#/map");
+  const level = causeLevel(cause);
+  const where = (
+    <>
+      {location.kind} <a href={href}>{location.name}</a>
+      {location.kind !== "cluster" && ` in ${location.cluster}`}
+    </>
+  );
+  return (
+    <article class={`cause ${level}`}>
+      <div class="cause-head">
+        <Status level={level} text={level} />
+        <h2>
+          <Message text={cause.summary} />
+        </h2>
+        {since !== null && (
+          <span class="muted">
+            since {now - since < 86400 ? clock(since) : dateTime(since)} ({duration(now - since)})
+          </span>
+        )}
+      </div>
+      <Facts
+        facts={{
+          Where: where,
+          Why: <Message text={cause.detail} />,
+          ...(affected.length > 0 && {
+            Affected: (
+              <ul class="chips">
+                {affected.map((caller) => (
+                  <li key={caller}>{caller}</li>
+                ))}
+              </ul>
+            ),
+          }),
+          "What to do": <Message text={cause.remedy} />,
+        }}
+      />
+    </article>
+  );
+}
+
+/** The causes that `filter` selects, most important first. */
+export function Causes({ filter }: { filter?: (cause: DiagnosedCause) => boolean }) {
+  const { data } = useDiagnosis();
+  const [limit, setLimit] = useState(FIRST_CAUSES);
+  const causes = data?.causes.filter(filter ?? (() => true)) ?? [];
+  if (!data || causes.length === 0) return null;
+  return (
+    <section class="causes" aria-label="Problems">
+      {causes.slice(0, limit).map((cause) => (
+        <Cause
+          key={`${cause.reason} ${cause.location.cluster} ${cause.location.name}`}
+          cause={cause}
+          now={data.at}
+        />
+      ))}
+      {causes.length > limit && (
+        <button onClick={() => setLimit(Infinity)}>Show all {causes.length} problems</button>
+      )}
+    </section>
+  );
+}

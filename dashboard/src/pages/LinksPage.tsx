@@ -1,0 +1,109 @@
+// The links to other clusters, and the paths to their gateways.
+
+import type { LinkGatewayInfo, LinkInfo } from "../api/mesh";
+import { FAST, useApi } from "../api/polling";
+import type { StatsResponse } from "../api/traffic";
+import { Causes } from "../components/Causes";
+import { Empty, Facts, Figure, Figures, Loaded, Page, Panel, Status } from "../components/layout";
+import { type Column, numberColumn, Table, textColumn } from "../components/Table";
+import { count, dateTime, duration, list, micros, NONE, percent, throughput } from "../format";
+import { type Health, linkHealth, linkQuality, RANK } from "../health";
+
+function pathHealth({ transport, verdict }: LinkGatewayInfo): Health {
+  if (verdict?.startsWith("one-way")) return { level: "critical", text: verdict };
+  if (transport === null) return { level: "critical", text: "down" };
+  return transport === "tcp" ? { level: "warning", text: "TCP only" } : { level: "ok", text: "up" };
+}
+
+const loss = (value?: number | null) => (value == null ? NONE : `${value}%`);
+
+const COLUMNS: Column<LinkGatewayInfo>[] = [
+  { title: "Gateway", cell: (row) => <span class="mono">{row.node}</span> },
+  { title: "Status", cell: (row) => <Status {...pathHealth(row)} /> },
+  textColumn("Address", (row) => row.addr),
+  textColumn("Transport", (row) => row.transport?.toUpperCase() ?? NONE),
+  { title: "Working ports", kind: "number", cell: (row) => row.ports.join(" of ") },
+  numberColumn("RTT", (row) => row.rtt_us, micros),
+  numberColumn("Loss in", (row) => row.loss_in, loss),
+  numberColumn("Loss out", (row) => row.loss_out, loss),
+];
+
+function Link({ link, bytesPerSecond }: { link: LinkInfo; bytesPerSecond?: number }) {
+  const quality = linkQuality(link);
+  return (
+    <Panel
+      title={link.cluster}
+      note={`region ${link.region}`}
+      controls={<Status {...linkHealth(link)} />}
+    >
+      <Figures>
+        <Figure label="RTT">{micros(quality.rttUs)}</Figure>
+        <Figure label="Loss">{percent(quality.loss)}</Figure>
+        <Figure label="Throughput">{throughput(bytesPerSecond)}</Figure>
+        <Figure label="Imported services">{count(link.imports)}</Figure>
+        <Figure label="Exported services">{count(link.exports)}</Figure>
+      </Figures>
+      <Table
+        label={`Gateways of ${link.cluster}`}
+        columns={COLUMNS}
+        rows={link.gateways}
+        rowKey={(row) => `${row.node} ${row.addr}`}
+        empty="No gateway is known."
+      />
+      <Facts
+        facts={{
+          ...(link.stale_for !== null && { "Stale for": duration(link.stale_for) }),
+          ...((link.paused || link.peer_paused) && {
+            "Paused by": link.paused ? "this cluster" : link.cluster,
+          }),
+          ...(link.via.length > 0 && { "Reached via": list(link.via) }),
+          "Trust domain": link.trust_domain,
+          Established: dateTime(link.established_at),
+          Release: link.release ?? NONE,
+          "Merged namespaces": link.merge_namespaces.includes("*")
+            ? "all"
+            : list(link.merge_namespaces),
+          "When stale":
+            typeof link.stale === "string"
+              ? link.stale
+              : `eject after ${duration(link.stale["eject-after"].seconds)}`,
+          Transit: link.transit ? "on" : "off",
+          ...(link.refused.length > 0 && {
+            "Refused offers": link.refused.map((why) => <p key={why}>{why}</p>),
+          }),
+        }}
+      />
+    </Panel>
+  );
+}
+
+export function LinksPage() {
+  const links = useApi<LinkInfo[]>("/v1/links", FAST);
+  const clusters = useApi<StatsResponse>("/v1/stats?window=10").data?.clusters;
+  return (
+    <Page title="Links" note="Paths are measured from the gateway that serves this page.">
+      <Causes filter={({ location }) => location.kind === "link"} />
+      <Loaded from={links}>
+        {(data) =>
+          data.length === 0 ? (
+            <Empty>
+              This cluster has no links. Start one with <code>causeway link invite</code>.
+            </Empty>
+          ) : (
+            data
+              .toSorted((a, b) => RANK[linkHealth(a).level] - RANK[linkHealth(b).level])
+              .map((link) => (
+                <Link
+                  key={link.cluster}
+                  link={link}
+                  bytesPerSecond={
+                    clusters?.find(({ cluster }) => cluster === link.cluster)?.link_bytes_per_second
+                  }
+                />
+              ))
+          )
+        }
+      </Loaded>
+    </Page>
+  );
+}

@@ -1,0 +1,133 @@
+// The start page: what is broken or slow, or that everything is healthy.
+
+import type { GatewayDetail, StatusResponse } from "../api/mesh";
+import { staleness, useApi } from "../api/polling";
+import type { Diagnosis, ServiceStats, StatsResponse } from "../api/traffic";
+import { Causes, useDiagnosis } from "../components/Causes";
+import { matches, Search } from "../components/controls";
+import { Figure, Figures, Loaded, Mark, Page, Panel, Status } from "../components/layout";
+import { type Column, Table, textColumn } from "../components/Table";
+import { ServiceLink, trafficColumns } from "../components/traffic";
+import { clock, count, NONE, percent, plural, rate } from "../format";
+import {
+  causeLevel,
+  type Health,
+  perSecond,
+  RANK,
+  serviceHealth,
+  successLevel,
+  totals,
+  worst,
+} from "../health";
+import { useObservable } from "../observable";
+import { useParameter } from "../router";
+
+type Row = ServiceStats & { health: Health };
+
+const COLUMNS: Column<Row>[] = [
+  {
+    title: "Service",
+    cell: (row) => <ServiceLink service={row.service} />,
+    order: (row) => row.service,
+  },
+  textColumn("Cluster", (row) => row.cluster ?? NONE),
+  {
+    title: "Status",
+    cell: (row) => <Status {...row.health} />,
+    order: (row) => RANK[row.health.level],
+  },
+  {
+    title: "Endpoints",
+    kind: "number",
+    cell: (row) => `${row.healthy_endpoints} of ${row.endpoints}`,
+  },
+  ...trafficColumns<Row>(),
+];
+
+function Verdict({ diagnosis }: { diagnosis: Diagnosis }) {
+  const { causes, checks, at } = diagnosis;
+  const stale = useObservable(staleness) !== null;
+  const level = causes.length > 0 ? worst(causes.map(causeLevel)) : stale ? "idle" : "ok";
+  const healthy = stale ? "The current state is unknown" : "Everything is healthy";
+  return (
+    <div class="verdict">
+      <Mark level={level} />
+      <strong role="status">
+        {causes.length > 0 ? plural(causes.length, "problem") : healthy}
+      </strong>
+      <span class="muted">
+        {plural(checks, "check")} at {clock(at)}
+      </span>
+    </div>
+  );
+}
+
+function Summary({ stats }: { stats?: StatsResponse }) {
+  const status = useApi<StatusResponse>("/v1/status").data;
+  const gateways = useApi<GatewayDetail[]>("/v1/gateways").data;
+  const all = stats && totals(stats.services);
+  const share = (label: string, up?: boolean[]) => (
+    <Figure label={label} level={up?.includes(false) ? "critical" : undefined}>
+      {up?.length ? `${up.filter(Boolean).length} of ${up.length}` : NONE}
+    </Figure>
+  );
+  return (
+    <Figures>
+      <Figure label="Requests and connections">{rate(all?.perSecond)}</Figure>
+      <Figure label="Success" level={all && successLevel(all.success)}>
+        {percent(all?.success)}
+      </Figure>
+      <Figure label="Services">
+        {count(stats && new Set(stats.services.map((row) => row.service)).size)}
+      </Figure>
+      <Figure label="Local workloads">{count(status?.workloads)}</Figure>
+      {share(
+        "Gateways up",
+        gateways?.map((gateway) => gateway.alive !== false),
+      )}
+      {share(
+        "Links up",
+        status?.links.filter((link) => link.state !== "paused").map((link) => link.state === "up"),
+      )}
+    </Figures>
+  );
+}
+
+export function OverviewPage() {
+  const diagnosis = useDiagnosis();
+  const stats = useApi<StatsResponse>("/v1/stats");
+  const [search, setSearch] = useParameter("search");
+  const rows = (stats.data?.services ?? [])
+    .filter((row) => matches(search, `${row.service} ${row.cluster ?? ""}`))
+    .map((row) => ({ ...row, health: serviceHealth(row, diagnosis.data?.causes ?? []) }))
+    .sort((a, b) => RANK[a.health.level] - RANK[b.health.level] || magnitude(b) - magnitude(a));
+  return (
+    <Page title="Overview">
+      <Loaded from={diagnosis}>{(data) => <Verdict diagnosis={data} />}</Loaded>
+      <Causes />
+      <Summary stats={stats.data} />
+      <Panel
+        title="Services"
+        note="last minute, problems first"
+        controls={<Search label="Search services" value={search} onChange={setSearch} />}
+      >
+        <Loaded from={stats}>
+          {() => (
+            <Table
+              label="Services"
+              columns={COLUMNS}
+              rows={rows}
+              rowKey={(row) => `${row.service} ${row.cluster ?? ""}`}
+              empty={search ? "No service matches." : "There are no services yet."}
+            />
+          )}
+        </Loaded>
+      </Panel>
+    </Page>
+  );
+}
+
+/** The order of magnitude of the rate, so that rows do not swap places with every update. */
+function magnitude(row: Row): number {
+  return Math.floor(Math.log10(1 + perSecond(row.traffic)));
+}

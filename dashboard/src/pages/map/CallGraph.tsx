@@ -1,0 +1,193 @@
+// Who calls whom. In a large mesh, it shows the failing and the busiest calls that match.
+
+import { useMemo, useState } from "preact/hooks";
+import type { Polled } from "../../api/polling";
+import type { EdgesResponse, EdgeStats } from "../../api/traffic";
+import { Empty, Loaded, Mark, Panel } from "../../components/layout";
+import { Success } from "../../components/traffic";
+import { count, millis, percent, rate } from "../../format";
+import {
+  callerService,
+  isProblem,
+  type Level,
+  perSecond,
+  RANK,
+  successLevel,
+  worst,
+} from "../../health";
+import { serviceHref } from "../../router";
+import { type Arrow, layOut, NODE_HEIGHT, NODE_WIDTH } from "./layers";
+import { type MapFilter, type MapService, selects } from "./model";
+
+const MAX_CALLS = 30;
+const MAX_NODES = 16;
+
+interface Call extends Arrow {
+  edge: EdgeStats;
+  level: Level;
+  priority: number;
+}
+
+const nodeId = (name: string, cluster: string | null) => `${name} in ${cluster ?? "no cluster"}`;
+
+function matchingCalls(
+  edges: EdgeStats[],
+  services: Map<string, MapService>,
+  filter: MapFilter,
+): Call[] {
+  return edges.flatMap((edge) => {
+    const caller = callerService(edge) ?? edge.caller_name;
+    const [from, to] = [nodeId(caller, edge.caller_cluster), nodeId(edge.service, edge.cluster)];
+    const level = successLevel(edge.traffic.success_ratio);
+    const concern = worst([level, services.get(to)?.health.level ?? "idle"]);
+    const isSelected =
+      selects(filter, edge.service, edge.cluster, concern) ||
+      selects(filter, caller, edge.caller_cluster, concern);
+    // Only the order of magnitude of the rate counts, so that the selection rarely changes.
+    const priority = RANK[concern] * 100 - Math.floor(Math.log10(1 + perSecond(edge.traffic)));
+    return isSelected && from !== to ? [{ from, to, edge, level, priority }] : [];
+  });
+}
+
+function mostImportant(calls: Call[]): Call[] {
+  const nodes = new Set<string>();
+  const chosen: Call[] = [];
+  for (const call of calls.toSorted((a, b) => a.priority - b.priority)) {
+    const added = Number(!nodes.has(call.from)) + Number(!nodes.has(call.to));
+    if (nodes.size + added > MAX_NODES) continue;
+    nodes.add(call.from).add(call.to);
+    if (chosen.push(call) === MAX_CALLS) break;
+  }
+  return chosen;
+}
+
+function describe({ from, to, edge: { traffic } }: Call): string {
+  return `${from} calls ${to}: ${rate(perSecond(traffic))}, ${percent(traffic.success_ratio)} success, p99 ${millis(traffic.p99_ms)}`;
+}
+
+function NodeText({ id, service }: { id: string; service?: MapService }) {
+  const [name, cluster] = id.split(" in ");
+  const traffic = service?.traffic;
+  return (
+    <>
+      <span class="node-name">
+        {service && <Mark level={service.health.level} label={service.health.text} />}
+        <strong title={name}>{name}</strong> <span class="muted">{cluster}</span>
+      </span>
+      <span class="node-numbers">
+        {traffic ? (
+          <>
+            <span>{rate(perSecond(traffic))}</span> <Success ratio={traffic.success_ratio} />{" "}
+            <span>{millis(traffic.p99_ms)}</span>
+          </>
+        ) : (
+          "client"
+        )}
+      </span>
+    </>
+  );
+}
+
+function Drawing({ calls, services }: { calls: Call[]; services: Map<string, MapService> }) {
+  const [focused, focus] = useState<string>();
+  const { width, height, nodes, paths } = useMemo(() => layOut(calls), [calls]);
+  const isDimmed = (call: Call) =>
+    focused !== undefined && nodes.has(focused) && call.from !== focused && call.to !== focused;
+  return (
+    <div class="scroll" role="group" aria-label="Call graph" tabIndex={0}>
+      <div class="graph" style={{ width: `${width}px`, height: `${height}px` }}>
+        <svg width={width} height={height} aria-hidden="true">
+          {Object.keys(RANK).map((level) => (
+            <marker
+              key={level}
+              id={`arrow-${level}`}
+              class={level}
+              viewBox="0 0 8 8"
+              refX={8}
+              refY={4}
+              markerWidth={8}
+              markerHeight={8}
+              markerUnits="userSpaceOnUse"
+              orient="auto"
+            >
+              <path d="M0 0L8 4L0 8z" />
+            </marker>
+          ))}
+          {calls.map((call, index) => (
+            <path
+              key={index}
+              d={paths[index]}
+              class={`call ${call.level} ${isDimmed(call) ? "dimmed" : ""}`}
+              marker-end={`url(#arrow-${call.level})`}
+              stroke-width={Math.min(3, 1 + Math.log10(1 + perSecond(call.edge.traffic)) / 2)}
+            >
+              <title>{describe(call)}</title>
+            </path>
+          ))}
+        </svg>
+        {[...nodes].map(([id, { x, y }]) => {
+          const service = services.get(id);
+          const box = {
+            style: {
+              left: `${x}px`,
+              top: `${y}px`,
+              width: `${NODE_WIDTH}px`,
+              height: `${NODE_HEIGHT}px`,
+            },
+            onPointerEnter: () => focus(id),
+            onPointerLeave: () => focus(undefined),
+          };
+          return service ? (
+            <a
+              key={id}
+              {...box}
+              class={`node ${service.health.level}`}
+              href={serviceHref(service.service)}
+              onFocus={() => focus(id)}
+              onBlur={() => focus(undefined)}
+            >
+              <NodeText id={id} service={service} />
+            </a>
+          ) : (
+            <div key={id} {...box} class="node client">
+              <NodeText id={id} />
+            </div>
+          );
+        })}
+        <ul class="hidden">
+          {calls.map((call, index) => (
+            <li key={index}>{describe(call)}</li>
+          ))}
+        </ul>
+      </div>
+    </div>
+  );
+}
+
+export function CallGraph(props: {
+  edges: Polled<EdgesResponse>;
+  services: MapService[];
+  filter: MapFilter;
+}) {
+  const services = new Map(props.services.map((row) => [nodeId(row.service, row.cluster), row]));
+  const matching = matchingCalls(props.edges.data?.edges ?? [], services, props.filter);
+  const calls = mostImportant(matching);
+  const first = calls.some(({ level }) => isProblem(level)) ? "failing and busiest" : "busiest";
+  const note =
+    calls.length < matching.length
+      ? `the ${calls.length} ${first} of ${count(matching.length)}; search to see others`
+      : "from, to and within this cluster";
+  return (
+    <Panel title="Calls" note={note}>
+      <Loaded from={props.edges}>
+        {() =>
+          calls.length > 0 ? (
+            <Drawing calls={calls} services={services} />
+          ) : (
+            <Empty>No calls in this window.</Empty>
+          )
+        }
+      </Loaded>
+    </Panel>
+  );
+}
