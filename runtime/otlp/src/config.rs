@@ -3,7 +3,7 @@
 use crate::sampler::Sampler;
 use causeway_runtime::{ConfigDuration, ConfigSection, Secret};
 use http::{HeaderName, HeaderValue, Uri};
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 const DEFAULT_SAMPLER: Sampler = Sampler { ratio: 0.01, slow: Duration::from_millis(500) };
 
 /// Raw, unvalidated command-line values.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct OtlpOptions {
     /// `--otlp-endpoint`
     pub endpoint: Option<String>,
@@ -28,6 +28,13 @@ pub struct OtlpOptions {
     pub trace_sampling: Option<String>,
     /// `--trace-slow`
     pub trace_slow: Option<String>,
+}
+
+/// Shows no values, because the headers and an invalid URL may contain secrets.
+impl fmt::Debug for OtlpOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OtlpOptions").finish_non_exhaustive()
+    }
 }
 
 /// Validated settings. Without an endpoint, nothing is exported.
