@@ -171,7 +171,8 @@ fn required_role(method: &Method, path: &str) -> OperatorRole {
     /// POST paths open to viewers. `/v1/apply` is included for dry runs.
     const READ_ONLY_POSTS: [&str; 2] = ["/v1/access/test", "/v1/apply"];
     /// Paths that operators may change. All others affect the cluster's trust or keys.
-    const OPERATOR_PATHS: [&str; 6] = [
+    const OPERATOR_PATHS: [&str; 7] = [
+        "/v1/log-level",
         "/v1/exports/",
         "/v1/tokens",
         "/v1/revocations",

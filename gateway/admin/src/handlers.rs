@@ -10,17 +10,21 @@ mod descriptions;
 mod documents;
 mod exports;
 mod gateways;
+mod link_bench;
 mod links;
+mod log_level;
 mod revocations;
 mod services;
+mod stats;
 mod status;
+mod tap;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tokens;
+mod trace_path;
 mod workloads;
 
 use crate::extract::{MAX_BODY_BYTES, MAX_BULK_BODY_BYTES};
-use crate::health_checks;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::header::CONTENT_LENGTH;
@@ -32,6 +36,7 @@ use causeway_gateway_state::{ClusterPeers, GatewayState};
 /// Returns all routes, without authorization. `peers` is used to query other gateways.
 pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<GatewayState> {
     let bulk = DefaultBodyLimit::max(MAX_BULK_BODY_BYTES);
+    let with_peers = (state.clone(), peers);
     Router::new()
         .route("/v1/status", get(status::show))
         .route("/v1/services", get(services::list))
@@ -61,12 +66,20 @@ pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<Gatewa
             "/v1/revocations",
             get(revocations::list).post(revocations::revoke).delete(revocations::reinstate),
         )
-        .route("/v1/check", get(health_checks::run))
+        .merge(crate::diagnosis::routes(state, with_peers.1.clone()))
+        .route("/v1/stats", get(stats::list))
+        .route("/v1/stats/{service}", get(stats::show))
+        .route("/v1/edges", get(stats::edges))
+        .route("/v1/sidecars", get(stats::sidecars))
+        .route("/v1/tap", get(tap::poll).with_state(with_peers.clone()))
+        .route("/v1/log-level", put(log_level::set).with_state(with_peers.clone()))
+        .route("/v1/trace-path", get(trace_path::trace))
+        .route("/v1/links/{cluster}/bench", post(link_bench::run))
         .route("/v1/audit", get(audit::list))
         .route("/v1/credentials", get(credentials::list).post(credentials::create))
         .route("/v1/credentials/{name}", delete(credentials::revoke))
         .route("/v1/access/test", post(access::test_access))
-        .route("/v1/access/report", get(access::report).with_state((state.clone(), peers)))
+        .route("/v1/access/report", get(access::report).with_state(with_peers))
         .route("/v1/apply", post(documents::apply).layer(bulk))
         .route("/v1/assignments", put(assignments::replace).patch(assignments::update).layer(bulk))
         .route("/v1/descriptions", get(descriptions::show).put(descriptions::replace).layer(bulk))

@@ -6,6 +6,7 @@
 //! TLS.
 
 mod authorize;
+mod diagnosis;
 mod error;
 mod extract;
 #[cfg(test)]
@@ -20,6 +21,7 @@ mod name_check;
 mod propose;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod wildcard;
 
 use authorize::{AdminAuthenticator, authorize};
@@ -36,6 +38,7 @@ use extract::MAX_BODY_BYTES;
 use name_check::NameChecker;
 
 pub use authorize::shared_credential;
+pub use diagnosis::local_causes;
 
 /// Builds the admin API router. `peers` is used to query other gateways. `credential` is the
 /// initial shared credential, which gateways write into contexts until it is replaced.

@@ -44,6 +44,8 @@
 //! | `GET /v1/tap` | [`tap::TapQuery`] | [`tap::TapPage`] |
 //! | `GET /v1/sidecars` | | list of [`sidecars::SidecarInfo`] |
 //! | `PUT /v1/log-level` | [`sidecars::LogLevelRequest`] | [`sidecars::LogLevelResponse`] |
+//! | `GET /v1/trace-path` | [`paths::TracePathQuery`] | [`paths::PathTrace`] |
+//! | `POST /v1/links/CLUSTER/bench` | [`paths::LinkBenchRequest`] | [`paths::LinkBenchResult`] |
 //! | `GET /v1/audit` | [`AuditQuery`] | list of [`AuditEntryInfo`], newest first |
 //! | `GET /v1/credentials` | | list of [`CredentialInfo`] |
 //! | `POST /v1/credentials` | [`CreateCredentialRequest`] | [`CreatedCredential`] |

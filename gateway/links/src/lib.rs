@@ -5,6 +5,7 @@
 //! `transit` tracks routes through other clusters. The federation crate decides what to send and
 //! accept, the gateway state stores it, and TLS decides who may connect.
 
+mod bench;
 mod dial;
 mod error;
 #[cfg(test)]
@@ -14,12 +15,14 @@ mod fixture;
 mod health;
 mod introduction;
 mod pairing;
+mod queries;
 mod serve;
 mod session;
 mod status;
 mod timeouts;
 mod transit;
 
+pub use bench::{LinkThroughput, MAX_BENCH, bench};
 pub use error::LinkError;
 pub use health::handle_sibling_reports;
 pub use pairing::{accept, invite};

@@ -20,12 +20,13 @@ mod transit_announcer;
 use crate::timeouts::{CLOSE_TIMEOUT, HELLO_TIMEOUT, WRITE_TIMEOUT};
 use crate::transit::{DirectSession, RelayedSession};
 use causeway_catalog::LinkRecord;
+use causeway_gateway_state::telemetry::link_queries::LinkConnection;
 use causeway_gateway_state::{GatewayState, SessionMeter, StateChange};
 use causeway_model::{ClusterFacts, Epoch, NodeId, Revision};
 use causeway_runtime::clock::unix_now;
 use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream, close};
 use causeway_wire::link::{LinkHello, LinkMessage, Unlink};
-use causeway_wire::view::VersionInfo;
+use causeway_wire::telemetry::links::link_version;
 use close_reason::LinkCloseReason;
 use guard::LinkSessionGuard;
 use heartbeat::HeartbeatSender;
@@ -190,6 +191,7 @@ async fn session(
     );
     let remote = connection.remote_address();
     state.record_remote_addr((Some(peer.cluster.id), peer.node), remote);
+    start_queries(state, connection, peer, hello.version.protocol);
     let now = Instant::now();
     let outgoing = OutgoingQueue::new(state, peer, now);
     let services = ServiceUpdates::new(state, peer, hello.have, open.holds_imports(), now);
@@ -219,6 +221,20 @@ async fn session(
     end
 }
 
+/// Lets both sides ask questions until the connection closes.
+fn start_queries(
+    state: &GatewayState,
+    connection: &Connection,
+    peer: &LinkedGateway,
+    protocol: u16,
+) {
+    let (cluster, node) = (peer.cluster.id, peer.node);
+    let link = LinkConnection { cluster, node, protocol, connection: connection.clone() };
+    state.telemetry.links.register(link);
+    let answering = crate::queries::serve(state.clone(), connection.clone(), peer.cluster.clone());
+    state.tasks.spawn("link queries", answering);
+}
+
 /// Exchanges the hello frames.
 async fn exchange_hello(
     state: &GatewayState,
@@ -228,7 +244,7 @@ async fn exchange_hello(
     frames: &mut FrameReader,
 ) -> Result<LinkHello, LinkCloseReason> {
     let hello = LinkHello {
-        version: VersionInfo::current(),
+        version: link_version(),
         cluster: state.cluster(),
         node: state.node.id(),
         unix_time: unix_now(),

@@ -25,6 +25,8 @@ const INSTANCES_PER_UNIT: usize = 1_024;
 /// Dry-run refusals per unit. Each is checked against its service's policies. A sidecar reports
 /// them every 5 s.
 const DRY_RUN_REFUSALS_PER_UNIT: usize = 4;
+/// Rows and events of traffic reports per unit. The largest report of a second costs 77 units.
+const ROWS_PER_UNIT: usize = 8;
 /// Registrations: 5 per second. Each reads the registry, and the first with ports writes to it.
 const REGISTER_INTERVAL: Duration = Duration::from_millis(200);
 const REGISTER_BURST: u32 = 32;
@@ -75,6 +77,9 @@ impl SidecarRateLimits {
             }
             ToGateway::DryRuns(report) => {
                 (&mut self.lists, units(report.refusals.len(), DRY_RUN_REFUSALS_PER_UNIT))
+            }
+            ToGateway::Traffic(report) => {
+                (&mut self.lists, units(report.rows.len() + report.events.len(), ROWS_PER_UNIT))
             }
             ToGateway::Register(_) => (&mut self.registrations, 1),
             ToGateway::Renew(_) | ToGateway::Join(_) | ToGateway::Attest(_) => {

@@ -22,8 +22,9 @@ use causeway_presence::WorkloadRow;
 use causeway_transport::Connection;
 use causeway_wire::control::{
     Draining, InstancesGone, Issued, LinkRtt, MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS,
-    MAX_WATCHED, Register, Registered, RenewNow, ToGateway,
+    MAX_WATCHED, Register, Registered, RenewNow, TELEMETRY, ToGateway,
 };
+use causeway_wire::telemetry::siblings::AttributedReport;
 use causeway_wire::view::ServiceView;
 use configuration::SentConfiguration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -207,7 +208,11 @@ impl SidecarSession<'_> {
                 self.root = Some(root);
                 self.request_renewal().await
             }
-            ToGateway::Traffic(_) => {}
+            ToGateway::Traffic(report) => {
+                let identity = self.sidecar.identity.clone();
+                self.state.handle_report(AttributedReport { workload, identity, report });
+                Ok(())
+            }
             ToGateway::DryRuns(report) => {
                 let (catalog, identity) = (self.state.catalog(), &self.sidecar.identity);
                 let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
@@ -330,7 +335,18 @@ impl SidecarSession<'_> {
                     false => Ok(()),
                 }
             }
+            StateChange::Taps(taps) if self.sidecar.protocol >= TELEMETRY => {
+                self.out.send((*taps).clone()).await
+            }
+            StateChange::LogFilter(request)
+                if self.sidecar.protocol >= TELEMETRY
+                    && request.workloads.binary_search(&self.sidecar.workload).is_ok() =>
+            {
+                self.out.send(request.change.clone()).await
+            }
             StateChange::PeerWorkloadGone(..)
+            | StateChange::Taps(_)
+            | StateChange::LogFilter(_)
             | StateChange::Service(_)
             | StateChange::Demand(_)
             | StateChange::Descriptions => Ok(()),

@@ -3,7 +3,7 @@
 use causeway_catalog::{AddGateway, TokenKind, TokenUser, UpdateGateway};
 use causeway_gateway_links as links;
 use causeway_gateway_sessions::{PresentedToken, redeem_token, verify_token_proof};
-use causeway_gateway_state::{ClusterPeers, GatewayState, RequestError, refusal};
+use causeway_gateway_state::{ClusterPeers, GatewayState, RequestError, StateChange, refusal};
 use causeway_identity::{ClusterCa, GATEWAY_SVID_TTL, csr_key_id};
 use causeway_model::{GatewayFacts, GatewayName, GatewayRole, NodeId, SpiffeId};
 use causeway_presence::PresenceMessage;
@@ -14,6 +14,7 @@ use causeway_wire::peer::{
     FactsUpdated, GatewayJoined, GatewayRenewed, JoinGateway, PeerMessage, RegistryMethod,
     RenewGateway, Reply,
 };
+use causeway_wire::telemetry::siblings::LocalCauses;
 use causeway_wire::view::Refusal;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -247,6 +248,24 @@ async fn reply(
         // Forwarders take no part in access policies and serve no operators.
         PeerMessage::AskDryRuns(_) if role == GatewayRole::Gateway => {
             state.soft().dry_runs.counts(Instant::now()).into()
+        }
+        PeerMessage::Reports(reports) if role == GatewayRole::Gateway => {
+            state.handle_relayed_reports(&reports);
+            FactsUpdated {}.into()
+        }
+        PeerMessage::Taps(taps) if role == GatewayRole::Gateway => {
+            state.notify(StateChange::Taps(taps.into()));
+            FactsUpdated {}.into()
+        }
+        PeerMessage::LogFilter(request) if role == GatewayRole::Gateway => {
+            match state.change_log_filter(request) {
+                Ok(()) => FactsUpdated {}.into(),
+                Err(error) => error.into_refusal(0).into(),
+            }
+        }
+        PeerMessage::AskCauses(_) if role == GatewayRole::Gateway => {
+            let causes = causeway_gateway_admin::local_causes(&state);
+            LocalCauses { json: serde_json::to_string(&causes).unwrap_or_default() }.into()
         }
         PeerMessage::UpdateFacts(update) => {
             match record_facts(&state, caller, update.facts).await {

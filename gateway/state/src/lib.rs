@@ -20,6 +20,7 @@ mod sibling_connections;
 pub mod sibling_status;
 mod state;
 mod sync;
+pub mod telemetry;
 pub mod throttle;
 pub mod token_bucket;
 pub mod transit_router;

@@ -52,6 +52,7 @@ use crate::node::{LocalNode, NodeError};
 use crate::request_error::REGISTRY_NOT_RECEIVED;
 use crate::sibling_status::SiblingStatuses;
 use crate::sync::lock;
+use crate::telemetry::TelemetryState;
 use crate::token_bucket::DebtBucket;
 use crate::transit_router::TransitRouter;
 use assignments::AssignmentTable;
@@ -67,6 +68,8 @@ use causeway_presence::{Incarnation, PresenceConfig, PresenceTracker};
 use causeway_runtime::{Drain, Tasks};
 use causeway_store::{CommittedChange, ProposeError, Registry};
 use causeway_transport::gateway::GatewayEndpoint;
+use causeway_wire::telemetry::Taps;
+use causeway_wire::telemetry::siblings::RelayedLogFilter;
 use connection_limits::ConnectionCounts;
 use descriptions::DescriptionStore;
 use exposed::ExposedServices;
@@ -104,6 +107,10 @@ pub enum StateChange {
     Assignments(Option<Arc<BTreeSet<String>>>),
     /// The platform's descriptions of exported services changed.
     Descriptions,
+    /// Taps were started or renewed.
+    Taps(Arc<Taps>),
+    /// Some sidecars should change their log filter.
+    LogFilter(Arc<RelayedLogFilter>),
 }
 
 /// The soft state about one linked cluster.
@@ -205,6 +212,8 @@ pub struct Inner {
     pub attestors: AttestorCache,
     /// Metrics for fetching attestor keys.
     pub key_metrics: JwksMetrics,
+    /// The reports of the cluster's sidecars.
+    pub telemetry: TelemetryState,
 }
 
 /// Handle to the gateway's shared state. Cheap to clone.
@@ -262,6 +271,7 @@ impl GatewayState {
         );
         let publishers = JwksClient::new(trust, JwksRefreshConfig::default(), &key_metrics, &tasks);
         Self(Arc::new(Inner {
+            telemetry: TelemetryState::new(node.cluster().id),
             disk,
             node,
             registry,

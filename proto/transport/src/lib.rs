@@ -41,7 +41,10 @@ pub use overlay::{
     virtual_addr,
 };
 pub use path_liveness::{PathState, PathTransition, ProbeTiming};
-pub use settings::{EARLY_STREAMS, HELLO_WINDOW, STANDARD_DATAGRAM, TransportSettings};
+pub use settings::{
+    CONTROL_UNI_STREAMS, CONTROL_WINDOW, EARLY_STREAMS, HELLO_WINDOW, STANDARD_DATAGRAM,
+    TransportSettings,
+};
 pub use stream::{DataRecvStream, DataSendStream};
 
 pub use quinn::{

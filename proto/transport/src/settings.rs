@@ -47,6 +47,10 @@ const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(10);
 const CONTROL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum keep-alive interval of a control connection.
 const CONTROL_KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// The send and receive window of a control connection, in bytes.
+pub const CONTROL_WINDOW: u32 = 2 << 20;
+/// Unidirectional streams that the peer of a control connection may open.
+pub const CONTROL_UNI_STREAMS: u32 = 8;
 
 /// Limits and timeouts of the mesh's QUIC connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -275,10 +279,10 @@ impl TransportSettings {
         let mut config = settings.base_config();
         config
             .stream_receive_window((1u32 << 20).into())
-            .receive_window((2u32 << 20).into())
-            .send_window(2 << 20)
+            .receive_window(CONTROL_WINDOW.into())
+            .send_window(CONTROL_WINDOW.into())
             .max_concurrent_bidi_streams(64u32.into())
-            .max_concurrent_uni_streams(8u32.into())
+            .max_concurrent_uni_streams(CONTROL_UNI_STREAMS.into())
             .datagram_receive_buffer_size(None);
         config
     }

@@ -9,6 +9,8 @@
 
 use crate::codec::{at_most, messages};
 use crate::link::PairReports;
+use crate::telemetry::Taps;
+use crate::telemetry::siblings::{AskCauses, LocalCauses, RelayedLogFilter, RelayedReports};
 use crate::view::{BundleView, Refusal, VersionInfo};
 use causeway_model::{
     ClusterFacts, ClusterId, DryRunRefusal, GatewayFacts, GatewayName, GatewayRole, HostPort,
@@ -243,5 +245,15 @@ messages! {
         16 = DryRunCounts(DryRunCounts),
         /// A forwarder's display name.
         17 = TellName(TellName),
+        /// Reports of the sender's sidecars. Confirmed with [`FactsUpdated`], like the next two.
+        18 = Reports(RelayedReports),
+        /// Taps for the receiver's sidecars.
+        19 = Taps(Taps),
+        /// A change of log filters.
+        20 = LogFilter(RelayedLogFilter),
+        /// Requests the receiver's own problems.
+        21 = AskCauses(AskCauses),
+        /// The sender's own problems.
+        22 = Causes(LocalCauses),
     }
 }

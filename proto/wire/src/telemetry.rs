@@ -3,6 +3,8 @@
 //! A sidecar sends each [`TrafficReport`] to one gateway, which passes it on to its siblings.
 
 mod latency;
+pub mod links;
+pub mod siblings;
 mod tap;
 
 pub use latency::LatencyHistogram;

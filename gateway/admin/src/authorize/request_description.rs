@@ -3,7 +3,7 @@
 use axum::http::Method;
 
 /// Request prefixes and their descriptions. `{}` is replaced by the rest of the path.
-const DESCRIPTIONS: [(&str, &str); 24] = [
+const DESCRIPTIONS: [(&str, &str); 26] = [
     ("GET /v1/backup", "taking a backup"),
     ("POST /v1/tokens", "creating a token"),
     ("DELETE /v1/tokens/", "revoking token {}"),
@@ -16,6 +16,8 @@ const DESCRIPTIONS: [(&str, &str); 24] = [
     ("DELETE /v1/gateways/", "removing gateway {}"),
     ("POST /v1/links/invite", "inviting another cluster"),
     ("POST /v1/links/accept", "accepting a link invite"),
+    ("POST /v1/links/", "measuring a link"),
+    ("PUT /v1/log-level", "changing a log filter"),
     ("PUT /v1/links/", "changing a link"),
     ("DELETE /v1/links/", "removing the link with {}"),
     ("POST /v1/ca/rotate", "rotating the certificate authority"),

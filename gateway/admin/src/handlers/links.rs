@@ -341,7 +341,7 @@ fn describe_conflict(conflict: &OfferConflict) -> String {
     format!("{}: {}", conflict.service, conflict.reason)
 }
 
-fn require_link<'c>(
+pub(super) fn require_link<'c>(
     catalog: &'c Catalog,
     cluster: &ClusterName,
 ) -> Result<&'c LinkRecord, CommandRefusal> {

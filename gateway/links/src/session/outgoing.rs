@@ -100,6 +100,8 @@ impl<'h> OutgoingQueue<'h> {
             StateChange::Demand(_)
             | StateChange::Service(_)
             | StateChange::PeerWorkloadGone(..)
+            | StateChange::Taps(_)
+            | StateChange::LogFilter(_)
             | StateChange::Assignments(_) => {}
         }
     }

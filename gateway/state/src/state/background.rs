@@ -5,6 +5,7 @@ use super::revocation::SeenRevocations;
 use super::service_updates::{BATCH_SIZE, publish_catalog_events, run_presence};
 use super::{GatewayState, forwarding_tables, import_rules};
 use crate::sibling_connections::ClusterPeers;
+use crate::telemetry;
 use causeway_catalog::Catalog;
 use causeway_identity::{IdentityError, TrustBundle};
 use causeway_model::{NodeId, Revision};
@@ -24,6 +25,7 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
     state.tasks.spawn_critical("tables", forwarding_tables::run(state.clone()));
     state.tasks.spawn_critical("imports", expire_imports(state.clone()));
     state.tasks.spawn_critical("gateway addresses", super::addresses::run(state.clone()));
+    state.tasks.spawn_critical("reports", telemetry::run_relay(state.clone(), peers.clone()));
     state.tasks.spawn_critical("virtual addresses", super::vips::run_allocator(state.clone()));
 }
 

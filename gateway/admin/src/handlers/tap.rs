@@ -1,0 +1,133 @@
+//! `/v1/tap`: individual requests and connections, as this cluster's sidecars finish them.
+
+use super::stats::require_service;
+use crate::error::ApiError;
+use crate::extract::{QueryParams, parse_optional_field};
+use crate::traffic::{ClusterDirectory, caller_name, side_name};
+use axum::Json;
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
+use causeway_api::tap::{TapEventInfo, TapPage, TapQuery};
+use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_model::{ClusterId, ServiceName, SpiffeId};
+use causeway_stats::LoggedEvent;
+use causeway_wire::telemetry::{MAX_TEXT, ObservedBy, TapFilter};
+use data_encoding::HEXLOWER;
+
+pub(super) async fn poll(
+    State((state, peers)): State<(GatewayState, ClusterPeers)>,
+    QueryParams(query): QueryParams<TapQuery>,
+) -> Result<Json<TapPage>, ApiError> {
+    let filter = parse_filter(&query)?;
+    if let (Some(service), None) = (&filter.service, query.after) {
+        require_service(&state, service)?;
+    }
+    let (names, own) = (ClusterDirectory::new(&state), state.node.cluster().id);
+    let page = {
+        let mut log = state.telemetry.events();
+        let next = log.position(state.telemetry.now_micros());
+        let (events, skipped) = log.after(query.after.unwrap_or(next));
+        // sidecars match a part of the identity, so `web` also finds `web-2`
+        let matching = events.filter(|logged| {
+            let caller = logged.event.caller.as_ref();
+            let is_caller = |part: &String| caller.is_some_and(|id| id.to_string().ends_with(part));
+            filter.matches(&logged.event) && filter.caller.as_ref().is_none_or(is_caller)
+        });
+        let mut events: Vec<_> = matching.map(|logged| to_api(logged, own, &names)).collect();
+        events.sort_by_key(|event| event.at_ms);
+        TapPage { events, skipped, next }
+    };
+    state.renew_tap(&peers, &filter).await.map_err(|error| {
+        ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too-many-taps", error.to_string())
+    })?;
+    Ok(Json(page))
+}
+
+fn parse_filter(query: &TapQuery) -> Result<TapFilter, ApiError> {
+    let method = query.method.as_deref().map(str::to_ascii_uppercase);
+    for (field, text) in [("method", &method), ("path", &query.path), ("caller", &query.caller)] {
+        if text.as_ref().is_some_and(|text| text.len() > MAX_TEXT) {
+            return Err(ApiError::invalid(field, format!("use at most {MAX_TEXT} bytes")));
+        }
+    }
+    if let Some(path) = query.path.as_ref().filter(|path| !path.starts_with('/')) {
+        return Err(ApiError::invalid("path", format!("{path:?} must start with /")));
+    }
+    parse_optional_field::<Method>("method", method.as_deref())?;
+    Ok(TapFilter {
+        service: parse_optional_field("service", query.service.as_deref())?,
+        caller: query.caller.as_deref().map(parse_caller).transpose()?,
+        method,
+        path_prefix: query.path.clone(),
+        status: query.status.as_deref().map(parse_status).transpose()?,
+        min_duration_us: query.min_duration_ms.unwrap_or(0).saturating_mul(1000),
+        only_failed: query.failed.unwrap_or(false),
+    })
+}
+
+/// The end of the SPIFFE IDs that `text` stands for.
+fn parse_caller(text: &str) -> Result<String, ApiError> {
+    match (text.parse::<SpiffeId>(), text.parse::<ServiceName>()) {
+        (Ok(identity), _) => Ok(identity.to_string()),
+        (_, Ok(name)) => Ok(format!("/ns/{}/sa/{}", name.namespace(), name.service())),
+        _ => Err(ApiError::invalid(
+            "caller",
+            format!("{text:?} is not a caller: use ACCOUNT.NAMESPACE or a SPIFFE ID"),
+        )),
+    }
+}
+
+fn parse_status(text: &str) -> Result<(u16, u16), ApiError> {
+    let bound = |digit| text.replace(['x', 'X'], digit).parse::<u16>().ok();
+    let is_valid = text.len() == 3 && !text.trim_end_matches(['x', 'X']).contains(['x', 'X']);
+    let range = bound("0").zip(bound("9")).filter(|(low, _)| is_valid && *low >= 100);
+    range.ok_or_else(|| {
+        ApiError::invalid("status", format!("{text:?} is not a status: use one like 503 or 5xx"))
+    })
+}
+
+fn to_api(logged: &LoggedEvent, own: ClusterId, names: &ClusterDirectory) -> TapEventInfo {
+    let event = &logged.event;
+    let (caller, caller_cluster, server) = match event.side {
+        ObservedBy::Client => (Some(&logged.identity), Some(own), event.peer),
+        ObservedBy::Server => {
+            (event.caller.as_ref(), event.peer.map(|peer| peer.0), Some((own, logged.workload)))
+        }
+    };
+    TapEventInfo {
+        at_ms: event.unix_ms,
+        observed_by: side_name(event.side).to_owned(),
+        caller: caller.map(ToString::to_string),
+        caller_name: caller.map(caller_name),
+        caller_cluster: caller_cluster.map(|cluster| names.name(cluster)),
+        service: event.service.as_ref().map(ToString::to_string),
+        port: event.port,
+        cluster: server.map(|(cluster, _)| names.name(cluster)),
+        endpoint: server.map(|(_, workload)| workload.to_string()),
+        protocol: event.protocol.clone(),
+        method: event.method.clone(),
+        path: event.path.clone(),
+        status: event.status,
+        grpc_status: event.grpc_status,
+        duration_ms: event.duration_us as f64 / 1000.0,
+        bytes_to_server: event.bytes_to_server,
+        bytes_to_client: event.bytes_to_client,
+        failure: event.failure.clone(),
+        trace_id: event.trace_id.map(|id| HEXLOWER.encode(&id)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statuses_are_codes_or_classes() {
+        for (text, range) in [("503", (503, 503)), ("5xx", (500, 599)), ("40X", (400, 409))] {
+            assert_eq!(parse_status(text), Ok(range));
+        }
+        for text in ["", "5", "5000", "x03", "5x3", "xxx", "099", "+50", "ok!"] {
+            assert!(parse_status(text).unwrap_err().problem.message.contains(text), "{text}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The hops from a caller to the endpoints in one cluster.
+
+use crate::traffic::{ClusterDirectory, caller_name, path_to_api};
+use causeway_api::paths::{ClusterPath, PathHop};
+use causeway_gateway_links as links;
+use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::telemetry::link_queries::{LinkConnection, LinkQueryError};
+use causeway_identity::not_after;
+use causeway_model::ClusterFacts;
+use causeway_presence::WorkloadRow;
+use causeway_runtime::clock::{unix_now, unix_secs};
+use causeway_transport::{peer_chain, peer_identity};
+use causeway_wire::telemetry::links::{AskCall, CallTrace, LinkQuery};
+use causeway_wire::telemetry::{PeerPathStatus, SidecarStatus, bounded_text};
+use causeway_wire::view::Offer;
+
+/// Traces `call` from `caller` to the cluster of `offer`.
+pub(super) async fn trace(
+    state: &GatewayState,
+    caller: &WorkloadRow,
+    offer: &Offer,
+    mut call: AskCall,
+) -> ClusterPath {
+    let (cluster, reported) = (&offer.cluster, state.telemetry.status(caller.workload));
+    let status = reported.as_ref().map(|reported| &reported.status);
+    let serves = |path: &&PeerPathStatus| {
+        path.cluster == cluster.id && offer.endpoints.iter().any(|e| e.instance == path.endpoint)
+    };
+    let connection = status.and_then(|status| status.paths.iter().find(serves));
+    call.endpoint = connection.map(|path| path.endpoint);
+    let mut hops = vec![client(state, caller, status)];
+    if cluster.id == state.node.cluster().id {
+        let is_relayed = connection.is_some_and(|path| !path.is_direct);
+        hops.extend(is_relayed.then(|| local_gateway(state, status)));
+        let mut last = server(cluster, state.trace_call(&call).map_err(|error| error.message));
+        if !is_relayed {
+            (last.rtt_us, last.transport) = (connection.map(|p| p.rtt_us), Some("udp".into()));
+        }
+        hops.push(last);
+    } else {
+        let link = state.link_connection(cluster.id);
+        hops.extend([local_gateway(state, status), linked_gateway(state, cluster, &link)]);
+        hops.push(server(cluster, ask(link, call).await.map_err(|error| error.to_string())));
+    }
+    for hop in hops.iter_mut().skip(1) {
+        // what passes from end to end passes each hop
+        hop.mtu = hop.mtu.max(connection.map(|path| path.mtu));
+    }
+    hops.iter_mut().for_each(flag_expired_certificate);
+    ClusterPath {
+        cluster: cluster.name.to_string(),
+        works: hops.iter().all(|hop| hop.problem.is_none()),
+        connection: connection.map(|path| path_to_api(path, &ClusterDirectory::new(state))),
+        hops,
+    }
+}
+
+async fn ask(
+    link: Result<LinkConnection, LinkQueryError>,
+    call: AskCall,
+) -> Result<CallTrace, LinkQueryError> {
+    match link?.ask(call.into()).await? {
+        LinkQuery::Call(trace) => Ok(trace),
+        _ => Err(LinkQueryError::Unsupported),
+    }
+}
+
+fn transport(over_tcp: bool) -> String {
+    if over_tcp { "tcp" } else { "udp" }.to_owned()
+}
+
+fn client(state: &GatewayState, caller: &WorkloadRow, status: Option<&SidecarStatus>) -> PathHop {
+    PathHop {
+        kind: "client".into(),
+        name: format!("{} ({})", caller_name(&caller.identity), caller.workload),
+        cluster: state.node.cluster().name.to_string(),
+        identity: Some(caller.identity.to_string()),
+        certificate_expires_at: status.map(|status| status.svid_expires_at),
+        ..PathHop::default()
+    }
+}
+
+/// This gateway, which stands for the one that the caller uses at the moment.
+fn local_gateway(state: &GatewayState, caller: Option<&SidecarStatus>) -> PathHop {
+    let (node, cluster) = (state.node.id(), state.node.cluster());
+    PathHop {
+        kind: "gateway".into(),
+        name: state.gateway_name(node).map_or_else(|| node.to_string(), |name| name.to_string()),
+        cluster: cluster.name.to_string(),
+        rtt_us: caller.and_then(|status| status.gateway_rtt_us),
+        transport: caller.map(|status| transport(status.uses_tcp)),
+        identity: Some(causeway_model::SpiffeId::gateway(&cluster.trust_domain, node).to_string()),
+        certificate_expires_at: Some(unix_secs(state.node.svid().current().not_after())),
+        decision: Some("forwards: the caller is a workload of this cluster".into()),
+        ..PathHop::default()
+    }
+}
+
+fn linked_gateway(
+    state: &GatewayState,
+    cluster: &ClusterFacts,
+    link: &Result<LinkConnection, LinkQueryError>,
+) -> PathHop {
+    let (catalog, link) = (state.catalog(), link.as_ref().ok());
+    let condition = catalog.link_by_id(cluster.id).map(|link| links::link_state(state, link).0);
+    let paths = state.forwarder.paths();
+    let alive = paths.iter().filter(|p| p.cluster == Some(cluster.id) && p.ports_alive > 0);
+    let path = alive.max_by_key(|path| link.is_some_and(|link| link.node == path.node));
+    let (connection, via) = (link.map(|link| &link.connection), links::via(state, cluster.id));
+    let through = if via.is_empty() { String::new() } else { format!(", via {}", via.join(", ")) };
+    let node = link.map(|link| link.node).or(path.map(|path| path.node));
+    let relayed_rtt = || u32::try_from(connection?.rtt().as_micros()).ok();
+    PathHop {
+        kind: "gateway".into(),
+        name: node.map_or_else(|| "none reachable".into(), |node| node.to_string()),
+        cluster: cluster.name.to_string(),
+        rtt_us: path.and_then(|path| path.srtt_us).or_else(relayed_rtt),
+        mtu: connection.map(|connection| connection.stats().path.current_mtu),
+        transport: path.map(|path| transport(path.over_tcp)),
+        identity: connection.and_then(|c| Some(peer_identity(c).ok()?.to_string())),
+        certificate_expires_at: connection
+            .and_then(|connection| not_after(&peer_chain(connection)?).ok().map(unix_secs)),
+        decision: (condition == Some("up"))
+            .then(|| format!("forwards: the service is exported to this cluster{through}")),
+        problem: condition.filter(|condition| *condition != "up").map(|condition| {
+            format!("the link is {condition}: run `causeway link show {}`", cluster.name)
+        }),
+    }
+}
+
+/// The server's sidecar. Without an answer from its cluster, only the reason is known.
+fn server(cluster: &ClusterFacts, trace: Result<CallTrace, String>) -> PathHop {
+    let (kind, cluster) = ("server".into(), cluster.name.to_string());
+    let mut hop = PathHop { kind, cluster, name: "unknown".into(), ..PathHop::default() };
+    let trace = match trace {
+        Ok(trace) => trace,
+        Err(cause) => {
+            return PathHop { decision: Some(format!("unknown, because {cause}")), ..hop };
+        }
+    };
+    let decision = bounded_text(&trace.decision);
+    hop.problem = match &trace.endpoint {
+        _ if !trace.is_allowed => Some(decision.clone()),
+        None => Some("the service has no endpoints: start one of its workloads".into()),
+        Some(endpoint) if endpoint.is_healthy => None,
+        Some(_) => Some("no endpoint is healthy: check the application".into()),
+    };
+    hop.decision = Some(decision);
+    let Some(endpoint) = trace.endpoint else { return PathHop { name: "none".into(), ..hop } };
+    PathHop {
+        name: format!("{} ({})", caller_name(&endpoint.identity), endpoint.workload),
+        rtt_us: endpoint.gateway_rtt_us,
+        transport: endpoint.svid_expires_at.map(|_| transport(endpoint.uses_tcp)),
+        identity: Some(endpoint.identity.to_string()),
+        certificate_expires_at: endpoint.svid_expires_at,
+        ..hop
+    }
+}
+
+fn flag_expired_certificate(hop: &mut PathHop) {
+    // a connection between gateways outlives the certificate that it was opened with
+    let is_expired = hop.certificate_expires_at.is_some_and(|at| at < unix_now());
+    match hop.kind.as_str() {
+        "gateway" if is_expired => hop.certificate_expires_at = None,
+        _ if is_expired => {
+            hop.problem
+                .get_or_insert("its certificate has expired: run `causeway diagnose`".into());
+        }
+        _ => {}
+    }
+}

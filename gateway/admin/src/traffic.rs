@@ -1,0 +1,172 @@
+//! Traffic statistics in the types of the admin API, for its handlers and for the diagnosis.
+
+mod names;
+mod offers;
+mod services;
+mod summary;
+
+pub(crate) use names::{ClusterDirectory, caller_name};
+pub(crate) use offers::OfferIndex;
+pub(crate) use services::{ServiceTotals, service_stats};
+
+use causeway_api::diagnosis::DiagnosedCause;
+use causeway_api::sidecars::{SidecarInfo, SidecarPathInfo, SidecarProblemInfo};
+use causeway_api::stats::{EdgeStats, EndpointStats, TrafficPoint};
+use causeway_gateway_state::telemetry::ReportedStatus;
+use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_model::{ServiceName, WorkloadId};
+use causeway_stats::{EdgeKey, MAX_WINDOW};
+use causeway_wire::peer::PeerMessage;
+use causeway_wire::telemetry::siblings::AskCauses;
+use causeway_wire::telemetry::{ObservedBy, PeerPathStatus, SidecarProblem};
+use std::time::{Duration, Instant};
+use summary::{point, summarize};
+
+/// How long a sibling may take to name its own problems.
+const SIBLING_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// The calls from, to and within this cluster, without the services of the callers.
+pub(crate) fn edges(state: &GatewayState, window_seconds: u32) -> Vec<EdgeStats> {
+    edges_where(state, window_seconds, &OfferIndex::default(), |_| true)
+}
+
+/// The edges that `select` accepts, with the callers' services as far as `offers` has them.
+pub(crate) fn edges_where(
+    state: &GatewayState,
+    window_seconds: u32,
+    offers: &OfferIndex,
+    select: impl Fn(&EdgeKey) -> bool,
+) -> Vec<EdgeStats> {
+    let (sums, names) = (state.telemetry.edges(window_seconds), ClusterDirectory::new(state));
+    let selected = sums.edges.iter().filter(|(key, ..)| select(key));
+    let to_api = selected.map(|(key, side, counts)| EdgeStats {
+        caller: key.caller.to_string(),
+        caller_name: caller_name(&key.caller),
+        caller_cluster: names.name(key.caller_cluster),
+        caller_services: offers.served_by(&key.caller).iter().map(ToString::to_string).collect(),
+        service: key.service.to_string(),
+        cluster: key.cluster.or(offers.only_cluster(&key.service)).map(|id| names.name(id)),
+        observed_by: side_name(*side).to_owned(),
+        traffic: summarize([(counts, sums.seconds)]),
+    });
+    to_api.collect()
+}
+
+/// The name of a side in the admin API.
+pub(crate) fn side_name(side: ObservedBy) -> &'static str {
+    match side {
+        ObservedBy::Client => "client",
+        ObservedBy::Server => "server",
+    }
+}
+
+/// The endpoints of `service` with traffic, over at most the last minute.
+pub(crate) fn endpoints(
+    state: &GatewayState,
+    service: &ServiceName,
+    window_seconds: u32,
+) -> Vec<EndpointStats> {
+    let store = state.telemetry.store();
+    let span = store.span(window_seconds.min(60), state.telemetry.now());
+    let (all, names) = (store.endpoints(service, &span), ClusterDirectory::new(state));
+    drop(store);
+    let to_api = all.into_iter().map(|(key, counts)| {
+        let local = (key.cluster == state.node.cluster().id).then_some(key.workload);
+        let zone = |id| Some(state.soft().presence.get(id)?.row.locality.zone.clone());
+        EndpointStats {
+            id: key.workload.to_string(),
+            cluster: names.name(key.cluster),
+            host: local.and_then(|id| Some(state.telemetry.status(id)?.status.host.clone())),
+            zone: local.and_then(zone),
+            traffic: summarize([(&counts, span.seconds())]),
+        }
+    });
+    to_api.collect()
+}
+
+/// The calls to `service` for each minute of the last hour, and each 2 s of the last minute.
+pub(crate) fn history(
+    state: &GatewayState,
+    service: &ServiceName,
+) -> (Vec<TrafficPoint>, Vec<TrafficPoint>) {
+    let (store, now) = (state.telemetry.store(), state.telemetry.now());
+    let points = |seconds| {
+        let span = store.span(seconds, now);
+        let points = store.history(service, &span).into_iter().filter_map(|(at, counts)| {
+            let end = (at + span.resolution.step()).min(span.times.end);
+            let length = end.saturating_sub(at.max(span.times.start));
+            // a minute that has just begun has no meaningful rate
+            (length >= 2).then(|| point(at, length, &counts))
+        });
+        points.collect()
+    };
+    (points(MAX_WINDOW), points(60))
+}
+
+/// The latest status of each live sidecar of this cluster.
+pub(crate) fn sidecars(state: &GatewayState) -> Vec<SidecarInfo> {
+    let (mut statuses, names) = (state.telemetry.statuses(), ClusterDirectory::new(state));
+    statuses.retain(|workload, _| state.is_alive(*workload));
+    statuses.iter().map(|(id, reported)| sidecar_to_api(*id, reported, &names)).collect()
+}
+
+fn sidecar_to_api(
+    id: WorkloadId,
+    reported: &ReportedStatus,
+    names: &ClusterDirectory,
+) -> SidecarInfo {
+    let status = &reported.status;
+    let problem = |problem: &SidecarProblem| SidecarProblemInfo {
+        reason: problem.reason.clone(),
+        service: problem.service.as_ref().map(ToString::to_string),
+        text: problem.text.clone(),
+    };
+    SidecarInfo {
+        id: id.to_string(),
+        identity: reported.identity.to_string(),
+        host: status.host.clone(),
+        age_ms: u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX),
+        clock_offset_seconds: reported.clock_offset,
+        svid_expires_at: status.svid_expires_at,
+        cpu_wait_percent: status.cpu_wait_percent,
+        gateway_rtt_us: status.gateway_rtt_us,
+        transport: if status.uses_tcp { "tcp" } else { "udp" }.to_owned(),
+        log_filter: status.log_filter.clone(),
+        paths: status.paths.iter().map(|path| path_to_api(path, names)).collect(),
+        problems: status.problems.iter().map(problem).collect(),
+    }
+}
+
+/// A connection between sidecars in the admin API.
+pub(crate) fn path_to_api(path: &PeerPathStatus, names: &ClusterDirectory) -> SidecarPathInfo {
+    SidecarPathInfo {
+        cluster: names.name(path.cluster),
+        endpoint: path.endpoint.to_string(),
+        direct: path.is_direct,
+        rtt_us: path.rtt_us,
+        loss_ratio: f64::from(path.loss_per_mille.min(1000)) / 1000.0,
+        congestion_window: path.congestion_window,
+        mtu: path.mtu,
+        peer_expires_at: path.peer_expires_at,
+    }
+}
+
+/// The problems that the responsive siblings know about themselves.
+pub(crate) async fn sibling_causes(
+    state: &GatewayState,
+    peers: &ClusterPeers,
+) -> Vec<DiagnosedCause> {
+    let (mut nodes, paths) = (peers.connected(), state.forwarder.paths());
+    nodes.retain(|node| {
+        let mut own = paths.iter().filter(|path| path.cluster.is_none() && path.node == *node);
+        own.any(|path| path.ports_alive > 0)
+            && state.soft().siblings.dead_for(Instant::now(), *node).is_none()
+    });
+    let requests = nodes.into_iter().map(|node| async move {
+        match peers.request(node, AskCauses {}.into(), SIBLING_TIMEOUT).await {
+            Ok(PeerMessage::Causes(causes)) => serde_json::from_str(&causes.json).ok(),
+            _ => None::<Vec<DiagnosedCause>>,
+        }
+    });
+    futures_util::future::join_all(requests).await.into_iter().flatten().flatten().collect()
+}

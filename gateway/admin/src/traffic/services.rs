@@ -1,0 +1,130 @@
+//! The traffic of each service: the calls that this cluster saw, plus those that linked clusters
+//! saw from everyone else.
+
+use super::names::ClusterDirectory;
+use super::offers::OfferIndex;
+use super::summary::summarize;
+use causeway_api::stats::{ClusterStats, ServiceStats};
+use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::telemetry::EdgeSums;
+use causeway_gateway_state::telemetry::link_queries::LinkQueryError;
+use causeway_model::{ClusterFacts, ClusterId, ServiceName};
+use causeway_wire::telemetry::TrafficCounts;
+use causeway_wire::telemetry::links::ExportStats;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a diagnosis waits for a linked cluster.
+const DIAGNOSIS_PATIENCE: Duration = Duration::from_millis(400);
+
+type PartsByService<'a> =
+    BTreeMap<(&'a ServiceName, Option<ClusterId>), Vec<(&'a TrafficCounts, u32)>>;
+
+/// The counts of this cluster and the answers of the linked ones.
+pub(crate) struct ServiceTotals {
+    own: ClusterId,
+    clusters: ClusterDirectory,
+    local: Arc<EdgeSums>,
+    linked: BTreeMap<ClusterId, Result<Arc<ExportStats>, LinkQueryError>>,
+}
+
+/// The services with traffic in the last `window_seconds`.
+pub(crate) async fn service_stats(state: &GatewayState, window_seconds: u32) -> Vec<ServiceStats> {
+    let totals = ServiceTotals::gather(state, window_seconds, DIAGNOSIS_PATIENCE).await;
+    totals.services(state, &mut OfferIndex::default(), |_| true)
+}
+
+impl ServiceTotals {
+    /// Asks all linked clusters at once, and waits at most `patience`.
+    pub(crate) async fn gather(state: &GatewayState, seconds: u32, patience: Duration) -> Self {
+        let catalog = state.catalog();
+        let answers = catalog.links().map(|link| async move {
+            let answer = match causeway_gateway_links::link_state(state, link).0 {
+                "up" => state.linked_stats(link.peer.id, seconds, patience).await,
+                other => Err(LinkQueryError::LinkNotUp(other)),
+            };
+            (link.peer.id, answer)
+        });
+        let answers: Vec<_> = answers.collect();
+        let linked = futures_util::future::join_all(answers).await.into_iter().collect();
+        let (own, local) = (state.node.cluster().id, state.telemetry.edges(seconds));
+        Self { own, clusters: ClusterDirectory::new(state), local, linked }
+    }
+
+    /// The time that this cluster's counts cover.
+    pub(crate) fn seconds(&self) -> u32 {
+        self.local.seconds
+    }
+
+    /// This cluster and the linked ones.
+    pub(crate) fn clusters(&self) -> Vec<ClusterStats> {
+        let mut bytes: BTreeMap<ClusterId, f64> = BTreeMap::new();
+        for (key, _, counts) in &self.local.edges {
+            let mut ends = key.cluster.into_iter().chain([key.caller_cluster]);
+            if let Some(other) = ends.find(|cluster| *cluster != self.own) {
+                let both = counts.bytes_to_server as f64 + counts.bytes_to_client as f64;
+                *bytes.entry(other).or_default() += both / f64::from(self.local.seconds);
+            }
+        }
+        let to_api = |cluster: &ClusterFacts| ClusterStats {
+            cluster: cluster.name.to_string(),
+            region: cluster.locality.region.clone(),
+            local: cluster.id == self.own,
+            incomplete: (self.linked.get(&cluster.id))
+                .and_then(|answer| Some(answer.as_ref().err()?.to_string())),
+            link_bytes_per_second: bytes.get(&cluster.id).copied().unwrap_or_default(),
+        };
+        self.clusters.all().map(to_api).collect()
+    }
+
+    /// The selected services that have traffic or are in `offers`, which gains the former.
+    pub(crate) fn services(
+        &self,
+        state: &GatewayState,
+        offers: &mut OfferIndex,
+        select: impl Fn(&ServiceName) -> bool,
+    ) -> Vec<ServiceStats> {
+        let local = self.local.edges.iter().map(|(key, ..)| &key.service);
+        let names = local.chain(self.answers().flat_map(|(_, s)| s.services.iter().map(|s| &s.0)));
+        offers.load(state, names.filter(|name| select(name)).cloned().collect());
+        let parts = self.parts(offers).into_iter().filter(|((name, _), _)| select(name));
+        let to_api = parts.map(|((name, cluster), parts)| {
+            let offer = offers.of(name).iter().find(|offer| Some(offer.cluster) == cluster);
+            ServiceStats {
+                service: name.to_string(),
+                cluster: cluster.map(|id| self.clusters.name(id)),
+                healthy_endpoints: offer.map_or(0, |offer| offer.healthy),
+                endpoints: offer.map_or(0, |offer| offer.total),
+                traffic: summarize(parts),
+            }
+        });
+        let mut services: Vec<_> = to_api.collect();
+        services.sort_by(|a, b| (&a.service, &a.cluster).cmp(&(&b.service, &b.cluster)));
+        services
+    }
+
+    fn answers(&self) -> impl Iterator<Item = (ClusterId, &ExportStats)> {
+        self.linked.iter().filter_map(|(id, answer)| Some((*id, &**answer.as_ref().ok()?)))
+    }
+
+    fn parts<'a>(&'a self, offers: &'a OfferIndex) -> PartsByService<'a> {
+        let mut parts = PartsByService::new();
+        for (name, offers) in &offers.by_service {
+            parts.extend(offers.iter().map(|offer| ((name, Some(offer.cluster)), Vec::new())));
+        }
+        for (cluster, stats) in self.answers() {
+            // a cluster can only speak about services that it offers
+            for (name, counts) in &stats.services {
+                if let Some(parts) = parts.get_mut(&(name, Some(cluster))) {
+                    parts.push((counts, stats.seconds));
+                }
+            }
+        }
+        for (key, _, counts) in &self.local.edges {
+            let cluster = key.cluster.or(offers.only_cluster(&key.service));
+            parts.entry((&key.service, cluster)).or_default().push((counts, self.local.seconds));
+        }
+        parts
+    }
+}

@@ -1,0 +1,52 @@
+//! Answers the questions of a linked gateway, which arrive on further streams of its connection.
+
+use crate::bench;
+use causeway_gateway_state::token_bucket::DebtBucket;
+use causeway_gateway_state::{GatewayState, refusal};
+use causeway_model::ClusterFacts;
+use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream};
+use causeway_wire::telemetry::links::LinkQuery;
+use std::time::{Duration, Instant};
+
+/// Questions per connection: 5 per second. One may add up an hour of traffic.
+const INTERVAL: Duration = Duration::from_millis(200);
+const BURST: u32 = 10;
+/// How long a question may take to arrive, and its answer to be sent.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Answers one question at a time until the connection closes.
+pub(crate) async fn serve(state: GatewayState, connection: Connection, asker: ClusterFacts) {
+    let mut limit = DebtBucket::new(INTERVAL, BURST);
+    while let Ok((send, receive)) = connection.accept_bi().await {
+        while let Err(due) = limit.try_take(Instant::now()) {
+            tokio::time::sleep_until(due.into()).await;
+        }
+        let answering = answer(&state, &connection, &asker, (send, receive));
+        let _ = tokio::time::timeout(TIMEOUT, answering).await;
+    }
+}
+
+async fn answer(
+    state: &GatewayState,
+    connection: &Connection,
+    asker: &ClusterFacts,
+    (send, receive): (SendStream, RecvStream),
+) {
+    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
+    let reply: LinkQuery = match reader.next::<LinkQuery>().await {
+        Ok(Some(LinkQuery::AskStats(ask))) => state.export_stats(asker, ask.seconds).into(),
+        Ok(Some(LinkQuery::AskCall(call))) => match state.trace_linked_call(asker, &call) {
+            Ok(trace) => trace.into(),
+            Err(error) => error.into_refusal(0).into(),
+        },
+        Ok(Some(LinkQuery::StartBench(_))) => {
+            let receiving = bench::receive(state.clone(), connection.clone(), writer, reader);
+            state.tasks.spawn("link bench", receiving);
+            return;
+        }
+        _ => refusal(0, "unsupported", "this release does not know the question").into(),
+    };
+    if writer.send(&reply).await.is_ok() {
+        let _ = writer.finish();
+    }
+}

@@ -1,0 +1,197 @@
+//! The reports of this cluster's sidecars: traffic statistics, status and tapped requests.
+//!
+//! A gateway passes the reports of its own sidecars to its siblings (`relay`), so each has those
+//! of the whole cluster, and none is lost with a gateway. `taps` and `log_filters` send requests
+//! the other way. `link_queries` asks linked clusters, and `exported` answers them.
+
+mod exported;
+pub mod link_queries;
+mod log_filters;
+mod relay;
+mod taps;
+
+pub(crate) use relay::run as run_relay;
+pub use taps::TooManyTaps;
+
+use crate::GatewayState;
+use crate::sync::lock;
+use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
+use causeway_runtime::clock::unix_now;
+use causeway_stats::{EdgeKey, FINE_STEP, LoggedEvent, Reporter, TapLog, TrafficStore};
+use causeway_wire::telemetry::siblings::AttributedReport;
+use causeway_wire::telemetry::{
+    ObservedBy, SidecarStatus, TrafficCounts, TrafficRow, bounded_text,
+};
+use link_queries::LinkQueries;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// A status that is not renewed for this long is dropped.
+const STATUS_TTL: Duration = Duration::from_secs(30);
+/// Maximum number of sidecars whose status is kept.
+const MAX_STATUSES: usize = 16_384;
+/// Number of windows whose sums are cached.
+const CACHED_WINDOWS: usize = 4;
+
+type WindowAndInterval = (u32, u64);
+
+/// The latest status of a sidecar.
+#[derive(Debug)]
+pub struct ReportedStatus {
+    /// Its identity.
+    pub identity: SpiffeId,
+    /// When it arrived.
+    pub at: Instant,
+    /// Seconds by which the sidecar's clock was ahead.
+    pub clock_offset: i64,
+    /// The status.
+    pub status: SidecarStatus,
+}
+
+/// The sums of all edges over one window.
+#[derive(Debug)]
+pub struct EdgeSums {
+    /// The time covered; at least 1.
+    pub seconds: u32,
+    /// The edges with traffic, in order.
+    pub edges: Vec<(EdgeKey, ObservedBy, TrafficCounts)>,
+}
+
+/// What a gateway keeps for operators. It has its own locks, so queries delay no other work.
+pub struct TelemetryState {
+    started: Instant,
+    /// The Unix time at `started`.
+    origin: Duration,
+    store: Mutex<TrafficStore>,
+    /// Sums by window and fine interval, since dashboards poll the same ones.
+    sums: Mutex<Vec<(WindowAndInterval, Arc<EdgeSums>)>>,
+    statuses: Mutex<BTreeMap<WorkloadId, Arc<ReportedStatus>>>,
+    events: Mutex<TapLog>,
+    taps: Mutex<taps::ActiveTaps>,
+    relay: relay::RelayQueue,
+    /// Questions to linked clusters.
+    pub links: LinkQueries,
+}
+
+impl TelemetryState {
+    pub(crate) fn new(cluster: ClusterId) -> Self {
+        let origin = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self {
+            started: Instant::now(),
+            origin,
+            store: Mutex::new(TrafficStore::new(cluster, origin.as_secs())),
+            sums: Mutex::default(),
+            statuses: Mutex::default(),
+            events: Mutex::default(),
+            taps: Mutex::default(),
+            relay: relay::RelayQueue::default(),
+            links: LinkQueries::default(),
+        }
+    }
+
+    /// Unix time in seconds, unaffected by changes of the clock since the start.
+    pub fn now(&self) -> u64 {
+        (self.origin + self.started.elapsed()).as_secs()
+    }
+
+    /// [`Self::now`] in microseconds.
+    pub fn now_micros(&self) -> u64 {
+        u64::try_from((self.origin + self.started.elapsed()).as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// Locks the time series.
+    pub fn store(&self) -> MutexGuard<'_, TrafficStore> {
+        lock(&self.store)
+    }
+
+    /// Locks the tapped events.
+    pub fn events(&self) -> MutexGuard<'_, TapLog> {
+        lock(&self.events)
+    }
+
+    /// The traffic of each edge in the last `seconds`.
+    pub fn edges(&self, seconds: u32) -> Arc<EdgeSums> {
+        let (mut cached, now) = (lock(&self.sums), self.now());
+        let key = (seconds, now / FINE_STEP);
+        if let Some((_, sums)) = cached.iter().find(|(known, _)| *known == key) {
+            return Arc::clone(sums);
+        }
+        let store = self.store();
+        let span = store.span(seconds, now);
+        let sums = Arc::new(EdgeSums { seconds: span.seconds(), edges: store.edges(&span) });
+        cached.retain(|((_, interval), _)| *interval == key.1);
+        cached.truncate(CACHED_WINDOWS - 1);
+        cached.push((key, Arc::clone(&sums)));
+        sums
+    }
+
+    /// The latest status of `workload`.
+    pub fn status(&self, workload: WorkloadId) -> Option<Arc<ReportedStatus>> {
+        lock(&self.statuses).get(&workload).cloned()
+    }
+
+    /// The latest status of every sidecar, including those that just stopped.
+    pub fn statuses(&self) -> BTreeMap<WorkloadId, Arc<ReportedStatus>> {
+        lock(&self.statuses).clone()
+    }
+
+    /// Frees what is too old.
+    fn expire(&self) {
+        self.store().expire(self.now());
+        self.events().expire(self.now_micros());
+        lock(&self.statuses).retain(|_, reported| reported.at.elapsed() < STATUS_TTL);
+        lock(&self.sums).clear();
+        self.links.expire();
+    }
+
+    fn add(&self, AttributedReport { workload, identity, report }: AttributedReport) {
+        let reporter = Reporter { workload, identity: &identity };
+        let mut store = self.store();
+        report.rows.iter().for_each(|row| store.add(self.now(), reporter, row));
+        drop(store);
+        let mut skipped = report.events_skipped;
+        for event in report.events {
+            let (position, skipped) = (self.now_micros(), std::mem::take(&mut skipped));
+            let identity = identity.clone();
+            self.events().push(LoggedEvent { position, workload, identity, event, skipped });
+        }
+        if let Some(status) = report.status {
+            self.set_status(workload, identity, status);
+        }
+    }
+
+    fn set_status(&self, workload: WorkloadId, identity: SpiffeId, mut status: SidecarStatus) {
+        let problems = status.problems.iter_mut().flat_map(|p| [&mut p.reason, &mut p.text]);
+        for text in problems.chain([&mut status.host, &mut status.log_filter]) {
+            *text = bounded_text(text);
+        }
+        let clock_offset = i64::try_from(status.unix_time)
+            .map_or(i64::MAX, |theirs| theirs.saturating_sub_unsigned(unix_now()));
+        let mut statuses = lock(&self.statuses);
+        if statuses.len() < MAX_STATUSES || statuses.contains_key(&workload) {
+            let reported = ReportedStatus { identity, at: Instant::now(), clock_offset, status };
+            statuses.insert(workload, Arc::new(reported));
+        }
+    }
+}
+
+impl GatewayState {
+    /// Records the report of an attached sidecar. It may only speak as the server of services that
+    /// it may serve, and as a client only for itself.
+    pub fn handle_report(&self, mut received: AttributedReport) {
+        let (catalog, identity) = (self.catalog(), &received.identity);
+        let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
+        let is_cluster = |id| id == self.node.cluster().id || catalog.link_by_id(id).is_some();
+        received.report.rows.retain(|TrafficRow { key, .. }| {
+            (key.side == ObservedBy::Client || serves(&key.service))
+                && key.peer_cluster.is_none_or(is_cluster)
+        });
+        received.report.events.retain(|event| match event.side {
+            ObservedBy::Client => event.caller.as_ref().is_none_or(|caller| caller == identity),
+            ObservedBy::Server => event.service.as_ref().is_none_or(serves),
+        });
+        self.telemetry.relay.push(&received);
+        self.telemetry.add(received);
+    }
+}

@@ -1,0 +1,310 @@
+//! The traffic of a cluster, by edge and by endpoint.
+
+use crate::series::{CountSeries, Resolution, Span};
+use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
+use causeway_wire::telemetry::{MAX_FAILURES, ObservedBy, TrafficCounts, TrafficRow, bounded_text};
+use std::collections::{BTreeMap, HashMap};
+
+/// Maximum number of edges, and of endpoints.
+pub const MAX_SERIES: usize = 16_384;
+/// Maximum number of edges and endpoints that the reports of one identity may add.
+const MAX_SERIES_PER_IDENTITY: usize = 2_048;
+/// Maximum memory of finished intervals, in bytes. Beyond it, the oldest are dropped early.
+pub const MAX_BYTES: usize = 64 << 20;
+/// Maximum length of a failure reason, in bytes.
+const MAX_REASON: usize = 40;
+
+/// The sidecar that sent a report.
+#[derive(Clone, Copy, Debug)]
+pub struct Reporter<'a> {
+    /// Its workload.
+    pub workload: WorkloadId,
+    /// The identity in its certificate.
+    pub identity: &'a SpiffeId,
+}
+
+/// The calls of one identity to one service in one cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EdgeKey {
+    /// The service.
+    pub service: ServiceName,
+    /// Its cluster, unless the caller found no endpoint.
+    pub cluster: Option<ClusterId>,
+    /// The caller.
+    pub caller: SpiffeId,
+    /// Its cluster.
+    pub caller_cluster: ClusterId,
+}
+
+/// One endpoint of a service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EndpointKey {
+    /// The service.
+    pub service: ServiceName,
+    /// The endpoint's cluster.
+    pub cluster: ClusterId,
+    /// The endpoint.
+    pub workload: WorkloadId,
+}
+
+/// The series of one edge or endpoint.
+#[derive(Debug)]
+struct Tracked {
+    /// The identity whose limit it counts against.
+    owner: SpiffeId,
+    side: ObservedBy,
+    fine: CountSeries,
+    /// Stays empty for endpoints.
+    coarse: CountSeries,
+    /// The latest example of each failure reason, most recent last.
+    examples: Vec<(String, String)>,
+}
+
+impl Tracked {
+    fn series(&self, resolution: Resolution) -> &CountSeries {
+        if resolution == Resolution::Fine { &self.fine } else { &self.coarse }
+    }
+
+    fn keep_examples(&mut self, reported: &TrafficCounts) {
+        for failure in reported.failures.iter().filter(|failure| !failure.example.is_empty()) {
+            let reason = short_reason(&failure.reason);
+            self.examples.retain(|(known, _)| *known != reason);
+            self.examples.push((reason, bounded_text(&failure.example)));
+        }
+        self.examples.drain(..self.examples.len().saturating_sub(MAX_FAILURES));
+    }
+
+    fn sum(&self, span: &Span) -> Option<TrafficCounts> {
+        let mut sum = self.series(span.resolution).sum(span)?;
+        for failure in &mut sum.failures {
+            let example = self.examples.iter().find(|(reason, _)| *reason == failure.reason);
+            failure.example = example.map(|(_, text)| text.clone()).unwrap_or_default();
+        }
+        Some(sum)
+    }
+}
+
+/// An hour of traffic. Each call counts once per edge: as the caller's sidecar saw it, or as the
+/// service's did if the caller sends no reports to this cluster.
+#[derive(Debug)]
+pub struct TrafficStore {
+    cluster: ClusterId,
+    edges: BTreeMap<EdgeKey, Tracked>,
+    endpoints: BTreeMap<EndpointKey, Tracked>,
+    series_by_owner: HashMap<SpiffeId, usize>,
+    expired_at: u64,
+    /// Nothing before this time is kept.
+    start: u64,
+    bytes: usize,
+    dropped_rows: u64,
+}
+
+impl TrafficStore {
+    /// An empty store for `cluster`.
+    pub fn new(cluster: ClusterId, now: u64) -> Self {
+        Self {
+            cluster,
+            edges: BTreeMap::new(),
+            endpoints: BTreeMap::new(),
+            series_by_owner: HashMap::new(),
+            expired_at: now,
+            start: now,
+            bytes: 0,
+            dropped_rows: 0,
+        }
+    }
+
+    /// Adds a row that arrived at `now`. The caller has checked that the reporter may serve the
+    /// service of a server's row.
+    pub fn add(&mut self, now: u64, reporter: Reporter<'_>, row: &TrafficRow) {
+        self.expire(now);
+        let (edge, endpoint) = self.keys(reporter, row);
+        let counts = without_examples(&row.counts);
+        let owners = &mut self.series_by_owner;
+        let mut is_dropped = false;
+        if let Some(key) = edge {
+            match tracked(&mut self.edges, owners, key, reporter.identity, row.key.side) {
+                Some(edge) => add_to_edge(edge, now, row, &counts),
+                None => is_dropped = true,
+            }
+        }
+        if let Some(key) = endpoint {
+            match tracked(&mut self.endpoints, owners, key, reporter.identity, row.key.side) {
+                Some(endpoint) => {
+                    endpoint.fine.add(Resolution::Fine.floor(now), &counts);
+                    endpoint.keep_examples(&row.counts);
+                }
+                None => is_dropped = true,
+            }
+        }
+        self.dropped_rows += u64::from(is_dropped);
+    }
+
+    fn keys(&self, by: Reporter<'_>, row: &TrafficRow) -> (Option<EdgeKey>, Option<EndpointKey>) {
+        let (key, own) = (&row.key, self.cluster);
+        let edge = |cluster, caller: &SpiffeId, caller_cluster| EdgeKey {
+            service: key.service.clone(),
+            cluster,
+            caller: caller.clone(),
+            caller_cluster,
+        };
+        let endpoint =
+            |(cluster, workload)| EndpointKey { service: key.service.clone(), cluster, workload };
+        match key.side {
+            ObservedBy::Client => {
+                let remote = key.peer_cluster.filter(|cluster| *cluster != own).zip(key.endpoint);
+                (Some(edge(key.peer_cluster, by.identity, own)), remote.map(endpoint))
+            }
+            ObservedBy::Server => {
+                let caller = key.caller.as_ref().zip(key.peer_cluster);
+                let edge = caller.map(|(caller, cluster)| edge(Some(own), caller, cluster));
+                (edge, Some(endpoint((own, by.workload))))
+            }
+        }
+    }
+
+    /// Drops what is too old, or over [`MAX_BYTES`]. Works at most once per fine interval.
+    pub fn expire(&mut self, now: u64) {
+        if Resolution::Fine.floor(now) <= self.expired_at {
+            return;
+        }
+        self.expired_at = now;
+        self.drop_before(now);
+        while self.bytes > MAX_BYTES && self.start < now {
+            let kept = now - self.start.max(Resolution::Coarse.oldest(now));
+            let resolution = if kept > 120 { Resolution::Coarse } else { Resolution::Fine };
+            self.start = resolution.floor(now - kept + (kept / 8).max(resolution.step()));
+            self.drop_before(now);
+        }
+    }
+
+    fn drop_before(&mut self, now: u64) {
+        let oldest = |at: Resolution| at.oldest(now).max(at.floor(self.start));
+        let (fine, coarse) = (oldest(Resolution::Fine), oldest(Resolution::Coarse));
+        let (owners, mut bytes) = (&mut self.series_by_owner, 0);
+        let mut keep = |series: &mut Tracked| {
+            series.fine.expire(fine);
+            series.coarse.expire(coarse);
+            bytes += series.fine.bytes() + series.coarse.bytes();
+            let is_empty = series.fine.is_empty() && series.coarse.is_empty();
+            if is_empty && let Some(count) = owners.get_mut(&series.owner) {
+                *count -= 1;
+            }
+            !is_empty
+        };
+        self.edges.retain(|_, series| keep(series));
+        self.endpoints.retain(|_, series| keep(series));
+        self.series_by_owner.retain(|_, count| *count > 0);
+        self.bytes = bytes;
+    }
+
+    /// The intervals of the last `seconds`, as far as they are kept.
+    pub fn span(&self, seconds: u32, now: u64) -> Span {
+        Span::last(seconds, self.start, now)
+    }
+
+    /// The edges with traffic in `span`, in order, each with the side that measured it.
+    pub fn edges(&self, span: &Span) -> Vec<(EdgeKey, ObservedBy, TrafficCounts)> {
+        let edges = self.edges.iter();
+        edges.filter_map(|(key, edge)| Some((key.clone(), edge.side, edge.sum(span)?))).collect()
+    }
+
+    /// The endpoints of `service` with traffic in `span`, which must be of fine resolution.
+    pub fn endpoints(
+        &self,
+        service: &ServiceName,
+        span: &Span,
+    ) -> Vec<(EndpointKey, TrafficCounts)> {
+        let all = self.endpoints.iter().filter(|(key, _)| key.service == *service);
+        all.filter_map(|(key, endpoint)| Some((key.clone(), endpoint.sum(span)?))).collect()
+    }
+
+    /// The calls to `service` in each interval of `span`, by its start.
+    pub fn history(&self, service: &ServiceName, span: &Span) -> BTreeMap<u64, TrafficCounts> {
+        let mut points: BTreeMap<u64, TrafficCounts> =
+            span.starts().map(|at| (at, TrafficCounts::default())).collect();
+        for (_, edge) in self.edges.iter().filter(|(key, _)| key.service == *service) {
+            for (at, counts) in edge.series(span.resolution).points(span) {
+                points.entry(at).or_default().add(&counts);
+            }
+        }
+        points
+    }
+
+    /// Whether `service` was called in the last hour.
+    pub fn has_service(&self, service: &ServiceName) -> bool {
+        self.edges.keys().any(|key| key.service == *service)
+    }
+
+    /// The number of edges and endpoints.
+    pub fn series(&self) -> usize {
+        self.edges.len() + self.endpoints.len()
+    }
+
+    /// The memory of finished intervals, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The number of rows that found no room.
+    pub fn dropped_rows(&self) -> u64 {
+        self.dropped_rows
+    }
+}
+
+/// The series for `key`, or `None` if it is new and over a limit.
+fn tracked<'a, K: Ord>(
+    all: &'a mut BTreeMap<K, Tracked>,
+    series_by_owner: &mut HashMap<SpiffeId, usize>,
+    key: K,
+    owner: &SpiffeId,
+    side: ObservedBy,
+) -> Option<&'a mut Tracked> {
+    if !all.contains_key(&key) {
+        let owned = series_by_owner.get(owner).copied().unwrap_or(0);
+        if all.len() >= MAX_SERIES || owned >= MAX_SERIES_PER_IDENTITY {
+            return None;
+        }
+        series_by_owner.insert(owner.clone(), owned + 1);
+    }
+    Some(all.entry(key).or_insert_with(|| Tracked {
+        owner: owner.clone(),
+        side,
+        fine: CountSeries::default(),
+        coarse: CountSeries::default(),
+        examples: Vec::new(),
+    }))
+}
+
+fn add_to_edge(edge: &mut Tracked, now: u64, row: &TrafficRow, counts: &TrafficCounts) {
+    match (edge.side, row.key.side) {
+        (ObservedBy::Client, ObservedBy::Server) => return,
+        // the server's report of the first calls arrived before the client's
+        (ObservedBy::Server, ObservedBy::Client) => {
+            (edge.fine, edge.coarse) = Default::default();
+            edge.side = ObservedBy::Client;
+        }
+        _ => {}
+    }
+    edge.fine.add(Resolution::Fine.floor(now), counts);
+    edge.coarse.add(Resolution::Coarse.floor(now), counts);
+    edge.keep_examples(&row.counts);
+}
+
+/// A copy with consistent totals, short reasons and no examples.
+fn without_examples(counts: &TrafficCounts) -> TrafficCounts {
+    let mut copy = TrafficCounts { failures: Vec::new(), ..counts.clone() };
+    copy.failed_requests = copy.failed_requests.min(copy.requests);
+    copy.failed_connections = copy.failed_connections.min(copy.connections);
+    for failure in &counts.failures {
+        copy.add_failure(&short_reason(&failure.reason), failure.count, "");
+    }
+    copy
+}
+
+fn short_reason(reason: &str) -> String {
+    bounded_text(&reason[..reason.floor_char_boundary(MAX_REASON)])
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,122 @@
+use super::*;
+use causeway_wire::telemetry::TrafficKey;
+use std::time::Duration;
+
+const START: u64 = 60_000;
+
+fn cluster(id: u32) -> ClusterId {
+    ClusterId::new(id).unwrap()
+}
+
+fn identity(account: &str) -> SpiffeId {
+    format!("spiffe://iad.mesh/ns/shop/sa/{account}").parse().unwrap()
+}
+
+fn client_row(service: &str, requests: u64) -> TrafficRow {
+    let key = TrafficKey {
+        side: ObservedBy::Client,
+        service: service.parse().unwrap(),
+        caller: None,
+        peer_cluster: Some(cluster(1)),
+        endpoint: Some(WorkloadId(9)),
+    };
+    TrafficRow { key, counts: TrafficCounts { requests, ..TrafficCounts::default() } }
+}
+
+fn server_row(caller: &str, from: u32, requests: u64) -> TrafficRow {
+    let mut row = client_row("pay.shop", requests);
+    (row.key.side, row.key.caller) = (ObservedBy::Server, Some(identity(caller)));
+    (row.key.peer_cluster, row.key.endpoint) = (Some(cluster(from)), None);
+    row
+}
+
+fn add(store: &mut TrafficStore, now: u64, account: &str, row: &TrafficRow) {
+    store.add(now, Reporter { workload: WorkloadId(9), identity: &identity(account) }, row);
+}
+
+fn requests(store: &TrafficStore, seconds: u32, now: u64) -> Vec<u64> {
+    store.edges(&store.span(seconds, now)).iter().map(|edge| edge.2.requests).collect()
+}
+
+#[test]
+fn a_call_that_both_sides_report_counts_once_in_either_order() {
+    let (client, server) = (("web", client_row("pay.shop", 5)), ("pay", server_row("web", 1, 6)));
+    for order in [[&client, &server], [&server, &client]] {
+        let mut store = TrafficStore::new(cluster(1), START);
+        order.iter().for_each(|(account, row)| add(&mut store, START, account, row));
+        add(&mut store, START, "pay", &server_row("zed", 2, 7));
+        assert_eq!(requests(&store, 60, START + 2), [5, 7]);
+        let endpoints = store.endpoints(&client.1.key.service, &store.span(60, START + 2));
+        assert_eq!(endpoints.iter().map(|e| e.1.requests).collect::<Vec<_>>(), [13]);
+    }
+}
+
+#[test]
+fn every_window_gives_the_true_rate() {
+    let mut store = TrafficStore::new(cluster(1), START + 7);
+    for now in START + 7..START + 4000 {
+        for seconds in [2, 15, 60, 61, 600, 3600].into_iter().filter(|_| now % 37 == 0) {
+            let covered = store.span(seconds, now).seconds();
+            assert_eq!(requests(&store, seconds, now), [10 * u64::from(covered)], "{now}");
+            let is_complete = now > START + 8 + u64::from(seconds);
+            assert!(!is_complete || (seconds..seconds + 60).contains(&covered), "{now}");
+        }
+        add(&mut store, now, "web", &client_row("pay.shop", 10));
+    }
+}
+
+#[test]
+fn history_has_a_point_for_each_interval_and_ends_after_an_hour() {
+    let mut store = TrafficStore::new(cluster(1), START);
+    let row = client_row("pay.shop", 3);
+    [START, START + 130].into_iter().for_each(|now| add(&mut store, now, "web", &row));
+    let history = store.history(&row.key.service, &store.span(3600, START + 200));
+    assert_eq!(history.values().map(|counts| counts.requests).collect::<Vec<_>>(), [3, 0, 3, 0]);
+    store.expire(START + 3800);
+    assert_eq!((store.series(), store.bytes(), store.series_by_owner.len()), (0, 0, 0));
+}
+
+#[test]
+fn failures_keep_their_latest_example_as_plain_text() {
+    let mut store = TrafficStore::new(cluster(1), START);
+    for (now, example) in [(START, "GET /a"), (START + 2, "GET /\u{1b}[2J")] {
+        let mut row = client_row("pay.shop", 1);
+        row.counts.failed_requests = 99;
+        row.counts.add_failure("http-500", 1, "");
+        row.counts.failures[0].example = example.into();
+        add(&mut store, now, "web", &row);
+    }
+    let counts = store.edges(&store.span(60, START + 4)).remove(0).2;
+    assert_eq!((counts.failed_requests, counts.failures[0].count), (2, 2));
+    assert_eq!(counts.failures[0].example, "GET /?[2J");
+}
+
+#[test]
+fn one_identity_cannot_take_the_room_of_others() {
+    let mut store = TrafficStore::new(cluster(1), START);
+    for n in 0..MAX_SERIES_PER_IDENTITY + 5 {
+        add(&mut store, START, "noisy", &client_row(&format!("s{n}.shop"), 1));
+    }
+    add(&mut store, START, "web", &client_row("pay.shop", 1));
+    assert_eq!((store.series(), store.dropped_rows()), (MAX_SERIES_PER_IDENTITY + 1, 5));
+}
+
+#[test]
+fn over_the_memory_limit_the_oldest_minutes_go_first() {
+    let mut store = TrafficStore::new(cluster(1), START);
+    let mut rows: Vec<_> = (0..2000).map(|n| client_row(&format!("s{n}.shop"), 1)).collect();
+    for counts in rows.iter_mut().map(|row| &mut row.counts) {
+        (0..8).for_each(|n| counts.add_failure(&format!("{n:040}"), u64::MAX, ""));
+        (0..26).for_each(|n| counts.latency.record(Duration::from_micros(1 << n)));
+        (counts.bytes_to_client, counts.bytes_to_server) = (u64::MAX, u64::MAX);
+    }
+    let end = START + 50 * 60;
+    for now in (START..=end).step_by(60) {
+        rows.iter().for_each(|row| add(&mut store, now, "web", row));
+        rows.iter().take(1000).for_each(|row| add(&mut store, now, "api", row));
+        assert!(store.bytes() <= MAX_BYTES);
+    }
+    let minutes = store.span(3600, end).seconds() / 60;
+    assert!((30..50).contains(&minutes), "{minutes}");
+    assert_eq!(requests(&store, 3600, end)[0], u64::from(minutes) + 1);
+}
