@@ -1,126 +1,47 @@
-//! The access log: one line per proxied or refused connection, and the matching metrics.
+//! The record of one request, connection or UDP flow on one side.
 //!
-//! A line is written exactly once, when its entry is dropped. Lines use the log target `access`, so
-//! a filter can select them.
+//! When an entry is dropped, it becomes metrics and reports (`record`), a span (`span`) and an
+//! access log line (`line`, `combined`), each at most once.
+
+mod combined;
+mod http_fields;
+mod line;
+mod meter;
+mod record;
+mod span;
+
+pub(crate) use http_fields::{HttpLogFields, grpc_status};
+pub(crate) use meter::{ByteMeter, wait_unchanged};
 
 use crate::load_balancing::EndpointPick;
-use crate::metrics::{
-    DirectionMetrics, FlowCounters, PairMetrics, SidecarMetrics, TrafficDirection,
-};
+use crate::metrics::{DirectionMetrics, FlowCounters, SidecarMetrics, TrafficDirection};
 use crate::peer::{PeerConnection, PeerTarget};
 use crate::quic_stream::RelayEnd;
-use causeway_http::{HttpRefusal, RefusingHop, RequestHead};
-use causeway_model::{ClusterId, DryRunRefusal, Protocol, ServiceName, SpiffeId, WorkloadId};
+use crate::trace::RecordTrace;
+use causeway_http::{HttpRefusal, RefusingHop};
+use causeway_model::{
+    ClusterId, DryRunRefusal, Locality, Protocol, ServiceName, SpiffeId, WorkloadId,
+};
 use causeway_policy::AccessOutcome;
 use causeway_runtime::DrainGuard;
 use causeway_wire::CloseCode;
-use http::header::HOST;
-use http::uri::{Authority, PathAndQuery};
-use http::{Method, Request, StatusCode};
+use http::{HeaderMap, StatusCode};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::sleep;
 
-/// Number of checks per idle timeout. A connection ends at most one check interval late.
-const IDLE_CHECKS: u32 = 8;
-
-/// Counts the bytes of one connection and adds them to the totals of its direction.
-#[derive(Debug)]
-pub(crate) struct ByteMeter {
-    to_mesh: AtomicU64,
-    from_mesh: AtomicU64,
-    totals: Arc<DirectionMetrics>,
-    /// Metrics for the source and destination, set once the connection is proxied.
-    pair: Option<Arc<PairMetrics>>,
-    /// The most recently picked endpoint (outbound only).
-    pick: Option<EndpointPick>,
-}
-
-impl ByteMeter {
-    fn new(totals: Arc<DirectionMetrics>) -> Self {
-        Self {
-            to_mesh: AtomicU64::new(0),
-            from_mesh: AtomicU64::new(0),
-            totals,
-            pair: None,
-            pick: None,
-        }
-    }
-
-    /// Bytes so far: to the mesh and from the mesh.
-    pub(crate) fn bytes(&self) -> (u64, u64) {
-        (self.to_mesh.load(Relaxed), self.from_mesh.load(Relaxed))
-    }
-
-    /// Resolves after `limit` without traffic, up to an eighth of it late. Zero disables it.
-    pub(crate) async fn idle(&self, limit: Duration) {
-        wait_unchanged(limit, || self.bytes()).await;
-    }
-
-    /// Counts bytes sent from the application to the mesh.
-    pub(crate) fn add_to_mesh(&self, count: usize) {
-        let before = self.to_mesh.fetch_add(count as u64, Relaxed);
-        if let Some(pick) = &self.pick {
-            if before == 0 && count > 0 {
-                pick.first_byte_sent();
-            }
-            pick.record_progress(before, before + count as u64);
-        }
-        self.totals.bytes_to_mesh.inc_by(count as u64);
-        if let Some(pair) = &self.pair {
-            pair.to_mesh.inc_by(count as u64);
-        }
-    }
-
-    /// Counts bytes delivered from the mesh to the application.
-    pub(crate) fn add_from_mesh(&self, count: usize) {
-        let before = self.from_mesh.fetch_add(count as u64, Relaxed);
-        if let Some(pick) = &self.pick {
-            if before == 0 && count > 0 {
-                pick.record_response();
-            }
-            pick.record_progress(before, before + count as u64);
-        }
-        self.totals.bytes_from_mesh.inc_by(count as u64);
-        if let Some(pair) = &self.pair {
-            pair.from_mesh.inc_by(count as u64);
-        }
-    }
-
-    /// Adds the new bytes of a UDP flow. They are batched, because each addition updates several
-    /// metrics.
-    pub(crate) fn add_flow(&self, flow: &FlowCounters) {
-        let [to_mesh, from_mesh] = flow.take_unreported();
-        self.add_to_mesh(to_mesh);
-        self.add_from_mesh(from_mesh);
-    }
-
-    /// Records that the peer finished sending before the application did.
-    pub(crate) fn peer_finished_first(&self) {
-        if let Some(pick) = &self.pick {
-            pick.peer_finished_first();
-        }
-    }
-}
-
-/// Resolves once `count` has not changed for `limit`, up to an eighth of it late. Zero disables it.
-pub(crate) async fn wait_unchanged<T: PartialEq>(limit: Duration, count: impl Fn() -> T) {
-    if limit.is_zero() {
-        return std::future::pending().await;
-    }
-    let (mut before, mut checks) = (count(), 0);
-    while checks < IDLE_CHECKS {
-        sleep(limit / IDLE_CHECKS).await;
-        let now = count();
-        checks = if now == before { checks + 1 } else { 0 };
-        before = now;
-    }
+/// What an outbound request means to the application that made it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AttemptRole {
+    /// The application gets its response.
+    Used,
+    /// One of two hedged attempts, whose response is not used.
+    Unused,
+    /// A mirror. It is logged, but is not the application's traffic.
+    Mirror,
 }
 
 /// What a log entry describes.
@@ -142,36 +63,7 @@ impl LogEntryKind {
     }
 }
 
-/// The logged fields of an HTTP request.
-#[derive(Clone, Debug)]
-pub(crate) struct HttpLogFields {
-    method: Method,
-    host: Option<String>,
-    /// Excludes the query, which may contain secrets.
-    path: String,
-    status: Option<StatusCode>,
-    /// The hop that generated the response, if the mesh did.
-    hop: Option<RefusingHop>,
-}
-
-impl HttpLogFields {
-    /// Fields of a request from the application.
-    pub(crate) fn from_request<B>(request: &Request<B>) -> Self {
-        let host = request.uri().authority().map(Authority::as_str);
-        let host = host.or_else(|| request.headers().get(HOST)?.to_str().ok()).map(str::to_owned);
-        let path = request.uri().path().to_owned();
-        Self { method: request.method().clone(), host, path, status: None, hop: None }
-    }
-
-    /// Fields of a request head from a peer.
-    pub(crate) fn from_head(head: &RequestHead) -> Self {
-        let host = head.authority.as_ref().map(ToString::to_string);
-        let path = head.path.as_ref().map_or("", PathAndQuery::path).to_owned();
-        Self { method: head.method.clone(), host, path, status: None, hop: None }
-    }
-}
-
-/// The log entry of one connection, request or flow. Dropping it writes the line.
+/// The log entry of one connection, request or flow. Dropping it records it everywhere.
 #[derive(Debug)]
 pub(crate) struct AccessLogEntry {
     direction: TrafficDirection,
@@ -193,6 +85,8 @@ pub(crate) struct AccessLogEntry {
     pub(crate) dst: Option<(ClusterId, WorkloadId)>,
     /// The server's identity.
     pub(crate) dst_identity: Option<SpiffeId>,
+    /// Where the other sidecar runs.
+    pub(crate) peer_locality: Option<Arc<Locality>>,
     /// The original destination of an intercepted connection.
     pub(crate) dst_addr: Option<SocketAddr>,
     /// The protocol, as far as it is declared.
@@ -202,12 +96,16 @@ pub(crate) struct AccessLogEntry {
     /// The route rule that matched.
     pub(crate) rule: Option<String>,
     kind: LogEntryKind,
+    pub(crate) role: AttemptRole,
+    pub(crate) trace: RecordTrace,
     /// Datagram counts of a UDP flow: to the mesh, from the mesh, dropped.
     pub(crate) datagrams: Option<[u64; 3]>,
     /// Number of endpoints tried (outbound only).
     pub(crate) attempts: u32,
     /// Time until the connection was accepted.
     connect_time: Option<Duration>,
+    /// Time until the last attempt was sent to the peer or the application.
+    sent_after: Option<Duration>,
     /// Why it ended.
     reason: &'static str,
     /// Details about the end for the operator; may be empty.
@@ -245,6 +143,7 @@ impl AccessLogEntry {
             (self.started, self.src.clone(), self.src_addr);
         (other.service, other.dst_addr) = (self.service.clone(), self.dst_addr);
         (other.http, other.rule) = (self.http.clone(), self.rule.clone());
+        (other.role, other.trace) = (AttemptRole::Unused, self.trace);
         other
     }
 
@@ -262,10 +161,12 @@ impl AccessLogEntry {
             http: None,
             rule: None,
             kind,
+            role: AttemptRole::Used,
+            trace: RecordTrace::new(),
             direction,
             started: Instant::now(),
             metrics: metrics.clone(),
-            meter: ByteMeter::new(all),
+            meter: ByteMeter::new(direction, all),
             src: None,
             src_addr: None,
             src_instance: None,
@@ -273,11 +174,13 @@ impl AccessLogEntry {
             is_served: false,
             dst: None,
             dst_identity: None,
+            peer_locality: None,
             dst_addr: None,
             protocol: Protocol::default(),
             datagrams: None,
             attempts: 0,
             connect_time: None,
+            sent_after: None,
             reason: "cut-short",
             detail: String::new(),
             dry_run: String::new(),
@@ -289,7 +192,29 @@ impl AccessLogEntry {
     /// Marks it as accepted and starts counting it by source and destination.
     pub(crate) fn mark_connected(&mut self) {
         self.mark_accepted();
+        if self.direction == TrafficDirection::Inbound {
+            self.sent_after = self.connect_time;
+        }
+        match self.kind {
+            LogEntryKind::Request => self.start_pair_metrics(),
+            _ => self.mark_relaying(),
+        }
+    }
+
+    /// Starts counting an accepted connection that carries no HTTP.
+    pub(crate) fn mark_relaying(&mut self) {
         self.start_pair_metrics();
+        self.count_while_open();
+    }
+
+    /// Counts its bytes as traffic from now on, instead of at its end.
+    pub(crate) fn count_while_open(&self) {
+        self.meter.open_with(|| self.metrics.traffic.open(&self.parties()));
+    }
+
+    /// Records that an attempt is sent to the peer `at` this time.
+    pub(crate) fn mark_sent(&mut self, at: Instant) {
+        self.sent_after = Some(at.saturating_duration_since(self.started));
     }
 
     /// Time since it started.
@@ -303,15 +228,9 @@ impl AccessLogEntry {
     }
 
     /// Starts counting it by source and destination.
-    pub(crate) fn start_pair_metrics(&mut self) {
-        // unknown service names come from the client and must not become label values
-        let unknown = match self.direction {
-            TrafficDirection::Inbound => !self.is_served,
-            TrafficDirection::Outbound => {
-                self.connect_time.is_none() && self.reason == CloseCode::ServiceUnknown.reason()
-            }
-        };
-        let destination = self.service.as_ref().map(|(service, _)| service).filter(|_| !unknown);
+    fn start_pair_metrics(&mut self) {
+        let destination = self.service.as_ref().map(|(service, _)| service);
+        let destination = destination.filter(|_| self.is_known_service());
         let pairs = match self.kind {
             LogEntryKind::Request => &self.metrics.request_pairs,
             _ => &self.metrics.pairs,
@@ -387,12 +306,39 @@ impl AccessLogEntry {
         self.meter.totals.requests.inc();
     }
 
-    /// Records that the endpoint responded with `status`.
-    pub(crate) fn record_response(&mut self, status: StatusCode) {
-        self.set_status(status);
+    /// Records the request, and continues the trace in its `headers`.
+    pub(crate) fn record_request(&mut self, mut http: HttpLogFields, headers: &HeaderMap) {
+        http.read_request(headers, self.metrics.access_log.is_combined());
+        self.http = Some(http);
+        self.trace.read_headers(headers, self.metrics.tracer.get().map(|tracer| tracer.sampler));
+    }
+
+    /// Records the response head from the endpoint or the application.
+    pub(crate) fn record_response(&mut self, status: StatusCode, headers: &HeaderMap) {
+        if let Some(http) = &mut self.http {
+            http.read_response(status, headers);
+            http.response_time = Some(self.started.elapsed());
+        }
         if let Some(pick) = self.pick() {
             pick.record_response();
         }
+    }
+
+    /// Counts a piece of the response body with `count` bytes.
+    pub(crate) fn record_response_piece(&self, count: usize) {
+        if self.meter.add_response_piece(count) {
+            self.count_while_open();
+        }
+    }
+
+    /// Records the [`grpc_status`] of the response's trailers.
+    pub(crate) fn record_trailer_status(&mut self, status: Option<u8>) {
+        self.http.iter_mut().for_each(|http| http.set_trailer_status(status));
+    }
+
+    /// Records that the response ended early, and not because the caller cancelled.
+    pub(crate) fn mark_aborted_by_server(&mut self) {
+        self.http.iter_mut().for_each(|http| http.is_aborted_by_server = true);
     }
 
     /// Sets the response status.
@@ -404,9 +350,9 @@ impl AccessLogEntry {
 
     /// Records a response generated by the mesh.
     pub(crate) fn record_refusal(&mut self, refusal: &HttpRefusal, hop: RefusingHop) {
-        self.set_status(refusal.status());
         if let Some(http) = &mut self.http {
-            http.hop = Some(hop);
+            http.read_refusal(refusal, hop);
+            http.response_time = Some(self.started.elapsed());
         }
         self.record_failure(refusal.reason, &refusal.text);
     }
@@ -454,78 +400,24 @@ impl Drop for AccessLogEntry {
         if self.meter.pair.is_none() {
             self.start_pair_metrics();
         }
+        let duration = self.started.elapsed();
         if let Some(pair) = &self.meter.pair {
-            pair.record_end(self.reason, self.started.elapsed());
+            pair.record_end(self.reason, duration);
         }
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let instance =
-            |of: &Option<(ClusterId, WorkloadId)>| of.map(|(_, instance)| instance.to_string());
-        let cluster = |of: &Option<(ClusterId, WorkloadId)>| of.map(|(cluster, _)| cluster.get());
-        let cluster_name = |of: &Option<SpiffeId>| {
-            let name = self.metrics.cluster_names.get(of.as_ref()?.trust_domain());
-            name.map(|name| name.to_string())
+        let record = self.to_record(duration);
+        let failure = match self.role {
+            AttemptRole::Mirror => record.failure(),
+            AttemptRole::Used | AttemptRole::Unused => self.metrics.traffic.record(&record),
         };
-        tracing::info!(
-            target: "access",
-            direction = self.direction.as_str(),
-            src.identity = self.src.as_ref().map(tracing::field::display),
-            src.addr = self.src_addr.map(canonical).map(tracing::field::display),
-            src.cluster = cluster(&self.src_instance),
-            src.cluster_name = cluster_name(&self.src),
-            src.endpoint = instance(&self.src_instance),
-            dst.service = self.service.as_ref().map(
-                |(service, _)| tracing::field::display(service)
-            ),
-            dst.port = self.service.as_ref().map(|(_, port)| *port),
-            dst.addr = self.dst_addr.map(canonical).map(tracing::field::display),
-            dst.identity = self.dst_identity.as_ref().map(tracing::field::display),
-            dst.cluster = cluster(&self.dst),
-            dst.cluster_name = cluster_name(&self.dst_identity),
-            dst.endpoint = instance(&self.dst),
-            protocol = %self.protocol,
-            http.method = self.http.as_ref().map(|http| http.method.as_str()),
-            http.host = self.http.as_ref().and_then(|http| http.host.as_deref()),
-            http.path = self.http.as_ref().map(|http| http.path.as_str()),
-            http.status = self.http.as_ref().and_then(|http| http.status).map(
-                |status| status.as_u16()
-            ),
-            route = self.rule.as_deref(),
-            hop = self.http.as_ref().and_then(|http| http.hop).map(RefusingHop::as_str),
-            attempts = (self.attempts > 0).then_some(self.attempts),
-            connect_ms = self.connect_time.map(millis),
-            bytes.to_mesh = self.meter.to_mesh.load(Relaxed),
-            bytes.from_mesh = self.meter.from_mesh.load(Relaxed),
-            datagrams.to_mesh = self.datagrams.map(|[to_mesh, _, _]| to_mesh),
-            datagrams.from_mesh = self.datagrams.map(|[_, from_mesh, _]| from_mesh),
-            datagrams.dropped = self.datagrams.map(|[_, _, dropped]| dropped),
-            duration_ms = millis(self.started.elapsed()),
-            reason = self.reason,
-            detail = (!self.detail.is_empty()).then_some(self.detail.as_str()),
-            dry_run = (!self.dry_run.is_empty()).then_some(self.dry_run.as_str()),
-        );
+        self.export_span(failure, duration);
+        self.write_line(failure, duration);
     }
-}
-
-/// Converts an IPv4-mapped IPv6 address to plain IPv4.
-fn canonical(addr: SocketAddr) -> SocketAddr {
-    SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use causeway_runtime::{Drain, Metrics};
-
-    #[test]
-    fn ipv4_mapped_addresses_are_logged_as_ipv4() {
-        for (addr, written) in [
-            ("[::ffff:10.0.0.1]:80", "10.0.0.1:80"),
-            ("10.0.0.1:80", "10.0.0.1:80"),
-            ("[fd00::1]:80", "[fd00::1]:80"),
-        ] {
-            assert_eq!(canonical(addr.parse().unwrap()).to_string(), written);
-        }
-    }
 
     #[test]
     fn unknown_service_names_do_not_become_labels() {

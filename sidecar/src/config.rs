@@ -3,6 +3,7 @@
 //! Defines the keys, defaults, ranges and cross-checks. Parsing and error reporting are in
 //! `causeway-runtime`. Opens no sockets, and no files except the configuration.
 
+mod access_log;
 mod balance;
 mod capture;
 mod health;
@@ -12,6 +13,7 @@ mod options;
 mod spec;
 mod table;
 
+pub use access_log::{AccessLogConfig, AccessLogFormat, AccessLogRules};
 pub use balance::BalanceConfig;
 pub(crate) use capture::IpFamilies;
 pub use capture::{CaptureFlags, CaptureSpec, DnsZoneName, OutsidePolicy};
@@ -22,8 +24,10 @@ pub use options::SidecarOptions;
 pub use spec::{ListenSpec, ServeSpec};
 
 use causeway_model::{Locality, PortSet, ServiceName};
+use causeway_otlp::OtlpConfig;
 use causeway_runtime::config::{ConfigDuration, Secret};
 use causeway_runtime::logs::LogFormat;
+use causeway_telemetry::MetricsNaming;
 use causeway_transport::TransportSettings;
 use causeway_wire::data::EarlyDataPolicy;
 use causeway_wire::join_token::ClusterPin;
@@ -34,7 +38,7 @@ use std::path::PathBuf;
 
 /// The complete, validated sidecar configuration. Serializes as the effective configuration, with
 /// secrets masked.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct SidecarConfig {
     /// The join token. Required until the state directory holds a valid SVID.
@@ -103,6 +107,14 @@ pub struct SidecarConfig {
     pub log: Option<String>,
     /// The log format.
     pub log_format: LogFormat,
+    /// The format and sampling of the access log.
+    #[serde(flatten)]
+    pub access_log: AccessLogConfig,
+    /// Whether Istio's standard metrics are exposed as well.
+    pub metrics_naming: MetricsNaming,
+    /// OTLP export and trace sampling. [`OtlpConfig::to_table`] has its keys.
+    #[serde(skip)]
+    pub otlp: OtlpConfig,
 }
 
 /// Default IPv4 source of connections to the application. Not 127.0.0.1, so that an application's

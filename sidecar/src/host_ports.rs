@@ -4,6 +4,7 @@
 //! (`nc -l`), and a test bind could block the application's own bind.
 
 use causeway_model::Transport;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -33,6 +34,13 @@ pub(crate) fn has_wildcard_listener(addr: SocketAddr, transport: Transport) -> b
     any_listener(transport, |socket| {
         socket.port() == addr.port() && is_wildcard(socket, addr.is_ipv4())
     })
+}
+
+/// The ports on which any local socket listens for TCP connections.
+pub(crate) fn listening_tcp_ports() -> BTreeSet<u16> {
+    let tables = TCP_TABLES.iter().filter_map(|table| File::open(table).ok());
+    let addrs = tables.flat_map(|file| listening_addrs(BufReader::new(file), Transport::Tcp));
+    addrs.map(|addr| addr.port()).collect()
 }
 
 fn any_listener(transport: Transport, wanted: impl Fn(SocketAddr) -> bool) -> bool {

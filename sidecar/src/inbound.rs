@@ -146,6 +146,7 @@ pub(crate) async fn serve_stream(
     );
     access.src = Some(peer.identity.clone());
     access.src_instance = Some((peer.cluster, peer.instance));
+    access.peer_locality = peer.locality.get().cloned();
     access.dst_identity = Some(inbound.membership.svid.current().id().clone());
     let Ok(Ok(DataMessage::Header(header))) = &first else {
         return refuse_without_header(RelayStream::new((send, recv)), first, peer, &mut access);
@@ -153,6 +154,7 @@ pub(crate) async fn serve_stream(
     access.service = Some((header.service.clone(), header.port));
     access.is_served = inbound.policy.borrow().serves(&header.service);
     access.protocol = header.protocol;
+    access.trace.read_stream_header(header);
     if inbound.redundancy.contains(&header.service) {
         peer.readers.flow_control().request_redundancy();
     }

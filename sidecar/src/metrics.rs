@@ -11,8 +11,11 @@ pub(crate) use direction::TrafficDirection;
 pub(crate) use pairs::PairMetrics;
 pub(crate) use udp::{FlowCounters, UdpDirectionMetrics, UdpDropReason, UdpMetrics};
 
+use crate::log_sampling::AccessLogSampler;
+use crate::trace::Tracer;
 use causeway_control::{ClusterNames, DryRunBuffer};
 use causeway_jwks::JwksMetrics;
+use causeway_telemetry::TrafficSink;
 use pairs::PairFamilies;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -20,7 +23,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 type SingleLabelFamily<M> = Family<[(&'static str, &'static str); 1], M>;
 
@@ -87,6 +90,14 @@ pub struct SidecarMetricHandles {
     pub dry_runs: DryRunBuffer,
     /// Cluster names for the access log.
     pub cluster_names: ClusterNames,
+    /// Turns records into traffic metrics, reports and tap events.
+    pub(crate) traffic: TrafficSink,
+    /// Selects the access log lines to write.
+    pub(crate) access_log: AccessLogSampler,
+    /// Set if spans are exported.
+    pub(crate) tracer: OnceLock<Tracer>,
+    /// Failed or slow requests whose spans exceeded the rate limit.
+    pub(crate) spans_skipped: Counter,
 }
 
 impl Deref for SidecarMetrics {
@@ -151,6 +162,10 @@ impl SidecarMetrics {
             dry_run_refusals: Counter::default(),
             dry_runs: DryRunBuffer::default(),
             cluster_names: ClusterNames::default(),
+            traffic: TrafficSink::default(),
+            access_log: AccessLogSampler::default(),
+            tracer: OnceLock::new(),
+            spans_skipped: Counter::default(),
         }))
     }
 
@@ -199,6 +214,12 @@ impl SidecarMetrics {
             "Connections that access policies in dry-run mode would refuse",
             self.dry_run_refusals.clone(),
         );
+        r.register(
+            "spans_skipped",
+            "Failed or slow requests whose spans exceeded the rate limit",
+            self.spans_skipped.clone(),
+        );
+        self.access_log.register(r);
         self.udp.register(r);
         self.balance.register(r);
     }

@@ -160,7 +160,7 @@ impl OutboundProxy {
         {
             return remaining;
         }
-        access.start_pair_metrics();
+        access.mark_relaying();
         let context = RelayContext { meter: &access.meter, readers: &open.lease.peer().readers };
         let end = relay(tcp, &mut open.stream, open.prelude.take(), context, idle).await;
         access.record_relay_end(end, open.lease.peer());

@@ -18,7 +18,7 @@ pub(crate) use trust::{LocalClose, TrustGuard, TrustMonitor};
 use crate::udp::FlowTable;
 use causeway_http::StallTracker;
 use causeway_identity::{MAX_CLOCK_SKEW, not_after};
-use causeway_model::{ClusterId, SpiffeId, WorkloadId};
+use causeway_model::{ClusterId, Locality, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
 use causeway_transport::{Connection, ConnectionError, ZeroRttAccepted, close_reason, peer_chain};
 use causeway_wire::CloseCode;
@@ -61,6 +61,8 @@ pub(crate) struct PeerConnection {
     pub(crate) cluster: ClusterId,
     pub(crate) instance: WorkloadId,
     pub(crate) identity: SpiffeId,
+    /// Where it runs: what a client says, or what the registry says about a server.
+    pub(crate) locality: OnceLock<Arc<Locality>>,
     /// The identity in the form that policies use.
     pub(crate) caller: Caller,
     /// The highest version of `causeway-data/1` that the peer supports.
@@ -112,6 +114,7 @@ impl PeerConnection {
             instance: hello.instance,
             caller: Caller::new(identity.clone()),
             identity,
+            locality: OnceLock::new(),
             protocol: hello.version.protocol,
             half_closed: HalfClosedStreams::default(),
             flows: FlowTable::default(),

@@ -14,6 +14,7 @@ mod error;
 mod file_check;
 mod hot_restart;
 mod listeners;
+mod observability;
 mod quiescence;
 mod running;
 mod sockets;
@@ -116,7 +117,7 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     let (outgoing, outbound_drain) = Drain::new();
     let admission =
         OutboundAdmission::new(&config.limits, outbound_drain, tasks.token().child_token());
-    metrics.registry(|registry| admission.metrics.register(registry));
+    observability::configure(&config, &admission.metrics, &metrics);
     let runtime = ListenerTasks {
         data: data.handle().clone(),
         tasks: tasks.clone(),
@@ -151,10 +152,13 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
         metrics: client_metrics,
         dry_runs: admission.metrics.dry_runs.clone(),
         cluster_names: admission.metrics.cluster_names.clone(),
+        traffic: admission.metrics.traffic.clone(),
         ..ControlConfig::default()
     };
     let control = ControlClient::start(joined, endpoint.clone(), &overlay, control_config, &tasks);
     tasks.spawn_critical("registration", registration(control.status(), registered, tasks.token()));
+    let exporter =
+        observability::start_export(&config, &control, &overlay, &admission.metrics, &metrics)?;
 
     let served = watch::Sender::new(Arc::new(config.serve.clone()));
     let served_now = served.subscribe();
@@ -192,6 +196,7 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
         ownership,
         force_close: admission.force_close,
         quiescence,
+        exporter,
         tasks,
         data,
         _end: end,

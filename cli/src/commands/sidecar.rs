@@ -168,6 +168,9 @@ pub(crate) struct Args {
     /// text or json [default: text]
     #[arg(long, value_name = "FORMAT", help_heading = "Settings")]
     log_format: Option<LogFormat>,
+    /// A header for the OTLP receiver; NAME=@FILE reads the value from a file; repeatable
+    #[arg(long, value_name = "NAME=VALUE", help_heading = "Observability", hide_short_help = true)]
+    otlp_header: Vec<Secret<String>>,
 
     #[command(flatten)]
     settings: SettingArgs,
@@ -194,7 +197,7 @@ impl Args {
         if check {
             causeway_sidecar::check_files(&config)
                 .map_err(|errors| config_error("sidecar", &errors))?;
-            output::print(&to_toml(toml::Table::try_from(&config)?)?)?;
+            output::print(&effective(&config)?)?;
         } else {
             causeway_sidecar::run(config)?;
         }
@@ -230,9 +233,17 @@ impl Args {
             health: self.health,
             log: self.log,
             log_format: self.log_format,
+            otlp_header: self.otlp_header,
             settings: self.settings.0,
         }
     }
+}
+
+/// The configuration as TOML, with secrets masked.
+fn effective(config: &SidecarConfig) -> Result<String> {
+    let mut table = toml::Table::try_from(config)?;
+    table.extend(config.otlp.to_table());
+    Ok(to_toml(table)?)
 }
 
 #[cfg(test)]
@@ -255,9 +266,11 @@ mod tests {
     fn flags_become_a_configuration_that_can_be_read_back() {
         let line = "--state-dir /s --overlay 10.0.0.1:0 --serve payments.shop:80=127.0.0.1:9000 \
             --listen 127.0.0.1:8080=orders.shop:80 --health payments.shop=http:/up --no-handover \
-            --region r --zone z --drain 1m --log-format json";
+            --region r --zone z --drain 1m --log-format json --metrics-naming istio \
+            --otlp-endpoint http://c:4318 --trace-sampling 0.5 --access-log-format combined \
+            --access-log-sampling failed=1,all=0.1 --access-log-rate 50";
         let config = SidecarConfig::load(None, args(line).unwrap().options()).unwrap();
-        let shown = to_toml(toml::Table::try_from(&config).unwrap()).unwrap();
+        let shown = effective(&config).unwrap();
         let read =
             SidecarConfig::from_toml("shown".as_ref(), &shown, SidecarOptions::default()).unwrap();
         assert_eq!(read, config, "{shown}");

@@ -14,7 +14,7 @@
 use crate::codec::messages;
 use crate::datagram::FlowId;
 use crate::view::VersionInfo;
-use causeway_model::{ClusterId, Protocol, ServiceName, WorkloadId};
+use causeway_model::{ClusterId, Locality, Protocol, ServiceName, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -45,6 +45,14 @@ pub struct DataHello {
     pub instance: WorkloadId,
     /// Addresses at which sidecars of the same cluster can reach it directly; at most 8.
     pub direct: Vec<SocketAddr>,
+}
+
+/// Where the client runs, for metrics. Follows its [`DataHello`] on the same stream, which older
+/// releases do not read any further.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientLocality {
+    /// Receivers ignore names longer than [`Locality::MAX_LEN`].
+    pub locality: Locality,
 }
 
 /// The server's hello, sent with its handshake flight on a unidirectional stream. The client can
@@ -191,5 +199,7 @@ messages! {
         10 = EarlyHello(EarlyHello),
         /// Asks for redundancy.
         11 = Redundancy(RedundancyRequest),
+        /// Tells where the client runs.
+        12 = Locality(ClientLocality),
     }
 }

@@ -97,9 +97,9 @@ impl HttpRefusal {
 
     /// The gRPC status. A call that never reached an application is retryable, even after a
     /// timeout.
-    fn grpc_status(&self, status: StatusCode) -> u16 {
+    pub fn grpc_status(&self) -> u16 {
         let unreached = ["connect-timeout", "timed-out", CloseCode::UpstreamTimeout.reason()];
-        if unreached.contains(&self.reason) { UNAVAILABLE } else { grpc_status(status) }
+        if unreached.contains(&self.reason) { UNAVAILABLE } else { grpc_status(self.status()) }
     }
 
     /// Builds the response that `hop` sends. A gRPC response always has HTTP status 200.
@@ -112,7 +112,7 @@ impl HttpRefusal {
         }
         if grpc {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-            headers.insert(GRPC_STATUS, self.grpc_status(status).into());
+            headers.insert(GRPC_STATUS, self.grpc_status().into());
             if let Ok(message) = HeaderValue::from_str(&percent_encoded(&self.text)) {
                 headers.insert(GRPC_MESSAGE, message);
             }

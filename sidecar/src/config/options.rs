@@ -1,5 +1,6 @@
 //! Merges flags and file into a configuration, and validates it.
 
+use super::access_log::AccessLogConfig;
 use super::balance::BalanceConfig;
 use super::capture::{CaptureFlags, CaptureSpec};
 use super::health::{HealthSpec, read_checks};
@@ -9,6 +10,7 @@ use super::spec::{ListenSpec, ServeSpec};
 use super::{DEFAULT_DELIVERY_SOURCE_V4, SidecarConfig};
 use causeway_control::METADATA_SERVICE;
 use causeway_model::{Locality, PortSet};
+use causeway_otlp::{OtlpConfig, OtlpOptions};
 use causeway_runtime::all_addresses;
 use causeway_runtime::config::{ConfigDuration, ConfigErrors, ConfigReader, ConfigSection, Secret};
 use causeway_runtime::logs::LogFormat;
@@ -66,6 +68,8 @@ pub struct SidecarOptions {
     pub log: Option<String>,
     /// The log format.
     pub log_format: Option<LogFormat>,
+    /// Headers for the OTLP receiver.
+    pub otlp_header: Vec<Secret<String>>,
     /// Overrides for other file keys. Keys in tables are written `TABLE.KEY`.
     pub settings: Vec<(String, String)>,
 }
@@ -108,6 +112,7 @@ fn read(file: ConfigReader, flags: SidecarOptions) -> Result<SidecarConfig, Conf
 fn merge(file: &ConfigReader, flags: SidecarOptions) -> SidecarConfig {
     let written = file.secret("token");
     let serve = file.merged_list("serve", flags.serve);
+    let header = flags.otlp_header.iter().map(|header| header.expose().clone()).collect();
     let config = SidecarConfig {
         token: flags.token.or(written),
         token_file: file.merged("token-file", flags.token_file),
@@ -142,6 +147,9 @@ fn merge(file: &ConfigReader, flags: SidecarOptions) -> SidecarConfig {
         transport: transport(&file.table("transport")),
         log: file.merged("log", flags.log),
         log_format: file.merged("log-format", flags.log_format).unwrap_or_default(),
+        access_log: AccessLogConfig::read(file),
+        metrics_naming: file.optional("metrics-naming").unwrap_or_default(),
+        otlp: OtlpConfig::read(file, &OtlpOptions { header, ..OtlpOptions::default() }),
     };
     check_token(file, &config);
     check_serve(file, &config.serve);

@@ -15,6 +15,8 @@ use socket2::{Domain, Socket, Type};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -28,6 +30,8 @@ struct AppUpstream {
     fallback_ips: Arc<[IpAddr]>,
     /// Notified when the application refuses a connection.
     refused: Arc<Notify>,
+    /// Whether it refused the last connection.
+    is_refusing: Arc<AtomicBool>,
 }
 
 /// The upstream of each served port.
@@ -83,8 +87,9 @@ impl AppConnector {
                 false => own_ips(config.overlay),
             };
             let from = config.delivery_source_for(spec.upstream);
+            let (refused, is_refusing) = Default::default();
             let new =
-                || AppUpstream { addr: spec.upstream, from, fallback_ips, refused: Arc::default() };
+                || AppUpstream { addr: spec.upstream, from, fallback_ips, refused, is_refusing };
             (key, known.unwrap_or_else(new))
         };
         self.upstreams.store(Arc::new(specs.iter().map(upstream).collect()));
@@ -118,6 +123,28 @@ impl AppConnector {
         let fallback_ips =
             upstream.fallback_ips.iter().map(|ip| SocketAddr::new(*ip, upstream.addr.port()));
         std::iter::once(upstream.addr).chain(fallback_ips).collect()
+    }
+
+    /// The services whose application refused the last connection and still does not listen, with
+    /// its address.
+    pub(crate) fn refusing(
+        &self,
+        is_listening: impl Fn(SocketAddr) -> bool,
+    ) -> Vec<(ServiceName, SocketAddr)> {
+        let mut found = Vec::new();
+        for ((service, port), upstream) in self.upstreams.load().iter() {
+            if !upstream.is_refusing.load(Relaxed) {
+                continue;
+            }
+            // passive health checks notice a new listener without connecting
+            if self.addrs(service, port.port).into_iter().any(&is_listening) {
+                upstream.is_refusing.store(false, Relaxed);
+            } else {
+                found.push((service.clone(), upstream.addr));
+            }
+        }
+        found.sort();
+        found
     }
 
     /// The pool of HTTP connections.
@@ -186,8 +213,16 @@ fn own_ips(overlay: SocketAddr) -> Arc<[IpAddr]> {
         .collect()
 }
 
-/// Connects to the application, trying the fallback addresses if refused.
+/// Connects to the application, and remembers whether it refused.
 async fn connect(upstream: &AppUpstream) -> io::Result<TcpStream> {
+    let result = connect_with_fallback(upstream).await;
+    let is_refusing = matches!(&result, Err(error) if error.kind() == ErrorKind::ConnectionRefused);
+    upstream.is_refusing.store(is_refusing, Relaxed);
+    result
+}
+
+/// Connects to the application, trying the fallback addresses if refused.
+async fn connect_with_fallback(upstream: &AppUpstream) -> io::Result<TcpStream> {
     let refused = match connect_to(upstream.addr, upstream.from).await {
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => error,
         other => return other,

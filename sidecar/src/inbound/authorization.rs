@@ -191,7 +191,7 @@ pub(super) async fn authorize_request(
     let head =
         head.map_err(|_| violation(&format!("no request head within {HEADER_TIMEOUT:?}")))?;
     let mut head = head.map_err(|error| violation(&error))?;
-    access.http = Some(HttpLogFields::from_head(&head));
+    access.record_request(HttpLogFields::from_head(&head), &head.headers);
     let now = since_epoch();
     // an absolute deadline refers to another host's clock
     head.headers.remove(DEADLINE_HEADER);

@@ -7,11 +7,12 @@ mod upstream_error;
 use super::authorization::{AdmittedRequest, RequestRejection, authorize_request};
 use super::refusal::{StreamRefusal, denial_text};
 use super::{InboundProxy, dial_application};
-use crate::access_log::AccessLogEntry;
+use crate::access_log::{AccessLogEntry, grpc_status};
 use crate::local_response::ErrorFormat;
 use crate::peer::PeerConnection;
 use crate::quic_stream::StreamHalves;
 use crate::relay::relay_tunnel;
+use bytes::Bytes;
 use causeway_http::{
     AppBody, AppError, AppHttpVersion, AppPoolError, AppSender, InterimResponses, MeshBody,
     MessageReader, MessageWriteError, ReplayBody, RequestHead, ResponseHead, SendRequestError,
@@ -22,6 +23,7 @@ use causeway_wire::CloseCode;
 use causeway_wire::data::{EarlyDataPolicy, StreamHeader};
 use half_close::HalfCloseForwarder;
 use http::{Response, Version};
+use http_body_util::BodyExt;
 use responder::PeerResponder;
 use std::future::pending;
 use std::net::SocketAddr;
@@ -186,7 +188,7 @@ async fn send_response(
 ) {
     let mut head = ResponseHead::of(&mut response);
     head.phrase = head.phrase.filter(|_| peer.supports_http_signals());
-    access.set_status(head.status);
+    access.record_response(head.status, &head.headers);
     responder.responded = true;
     let mut before = responder.accept_frames();
     match frame(&head) {
@@ -198,8 +200,7 @@ async fn send_response(
             return access.record_failure(reason, &error);
         }
     }
-    let on_sent = |count| access.meter.add_to_mesh(count);
-    match responder.writer.write_body(before, response.body_mut(), on_sent).await {
+    match send_body(before, response.body_mut(), responder, access).await {
         Ok(()) => access.set_reason(CloseCode::Done.reason()),
         Err(error) if reset_code(&error).is_some() => {
             responder
@@ -216,6 +217,27 @@ async fn send_response(
             responder.writer.abort(code);
         }
     }
+}
+
+/// Sends the frames `before` and the response `body` to the peer.
+async fn send_body(
+    before: Vec<Bytes>,
+    body: &mut AppBody,
+    responder: &mut PeerResponder,
+    access: &mut AccessLogEntry,
+) -> Result<(), MessageWriteError<AppError>> {
+    let mut status = None;
+    let mut body = body.map_frame(|frame| {
+        status = frame.trailers_ref().and_then(grpc_status);
+        frame
+    });
+    let on_sent = |count| access.record_response_piece(count);
+    let sent = responder.writer.write_body(before, &mut body, on_sent).await;
+    access.record_trailer_status(status);
+    if matches!(sent, Err(MessageWriteError::Body(_))) {
+        access.mark_aborted_by_server();
+    }
+    sent
 }
 
 /// The HTTP/2 error code, if the application reset its response.
@@ -236,7 +258,8 @@ async fn switch_protocol(
 ) {
     let mut head = ResponseHead::of(&mut response);
     (head.empty, head.phrase) = (false, None);
-    access.set_status(head.status);
+    access.record_response(head.status, &head.headers);
+    access.count_while_open();
     let mut before = responder.accept_frames();
     before.extend(frame(&head));
     let incoming = match tunnel_source {
@@ -288,12 +311,14 @@ impl UpstreamRequest<'_> {
             access.mark_connected();
             self.half_close.set_connection(sender.half_close());
             let request = self.head.request_in(upstream_version(sender.version(), self.head), body);
-            let request = request.map_err(|error| {
+            let mut request = request.map_err(|error| {
                 UpstreamRequestError::Refused(StreamRefusal::new(
                     CloseCode::ProtocolViolation,
                     &error,
                 ))
             })?;
+            // only now, so that policies see the caller's headers
+            access.trace.write_headers(request.headers_mut());
             sent += 1;
             let response = match &mut sender {
                 AppSender::Http1(connection) => {

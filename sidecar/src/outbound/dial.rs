@@ -197,8 +197,8 @@ impl PeerConnector {
         let refused = |local| refuse(dial, &connection, local);
         let trust_guard = self.membership.trust.watch(&connection).map_err(refused)?;
         let failed = |error| hello_error(dial, trust_guard.local_close(), &error);
-        let own_hello = self.membership.hello(dial.target.cluster());
-        let mut stream = hello::initiate(&connection, own_hello).await.map_err(failed)?;
+        let initiated = hello::initiate(&connection, &self.membership, dial.target.cluster());
+        let mut stream = initiated.await.map_err(failed)?;
         let is_remote = dial.target.cluster() != self.membership.cluster;
         let mut reply = pin!(hello::receive_reply(&connection, &mut stream, self.timeout));
         let (early, first) = tokio::select! {
@@ -268,9 +268,8 @@ impl PeerConnector {
             session.valid_until,
         );
         let failed = |error| hello_error(dial, peer.local_close(), &error);
-        let mut stream = hello::initiate(&connection, self.membership.hello(known.cluster))
-            .await
-            .map_err(failed)?;
+        let mut stream =
+            hello::initiate(&connection, &self.membership, known.cluster).await.map_err(failed)?;
         on_early(
             &peer,
             if *early_data == EarlyDataPolicy::All { EarlyUse::Unsafe } else { EarlyUse::Safe },

@@ -125,7 +125,8 @@ impl OutboundProxy {
         HttpClientContext { from, interim, half_close, upgrade }: HttpClientContext,
     ) -> Response<ProxyResponseBody> {
         let mut access = self.request_log_entry(&route);
-        (access.src_addr, access.http) = (from, Some(HttpLogFields::from_request(&request)));
+        access.src_addr = from;
+        access.record_request(HttpLogFields::from_request(&request), request.headers());
         let format = ErrorFormat::for_request(request.headers());
         let caller_timeout = time_left(request.headers(), since_epoch());
 
@@ -145,6 +146,9 @@ impl OutboundProxy {
             }
         }
         let routed = routed.as_ref();
+        if access.trace.is_sampled {
+            access.trace.write_headers(request.headers_mut());
+        }
 
         let PreparedRequest { opener, method, version, until } = match self.prepare_request(
             request,
@@ -180,7 +184,7 @@ impl OutboundProxy {
 
         match received {
             Ok(received) if is_denied(&received.head.headers) => {
-                access.record_response(received.head.status);
+                access.record_response(received.head.status, &received.head.headers);
                 let text = Box::pin(read_denial_text(received)).await;
                 refuse_request(
                     CloseCode::Denied.reason(),

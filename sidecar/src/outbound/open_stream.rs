@@ -21,7 +21,7 @@ use crate::routing::OutboundRoute;
 use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
 use causeway_balance::EndpointFault;
-use causeway_model::Protocol;
+use causeway_model::{Locality, Protocol};
 use causeway_transport::{
     DataSendStream, FrameError, close_reason, close_reason_text, is_admission_refusal, read_frame,
 };
@@ -118,6 +118,7 @@ impl OutboundProxy {
         })?;
         access.dst = Some((peer.cluster, peer.instance));
         access.dst_identity = Some(peer.identity.clone());
+        access.peer_locality = peer_locality(&peer, route);
         // now that it is connected, the service target would lead to the same peer
         tried.extend([target, PeerTarget::Endpoint(peer.cluster, peer.instance)]);
         Ok(peer)
@@ -131,9 +132,10 @@ impl OutboundProxy {
         attempt: &EndpointAttempt,
         tried: &mut Vec<PeerTarget>,
         route: &OutboundRoute,
-        access: &AccessLogEntry,
+        access: &mut AccessLogEntry,
     ) -> Result<O::Opened, OpenAttemptError> {
         let (began, received) = (Instant::now(), peer.received());
+        access.mark_sent(began.into_std());
         let may_abandon = attempt.may_abandon && opener.is_retryable();
         let opened = pin!(send_header(opener, peer, attempt, began, route, access));
         let result =
@@ -204,6 +206,21 @@ impl OutboundProxy {
     }
 }
 
+/// Where `peer` runs, according to the registry. It is looked up once per connection.
+fn peer_locality(peer: &PeerConnection, route: &OutboundRoute) -> Option<Arc<Locality>> {
+    if let Some(known) = peer.locality.get() {
+        return Some(Arc::clone(known));
+    }
+    let view = route.view.borrow();
+    let offer = view.as_ref()?.offers.iter().find(|offer| offer.cluster.id == peer.cluster)?;
+    // a gateway may have picked an endpoint that is not in the view
+    let locality = match offer.endpoints.iter().find(|known| known.instance == peer.instance) {
+        Some(endpoint) => endpoint.locality.clone(),
+        None => Locality { region: offer.cluster.locality.region.clone(), zone: "unknown".into() },
+    };
+    Some(Arc::clone(peer.locality.get_or_init(|| Arc::new(locality))))
+}
+
 /// Sends the header on a new stream and awaits the reply. While alternatives remain, the server's
 /// sidecar gets only the attempt timeout to connect, and then reports that nothing was delivered.
 async fn send_header<O: StreamOpener>(
@@ -220,7 +237,7 @@ async fn send_header<O: StreamOpener>(
         service: route.service.clone(),
         port: route.port.port,
         protocol: O::stream_protocol(access.protocol),
-        trace: None,
+        trace: Some(access.trace.for_stream_header()),
         deadline_ms: millis_until(until),
     };
     let opened = opener.open(halves, lease, &header, &access.meter, attempt.may_abandon);

@@ -6,12 +6,12 @@
 
 use super::direct_paths::MAX_DIRECT_ADDRS;
 use super::membership::MeshMembership;
-use causeway_model::TrustDomain;
+use causeway_model::{ClusterId, Locality, TrustDomain};
 use causeway_transport::{
     Connection, ConnectionError, FrameError, RecvStream, SendStream, TransportSettings, close,
     close_reason, close_reason_text, read_frame,
 };
-use causeway_wire::data::{DataHello, DataMessage, EarlyHello, MAX_STREAM_HEADER};
+use causeway_wire::data::{ClientLocality, DataHello, DataMessage, EarlyHello, MAX_STREAM_HEADER};
 use causeway_wire::{CloseCode, Message};
 use futures_util::FutureExt;
 use std::convert::Infallible;
@@ -68,15 +68,17 @@ impl From<FrameError> for DataHelloError {
     }
 }
 
-/// Client side: sends `own` on the connection's first stream, and returns that stream for
-/// [`receive_reply`].
+/// Client side: sends the hello for a server in `cluster` and the locality on the connection's
+/// first stream, and returns that stream for [`receive_reply`].
 pub(crate) async fn initiate(
     connection: &Connection,
-    own: DataHello,
+    own: &MeshMembership,
+    cluster: ClusterId,
 ) -> Result<RecvStream, DataHelloError> {
     let exchange = async {
         let (mut send, recv) = connection.open_bi().await?;
-        send_hello(&mut send, own).await?;
+        let locality = ClientLocality { locality: own.locality.clone() };
+        send_all(&mut send, &[own.hello(cluster).into(), locality.into()]).await?;
         Ok(recv)
     };
     with_timeout(connection, MIN_CLIENT_TIMEOUT, exchange).await
@@ -118,13 +120,13 @@ pub(crate) fn send_early(connection: &Connection, early: EarlyHello) {
 }
 
 /// Server side: receives and validates the client's hello, raises its limits to those of
-/// `transport`, and replies. Closes the connection on error.
+/// `transport`, and replies. Returns the client's locality too. Closes the connection on error.
 pub(crate) async fn respond(
     connection: &Connection,
     peer: &TrustDomain,
     own: &MeshMembership,
     transport: &TransportSettings,
-) -> Result<DataHello, DataHelloError> {
+) -> Result<(DataHello, Option<Locality>), DataHelloError> {
     let exchange = async {
         let (mut send, mut recv) = connection.accept_bi().await?;
         let theirs = receive_hello(&mut recv).await?;
@@ -137,8 +139,8 @@ pub(crate) async fn respond(
         // raise the limits first so that they share the reply's packet; if a separate packet were
         // lost, the client could open no stream until its retransmission
         transport.admit(connection);
-        send_hello(&mut send, own.hello(theirs.cluster)).await?;
-        Ok(theirs)
+        send_all(&mut send, &[own.hello(theirs.cluster).into()]).await?;
+        Ok((theirs, received_locality(&mut recv)))
     };
     with_timeout(connection, MIN_SERVER_TIMEOUT, exchange).await
 }
@@ -158,11 +160,22 @@ async fn with_timeout<T>(
     result
 }
 
-async fn send_hello(send: &mut SendStream, own: DataHello) -> Result<(), DataHelloError> {
-    let frame = DataMessage::from(own)
-        .to_frame()
-        .map_err(|error| DataHelloError::Malformed(error.to_string()))?;
-    send.write_chunk(frame).await.map_err(FrameError::from)?;
+/// The locality that arrived with a client's hello. Older releases send none, and it is not worth
+/// waiting for.
+fn received_locality(recv: &mut RecvStream) -> Option<Locality> {
+    let DataMessage::Locality(ClientLocality { locality }) =
+        read_frame(recv, MAX_STREAM_HEADER).now_or_never()?.ok()?
+    else {
+        return None;
+    };
+    (locality.region.len().max(locality.zone.len()) <= Locality::MAX_LEN).then_some(locality)
+}
+
+/// Sends `messages` in one write, and finishes the stream.
+async fn send_all(send: &mut SendStream, messages: &[DataMessage]) -> Result<(), DataHelloError> {
+    let frames: Result<Vec<_>, _> = messages.iter().map(Message::to_frame).collect();
+    let mut frames = frames.map_err(|error| DataHelloError::Malformed(error.to_string()))?;
+    send.write_all_chunks(&mut frames).await.map_err(FrameError::from)?;
     // fails only if the peer stopped reading, which shows in the connection or its reply
     let _ = send.finish();
     Ok(())

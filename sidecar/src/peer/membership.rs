@@ -3,7 +3,7 @@
 use super::direct_paths::DirectPaths;
 use super::trust::TrustMonitor;
 use causeway_identity::{BundleStore, SvidSource};
-use causeway_model::{ClusterId, TrustDomain, WorkloadId};
+use causeway_model::{ClusterId, Locality, TrustDomain, WorkloadId};
 use causeway_wire::data::{DataHello, own_version};
 use std::fmt;
 use std::net::SocketAddr;
@@ -28,6 +28,8 @@ pub(crate) struct MeshMembership {
     pub(crate) trust_domain: TrustDomain,
     /// This instance.
     pub(crate) instance: WorkloadId,
+    /// Where it runs.
+    pub(crate) locality: Locality,
     /// Addresses at which sidecars of the same cluster can reach it directly.
     pub(crate) direct_addrs: Vec<SocketAddr>,
     /// Its certificate.

@@ -40,6 +40,8 @@ pub(super) struct CaptureServices {
     interceptor: Arc<Interceptor>,
     udp: Vec<UdpSocket>,
     resolver: MeshNameResolver,
+    /// The metrics of the DNS server, if there is one.
+    pub(super) dns_metrics: Option<causeway_dns::DnsMetrics>,
     vips: VipSockets,
 }
 
@@ -111,10 +113,12 @@ impl CaptureSockets {
     ) -> Result<CaptureServices, SidecarError> {
         let Self { tcp, udp, dns, vips } = self;
         let resolver = MeshNameResolver::default();
-        let kubernetes_ips = match dns.udp.is_empty() {
-            true => None,
-            false => {
-                let lookup = super::dns::start(dns, spec, resolver.clone(), runtime, all)?;
+        let dns_metrics = (!dns.udp.is_empty()).then(causeway_dns::DnsMetrics::default);
+        let kubernetes_ips = match dns_metrics.clone() {
+            None => None,
+            Some(metrics) => {
+                all.registry(|registry| metrics.register(registry));
+                let lookup = super::dns::start(dns, spec, resolver.clone(), runtime, metrics)?;
                 KubernetesIps::new(lookup, resolver.addresses())
             }
         };
@@ -123,7 +127,7 @@ impl CaptureSockets {
         for listener in tcp {
             runtime.spawn("captured connections", Arc::clone(&interceptor).listen(listener));
         }
-        Ok(CaptureServices { interceptor, udp, resolver, vips })
+        Ok(CaptureServices { interceptor, udp, resolver, dns_metrics, vips })
     }
 }
 

@@ -17,12 +17,14 @@ use crate::peer::{DirectPaths, MeshMembership, SpareWindows, TrustMonitor};
 use crate::routing::{ClientRateLimits, OutboundRoute, OutboundRouting};
 use crate::served_services::{AssignmentFollower, ServedHealth};
 use crate::socket_ownership::ListenerTasks;
+use crate::status::StatusMonitor;
 use crate::udp::FlowLimits;
 use causeway_control::ControlClient;
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
 use causeway_model::PortKey;
 use causeway_runtime::{Drain, Metrics, Readiness, Tasks};
 use causeway_transport::{Overlay, OverlayEndpoint};
+use futures_util::FutureExt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
@@ -97,6 +99,17 @@ impl DataPathBuilder<'_> {
             runtime: runtime.clone(),
         };
         self.tasks.spawn("assigned listeners", listeners.run());
+        let monitor = StatusMonitor {
+            config: self.config.clone(),
+            overlay: self.overlay.clone(),
+            membership,
+            pool: outbound.pool.clone(),
+            app: app.clone(),
+            dns: capture.dns_metrics.clone(),
+            metrics: self.admission.metrics.clone(),
+        };
+        let monitor = self.tasks.token().run_until_cancelled_owned(monitor.run(all.clone()));
+        self.tasks.spawn("status", monitor.map(drop));
 
         capture.serve(&self.config.capture, discovery, outbound, runtime);
         let follower = AssignmentFollower {
@@ -135,6 +148,7 @@ impl DataPathBuilder<'_> {
             cluster: cluster.id,
             trust_domain: cluster.trust_domain,
             instance,
+            locality: self.control.locality(),
             direct_addrs: self.direct.clone(),
             svid: self.control.svid(),
             bundles: self.control.bundles(),

@@ -6,7 +6,6 @@ use crate::config::CaptureSpec;
 use crate::names::MeshNameResolver;
 use crate::socket_ownership::ListenerTasks;
 use causeway_dns::{ClusterIpLookup, DnsMetrics, DnsServer, DnsSockets};
-use causeway_runtime::Metrics;
 use std::io;
 use std::sync::Arc;
 
@@ -20,10 +19,8 @@ pub(super) fn start(
     spec: &CaptureSpec,
     resolver: MeshNameResolver,
     runtime: &ListenerTasks,
-    all: &Metrics,
+    metrics: DnsMetrics,
 ) -> Result<ClusterIpLookup, SidecarError> {
-    let metrics = DnsMetrics::default();
-    all.registry(|registry| metrics.register(registry));
     let server = DnsServer::from_sockets(sockets, &spec.dns(), Arc::new(resolver), metrics)?;
     let cluster_ips = server.cluster_ips();
     let (ownership, end) = (runtime.ownership.clone(), runtime.tasks.token());

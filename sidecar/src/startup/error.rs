@@ -3,6 +3,7 @@
 use causeway_control::BootstrapError;
 use causeway_dns::DnsError;
 use causeway_identity::IdentityError;
+use causeway_otlp::OtlpError;
 use causeway_runtime::{BindError, DiskError, HandoverError, LockError, LogError, TaskFailure};
 use causeway_transport::ConnectError;
 use causeway_wire::join_token::TokenError;
@@ -59,6 +60,9 @@ pub enum SidecarError {
     /// The telemetry server cannot use its socket.
     #[error(transparent)]
     Telemetry(#[from] io::Error),
+    /// The OTLP export cannot be started.
+    #[error(transparent)]
+    Otlp(#[from] OtlpError),
     /// The DNS settings are invalid.
     #[error(transparent)]
     Dns(#[from] DnsError),

@@ -5,6 +5,8 @@ use super::quiescence::InboundQuiescence;
 use crate::served_services::ServedPorts;
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
+use causeway_otlp::OtlpExporter;
+use causeway_runtime::logs::flush_access_lines;
 use causeway_runtime::{DrainTrigger, Readiness, TaskFailure, Tasks};
 use causeway_transport::OverlayEndpoint;
 use causeway_wire::CloseCode;
@@ -21,6 +23,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN_NOTICE_PERIOD: Duration = Duration::from_secs(1);
 /// How long tasks may take to stop.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the last spans, and then the last access log lines, may take to be written.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running sidecar. Dropping it aborts everything; [`RunningSidecar::shutdown`] is graceful.
 #[derive(Debug)]
@@ -38,6 +42,7 @@ pub(super) struct RunningSidecar {
     /// Closes the application connections that remain after the drain.
     pub(super) force_close: CancellationToken,
     pub(super) quiescence: InboundQuiescence,
+    pub(super) exporter: Option<OtlpExporter>,
     pub(super) tasks: Tasks,
     pub(super) data: DataThread,
     /// Cancels all tasks on drop.
@@ -61,7 +66,7 @@ impl RunningSidecar {
         self.ownership.released().await;
     }
 
-    /// Drains and stops the sidecar, within `grace` plus about seven seconds.
+    /// Drains and stops the sidecar, within `grace` plus about nine seconds.
     ///
     /// Stops accepting streams once clients know of the drain, and gives open ones `grace` to
     /// finish. Meanwhile outbound traffic continues, unless another process has taken over. Then
@@ -101,5 +106,11 @@ impl RunningSidecar {
         // tasks that are still running are logged by name
         let _ = self.tasks.shutdown(TASK_SHUTDOWN_TIMEOUT).await;
         self.data.stop().await;
+        let flush = move || {
+            self.exporter.iter().for_each(|exporter| exporter.shutdown(FLUSH_TIMEOUT));
+            flush_access_lines(FLUSH_TIMEOUT);
+        };
+        // a panic was already reported when it happened
+        let _ = tokio::task::spawn_blocking(flush).await;
     }
 }

@@ -105,13 +105,13 @@ async fn the_hello_reply_raises_the_stream_limit() {
     // Both are in the same cluster, so they can use the same hello.
     let (said, heard) = tokio::join!(
         async {
-            let mut stream = hello::initiate(&client, member.hello(member.cluster)).await?;
+            let mut stream = hello::initiate(&client, member, member.cluster).await?;
             hello::receive_reply(&client, &mut stream, SOON).await
         },
         hello::respond(&server, &domain, member, room),
     );
     said.unwrap();
-    heard.unwrap();
+    assert_eq!(heard.unwrap().1.as_ref(), Some(&member.locality));
     // Streams must open without waiting. Open more than are allowed before the hello.
     let mut open = Vec::new();
     for count in 1..=causeway_transport::EARLY_STREAMS + 4 {

@@ -6,7 +6,7 @@ use clap::{Arg, ArgMatches, Command};
 type SettingFlag = (&'static str, &'static str, &'static str);
 
 /// The settings, grouped by help heading.
-const SETTINGS: [(&str, &[SettingFlag]); 5] = [
+const SETTINGS: [(&str, &[SettingFlag]); 6] = [
     (
         "Capture",
         &[
@@ -69,6 +69,55 @@ const SETTINGS: [(&str, &[SettingFlag]); 5] = [
             ),
             ("redundancy", "SERVICE", "A served service whose small packets are sent twice"),
             ("issuer-ca-file", "FILE", "Additional CAs (PEM) for fetching the keys of JWT issuers"),
+        ],
+    ),
+    (
+        "Observability",
+        &[
+            (
+                "metrics-naming",
+                "causeway|istio",
+                "istio adds Istio's standard metrics to /metrics [default: causeway]",
+            ),
+            (
+                "otlp-endpoint",
+                "URL",
+                "An OTLP/HTTP receiver for spans and metrics, such as http://collector:4318 \
+                 [default: no export]",
+            ),
+            ("otlp-ca-file", "FILE", "Root certificates (PEM) for an https:// receiver"),
+            (
+                "otlp-interval",
+                "DURATION",
+                "Time between pushes of the metrics; 0s pushes none [default: 30s]",
+            ),
+            (
+                "trace-sampling",
+                "SHARE",
+                "Share of requests to trace unless the caller has decided, 0 to 1 [default: 0.01]",
+            ),
+            (
+                "trace-slow",
+                "DURATION",
+                "Also export the spans of requests that are this slow [default: 500ms]",
+            ),
+            (
+                "access-log-format",
+                "text|json|combined",
+                "Format of the access log; combined is Apache's [default: as --log-format]",
+            ),
+            (
+                "access-log-sampling",
+                "RULES",
+                "Share of access log lines to write, by the first matching rule, such as \
+                 failed=1,404=0,2xx=0.01,all=0.1 [default: all=1]",
+            ),
+            (
+                "access-log-rate",
+                "N",
+                "Maximum access log lines per second, and as many for failures; 0 means no limit \
+                 [default: 0]",
+            ),
         ],
     ),
     (

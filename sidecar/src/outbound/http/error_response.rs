@@ -1,7 +1,7 @@
 //! The responses that the client's sidecar generates for a request that failed or was denied.
 
 use super::exchange::{ProxyResponseBody, ReceivedResponse, RequestRemainder};
-use crate::access_log::AccessLogEntry;
+use crate::access_log::{AccessLogEntry, grpc_status};
 use crate::local_response::{ErrorFormat, LocalResponse, denial_prefix};
 use crate::outbound::error::OutboundError;
 use causeway_http::{HttpRefusal, RefusingHop, ResetStream};
@@ -79,6 +79,8 @@ impl LocalResponse {
         for (name, value) in self.headers {
             response.headers_mut().insert(name, value);
         }
+        // an injected fault may have replaced the status
+        access.record_trailer_status(grpc_status(response.headers()));
         response
     }
 }

@@ -13,7 +13,7 @@ use super::interim::InterimForwarder;
 use super::response_error::{
     record_response_failure, relay_end_of, response_error, undelivered_code,
 };
-use crate::access_log::{AccessLogEntry, ByteMeter};
+use crate::access_log::{AccessLogEntry, ByteMeter, grpc_status};
 use crate::outbound::OutboundProxy;
 use crate::outbound::dial::EarlyUse;
 use crate::outbound::error::{OpenAttemptError, OutboundError, client_gone};
@@ -398,7 +398,7 @@ pub(super) fn relay_response(
     mut access: AccessLogEntry,
 ) -> Response<ProxyResponseBody> {
     let ReceivedResponse { head, reader, lease, rest, guards } = received;
-    access.record_response(head.status);
+    access.record_response(head.status, &head.headers);
     let body = MeshBody::new(reader.body(&head.headers, head.empty), lease.peer());
     let peer = Box::new(PeerResponseBody::new(body, rest, access, lease, guards));
     let body = ProxyResponseBody { source: ResponseBodySource::Peer(peer), open: None };
@@ -535,14 +535,20 @@ impl InFlightRequest {
     ) {
         match next {
             Some(Ok(frame)) => {
-                self.access.meter.add_from_mesh(frame.data_ref().map_or(0, Bytes::len));
+                self.access.record_response_piece(frame.data_ref().map_or(0, Bytes::len));
+                if let Some(trailers) = frame.trailers_ref() {
+                    self.access.record_trailer_status(grpc_status(trailers));
+                }
                 self.check_complete(body);
             }
             None => self.access.record_relay_end(RelayEnd::Done, self.lease.peer()),
-            Some(Err(error)) => match relay_end_of(error) {
-                Some(end) => self.access.record_relay_end(end, self.lease.peer()),
-                None => self.access.record_failure(error.reason(), error),
-            },
+            Some(Err(error)) => {
+                self.access.mark_aborted_by_server();
+                match relay_end_of(error) {
+                    Some(end) => self.access.record_relay_end(end, self.lease.peer()),
+                    None => self.access.record_failure(error.reason(), error),
+                }
+            }
         }
     }
 

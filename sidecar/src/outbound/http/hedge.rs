@@ -3,7 +3,7 @@
 use super::exchange::{AcceptedRequest, BufferedRequest, RequestOpener, read_final_head};
 use super::interim::InterimForwarder;
 use super::response_error::record_response_failure;
-use crate::access_log::AccessLogEntry;
+use crate::access_log::{AccessLogEntry, AttemptRole};
 use crate::load_balancing::EndpointPick;
 use crate::outbound::OutboundProxy;
 use crate::outbound::open_stream::StreamOpener;
@@ -64,6 +64,7 @@ impl OutboundProxy {
         match (head, hedge) {
             (first, Some(HedgeResponse { accepted, head, access: winner })) => {
                 let mut loser = std::mem::replace(access, winner);
+                (access.role, loser.role) = (AttemptRole::Used, AttemptRole::Unused);
                 if let Some(Err(error)) = &first {
                     record_response_failure(error, &loser);
                     loser.record_failure(error.reason(), error);
@@ -92,7 +93,7 @@ impl OutboundProxy {
         access.mark_connected();
         let head = read_final_head(&mut accepted.reader, &InterimForwarder::default()).await;
         let head = head.inspect_err(|error| access.record_failure(error.reason(), error)).ok()?;
-        access.record_response(head.status);
+        access.record_response(head.status, &head.headers);
         let is_usable = !head.status.is_server_error()
             && !is_rate_limited(&head.headers)
             && !is_denied(&head.headers);

@@ -2,8 +2,10 @@
 
 use super::exchange::{AcceptedRequest, BufferedRequest, read_final_head};
 use super::interim::InterimForwarder;
+use crate::access_log::AttemptRole;
 use crate::outbound::OutboundProxy;
 use crate::routing::OutboundRoute;
+use crate::trace::RecordTrace;
 use causeway_wire::CloseCode;
 use http_body_util::BodyExt;
 use std::sync::Arc;
@@ -15,13 +17,18 @@ const MIRROR_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl OutboundProxy {
     /// Mirrors `request` to each of `routes`, up to the limit on concurrent mirrors.
-    pub(super) fn mirror(self: &Arc<Self>, request: &BufferedRequest, routes: &[OutboundRoute]) {
+    pub(super) fn mirror(
+        self: &Arc<Self>,
+        request: &BufferedRequest,
+        routes: &[OutboundRoute],
+        trace: RecordTrace,
+    ) {
         for route in routes {
             let Some(permit) = self.routing.try_acquire_mirror() else { return };
             let (outbound, request, route) = (Arc::clone(self), request.clone(), route.clone());
             tokio::spawn(async move {
                 tokio::select! {
-                    _ = timeout(MIRROR_TIMEOUT, outbound.send_mirror(request, route)) => {}
+                    _ = timeout(MIRROR_TIMEOUT, outbound.send_mirror(request, route, trace)) => {}
                     () = outbound.admission.force_close.cancelled() => {}
                 }
                 drop(permit);
@@ -29,9 +36,15 @@ impl OutboundProxy {
         }
     }
 
-    async fn send_mirror(&self, mut request: BufferedRequest, mut route: OutboundRoute) {
+    async fn send_mirror(
+        &self,
+        mut request: BufferedRequest,
+        mut route: OutboundRoute,
+        trace: RecordTrace,
+    ) {
         let mut access = self.request_log_entry(&route);
         access.rule = Some("copy".to_owned());
+        (access.role, access.trace) = (AttemptRole::Mirror, trace);
         let AcceptedRequest { mut reader, writer: _writer, lease: _lease, .. } =
             match Box::pin(self.open_with_retries(&mut request, &mut route, &mut access)).await {
                 Ok(accepted) => accepted,

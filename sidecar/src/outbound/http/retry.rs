@@ -48,7 +48,7 @@ impl OutboundProxy {
             let attempt =
                 with_deadline(until, self.attempt_request(&mut opener, hedge, route, access)).await;
             if let Ok(RequestAttempt { head: Some(head), .. }) = &attempt {
-                access.record_response(head.status);
+                access.record_response(head.status, &head.headers);
             }
             // a shorter timeout is not held against the endpoint
             let min_time = self.balancers.config.attempt_timeout.get() / 10;
@@ -64,7 +64,8 @@ impl OutboundProxy {
                 permit.record(end);
             }
             if prior_attempts == 0 && !routed.mirrors.is_empty() {
-                opener.buffered().iter().for_each(|request| self.mirror(request, &routed.mirrors));
+                let mirror = |request| self.mirror(request, &routed.mirrors, access.trace);
+                opener.buffered().iter().for_each(mirror);
             }
             let pause = match routed.retry() {
                 Some(_) => {

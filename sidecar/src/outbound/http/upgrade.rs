@@ -27,7 +27,8 @@ impl OutboundProxy {
             response.headers_mut().insert(UPGRADE, protocol);
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
         }
-        access.record_response(head.status);
+        access.record_response(head.status, response.headers());
+        access.count_while_open();
         let force_close = self.admission.force_close.clone();
         tokio::spawn(async move {
             let relayed = async {

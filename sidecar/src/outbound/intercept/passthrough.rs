@@ -61,6 +61,7 @@ impl OutsidePolicy {
             Err(failure) => return accepted.refuse(&failure),
         };
         let AcceptedConnection { tcp, access, .. } = &mut accepted;
+        access.count_while_open();
         let count = |side, bytes| match side {
             RelaySide::One => access.meter.add_to_mesh(bytes),
             RelaySide::Other => access.meter.add_from_mesh(bytes),

@@ -1,0 +1,85 @@
+//! What is recorded of an HTTP request and its response.
+
+use causeway_http::{HttpRefusal, REASON, RefusingHop, RequestHead, is_grpc};
+use http::header::{HOST, REFERER, USER_AGENT};
+use http::uri::{Authority, PathAndQuery};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
+use std::time::Duration;
+
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+/// The recorded fields of an HTTP request.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HttpLogFields {
+    pub(super) method: Method,
+    pub(super) version: Version,
+    pub(super) host: Option<String>,
+    /// Excludes the query, which may contain secrets.
+    pub(super) path: String,
+    pub(super) is_grpc: bool,
+    /// `Referer` and `User-Agent`, if the log format has them.
+    pub(super) origin: Option<Box<[Option<HeaderValue>; 2]>>,
+    pub(super) status: Option<StatusCode>,
+    pub(super) grpc_status: Option<u8>,
+    /// The hop that generated the response, if the mesh did.
+    pub(super) hop: Option<RefusingHop>,
+    /// The reason in a response that the server's sidecar generated (outbound only).
+    pub(super) peer_refusal: Option<HeaderValue>,
+    /// Time until the response head.
+    pub(super) response_time: Option<Duration>,
+    /// Whether the server broke off its response.
+    pub(super) is_aborted_by_server: bool,
+}
+
+impl HttpLogFields {
+    /// Fields of a request from the application.
+    pub(crate) fn from_request<B>(request: &Request<B>) -> Self {
+        let host = request.uri().authority().map(Authority::as_str);
+        let host = host.or_else(|| request.headers().get(HOST)?.to_str().ok()).map(str::to_owned);
+        let (method, version) = (request.method().clone(), request.version());
+        Self { method, version, host, path: request.uri().path().to_owned(), ..Self::default() }
+    }
+
+    /// Fields of a request head from a peer.
+    pub(crate) fn from_head(head: &RequestHead) -> Self {
+        let host = head.authority.as_ref().map(|authority| authority.as_str().to_owned());
+        let path = head.path.as_ref().map_or("", PathAndQuery::path).to_owned();
+        Self { method: head.method.clone(), version: head.version, host, path, ..Self::default() }
+    }
+
+    /// Reads the request's headers.
+    pub(super) fn read_request(&mut self, headers: &HeaderMap, with_origin: bool) {
+        self.is_grpc = is_grpc(headers);
+        let origin = || Box::new([REFERER, USER_AGENT].map(|name| headers.get(name).cloned()));
+        self.origin = with_origin.then(origin);
+    }
+
+    /// Reads a response head, which replaces that of an earlier attempt.
+    pub(super) fn read_response(&mut self, status: StatusCode, headers: &HeaderMap) {
+        self.status = Some(status);
+        self.grpc_status = if self.is_grpc { grpc_status(headers) } else { None };
+        let may_be_refusal = !status.is_success() || self.grpc_status.is_some();
+        self.peer_refusal = if may_be_refusal { headers.get(REASON).cloned() } else { None };
+    }
+
+    /// Records a response that the mesh generated.
+    pub(super) fn read_refusal(&mut self, refusal: &HttpRefusal, hop: RefusingHop) {
+        (self.status, self.hop, self.peer_refusal) = (Some(refusal.status()), Some(hop), None);
+        self.grpc_status = u8::try_from(refusal.grpc_status()).ok().filter(|_| self.is_grpc);
+    }
+
+    /// Sets the gRPC status from the trailers, if they have one.
+    pub(super) fn set_trailer_status(&mut self, status: Option<u8>) {
+        self.grpc_status = status.filter(|_| self.is_grpc).or(self.grpc_status);
+    }
+
+    /// The status as a number.
+    pub(super) fn status_code(&self) -> Option<u16> {
+        self.status.map(|status| status.as_u16())
+    }
+}
+
+/// The `grpc-status` in a head or in trailers.
+pub(crate) fn grpc_status(headers: &HeaderMap) -> Option<u8> {
+    headers.get(GRPC_STATUS)?.to_str().ok()?.parse().ok()
+}

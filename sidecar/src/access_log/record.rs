@@ -1,0 +1,100 @@
+//! An entry as the record that traffic metrics, reports and taps are made of.
+
+use super::{AccessLogEntry, AttemptRole, LogEntryKind};
+use crate::metrics::TrafficDirection;
+use causeway_http::RefusingHop;
+use causeway_model::{ClusterId, Protocol, WorkloadId};
+use causeway_telemetry::{FailureReason, RecordKind, TrafficParties, TrafficRecord};
+use causeway_wire::CloseCode;
+use causeway_wire::telemetry::ObservedBy;
+use std::time::Duration;
+
+impl AccessLogEntry {
+    /// Whether the service is in the registry. Other names come from the client and must not become
+    /// label values.
+    pub(super) fn is_known_service(&self) -> bool {
+        match self.direction {
+            TrafficDirection::Inbound => self.is_served,
+            TrafficDirection::Outbound => {
+                self.connect_time.is_some() || self.reason != CloseCode::ServiceUnknown.reason()
+            }
+        }
+    }
+
+    /// The other sidecar.
+    pub(super) fn peer(&self) -> Option<(ClusterId, WorkloadId)> {
+        self.src_instance.or(self.dst)
+    }
+
+    pub(super) fn parties(&self) -> TrafficParties<'_> {
+        let kind = match (self.role, self.kind) {
+            (AttemptRole::Unused, _) => RecordKind::UnusedAttempt,
+            (_, LogEntryKind::Request) => RecordKind::Request,
+            _ => RecordKind::Connection,
+        };
+        let protocol = match &self.http {
+            Some(http) if http.is_grpc => Protocol::Grpc,
+            Some(_) => Protocol::Http,
+            None => self.protocol,
+        };
+        TrafficParties {
+            side: match self.direction {
+                TrafficDirection::Outbound => ObservedBy::Client,
+                TrafficDirection::Inbound => ObservedBy::Server,
+            },
+            kind,
+            protocol,
+            service: self.service.as_ref().map(|(service, _)| service),
+            is_known_service: self.is_known_service(),
+            caller: self.src.as_ref(),
+            // a retry that reached no endpoint leaves the identity of the previous one
+            server: self.peer().and(self.dst_identity.as_ref()),
+            peer: self.peer(),
+            peer_locality: self.peer().and(self.peer_locality.as_deref()),
+        }
+    }
+
+    /// The record of this entry, which ended after `duration`.
+    pub(super) fn to_record(&self, duration: Duration) -> TrafficRecord<'_> {
+        let (http, (bytes_to_server, bytes_to_client)) =
+            (self.http.as_ref(), self.meter.bytes_to_server_and_client());
+        TrafficRecord {
+            parties: self.parties(),
+            port: self.service.as_ref().map_or(0, |(_, port)| *port),
+            method: http.map(|http| http.method.as_str()),
+            path: http.map(|http| http.path.as_str()),
+            status: http.and_then(|http| http.status_code()),
+            grpc_status: http.and_then(|http| http.grpc_status),
+            reason: self.reason,
+            detail: &self.detail,
+            peer_refusal: http.and_then(|http| http.peer_refusal.as_ref()?.to_str().ok()),
+            is_aborted_by_server: http.is_some_and(|http| http.is_aborted_by_server),
+            attempts: self.attempts,
+            duration,
+            response_time: http.and_then(|http| http.response_time),
+            bytes_to_server,
+            bytes_to_client,
+            was_opened: self.meter.is_open(),
+            trace_id: Some(self.trace.id.0.to_be_bytes()),
+        }
+    }
+
+    /// The time from sending the last attempt to the head of the response that came back.
+    pub(super) fn upstream_time(&self) -> Option<Duration> {
+        let http = self.http.as_ref().filter(|http| http.hop.is_none())?;
+        http.response_time?.checked_sub(self.sent_after?)
+    }
+
+    /// Where on the way to the application `failure` happened, as far as this sidecar can tell.
+    pub(super) fn failure_hop(&self, failure: FailureReason) -> &'static str {
+        let FailureReason::Mesh(reason) = failure else { return "application" };
+        let has_peer = self.peer().is_some();
+        let by_peer = if has_peer { RefusingHop::Server } else { RefusingHop::Client };
+        match reason {
+            "timed-out" | "connect-timeout" | "no-gateway" | "silent" => "network",
+            "tcp-reset" | "request-timeout" | "deadline-exceeded" if has_peer => "application",
+            _ if reason.starts_with("upstream-") => "application",
+            _ => self.http.as_ref().and_then(|http| http.hop).unwrap_or(by_peer).as_str(),
+        }
+    }
+}

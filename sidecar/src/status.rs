@@ -1,0 +1,107 @@
+//! Watches the sidecar's own condition, for its reports to gateways and for metrics.
+
+mod metrics;
+mod paths;
+mod problems;
+
+use crate::config::SidecarConfig;
+use crate::inbound::AppConnector;
+use crate::metrics::SidecarMetrics;
+use crate::outbound::PeerPool;
+use crate::peer::{MeshMembership, PeerConnection};
+use causeway_dns::DnsMetrics;
+use causeway_runtime::Metrics;
+use causeway_runtime::clock::{unix_now, unix_secs};
+use causeway_runtime::cpu_wait::CpuWaitMeter;
+use causeway_transport::{GatewayPathStatus, Overlay};
+use causeway_wire::telemetry::{MAX_PEER_PATHS, SidecarProblem, SidecarStatus};
+use metrics::StatusMetrics;
+use paths::{PathSample, PathSampler};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// The time between two checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The parts of a sidecar that its status is read from.
+pub(crate) struct StatusMonitor {
+    pub(crate) config: SidecarConfig,
+    pub(crate) overlay: Overlay,
+    pub(crate) membership: Arc<MeshMembership>,
+    pub(crate) pool: PeerPool,
+    pub(crate) app: AppConnector,
+    /// The metrics of the DNS server, if there is one.
+    pub(crate) dns: Option<DnsMetrics>,
+    pub(crate) metrics: SidecarMetrics,
+}
+
+impl StatusMonitor {
+    /// Checks the sidecar until the future is dropped. Reads files under `/proc`, so it must not
+    /// run on the data thread.
+    pub(crate) async fn run(self, all: Metrics) {
+        let mut gauges = StatusMetrics::default();
+        all.registry(|registry| gauges.register(registry));
+        let (measured, latest) = watch::channel((Vec::new(), 0));
+        self.metrics.traffic.set_status_source(move |status: &mut SidecarStatus| {
+            (status.paths, status.cpu_wait_percent) = latest.borrow().clone();
+        });
+        // the overlay's buffers keep their size until a restart
+        let small_buffers = problems::small_socket_buffers(self.overlay.local_addr());
+        let (mut sampler, mut cpu_wait) = (PathSampler::default(), CpuWaitMeter::new());
+        let mut waited = 0;
+        loop {
+            let gateways = self.overlay.gateways();
+            let paths = sampler.sample(&self.pool.peers(), |peer| self.is_direct(peer));
+            gauges.set_gateways(&gateways);
+            gauges.set_paths(paths.iter().map(|path| (self.cluster_name(path), &path.status)));
+            let busiest = paths.iter().take(MAX_PEER_PATHS).map(|path| path.status.clone());
+            measured.send_replace((busiest.collect(), waited));
+            let mut found = self.find_problems(&gateways, &paths);
+            found.extend(small_buffers.clone());
+            for reason in problems::REASONS {
+                let of_reason: Vec<_> = found.extract_if(.., |one| one.reason == reason).collect();
+                gauges.set_problems(reason, of_reason.len());
+                self.metrics.traffic.set_problems(reason, of_reason);
+            }
+            sleep(CHECK_INTERVAL).await;
+            waited = cpu_wait.percent();
+        }
+    }
+
+    fn find_problems(
+        &self,
+        gateways: &[GatewayPathStatus],
+        paths: &[PathSample],
+    ) -> Vec<SidecarProblem> {
+        let mut found = problems::wrong_local_ports(&self.app, || self.own_ports());
+        let expires_at = unix_secs(self.membership.svid.current().not_after());
+        found.extend(problems::expired_certificate(expires_at, unix_now()));
+        let looping = self.dns.as_ref().map_or(0, |dns| dns.loops.get());
+        found.extend(problems::dns_loop(looping, &self.config.capture));
+        found.extend(problems::small_route_mtu(gateways).or_else(|| {
+            let path = paths.iter().find(|path| path.is_mtu_too_small)?;
+            Some(problems::small_path_mtu(path, &self.cluster_name(path)))
+        }));
+        found
+    }
+
+    /// The configured TCP ports of the sidecar itself.
+    fn own_ports(&self) -> Vec<u16> {
+        let SidecarConfig { listen, telemetry, capture, .. } = &self.config;
+        let captured = capture.dns_addresses().into_iter().chain(capture.outbound_addresses());
+        let all = listen.iter().map(|spec| spec.addr).chain(*telemetry).chain(captured);
+        all.map(|addr: SocketAddr| addr.port()).collect()
+    }
+
+    fn is_direct(&self, peer: &PeerConnection) -> bool {
+        peer.cluster == self.membership.cluster && self.overlay.is_direct(peer.instance)
+    }
+
+    fn cluster_name(&self, path: &PathSample) -> String {
+        let name = self.metrics.cluster_names.get(&path.domain);
+        name.map_or_else(|| path.domain.to_string(), |name| name.to_string())
+    }
+}

@@ -1,0 +1,95 @@
+//! Passes requests through the traces of two sidecars.
+
+use super::*;
+use crate::config::{SidecarConfig, SidecarOptions};
+use causeway_model::Protocol;
+use http::HeaderName;
+
+const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+const SPAN: &str = "00f067aa0ba902b7";
+
+fn sampler(share: &str) -> Option<Sampler> {
+    let text = format!(
+        "state-dir = \"/s\"\notlp-endpoint = \"http://127.0.0.1:4318\"\ntrace-sampling = {share}"
+    );
+    let config = SidecarConfig::from_toml("x".as_ref(), &text, SidecarOptions::default());
+    Some(config.unwrap().otlp.sampler())
+}
+
+fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
+    let pair = |(name, value): &(_, &str)| (HeaderName::from_static(name), value.parse().unwrap());
+    pairs.iter().map(pair).collect()
+}
+
+/// Returns the client's and the server's trace, and leaves what the application gets in `headers`.
+fn call(headers: &mut HeaderMap, samplers: [Option<Sampler>; 2]) -> (RecordTrace, RecordTrace) {
+    let (mut client, mut server) = (RecordTrace::new(), RecordTrace::new());
+    client.read_headers(headers, samplers[0]);
+    if client.is_sampled {
+        client.write_headers(headers);
+    }
+    server.read_stream_header(&StreamHeader {
+        service: "pay.shop".parse().unwrap(),
+        port: 80,
+        protocol: Protocol::Http,
+        trace: Some(client.for_stream_header()),
+        deadline_ms: 0,
+    });
+    server.read_headers(headers, samplers[1]);
+    server.write_headers(headers);
+    assert_eq!(client.id, server.id);
+    (client, server)
+}
+
+#[test]
+fn without_tracing_the_headers_stay_and_the_id_is_the_callers() {
+    let sent = headers(&[("traceparent", &format!("00-{TRACE}-{SPAN}-01"))]);
+    let mut received = sent.clone();
+    assert_eq!(call(&mut received, [None, None]).1.id.to_string(), TRACE);
+    assert_eq!(received, sent);
+}
+
+#[test]
+fn the_first_sidecar_that_traces_decides_for_both() {
+    for (samplers, is_sampled) in [
+        ([sampler("1"), sampler("0")], true),
+        ([sampler("0"), sampler("1")], false),
+        ([None, sampler("1")], true),
+    ] {
+        let mut received = HeaderMap::new();
+        let (client, server) = call(&mut received, samplers);
+        assert_eq!((server.is_sampled, server.parent), (is_sampled, client.span));
+        let flags = u8::from(is_sampled);
+        let expected = format!("00-{}-{}-0{flags}", server.id, server.span.unwrap());
+        assert_eq!(received, headers(&[("traceparent", &expected)]));
+    }
+}
+
+#[test]
+fn b3_keeps_its_format_and_the_callers_decision() {
+    let mut received =
+        headers(&[("x-b3-traceid", SPAN), ("x-b3-spanid", SPAN), ("x-b3-sampled", "1")]);
+    let (client, server) = call(&mut received, [sampler("0"); 2]);
+    let [parent, span] = [client, server].map(|trace| trace.span.unwrap().to_string());
+    let expected = [
+        ("x-b3-traceid", SPAN),
+        ("x-b3-spanid", &span),
+        ("x-b3-parentspanid", &parent),
+        ("x-b3-sampled", "1"),
+    ];
+    assert_eq!(received, headers(&expected));
+
+    let mut received = headers(&[("b3", "0")]);
+    let (_, server) = call(&mut received, [sampler("1"); 2]);
+    assert_eq!(received, headers(&[("b3", &format!("{}-{}-0", server.id, server.span.unwrap()))]));
+}
+
+#[test]
+fn tracestate_is_kept_only_with_a_valid_traceparent() {
+    for (parent, is_kept) in [(format!("00-{TRACE}-{SPAN}-01"), true), ("00-xyz".into(), false)] {
+        let mut received = headers(&[("traceparent", &parent), ("tracestate", "a=b")]);
+        let (client, _) = call(&mut received, [sampler("1"); 2]);
+        assert_eq!(client.id.to_string() == TRACE, is_kept);
+        assert_eq!(received.contains_key("tracestate"), is_kept);
+    }
+}
