@@ -16,6 +16,8 @@ mod sink;
 mod status;
 mod tables;
 mod taps;
+#[cfg(test)]
+mod tests;
 mod transfers;
 
 pub use failure::FailureReason;

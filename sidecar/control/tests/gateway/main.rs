@@ -6,6 +6,7 @@
 mod attest;
 mod dry_runs;
 mod fake;
+mod traffic_reports;
 mod trust;
 mod vips;
 
@@ -85,13 +86,15 @@ impl Sidecar {
     }
 
     fn with(joined: JoinedSidecar, dry_runs: DryRunBuffer) -> Self {
+        Self::configured(joined, ControlConfig { dry_runs, ..ControlConfig::default() })
+    }
+
+    fn configured(joined: JoinedSidecar, config: ControlConfig) -> Self {
         let (settings, tasks) = (TransportSettings::default(), Tasks::new());
         let overlay = Overlay::bind((LOOPBACK, 0).into(), &settings).unwrap();
         let endpoint = OverlayEndpoint::new(&overlay, None, &settings).unwrap();
         tasks.spawn("prober", overlay.run_prober(tasks.token()));
-        let metrics = ClientMetrics::default();
-        let config =
-            ControlConfig { metrics: metrics.clone(), dry_runs, ..ControlConfig::default() };
+        let metrics = config.metrics.clone();
         let control = ControlClient::start(joined, endpoint.clone(), &overlay, config, &tasks);
         Self { control, metrics, tasks, endpoint }
     }

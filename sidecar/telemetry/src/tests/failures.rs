@@ -1,0 +1,56 @@
+//! What counts as a failure.
+
+use super::*;
+
+#[track_caller]
+fn check(record: &TrafficRecord<'_>, expected: &str) {
+    let failure = record.failure().map(|failure| failure.to_string());
+    assert_eq!(failure.unwrap_or_default(), expected, "{record:?}");
+}
+
+#[test]
+fn the_application_fails_with_server_errors_only() {
+    let call = ExampleCall::new();
+    for (status, grpc_status, expected) in [
+        (200, None, ""),
+        (404, None, ""),
+        (429, None, ""),
+        (500, None, "http-500"),
+        (503, Some(14), "http-503"),
+        (200, Some(0), ""),
+        (200, Some(1), ""),
+        (200, Some(5), ""),
+        (200, Some(13), "grpc-13"),
+    ] {
+        check(&TrafficRecord { status: Some(status), grpc_status, ..call.request() }, expected);
+    }
+}
+
+#[test]
+fn refusals_by_the_mesh_fail_whatever_their_status() {
+    let call = ExampleCall::new();
+    for (reason, status) in [("denied", 403), ("rate-limited", 429), ("upstream-closed", 502)] {
+        let record = TrafficRecord { status: Some(status), ..call.request() };
+        check(&TrafficRecord { reason, ..record }, reason);
+        check(&TrafficRecord { peer_refusal: Some(reason), ..record }, reason);
+    }
+    check(&TrafficRecord { peer_refusal: Some("made-up"), ..call.request() }, "");
+    check(&TrafficRecord { reason: "no-endpoint", ..call.connection() }, "no-endpoint");
+}
+
+#[test]
+fn a_caller_that_goes_away_is_not_a_failure() {
+    let call = ExampleCall::new();
+    for reason in ["cut-short", "tcp-reset", "idle-timeout"] {
+        check(&TrafficRecord { reason, status: None, ..call.request() }, "");
+    }
+    let reset = TrafficRecord { reason: "tcp-reset", ..call.request() };
+    check(&TrafficRecord { status: Some(500), ..reset }, "http-500");
+    check(&TrafficRecord { is_aborted_by_server: true, ..reset }, "tcp-reset");
+    for reason in ["stream-reset", "timed-out", "instance-gone"] {
+        let mut record = TrafficRecord { reason, ..call.request() };
+        check(&record, reason);
+        record.parties.side = ObservedBy::Server;
+        check(&record, "");
+    }
+}
