@@ -14,6 +14,9 @@ pub enum GatewayError {
     /// The log filter is invalid.
     #[error(transparent)]
     Log(#[from] LogError),
+    /// The OTLP exporter cannot be started.
+    #[error(transparent)]
+    Otlp(#[from] causeway_otlp::OtlpError),
     /// An address cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),

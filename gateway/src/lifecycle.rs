@@ -10,6 +10,7 @@ use causeway_gateway_state::node::LocalNode;
 use causeway_gateway_state::{ClusterPeers, GatewayState, ca_rotation, disk, spawn_tasks};
 use causeway_identity::{ClientAuth, server_config};
 use causeway_model::GatewayRole;
+use causeway_otlp::{KeyValue, OtlpExporter};
 use causeway_runtime::{
     Drain, DrainTrigger, Metrics, Readiness, ReadyGuard, Tasks, TelemetryServer, control_runtime,
     init_logs, shutdown_signal,
@@ -35,12 +36,15 @@ const FACTS_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const NAME_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long tasks have to finish after shutdown is signaled.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the last push of the metrics may delay the exit.
+const OTLP_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running gateway.
 pub struct Gateway {
     state: GatewayState,
     drain: DrainTrigger,
     readiness: Readiness,
+    otlp: Option<OtlpExporter>,
 }
 
 /// Runs a gateway until it receives a shutdown signal.
@@ -124,9 +128,10 @@ impl Gateway {
         // An existing database may open without a write. Checked only now, so that the probe file
         // cannot look like an interrupted start.
         disk::check_writable(&node.registry_dir())?;
+        let otlp = OtlpExporter::start(&config.otlp, otlp_resource(&node), &metrics)?;
         let (drain, drained) = Drain::new();
         let state = GatewayState::new(node, registry, forwarder, endpoint, tasks, drained);
-        let gateway = Self { state, drain, readiness };
+        let gateway = Self { state, drain, readiness, otlp };
         gateway.serve(&config, &metrics, &peers, booting).await
     }
 
@@ -155,6 +160,7 @@ impl Gateway {
         metrics.registry(|registry| {
             registry.register_collector(Box::new(links::LinkCollector::new(state.clone())));
             state.metrics.register(registry);
+            state.register_status_metrics(registry);
             state.key_metrics.register(registry.sub_registry_with_prefix("attestors"));
         });
         if let Some(addr) = config.telemetry {
@@ -219,6 +225,9 @@ impl Gateway {
         let _ = self.drain.drain(Duration::from_millis(100)).await;
         let (quiet, ()) = tokio::join!(wait_until_idle(&state, grace), membership::leave(&state));
         tracing::info!(target: LOG_TARGET, quiet, "drained");
+        if let Some(otlp) = self.otlp {
+            let _ = tokio::task::spawn_blocking(move || otlp.shutdown(OTLP_FLUSH_TIMEOUT)).await;
+        }
         state.endpoint.close(CloseCode::GoingAway, "the gateway is shutting down");
         let _ = tokio::time::timeout(Duration::from_secs(1), state.endpoint.wait_idle()).await;
         if let Err(error) = state.registry.shutdown().await {
@@ -230,6 +239,17 @@ impl Gateway {
         drop(stopping);
         state.tasks.shutdown(SHUTDOWN_TIMEOUT).await.map_err(GatewayError::ShutdownTimeout)
     }
+}
+
+/// Identifies this gateway's metrics at an OTLP collector.
+fn otlp_resource(node: &LocalNode) -> Vec<KeyValue> {
+    vec![
+        KeyValue::new("service.name", "causeway-gateway"),
+        KeyValue::new("service.instance.id", format!("{}/{}", node.cluster().name, node.id())),
+        KeyValue::new("causeway.cluster", node.cluster().name.to_string()),
+        KeyValue::new("cloud.region", node.locality().region.clone()),
+        KeyValue::new("cloud.availability_zone", node.locality().zone.clone()),
+    ]
 }
 
 /// Waits up to `grace` until no packets are being forwarded.

@@ -4,7 +4,7 @@ use super::process_config::{config_error, to_toml};
 use crate::output;
 use anyhow::Result;
 use causeway_gateway::config::{
-    AdvertiseScope, AdvertisedAddr, GatewayConfig, GatewayOptions, load,
+    AdvertiseScope, AdvertisedAddr, GatewayConfig, GatewayOptions, OtlpOptions, load,
 };
 use causeway_runtime::ConfigDuration;
 use std::path::PathBuf;
@@ -126,6 +126,20 @@ pub(crate) struct Args {
     /// text or json [default: text]
     #[arg(long, value_name = "FORMAT", help_heading = "Settings")]
     log_format: Option<String>,
+
+    /// Push the metrics to this OTLP/HTTP receiver, such as http://collector:4318 [default: none]
+    #[arg(long, value_name = "URL", help_heading = "OpenTelemetry")]
+    otlp_endpoint: Option<String>,
+    /// A header for the receiver; @FILE reads the value from a file, which hides it from other
+    /// users of this host. Repeatable
+    #[arg(long, value_name = "NAME=VALUE", help_heading = "OpenTelemetry")]
+    otlp_header: Vec<String>,
+    /// The root certificates for an https:// receiver, as PEM [default: those of the system]
+    #[arg(long, value_name = "FILE", help_heading = "OpenTelemetry")]
+    otlp_ca_file: Option<String>,
+    /// Time between pushes, 1s to 1h, or 0s for none [default: 30s]
+    #[arg(long, value_name = "DURATION", help_heading = "OpenTelemetry")]
+    otlp_interval: Option<String>,
 }
 
 impl Args {
@@ -167,13 +181,20 @@ impl Args {
             drain: self.drain,
             log: self.log,
             log_format: self.log_format,
+            otlp: OtlpOptions {
+                endpoint: self.otlp_endpoint,
+                header: self.otlp_header,
+                ca_file: self.otlp_ca_file,
+                interval: self.otlp_interval,
+                ..OtlpOptions::default()
+            },
         }
     }
 }
 
-/// The configuration as file keys, with the join token masked.
+/// The configuration as file keys, with secrets masked.
 fn effective_config(config: &GatewayConfig) -> Result<Table> {
-    let mut table = Table::new();
+    let mut table = config.otlp.to_table();
     let mut put = |key: &str, value: Option<String>| {
         if let Some(value) = value {
             table.insert(key.to_owned(), Value::String(value));
@@ -244,7 +265,8 @@ mod tests {
         /d --listen [::]:7443 --admin 127.0.0.1:7444 --admin-name gw1.example.org --admin-name \
         10.0.0.1:443 --advertise cluster=10.0.0.1:7443 --advertise gw.example.org:7443 \
         --cluster-id 7 --drain 1m --threads 2 --datagram-size 8900 --trust-domain iad.mesh --role \
-        gateway --log warn --log-format json --context prod";
+        gateway --log warn --log-format json --context prod --otlp-endpoint http://127.0.0.1:4318 \
+        --otlp-header key=hunter2 --otlp-interval 5s";
 
     #[test]
     fn flags_become_a_configuration_that_can_be_read_back() {
@@ -260,6 +282,7 @@ mod tests {
             "admin-name = [\"gw1.example.org\", \"10.0.0.1:443\"]",
             "drain = \"1m\"",
             "threads = 2",
+            "otlp-header = [\"key=***\"]",
         ] {
             assert!(shown.contains(line), "{line} is not in\n{shown}");
         }

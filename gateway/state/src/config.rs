@@ -3,6 +3,7 @@
 mod admin_name;
 
 pub use admin_name::AdminName;
+pub use causeway_otlp::{OtlpConfig, OtlpOptions};
 
 use causeway_forwarder::{MAX_LISTENERS, MAX_THREADS};
 use causeway_model::{
@@ -71,6 +72,8 @@ pub struct GatewayOptions {
     pub log: Option<String>,
     /// `--log-format`
     pub log_format: Option<String>,
+    /// `--otlp-*`
+    pub otlp: OtlpOptions,
 }
 
 /// Who an address is advertised to.
@@ -160,6 +163,8 @@ pub struct GatewayConfig {
     pub log: Option<String>,
     /// The log format.
     pub log_format: LogFormat,
+    /// Where to push the metrics.
+    pub otlp: OtlpConfig,
 }
 
 /// Reads the flags and the file. The error lists every problem in both.
@@ -209,6 +214,7 @@ fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig>
     let drain = value::<ConfigDuration>(top, "drain", options.drain);
     let log = value(top, "log", options.log);
     let log_format = value(top, "log-format", options.log_format).unwrap_or(LogFormat::Text);
+    let otlp = OtlpConfig::read_without_traces(top, &options.otlp);
     let threads = value(&top.table("forwarder"), "threads", options.threads).unwrap_or(0);
     let transport = transport(&top.table("transport"), options.datagram_size, options.tcp_fallback);
     let tcp_listen = values::<SocketAddr>(top, "tcp-listen", &options.tcp_listen);
@@ -266,6 +272,7 @@ fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig>
         drain: drain.map_or(Duration::from_secs(15), |drain| drain.get()),
         log,
         log_format,
+        otlp,
     })
 }
 

@@ -111,6 +111,11 @@ pub struct LinkMonitor {
 }
 
 impl LinkMonitor {
+    /// The time since the last heartbeat from `node`. It stops growing when they disconnect.
+    pub fn heartbeat_age(&self, now: Instant, node: NodeId) -> Option<Duration> {
+        self.core.received_ago(now, node)
+    }
+
     /// Creates the monitor of gateway `node` in cluster `own` for the link to `peer`.
     pub(crate) fn new(own: &ClusterFacts, node: NodeId, peer: &ClusterFacts) -> Self {
         Self {

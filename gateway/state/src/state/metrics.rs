@@ -1,5 +1,11 @@
-//! Session metrics.
+//! Session metrics. `status` has the gauges for the gateway as a whole.
 
+mod link_connections;
+mod status;
+
+use causeway_model::{ClusterId, NodeId};
+use causeway_transport::Connection;
+use link_connections::LinkConnectionTable;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -15,6 +21,7 @@ pub struct SessionMetrics {
     pub(super) anonymous: Gauge,
     delayed: PerProtocol,
     skipped: PerProtocol,
+    links: LinkConnectionTable,
 }
 
 impl SessionMetrics {
@@ -41,6 +48,16 @@ impl SessionMetrics {
             "Frames skipped because this release does not know their kind or version",
             self.skipped.clone(),
         );
+    }
+
+    /// Reports the path of a connection to a linked gateway until the result is dropped.
+    pub fn track_link(
+        &self,
+        cluster: ClusterId,
+        node: NodeId,
+        connection: &Connection,
+    ) -> impl Send + use<> {
+        self.links.track((cluster, node), connection)
     }
 
     /// The meter of one session over `protocol` (`ctl`, `link`, `raft`).

@@ -280,7 +280,7 @@ impl LinkHealth {
     }
 
     /// The time since the last heartbeat from `node`.
-    fn received_ago(&self, now: Instant, node: NodeId) -> Option<Duration> {
+    pub fn received_ago(&self, now: Instant, node: NodeId) -> Option<Duration> {
         let pair = self.pairs.get(&node)?;
         let idle = pair.health.idle_time(now);
         Some(pair.frozen_idle.map_or(idle, |frozen_idle| frozen_idle.min(idle)))

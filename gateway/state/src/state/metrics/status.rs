@@ -1,0 +1,199 @@
+//! Gauges for the registry, the disk, certificates and paths, read at scrape time.
+
+use crate::GatewayState;
+use crate::disk::DiskSpace;
+use causeway_identity::{CertificateDer, not_after};
+use causeway_model::{ClusterId, NodeId};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+type GaugeLabels = Vec<(&'static str, String)>;
+
+impl GatewayState {
+    /// Registers the gauges for this gateway's registry, disk, certificates and paths.
+    pub fn register_status_metrics(&self, registry: &mut Registry) {
+        registry.register_collector(Box::new(GatewayCollector(self.clone())));
+    }
+}
+
+struct GatewayCollector(GatewayState);
+
+impl fmt::Debug for GatewayCollector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("GatewayCollector")
+    }
+}
+
+impl Collector for GatewayCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut gauges = GaugeSet::default();
+        for read in [identity, registry, disk, certificates, paths, link_pairs, statistics] {
+            read(&self.0, &mut gauges);
+        }
+        for ((name, help), series) in &gauges.0 {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            match series.get(&GaugeLabels::new()) {
+                Some(value) => ConstGauge::new(*value).encode(family)?,
+                None => series.iter().try_for_each(|(labels, value)| {
+                    ConstGauge::new(*value).encode(family.encode_family(labels)?)
+                })?,
+            }
+        }
+        let dropped = ConstCounter::new(self.0.telemetry.store().dropped_rows());
+        let help = "Reported rows that are missing from the traffic statistics";
+        let family =
+            encoder.encode_descriptor("stats_dropped_rows", help, None, MetricType::Counter);
+        dropped.encode(family?)
+    }
+}
+
+/// Values by name and help text, then by labels.
+#[derive(Default)]
+struct GaugeSet(BTreeMap<(&'static str, &'static str), BTreeMap<GaugeLabels, f64>>);
+
+impl GaugeSet {
+    fn set(&mut self, name: &'static str, help: &'static str, value: impl Into<f64>) {
+        self.set_for(&GaugeLabels::new(), name, help, value.into());
+    }
+
+    fn set_for(
+        &mut self,
+        labels: &GaugeLabels,
+        name: &'static str,
+        help: &'static str,
+        value: f64,
+    ) {
+        self.0.entry((name, help)).or_default().insert(labels.clone(), value);
+    }
+}
+
+fn identity(state: &GatewayState, gauges: &mut GaugeSet) {
+    let node = &state.node;
+    let mut labels = gateway_labels(state, node.cluster().id, node.id());
+    labels.extend([
+        ("name", node.name().map(ToString::to_string).unwrap_or_default()),
+        ("region", node.locality().region.clone()),
+        ("zone", node.locality().zone.clone()),
+        ("role", node.role().to_string()),
+    ]);
+    gauges.set_for(&labels, "gateway_info", "The identity and location of this gateway", 1.0);
+}
+
+fn registry(state: &GatewayState, gauges: &mut GaugeSet) {
+    let (status, now) = (state.registry.status(), Instant::now());
+    let soft = state.soft();
+    let responds =
+        |node: &&NodeId| **node == status.node || soft.siblings.dead_for(now, **node).is_none();
+    let (voters, alive) = (status.voters.len(), status.voters.iter().filter(responds).count());
+    let lag = soft.lag.lag(now, status.applied);
+    drop(soft);
+    let leads = status.leader == Some(status.node);
+    gauges.set("registry_is_leader", "Whether this gateway leads the registry", leads);
+    gauges.set("registry_has_leader", "Whether a leader is known", status.leader.is_some());
+    gauges.set("registry_has_quorum", "Whether most voters respond", alive * 2 > voters);
+    gauges.set("registry_voters", "Voters of the registry", voters as f64);
+    gauges.set("registry_voters_alive", "Voters that respond", alive as f64);
+    gauges.set("registry_term", "The election term", status.term as f64);
+    gauges.set("registry_revision", "The last applied revision", status.applied.0 as f64);
+    let (revisions, seconds) =
+        lag.map_or((0.0, 0.0), |lag| (lag.revisions as f64, lag.duration.as_secs_f64()));
+    gauges.set("registry_lag_revisions", "Revisions that only other gateways have", revisions);
+    gauges.set("registry_lag_seconds", "How long the oldest of them has been missing", seconds);
+}
+
+fn disk(state: &GatewayState, gauges: &mut GaugeSet) {
+    let status = state.disk.status();
+    gauges.set("disk_writable", "Whether the last test write succeeded", status.failure.is_none());
+    gauges.set("disk_write_seconds", "Duration of a test write", status.latency.as_secs_f64());
+    if let Ok(space) = DiskSpace::of(state.disk.dir()) {
+        gauges.set("disk_free_bytes", "Free space for the data directory", space.free as f64);
+        gauges.set("disk_size_bytes", "Size of its file system", space.total as f64);
+    }
+}
+
+fn certificates(state: &GatewayState, gauges: &mut GaugeSet) {
+    let (catalog, svid) = (state.catalog(), state.node.svid().current());
+    let mut expires = |certificate: &str, cluster: ClusterId, time: Option<SystemTime>| {
+        let Some(time) = time else { return };
+        let labels =
+            vec![("certificate", certificate.to_owned()), ("cluster", name_of(state, cluster))];
+        let help = "When a certificate expires";
+        gauges.set_for(&labels, "certificate_expiry_timestamp_seconds", help, unix_seconds(time));
+    };
+    let end = |der: &Vec<u8>| not_after(&[CertificateDer::from(der.as_slice())]).ok();
+    let own = state.node.cluster().id;
+    expires("gateway", own, Some(svid.not_after()));
+    if let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca) {
+        expires("root", own, ca.roots.get(ca.active_root).and_then(end));
+        expires("intermediate", own, ca.chain.iter().filter_map(end).min());
+    }
+    for link in catalog.links() {
+        // during a rotation, only the newest root matters
+        expires("root", link.peer.id, link.roots.iter().filter_map(end).max());
+    }
+    let help = "When this gateway's certificate is due for renewal";
+    gauges.set("certificate_renewal_timestamp_seconds", help, unix_seconds(svid.renew_at()));
+}
+
+/// The forwarder's probes. Of several addresses with one transport, the best counts.
+fn paths(state: &GatewayState, gauges: &mut GaugeSet) {
+    let mut paths = state.forwarder.paths();
+    paths.sort_by_key(|path| (path.ports_alive > 0, std::cmp::Reverse(path.srtt_us)));
+    for path in paths {
+        let cluster = path.cluster.unwrap_or(state.node.cluster().id);
+        let mut labels = gateway_labels(state, cluster, path.node);
+        labels.push(("transport", if path.over_tcp { "tcp" } else { "udp" }.to_owned()));
+        let up = path.ports_alive > 0;
+        gauges.set_for(&labels, "gateway_path_up", "Whether a gateway answers probes", up.into());
+        if let Some(micros) = path.srtt_us.filter(|_| up) {
+            let help = "Smoothed round-trip time of probes to a gateway";
+            gauges.set_for(&labels, "gateway_path_rtt_seconds", help, f64::from(micros) / 1e6);
+        }
+    }
+}
+
+fn link_pairs(state: &GatewayState, gauges: &mut GaugeSet) {
+    for ((cluster, node), connection) in state.metrics.links.by_gateway() {
+        let (labels, path) = (gateway_labels(state, cluster, node), connection.stats().path);
+        let help = "Maximum UDP payload on the control connection to a linked gateway";
+        gauges.set_for(&labels, "link_pair_mtu_bytes", help, path.current_mtu.into());
+        let help = "Congestion window of the control connection to a linked gateway";
+        gauges.set_for(&labels, "link_pair_congestion_window_bytes", help, path.cwnd as f64);
+        let age = state.with_peer(cluster, |peer| peer.health.heartbeat_age(Instant::now(), node));
+        if let Some(age) = age.flatten() {
+            let help = "Time since the last heartbeat from a connected linked gateway";
+            gauges.set_for(&labels, "link_pair_heartbeat_age_seconds", help, age.as_secs_f64());
+        }
+    }
+}
+
+fn statistics(state: &GatewayState, gauges: &mut GaugeSet) {
+    let store = state.telemetry.store();
+    gauges.set("stats_series", "Time series in the traffic statistics", store.series() as f64);
+    gauges.set("stats_bytes", "Memory used by the traffic statistics", store.bytes() as f64);
+}
+
+fn gateway_labels(state: &GatewayState, cluster: ClusterId, node: NodeId) -> GaugeLabels {
+    vec![("cluster", name_of(state, cluster)), ("gateway", node.to_string())]
+}
+
+fn name_of(state: &GatewayState, cluster: ClusterId) -> String {
+    if cluster == state.node.cluster().id {
+        return state.node.cluster().name.to_string();
+    }
+    let catalog = state.catalog();
+    catalog
+        .link_by_id(cluster)
+        .map_or_else(|| cluster.to_string(), |link| link.peer.name.to_string())
+}
+
+fn unix_seconds(time: SystemTime) -> f64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as f64
+}
