@@ -1,7 +1,9 @@
 //! Instructions printed by the demo: the running processes and commands to try.
 
+use super::cluster::DemoCluster;
+use super::description::fault_url;
 use super::mesh::DemoMesh;
-use super::topology::{DemoCluster, DemoGateway};
+use super::topology::DemoGateway;
 use crate::output::{TextTable, optional};
 use std::path::Path;
 
@@ -14,10 +16,10 @@ pub(super) fn process_table(mesh: &DemoMesh) -> String {
         table.row([&plan.name(), &optional(child.pid()), &plan.overlay(), &role]);
     }
     for (plan, child) in &mesh.sidecars {
-        let role = format!("sidecar in {}, serves {}", plan.cluster, plan.cluster.service());
+        let role = format!("sidecar in {}, serves {}", plan.cluster(), plan.app.service());
         let listen = plan.listen();
         let role = match listen {
-            Some(_) => format!("{role}; its address proxies to {}", plan.cluster.other().service()),
+            Some(_) => format!("{role}; its address proxies to {}", plan.remote_service()),
             None => role,
         };
         table.row([
@@ -30,7 +32,7 @@ pub(super) fn process_table(mesh: &DemoMesh) -> String {
     table.to_string()
 }
 
-/// Five commands to try.
+/// Commands to try.
 pub(super) fn suggested_commands(mesh: &DemoMesh) -> String {
     // Kill a non-voting gateway, so that the registry still accepts writes.
     let last = mesh.gateways.iter().rfind(|(plan, _)| plan.cluster == DemoCluster::Iad);
@@ -38,11 +40,27 @@ pub(super) fn suggested_commands(mesh: &DemoMesh) -> String {
         .filter(|(plan, _)| !plan.is_voter())
         .and_then(|(plan, child)| Some((*plan, child.pid()?)));
     let dir = mesh.env.exe.parent().unwrap_or(Path::new("."));
-    format_suggestions(
+    let basics = format_suggestions(
         &dir.display().to_string(),
         &mesh.env.contexts().display().to_string(),
         victim,
-    )
+    );
+    let hint = if mesh.plan.has_traffic { "" } else { " (`demo --traffic` sends steady requests)" };
+    format!("{basics}\n\nObserve the traffic{hint}:\n{}", observation_commands())
+}
+
+fn observation_commands() -> String {
+    let fault = format!("curl -X PUT {}", fault_url());
+    let mut table = TextTable::without_header();
+    for (command, why) in [
+        ("causeway stat --context iad", "rate, success and latency of each service"),
+        (&fault, "make payments.shop fail 1 request in 10; DELETE repairs it"),
+        ("causeway diagnose --context iad", "what is broken, who is affected and what to do"),
+        ("causeway dashboard --context iad", "all of it in a browser"),
+    ] {
+        table.row([&format!("  {command}"), &format!("# {why}")]);
+    }
+    table.to_string()
 }
 
 fn format_suggestions(exe_dir: &str, contexts: &str, victim: Option<(DemoGateway, u32)>) -> String {

@@ -6,9 +6,9 @@ mod streams;
 
 pub(super) use stats::DemoRequestStats;
 
+use super::cluster::DemoCluster;
 use super::http_client::DemoConnection;
 use super::stall::ReadTimeline;
-use super::topology::DemoCluster;
 use super::wait;
 use anyhow::{Result, anyhow, bail};
 use std::net::SocketAddr;

@@ -1,13 +1,16 @@
-//! Starts, inspects and stops the demo's two clusters, using regular CLI commands.
+//! Starts, inspects and stops the demo's clusters, using regular CLI commands.
 
+use super::apps::DemoApp;
 use super::child::{DemoEnvironment, DemoProcess};
+use super::cluster::DemoCluster;
 use super::reaper::ProcessReaper;
 use super::run_command::offer;
 use super::service::DemoServices;
-use super::topology::{self, DemoCluster, DemoGateway, DemoSidecar};
+use super::topology::{DemoGateway, DemoPlan, DemoSidecar};
 use super::wait::{self, UnmetCondition};
 use super::{http_client, ports};
 use anyhow::{Context, Result};
+use causeway_api::context::{ContextFile, context_path};
 use causeway_api::text::pluralize;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,61 +28,66 @@ const LOG_TAIL_LINES: usize = 8;
 /// The demo's processes. Dropping it kills them.
 #[derive(Debug)]
 pub(super) struct DemoMesh {
+    pub(super) plan: DemoPlan,
     pub(super) env: DemoEnvironment,
     pub(super) gateways: Vec<(DemoGateway, DemoProcess)>,
     pub(super) sidecars: Vec<(DemoSidecar, DemoProcess)>,
-    services: DemoServices,
+    pub(super) services: DemoServices,
 }
 
 impl DemoMesh {
-    /// Prepares two clusters with state in `dir`. Only the sample services are started.
-    pub(super) fn new(dir: PathBuf, gateways_per_cluster: u8) -> Result<Self> {
+    /// Prepares the clusters with state in `dir`. Only the sample services are started.
+    pub(super) fn new(dir: PathBuf, plan: DemoPlan) -> Result<Self> {
         let exe = std::env::current_exe().context("cannot find the path of this executable")?;
         let reaper = Arc::new(ProcessReaper::start(&exe)?);
-        let (gateways, sidecars) = (topology::gateways(gateways_per_cluster), topology::sidecars());
+        let (gateways, sidecars) = (plan.gateways(), plan.sidecars());
         let services = DemoServices::start(sidecars.clone())?;
         let child = |name, telemetry| DemoProcess::new(name, telemetry, &dir, reaper.clone());
         let gateways: Vec<_> =
             gateways.into_iter().map(|plan| (plan, child(plan.name(), plan.telemetry()))).collect();
         let sidecars: Vec<_> =
             sidecars.into_iter().map(|plan| (plan, child(plan.name(), plan.telemetry()))).collect();
-        ports::check(
-            gateways.iter().map(|(plan, _)| *plan),
-            sidecars.iter().map(|(plan, _)| *plan),
-        )?;
-        Ok(Self { env: DemoEnvironment { exe, dir }, gateways, sidecars, services })
+        ports::check(plan)?;
+        Ok(Self { plan, env: DemoEnvironment { exe, dir }, gateways, sidecars, services })
     }
 
-    /// Starts all processes, links the clusters and exports both services. Returns once requests
+    /// Starts all processes, links the clusters and exports their services. Returns once requests
     /// work in both directions.
     pub(super) async fn bring_up(&mut self) -> Result<()> {
         self.start_gateways(DemoGateway::is_voter).await?;
         self.start_gateways(|plan| !plan.is_voter()).await?;
-        for cluster in DemoCluster::BOTH {
-            self.start_sidecars(cluster).await?;
+        for app in self.plan.apps() {
+            self.start_sidecars(app).await?;
         }
         self.link().await?;
-        for cluster in DemoCluster::BOTH {
-            let export = [
-                "export",
-                cluster.service(),
-                "--to",
-                cluster.other().name(),
-                "--context",
-                cluster.name(),
-            ];
-            self.env.run_ok(&export).await?;
+        for cluster in self.plan.clusters() {
+            let others = self.plan.clusters().filter(|other| *other != cluster);
+            let to = others.map(DemoCluster::name).collect::<Vec<_>>().join(",");
+            let service = DemoApp::exported_by(cluster).service();
+            self.env.run_ok(&["export", service, "--to", &to, "--context", cluster.name()]).await?;
         }
         for (_, child) in &mut self.sidecars {
             child.wait_ready().await?;
         }
         self.wait_converged().await?;
-        for cluster in DemoCluster::BOTH {
-            let what = format!("{} responds in {cluster}", cluster.other().service());
+        for cluster in self.plan.clusters() {
+            let service = DemoApp::exported_by(cluster.other()).service();
+            let what = format!("{service} responds in {cluster}");
             wait::until(&what, CONVERGENCE_TIMEOUT, async || {
                 Ok(http_client::text(cluster.listen_addr(), "/").await?)
             })
             .await?;
+        }
+        Ok(())
+    }
+
+    /// Lets the context that is named after each cluster fail over to its other gateways.
+    pub(super) fn add_fallback_gateways(&self) -> Result<()> {
+        for cluster in self.plan.clusters() {
+            let path = context_path(&self.env.contexts(), cluster.name())?;
+            let others = self.running_gateways().filter(|of| of.cluster == cluster).skip(1);
+            let also = others.map(|gateway| format!("https://{}", gateway.admin())).collect();
+            ContextFile { also, ..ContextFile::read(&path)? }.write(&path)?;
         }
         Ok(())
     }
@@ -104,14 +112,15 @@ impl DemoMesh {
         Ok(())
     }
 
-    async fn start_sidecars(&mut self, cluster: DemoCluster) -> Result<()> {
-        let ([http_port, load], uses) = (cluster.service_specs(), cluster.endpoints().to_string());
+    async fn start_sidecars(&mut self, app: DemoApp) -> Result<()> {
+        let cluster = app.cluster();
+        let ([http_port, load], uses) = (app.service_specs(), app.endpoints().to_string());
         let services = ["--service", &http_port, "--service", &load];
         let create =
             [&["token", "create", "--uses", &uses, "--context", cluster.name()][..], &services]
                 .concat();
         let token = self.env.run_ok(&create).await?;
-        for sidecar in DemoSidecar::all_in(cluster) {
+        for sidecar in DemoSidecar::all_of(app) {
             self.start_sidecar(sidecar, Some(&token))?;
         }
         Ok(())
@@ -125,16 +134,25 @@ impl DemoMesh {
     ) -> Result<()> {
         let mut command = self.env.command();
         command.args(sidecar.args(&self.env.dir, self.services.addr(sidecar)?));
+        for call in self.plan.calls().filter(|call| (call.from, 1) == (sidecar.app, sidecar.number))
+        {
+            command.args(["--listen", &call.listener()]);
+        }
         if let Some(token) = token {
             command.env("CAUSEWAY_TOKEN", token);
         }
         self.sidecar(sidecar)?.start(command)
     }
 
+    /// Links each cluster to every other.
     async fn link(&self) -> Result<()> {
-        let (iad, phx) = (DemoCluster::Iad.name(), DemoCluster::Phx.name());
-        let token = self.env.run_ok(&["link", "invite", "--for", phx, "--context", iad]).await?;
-        self.env.run_ok(&["link", "accept", &token, "--context", phx]).await?;
+        for first in self.plan.clusters() {
+            for second in self.plan.clusters().filter(|second| *second > first) {
+                let invite = ["link", "invite", "--for", second.name(), "--context", first.name()];
+                let token = self.env.run_ok(&invite).await?;
+                self.env.run_ok(&["link", "accept", &token, "--context", second.name()]).await?;
+            }
+        }
         Ok(())
     }
 
@@ -156,20 +174,20 @@ impl DemoMesh {
         Ok((took, last))
     }
 
-    /// Waits until every running gateway lists exactly the running endpoints of `cluster`.
+    /// Waits until every running gateway lists exactly the running endpoints of `app`.
     pub(super) async fn wait_for_endpoints(
         &self,
-        cluster: DemoCluster,
+        app: DemoApp,
         limit: Duration,
     ) -> Result<Duration> {
         let what = format!(
             "every gateway lists {} of {}",
-            pluralize(self.running_sidecars(cluster), "endpoint"),
-            cluster.service()
+            pluralize(self.running_sidecars(app), "endpoint"),
+            app.service()
         );
         let ((), took) = wait::until(&what, limit, async || {
             for gateway in self.running_gateways() {
-                self.check_endpoints(gateway, cluster).await?;
+                self.check_endpoints(gateway, app).await?;
             }
             Ok(())
         })
@@ -178,8 +196,9 @@ impl DemoMesh {
     }
 
     async fn check_converged(&self, gateway: DemoGateway) -> Result<(), UnmetCondition> {
-        for cluster in DemoCluster::BOTH {
-            self.check_endpoints(gateway, cluster).await?;
+        let is_listed = |app: &DemoApp| app.is_exported() || app.cluster() == gateway.cluster;
+        for app in self.plan.apps().filter(is_listed) {
+            self.check_endpoints(gateway, app).await?;
         }
         let of_cluster =
             self.running_gateways().filter(|other| other.cluster == gateway.cluster).count();
@@ -199,15 +218,15 @@ impl DemoMesh {
     async fn check_endpoints(
         &self,
         gateway: DemoGateway,
-        cluster: DemoCluster,
+        app: DemoApp,
     ) -> Result<(), UnmetCondition> {
         let services = self.env.services(&gateway.context()).await?;
-        let running = self.running_sidecars(cluster);
-        let name = gateway.name();
-        let Some(offer) = offer(&services, cluster.service(), cluster.name()) else {
+        let running = self.running_sidecars(app);
+        let (name, cluster) = (gateway.name(), app.cluster());
+        let Some(offer) = offer(&services, app.service(), cluster.name()) else {
             return Err(UnmetCondition::Pending(format!(
                 "{name} does not list {} of {cluster}",
-                cluster.service()
+                app.service()
             )));
         };
         if (offer.healthy, offer.total, offer.stale_for) == (running, running, None) {
@@ -215,7 +234,7 @@ impl DemoMesh {
         }
         Err(UnmetCondition::Pending(format!(
             "{name}: {}",
-            super::run_command::describe(cluster.service(), offer)
+            super::run_command::describe(app.service(), offer)
         )))
     }
 
@@ -223,11 +242,9 @@ impl DemoMesh {
         self.gateways.iter().filter(|(_, child)| child.pid().is_some()).map(|(plan, _)| *plan)
     }
 
-    fn running_sidecars(&self, cluster: DemoCluster) -> u32 {
-        let running = self
-            .sidecars
-            .iter()
-            .filter(|(plan, child)| plan.cluster == cluster && child.pid().is_some());
+    fn running_sidecars(&self, app: DemoApp) -> u32 {
+        let running =
+            self.sidecars.iter().filter(|(plan, child)| plan.app == app && child.pid().is_some());
         u32::try_from(running.count()).unwrap_or(u32::MAX)
     }
 

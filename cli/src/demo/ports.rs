@@ -1,28 +1,25 @@
 //! Checks that the demo's addresses are free before starting, mainly to detect another running
 //! demo.
 
-use super::topology::{DemoGateway, DemoSidecar};
+use super::topology::DemoPlan;
 use crate::error::CliError;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
 /// # Errors
 /// Fails on the first address that cannot be bound.
-pub(super) fn check(
-    gateways: impl Iterator<Item = DemoGateway>,
-    sidecars: impl Iterator<Item = DemoSidecar>,
-) -> Result<(), CliError> {
-    for gateway in gateways {
+pub(super) fn check(plan: DemoPlan) -> Result<(), CliError> {
+    for gateway in plan.gateways() {
         UdpSocket::bind(gateway.overlay())
             .map_err(|error| bind_error("UDP", gateway.overlay(), &error))?;
         check_tcp(gateway.admin())?;
         check_tcp(gateway.telemetry())?;
     }
-    for sidecar in sidecars {
+    for sidecar in plan.sidecars() {
         sidecar.listen().into_iter().flatten().try_for_each(check_tcp)?;
         check_tcp(sidecar.telemetry())?;
     }
-    Ok(())
+    plan.calls().try_for_each(|call| check_tcp(call.listen_addr()))
 }
 
 fn check_tcp(addr: SocketAddr) -> Result<(), CliError> {
@@ -44,7 +41,7 @@ fn bind_error(protocol: &str, addr: SocketAddr, error: &std::io::Error) -> CliEr
                 Linux does",
             )
             .fix(
-                "run the demo on Linux, or add the addresses 127.0.11.1 to 127.0.12.11 to the \
+                "run the demo on Linux, or add the addresses 127.0.11.1 to 127.0.13.20 to the \
                 loopback interface",
             ),
         _ => failure,

@@ -7,16 +7,18 @@
 //! | `/wait/MS` | the same number, after that many milliseconds |
 //! | `/ticks/N` | N 8-byte numbers counting from 0, one every 2 ms |
 //! | `/echo` | the request body |
+//! | `/fault` | `PUT` makes the first row of payments.shop faulty, and `DELETE` repairs it |
 
+use super::apps::DemoApp;
 use super::payload;
 use super::stall::TICK_INTERVAL;
 use super::topology::DemoSidecar;
 use anyhow::{Context, Result, anyhow};
 use axum::body::{Body, Bytes};
 use axum::extract::{ConnectInfo, Path, Query, State};
-use axum::http::{HeaderMap, Uri, header::CONTENT_LENGTH};
+use axum::http::{HeaderMap, StatusCode, Uri, header::CONTENT_LENGTH};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use axum::serve::ListenerExt;
 use axum::{Router, serve};
 use futures_util::stream::{Stream, unfold};
@@ -24,6 +26,8 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -35,11 +39,27 @@ use tokio_util::sync::CancellationToken;
 const CHUNK_BYTES: u64 = 64 * 1024;
 /// Maximum delay for `/wait`.
 const MAX_WAIT_MS: u64 = 60_000;
+/// While payments.shop is faulty, each endpoint fails one in this many requests.
+const FAILS_ONE_IN: u64 = 10;
+/// It also delays one in this many by [`FAULT_DELAY`].
+const DELAYS_ONE_IN: u64 = 100;
+const FAULT_DELAY: Duration = Duration::from_secs(1);
+
+/// The state of one endpoint.
+#[derive(Debug)]
+struct DemoEndpoint {
+    sidecar: DemoSidecar,
+    /// Shared by all endpoints.
+    is_faulty: Arc<AtomicBool>,
+    /// Requests that arrived while the fault was on.
+    faulty_requests: AtomicU64,
+}
 
 /// The running services.
 #[derive(Debug)]
 pub(super) struct DemoServices {
     addrs: BTreeMap<DemoSidecar, SocketAddr>,
+    is_faulty: Arc<AtomicBool>,
     stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
 }
@@ -49,6 +69,8 @@ impl DemoServices {
     pub(super) fn start(sidecars: Vec<DemoSidecar>) -> Result<Self> {
         let stop = CancellationToken::new();
         let token = stop.clone();
+        let is_faulty = Arc::new(AtomicBool::new(false));
+        let shared = is_faulty.clone();
         let (bound, addrs) = std::sync::mpsc::sync_channel(1);
         let thread = std::thread::Builder::new().name("services".into()).spawn(move || {
             let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -56,12 +78,18 @@ impl DemoServices {
                 Err(error) => return drop(bound.send(Err(error))),
             };
             runtime.block_on(async {
-                let _ = bound.send(serve_all(&sidecars).await);
+                let _ = bound.send(serve_all(&sidecars, &shared).await);
                 token.cancelled().await;
             });
         })?;
         let addrs = addrs.recv().map_err(|_| anyhow!("the services thread exited"))?;
-        Ok(Self { addrs: addrs.context("cannot serve on 127.0.0.1")?, stop, thread: Some(thread) })
+        let addrs = addrs.context("cannot serve on 127.0.0.1")?;
+        Ok(Self { addrs, is_faulty, stop, thread: Some(thread) })
+    }
+
+    /// Makes payments.shop fail and delay some requests.
+    pub(super) fn start_fault(&self) {
+        self.is_faulty.store(true, Relaxed);
     }
 
     /// Address of the service behind a sidecar.
@@ -82,7 +110,10 @@ impl Drop for DemoServices {
     }
 }
 
-async fn serve_all(sidecars: &[DemoSidecar]) -> std::io::Result<BTreeMap<DemoSidecar, SocketAddr>> {
+async fn serve_all(
+    sidecars: &[DemoSidecar],
+    is_faulty: &Arc<AtomicBool>,
+) -> std::io::Result<BTreeMap<DemoSidecar, SocketAddr>> {
     let mut addrs = BTreeMap::new();
     for &sidecar in sidecars {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
@@ -91,34 +122,57 @@ async fn serve_all(sidecars: &[DemoSidecar]) -> std::io::Result<BTreeMap<DemoSid
             // Keep Nagle's algorithm from batching ticks.
             let _ = stream.set_nodelay(true);
         });
-        let app = router(sidecar).into_make_service_with_connect_info::<SocketAddr>();
+        let endpoint =
+            DemoEndpoint { sidecar, is_faulty: is_faulty.clone(), faulty_requests: 0.into() };
+        let app = router(endpoint).into_make_service_with_connect_info::<SocketAddr>();
         tokio::spawn(async move { serve(listener, app).await });
     }
     Ok(addrs)
 }
 
-fn router(sidecar: DemoSidecar) -> Router {
+fn router(endpoint: DemoEndpoint) -> Router {
     Router::new()
         .route("/bytes/{count}", get(bytes))
         .route("/wait/{ms}", get(wait))
         .route("/ticks/{count}", get(ticks))
         .route("/echo", post(echo))
+        .route("/fault", put(start_fault).delete(stop_fault))
         .fallback(hello)
-        .with_state(sidecar)
+        .with_state(Arc::new(endpoint))
+}
+
+async fn start_fault(State(endpoint): State<Arc<DemoEndpoint>>) -> &'static str {
+    endpoint.is_faulty.store(true, Relaxed);
+    "payments.shop now fails 1 request in 10, and takes a second for 1 in 100\n"
+}
+
+async fn stop_fault(State(endpoint): State<Arc<DemoEndpoint>>) -> &'static str {
+    endpoint.is_faulty.store(false, Relaxed);
+    "payments.shop works again\n"
 }
 
 async fn hello(
-    State(sidecar): State<DemoSidecar>,
+    State(endpoint): State<Arc<DemoEndpoint>>,
     ConnectInfo(caller): ConnectInfo<SocketAddr>,
     uri: Uri,
-) -> String {
-    let cluster = sidecar.cluster;
-    let (service, region, zone) = (cluster.service(), cluster.region(), cluster.zone());
+) -> Result<String, (StatusCode, &'static str)> {
+    let sidecar = endpoint.sidecar;
+    if sidecar.app == DemoApp::Payments && endpoint.is_faulty.load(Relaxed) {
+        let count = endpoint.faulty_requests.fetch_add(1, Relaxed);
+        if count % FAILS_ONE_IN == FAILS_ONE_IN - 1 {
+            return Err((StatusCode::INTERNAL_SERVER_ERROR, "the demo's fault is on\n"));
+        }
+        if count.is_multiple_of(DELAYS_ONE_IN) {
+            sleep(FAULT_DELAY).await;
+        }
+    }
+    let cluster = sidecar.cluster();
+    let (service, region, zone) = (sidecar.app.service(), cluster.region(), cluster.zone());
     let (endpoint, path) = (sidecar.name(), uri.path());
-    format!(
+    Ok(format!(
         "hello from {service} in {cluster} ({region}, {zone})\nendpoint {endpoint}, path {path}, \
          called from {caller}\n"
-    )
+    ))
 }
 
 async fn echo(body: Bytes) -> Bytes {
@@ -182,13 +236,12 @@ fn streamed(
 #[cfg(test)]
 mod tests {
     use super::super::http_client::{self, DemoConnection};
-    use super::super::topology;
     use super::*;
-    use std::sync::Arc;
 
     fn services() -> (DemoServices, SocketAddr) {
-        let services = DemoServices::start(topology::sidecars()).unwrap();
-        let addr = services.addr(topology::sidecars()[2]).unwrap();
+        let sidecar = DemoSidecar { app: DemoApp::Payments, number: 2 };
+        let services = DemoServices::start(vec![sidecar]).unwrap();
+        let addr = services.addr(sidecar).unwrap();
         (services, addr)
     }
 
@@ -217,6 +270,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_fault_fails_one_request_in_ten_and_delays_one_in_a_hundred() {
+        let (services, addr) = services();
+        services.start_fault();
+        let (mut connection, start) = (DemoConnection::open(addr).await.unwrap(), Instant::now());
+        let mut failed = 0;
+        for _ in 0..100 {
+            failed += u32::from(connection.get("/charge").await.unwrap().status == 500);
+        }
+        assert_eq!(failed, 10);
+        assert!(start.elapsed() >= FAULT_DELAY);
+    }
+
+    #[tokio::test]
     async fn ticks_count_up() {
         let (_services, addr) = services();
         let mut connection = DemoConnection::open(addr).await.unwrap();
@@ -232,7 +298,6 @@ mod tests {
     #[tokio::test]
     async fn an_unlimited_download_does_not_starve_other_requests() {
         use std::io::{Read, Write};
-        use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
         const ANSWERS: u64 = 20;
         let ((_services, addr), received) = (services(), Arc::new(AtomicU64::new(0)));

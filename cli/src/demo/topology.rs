@@ -1,5 +1,7 @@
 //! Names, addresses and command lines of the demo's processes. Performs no I/O.
 
+use super::apps::{CALLS, DemoApp, DemoCall, LOAD_PORT, SERVICE_PORT};
+use super::cluster::DemoCluster;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
@@ -9,92 +11,44 @@ const OVERLAY_PORT: u16 = 7443;
 const ADMIN_PORT: u16 = 7444;
 /// Port for metrics and readiness.
 const TELEMETRY_PORT: u16 = 7445;
-/// Port on which a sidecar accepts its workload's connections.
-const LISTEN_PORT: u16 = 8080;
-/// Last address byte of a cluster's first sidecar. Gateways use the lower values.
-const FIRST_SIDECAR_HOST: u8 = 10;
-/// Port on which a sidecar accepts the tour's load.
-const LOAD_LISTEN_PORT: u16 = 8081;
-/// HTTP port of both services.
-const SERVICE_PORT: u16 = 80;
-/// Service port for the tour's load. It is opaque, so that retries cannot hide a failure.
-const LOAD_PORT: u16 = 81;
 
-/// One of the two clusters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-pub(super) enum DemoCluster {
-    #[display("iad")]
-    Iad,
-    #[display("phx")]
-    Phx,
+/// Which processes the demo runs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DemoPlan {
+    pub(super) cluster_count: u8,
+    pub(super) gateways_per_cluster: u8,
+    pub(super) has_traffic: bool,
 }
 
-impl DemoCluster {
-    pub(super) const BOTH: [Self; 2] = [Self::Iad, Self::Phx];
-
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Iad => "iad",
-            Self::Phx => "phx",
-        }
+impl DemoPlan {
+    pub(super) fn clusters(self) -> impl Iterator<Item = DemoCluster> {
+        DemoCluster::ALL.into_iter().take(self.cluster_count.into())
     }
 
-    pub(super) fn region(self) -> &'static str {
-        match self {
-            Self::Iad => "us-ashburn-1",
-            Self::Phx => "us-phoenix-1",
-        }
+    pub(super) fn apps(self) -> impl Iterator<Item = DemoApp> {
+        DemoApp::ALL.into_iter().filter(move |app| self.runs(*app))
     }
 
-    pub(super) fn zone(self) -> &'static str {
-        "AD-1"
+    fn runs(self, app: DemoApp) -> bool {
+        self.clusters().any(|cluster| cluster == app.cluster())
+            && (self.has_traffic || app.is_exported())
     }
 
-    /// The service that runs in this cluster.
-    pub(super) fn service(self) -> &'static str {
-        match self {
-            Self::Iad => "orders.shop",
-            Self::Phx => "payments.shop",
-        }
+    pub(super) fn calls(self) -> impl Iterator<Item = DemoCall> {
+        let runs = move |call: &DemoCall| self.runs(call.from) && self.runs(call.to);
+        CALLS.into_iter().filter(move |call| self.has_traffic && runs(call))
     }
 
-    /// Number of endpoints of this cluster's service.
-    pub(super) fn endpoints(self) -> u8 {
-        match self {
-            Self::Iad => 1,
-            Self::Phx => 2,
-        }
+    /// All gateways, iad first.
+    pub(super) fn gateways(self) -> Vec<DemoGateway> {
+        let numbers = 1..=self.gateways_per_cluster;
+        let of = |cluster| numbers.clone().map(move |number| DemoGateway { cluster, number });
+        self.clusters().flat_map(of).collect()
     }
 
-    pub(super) fn other(self) -> Self {
-        match self {
-            Self::Iad => Self::Phx,
-            Self::Phx => Self::Iad,
-        }
-    }
-
-    /// The service with each of its ports, in `--service` syntax.
-    pub(super) fn service_specs(self) -> [String; 2] {
-        let service = self.service();
-        [format!("{service}:{SERVICE_PORT}/http"), format!("{service}:{LOAD_PORT}/opaque")]
-    }
-
-    /// Local address that proxies to the other cluster's service.
-    pub(super) fn listen_addr(self) -> SocketAddr {
-        SocketAddr::from((self.host(FIRST_SIDECAR_HOST), LISTEN_PORT))
-    }
-
-    /// Like [`Self::listen_addr`], for the tour's load.
-    pub(super) fn load_listen_addr(self) -> SocketAddr {
-        SocketAddr::from((self.host(FIRST_SIDECAR_HOST), LOAD_LISTEN_PORT))
-    }
-
-    fn host(self, host: u8) -> Ipv4Addr {
-        let net = match self {
-            Self::Iad => 11,
-            Self::Phx => 12,
-        };
-        Ipv4Addr::new(127, 0, net, host)
+    /// All sidecars, those of exported services first.
+    pub(super) fn sidecars(self) -> Vec<DemoSidecar> {
+        self.apps().flat_map(DemoSidecar::all_of).collect()
     }
 }
 
@@ -159,20 +113,29 @@ impl DemoGateway {
 /// A sidecar and its workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DemoSidecar {
-    pub(super) cluster: DemoCluster,
+    pub(super) app: DemoApp,
     /// Starts at 1.
     pub(super) number: u8,
 }
 
 impl DemoSidecar {
-    /// All sidecars of a cluster, one per endpoint.
-    pub(super) fn all_in(cluster: DemoCluster) -> impl Iterator<Item = Self> {
-        (1..=cluster.endpoints()).map(move |number| Self { cluster, number })
+    /// All sidecars of an application, one per endpoint.
+    pub(super) fn all_of(app: DemoApp) -> impl Iterator<Item = Self> {
+        (1..=app.endpoints()).map(move |number| Self { app, number })
+    }
+
+    pub(super) fn cluster(self) -> DemoCluster {
+        self.app.cluster()
+    }
+
+    /// The service that [`Self::listen`] proxies to.
+    pub(super) fn remote_service(self) -> &'static str {
+        DemoApp::exported_by(self.cluster().other()).service()
     }
 
     /// The name, such as `payments-2`. The workload includes it in its responses.
     pub(super) fn name(self) -> String {
-        let service = self.cluster.service();
+        let service = self.app.service();
         format!("{}-{}", service.split('.').next().unwrap_or(service), self.number)
     }
 
@@ -183,20 +146,21 @@ impl DemoSidecar {
     /// Local addresses that proxy to the other cluster's service. Only a cluster's first sidecar
     /// has them.
     pub(super) fn listen(self) -> Option<[SocketAddr; 2]> {
-        (self.number == 1).then(|| [self.cluster.listen_addr(), self.cluster.load_listen_addr()])
+        let addrs = [self.cluster().listen_addr(), self.cluster().load_listen_addr()];
+        (self.number == 1 && self.app.is_exported()).then_some(addrs)
     }
 
     fn host(self) -> Ipv4Addr {
-        self.cluster.host(FIRST_SIDECAR_HOST + self.number - 1)
+        self.cluster().host(self.app.first_host() + self.number - 1)
     }
 
     /// Command line arguments, except the token. `upstream` is the workload's address.
     pub(super) fn args(self, dir: &Path, upstream: SocketAddr) -> Vec<String> {
         let state = dir.join(self.name()).display().to_string();
         let (overlay, telemetry) = (format!("{}:0", self.host()), self.telemetry().to_string());
-        let remote_service = self.cluster.other().service();
+        let remote_service = self.remote_service();
         let mut args = strings(&["sidecar", "--state-dir", &state, "--overlay", &overlay]);
-        let serve = self.cluster.service_specs().map(|port| format!("{port}={upstream}"));
+        let serve = self.app.service_specs().map(|port| format!("{port}={upstream}"));
         args.extend(serve.iter().flat_map(|serve| strings(&["--serve", serve])));
         args.extend(strings(&["--telemetry", &telemetry, "--drain", "2s"]));
         if let Some([http_addr, load]) = self.listen() {
@@ -208,17 +172,6 @@ impl DemoSidecar {
         }
         args
     }
-}
-
-/// All gateways, iad first.
-pub(super) fn gateways(per_cluster: u8) -> Vec<DemoGateway> {
-    let of = |cluster| (1..=per_cluster).map(move |number| DemoGateway { cluster, number });
-    DemoCluster::BOTH.into_iter().flat_map(of).collect()
-}
-
-/// All sidecars, iad first.
-pub(super) fn sidecars() -> Vec<DemoSidecar> {
-    DemoCluster::BOTH.into_iter().flat_map(DemoSidecar::all_in).collect()
 }
 
 fn strings(strings: &[&str]) -> Vec<String> {
@@ -233,22 +186,28 @@ mod tests {
     use std::collections::BTreeSet;
 
     const IAD_2: DemoGateway = DemoGateway { cluster: DemoCluster::Iad, number: 2 };
-    const PHX_1: DemoSidecar = DemoSidecar { cluster: DemoCluster::Phx, number: 1 };
+    const PHX_1: DemoSidecar = DemoSidecar { app: DemoApp::Payments, number: 1 };
+    const DEFAULT: DemoPlan =
+        DemoPlan { cluster_count: 2, gateways_per_cluster: 1, has_traffic: false };
+    const LARGEST: DemoPlan =
+        DemoPlan { cluster_count: 3, gateways_per_cluster: 5, has_traffic: true };
 
     #[test]
     fn addresses_are_unique_and_on_loopback() {
         let mut seen = BTreeSet::new();
-        for gateway in gateways(5) {
+        for gateway in LARGEST.gateways() {
             for addr in [gateway.overlay(), gateway.admin(), gateway.telemetry()] {
                 assert!(addr.ip().is_loopback() && seen.insert(addr), "{addr}");
             }
         }
-        for sidecar in sidecars() {
+        for sidecar in LARGEST.sidecars() {
             for addr in sidecar.listen().into_iter().flatten().chain([sidecar.telemetry()]) {
                 assert!(addr.ip().is_loopback() && seen.insert(addr), "{addr}");
             }
         }
-        assert_eq!(seen.len(), 5 * 2 * 3 + 3 + 2 * 2);
+        seen.extend(LARGEST.calls().map(DemoCall::listen_addr));
+        assert_eq!(seen.len(), 5 * 3 * 3 + 6 + 3 * 2 + CALLS.len());
+        assert_eq!(DEFAULT.calls().count(), 0);
         assert_eq!(DemoCluster::Iad.listen_addr().to_string(), "127.0.11.10:8080");
         assert_eq!(IAD_2.overlay().to_string(), "127.0.11.2:7443");
     }
@@ -266,7 +225,7 @@ mod tests {
         let second = IAD_2.args(dir, Some("cwj1_x")).join(" ");
         assert!(second.ends_with("--context iad-2 --join cwj1_x"), "{second}");
         assert_eq!(
-            (gateways(1)[1].context(), IAD_2.context()),
+            (DEFAULT.gateways()[1].context(), IAD_2.context()),
             ("phx".to_owned(), "iad-2".to_owned())
         );
     }
@@ -281,16 +240,18 @@ mod tests {
              --telemetry 127.0.12.10:7445 --drain 2s --listen 127.0.12.10:8080=orders.shop:80 \
              --listen 127.0.12.10:8081=orders.shop:81"
         );
-        let names: Vec<_> = sidecars().into_iter().map(DemoSidecar::name).collect();
+        let names: Vec<_> = DEFAULT.sidecars().into_iter().map(DemoSidecar::name).collect();
         assert_eq!(names, ["orders-1", "payments-1", "payments-2"]);
     }
 
     #[test]
     fn the_generated_command_lines_parse() {
         let dir = Path::new("/d");
-        let lines = gateways(5).into_iter().map(|gateway| gateway.args(dir, Some("cwj1_x")));
+        let lines = LARGEST.gateways().into_iter().map(|gateway| gateway.args(dir, Some("cwj1_x")));
         let upstream: SocketAddr = "127.0.0.1:9000".parse().unwrap();
-        for args in lines.chain(sidecars().into_iter().map(|sidecar| sidecar.args(dir, upstream))) {
+        for args in
+            lines.chain(LARGEST.sidecars().into_iter().map(|sidecar| sidecar.args(dir, upstream)))
+        {
             let line = std::iter::once("causeway".to_owned()).chain(args.clone());
             assert!(CausewayCli::try_parse_from(line).is_ok(), "{args:?}");
         }

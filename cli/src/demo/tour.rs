@@ -2,13 +2,15 @@
 //!
 //! The tour continues after a failed step, so that one run shows all failures.
 
+use super::apps::DemoApp;
+use super::cluster::DemoCluster;
 use super::http_client;
 use super::load::{self, DemoLoad};
 use super::mesh::DemoMesh;
 use super::report::{TourReport, ms};
 use super::run_command::{describe, offer};
 use super::stall::FailoverStall;
-use super::topology::{DemoCluster, DemoGateway, DemoSidecar};
+use super::topology::{DemoGateway, DemoSidecar};
 use super::wait::{self, UnmetCondition};
 use crate::output;
 use anyhow::{Context, Result, bail, ensure};
@@ -28,7 +30,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of requests, each on a new connection, that verify a dead endpoint is not used.
 const FRESH_REQUESTS: usize = 50;
 /// The sidecar that is killed and restarted.
-const KILLED_SIDECAR: DemoSidecar = DemoSidecar { cluster: DemoCluster::Phx, number: 2 };
+const KILLED_SIDECAR: DemoSidecar = DemoSidecar { app: DemoApp::Payments, number: 2 };
 
 /// A running tour.
 pub(super) struct Tour<'a> {
@@ -82,8 +84,11 @@ impl Tour<'_> {
                 "in {cluster}: curl http://{to}/  ({took})\n  {}",
                 response.replace('\n', "\n  ")
             ))?;
-            let expected =
-                format!("hello from {} in {}", cluster.other().service(), cluster.other());
+            let expected = format!(
+                "hello from {} in {}",
+                DemoApp::exported_by(cluster.other()).service(),
+                cluster.other()
+            );
             ensure!(
                 response.starts_with(&expected),
                 "the response does not start with {expected:?}"
@@ -98,7 +103,7 @@ impl Tour<'_> {
 
     /// Checks payments.shop as reported by a gateway of iad.
     async fn check_payments(&mut self, context: &str) -> Result<()> {
-        let (phx, name) = (DemoCluster::Phx, DemoCluster::Phx.service());
+        let (phx, name) = (DemoCluster::Phx, DemoApp::Payments.service());
         let services = self.mesh.env.services(context).await?;
         let offer = offer(&services, name, phx.name())
             .with_context(|| format!("{name} of {phx} is not listed"))?;
@@ -106,7 +111,7 @@ impl Tour<'_> {
         ensure!(offer.region == phx.region(), "the region is not {}", phx.region());
         ensure!(offer.zones == [phx.zone()], "the zone is not {}", phx.zone());
         ensure!(offer.origin == "imported", "the origin is not imported");
-        let endpoints = u32::from(phx.endpoints());
+        let endpoints = u32::from(DemoApp::Payments.endpoints());
         ensure!(
             (offer.healthy, offer.total) == (endpoints, endpoints),
             "not {endpoints}/{endpoints} healthy"
@@ -158,7 +163,7 @@ impl Tour<'_> {
         let learner = DemoGateway { cluster: DemoCluster::Iad, number: 2 }.context();
         let title = format!("voters down: causeway services --context {learner}");
         self.step(&title, async |tour| {
-            tour.mesh.wait_for_endpoints(DemoCluster::Phx, DEFAULT_TIMEOUT).await?;
+            tour.mesh.wait_for_endpoints(DemoApp::Payments, DEFAULT_TIMEOUT).await?;
             tour.check_payments(&learner).await?;
             tour.curl().await
         })
@@ -180,11 +185,8 @@ impl Tour<'_> {
     }
 
     async fn expect_write_refused(&mut self, context: &str) -> Result<()> {
-        let response = self
-            .mesh
-            .env
-            .run(&["export", DemoCluster::Iad.service(), "--context", context])
-            .await?;
+        let response =
+            self.mesh.env.run(&["export", DemoApp::Orders.service(), "--context", context]).await?;
         self.report.log(&format!(
             "{} after {}\n{}",
             describe_exit(response.code),
@@ -199,7 +201,7 @@ impl Tour<'_> {
 
     async fn kill_endpoint(&mut self) -> Result<()> {
         self.mesh.sidecar(KILLED_SIDECAR)?.kill()?;
-        let took = self.mesh.wait_for_endpoints(KILLED_SIDECAR.cluster, DEFAULT_TIMEOUT).await?;
+        let took = self.mesh.wait_for_endpoints(KILLED_SIDECAR.app, DEFAULT_TIMEOUT).await?;
         self.report.log(&format!("every gateway dropped the endpoint after {}", ms(took)))?;
         if took > ENDPOINT_REMOVAL_LIMIT {
             bail!("that is longer than {ENDPOINT_REMOVAL_LIMIT:?}");
@@ -217,7 +219,7 @@ impl Tour<'_> {
         self.mesh.start_sidecar(KILLED_SIDECAR, None)?;
         self.mesh.sidecar(KILLED_SIDECAR)?.wait_ready().await?;
         self.report.log(&format!("ready after {}", ms(start.elapsed())))?;
-        self.mesh.wait_for_endpoints(KILLED_SIDECAR.cluster, DEFAULT_TIMEOUT).await?;
+        self.mesh.wait_for_endpoints(KILLED_SIDECAR.app, DEFAULT_TIMEOUT).await?;
         self.report.log(&format!("listed by every gateway after {}", ms(start.elapsed())))?;
         wait::until(
             &format!("{} serves a request from iad", KILLED_SIDECAR.name()),
