@@ -3,6 +3,7 @@
 //!
 //! Request and response types are in `causeway_api`.
 
+mod live;
 mod request;
 mod roots;
 mod transport_errors;
@@ -12,6 +13,7 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use live::LiveClient;
 pub(crate) use request::AdminRequest;
 pub(crate) use roots::roots;
 pub(crate) use watch::{WatchStream, watch_ended};
@@ -169,7 +171,16 @@ impl AdminClient {
 
     /// Sends the request to the current gateway and returns the response, whatever its status.
     fn exchange(&self, request: &AdminRequest) -> Result<Response<Body>, CliError> {
-        let (url, bearer) = (self.url(request), format!("Bearer {}", self.access.file.credential));
+        self.exchange_with(self.address(), request)
+    }
+
+    fn exchange_with(
+        &self,
+        address: &str,
+        request: &AdminRequest,
+    ) -> Result<Response<Body>, CliError> {
+        let url = format!("{address}{}", request.path());
+        let bearer = format!("Bearer {}", self.access.file.credential);
         let sent = request.send(&self.agent, &url, &bearer);
         sent.map_err(|error| explain(&url, &self.access.origin, &error))
     }
@@ -183,10 +194,6 @@ impl AdminClient {
             Ok(parsed)
         });
         Ok(parsed.map_err(|error| explain(self.address(), &self.access.origin, &error))?)
-    }
-
-    fn url(&self, request: &AdminRequest) -> String {
-        format!("{}{}", self.address(), request.path())
     }
 
     /// Converts an error response into a [`CliError`].
@@ -214,6 +221,9 @@ impl AdminClient {
                 .fix("use the context written by this gateway's cluster: --context NAME"),
             StatusCode::NOT_FOUND if is_unknown_path(&failure) => failure
                 .fix("compare the releases shown by `causeway --version` and `causeway status`"),
+            StatusCode::NOT_FOUND if failure.reason == "no-such-path" => failure
+                .cause("the gateway's release is older than this command")
+                .fix("upgrade the gateway; `causeway gateways` shows the release of each"),
             _ => failure,
         }
     }

@@ -6,7 +6,9 @@ use clap::{CommandFactory, Parser, Subcommand};
 use std::process::ExitCode;
 
 const AFTER_HELP: &str = "Start here:\n  causeway demo             run two linked clusters \
-    locally\n  causeway check            diagnose problems and suggest fixes\n  causeway COMMAND \
+    locally\n  causeway check            check the setup and suggest fixes\n  \
+    causeway diagnose         find out what is broken or slow\n  \
+    causeway dashboard        see services and traffic in a browser\n  causeway COMMAND \
     --help   show flags, defaults and examples\n\nSelecting a cluster:\n  --context NAME, else \
     $CAUSEWAY_CONTEXT, else the only existing context\n  --admin URL --credential FILE, for a \
     cluster without a context\n  --kube-context CONTEXT, for a cluster on Kubernetes (uses \
@@ -88,9 +90,27 @@ enum Command {
     Audit(commands::audit::Args),
     /// Show a summary of the gateway and its cluster
     Status(commands::status::Args),
-    /// Diagnose problems and suggest fixes
+    /// Run all checks of this machine and the cluster, and suggest fixes
     Check(commands::check::Args),
-    /// Run two linked clusters on this machine
+    /// List what is broken or slow, who is affected and what to do
+    Diagnose(commands::diagnose::Args),
+    /// Open the dashboard in a browser
+    Dashboard(commands::dashboard::Args),
+    /// Show the request rate, success rate and latency of services
+    Stat(commands::stat::Args),
+    /// Show the traffic of services live
+    Top(commands::top::Args),
+    /// Show requests as they happen
+    Tap(commands::tap::Args),
+    /// Show who calls whom
+    Edges(commands::edges::Args),
+    /// Show the hops from a caller to a service
+    TracePath(commands::trace_path::Args),
+    /// Change the log filter of running gateways or sidecars
+    LogLevel(commands::log_level::Args),
+    /// Save the cluster's state for a bug report, without secrets
+    SupportBundle(commands::support_bundle::Args),
+    /// Run linked clusters on this machine
     Demo(demo::Args),
     /// Print a shell completion script
     Completions(commands::completions::Args),
@@ -131,6 +151,15 @@ impl CausewayCli {
             Command::Audit(args) => args.run()?,
             Command::Status(args) => args.run()?,
             Command::Check(args) => return args.run(),
+            Command::Diagnose(args) => return args.run(),
+            Command::Dashboard(args) => args.run()?,
+            Command::Stat(args) => args.run()?,
+            Command::Top(args) => args.run()?,
+            Command::Tap(args) => args.run()?,
+            Command::Edges(args) => args.run()?,
+            Command::TracePath(args) => return args.run(),
+            Command::LogLevel(args) => return args.run(),
+            Command::SupportBundle(args) => args.run()?,
             Command::Demo(args) => return demo::run(args),
             Command::Completions(args) => args.run(Self::command())?,
             Command::Man(args) => args.run(Self::command())?,

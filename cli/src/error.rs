@@ -42,3 +42,11 @@ impl CliError {
         self
     }
 }
+
+/// Whether a command that keeps running should try again after `error`.
+pub(crate) fn is_temporary(error: &anyhow::Error) -> bool {
+    const PERMANENT_REASONS: [&str; 4] =
+        ["unauthorized", "role-too-low", "invalid-request", "no-such-path"];
+    let reason = error.downcast_ref::<CliError>().map(|failure| failure.reason.as_str());
+    reason.is_none_or(|reason| !PERMANENT_REASONS.contains(&reason))
+}

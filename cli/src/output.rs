@@ -1,10 +1,14 @@
 //! Terminal output: results go to standard output in the requested format, notes to standard error.
 
+mod color;
 mod error_report;
+mod progress;
 mod table;
 mod units;
 
+pub(crate) use color::{Palette, Tone, is_capable_terminal};
 pub(crate) use error_report::report_error;
+pub(crate) use progress::with_progress;
 pub(crate) use table::TextTable;
 pub(crate) use units::{
     duration, instant, list, optional, or_dash, relative, rtt, seconds, yes_no,
@@ -45,7 +49,7 @@ impl OutputArgs {
         match self.format {
             OutputFormat::Table => print(&table(value)),
             OutputFormat::Json => {
-                print(&serde_json::to_string_pretty(value).context("cannot write JSON")?)
+                print_json(&serde_json::to_string_pretty(value).context("cannot write JSON")?)
             }
             OutputFormat::Yaml => {
                 print(&serde_saphyr::to_string(value).context("cannot write YAML")?)
@@ -80,7 +84,19 @@ pub(crate) struct ListOutputArgs {
 
 /// Prints `value` as one line of JSON.
 pub(crate) fn print_json_line(value: &impl Serialize) -> Result<()> {
-    print(&serde_json::to_string(value).context("cannot write JSON")?)
+    print_json(&serde_json::to_string(value).context("cannot write JSON")?)
+}
+
+/// Prints `json`, and escapes the control characters that JSON allows in strings.
+fn print_json(json: &str) -> Result<()> {
+    let mut text = String::with_capacity(json.len());
+    for c in json.chars() {
+        match c {
+            '\u{7f}'..='\u{9f}' => text.push_str(&format!("\\u{:04x}", u32::from(c))),
+            _ => text.push(c),
+        }
+    }
+    print(&text)
 }
 
 /// Prints `value` as one document of a YAML stream.
@@ -107,7 +123,9 @@ pub(crate) fn print(text: &str) -> Result<()> {
 /// Prints `text` to standard error, ignoring write errors.
 pub(crate) fn note(text: &str) {
     let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
-    let _ = write!(std::io::stderr().lock(), "{text}{end}");
+    let mut stderr = std::io::stderr().lock();
+    progress::erase(&mut stderr);
+    let _ = write!(stderr, "{text}{end}");
 }
 
 /// Prints a warning to standard error.

@@ -17,6 +17,7 @@ const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct AdminRequest {
     method: AdminMethod,
     path: String,
+    headers: Vec<(&'static str, String)>,
     body: Vec<u8>,
     timeout: Option<Duration>,
 }
@@ -31,7 +32,13 @@ enum AdminMethod {
 
 impl AdminRequest {
     fn new(method: AdminMethod, path: &str) -> Self {
-        Self { method, path: path.to_owned(), body: Vec::new(), timeout: Some(REQUEST_TIMEOUT) }
+        Self {
+            method,
+            path: path.to_owned(),
+            headers: Vec::new(),
+            body: Vec::new(),
+            timeout: Some(REQUEST_TIMEOUT),
+        }
     }
 
     fn with_body(method: AdminMethod, path: &str, body: &impl Serialize) -> Result<Self> {
@@ -67,6 +74,12 @@ impl AdminRequest {
             self.path.push('=');
             percent_encode(value, &mut self.path);
         }
+        self
+    }
+
+    /// Adds a header to a request without a body.
+    pub(crate) fn header(mut self, name: &'static str, value: &str) -> Self {
+        self.headers.push((name, value.to_owned()));
         self
     }
 
@@ -113,9 +126,12 @@ impl AdminRequest {
 
     fn prepare(
         &self,
-        builder: RequestBuilder<WithoutBody>,
+        mut builder: RequestBuilder<WithoutBody>,
         bearer: &str,
     ) -> RequestBuilder<WithoutBody> {
+        for (name, value) in &self.headers {
+            builder = builder.header(*name, value);
+        }
         let config = builder.header("authorization", bearer).config().timeout_global(self.timeout);
         match self.timeout {
             Some(_) => config.build(),

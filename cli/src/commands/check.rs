@@ -50,7 +50,7 @@ impl Args {
     pub(crate) fn run(&self) -> Result<ExitCode> {
         let checks = match &self.data_dir {
             Some(dir) => causeway_gateway::inspect(dir),
-            None => self.run_checks()?,
+            None => crate::output::with_progress("running the checks", || self.run_checks())?,
         };
         self.output.show(&checks, |checks| table(checks))?;
         let failed = checks.iter().filter(|check| check.state == "failed").count();

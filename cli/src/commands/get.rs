@@ -122,7 +122,7 @@ impl Args {
     }
 }
 
-fn fetch_all_kinds(api: &AdminClient) -> Result<Vec<ResourceDocument>> {
+pub(super) fn fetch_all_kinds(api: &AdminClient) -> Result<Vec<ResourceDocument>> {
     let mut documents = Vec::new();
     for kind in kinds() {
         documents.extend(fetch_all(api, &kind.plural)?);

@@ -1,5 +1,6 @@
 //! `causeway link`: manages links to other clusters.
 
+mod bench;
 mod create;
 
 use super::listing::ListingArgs;
@@ -42,6 +43,8 @@ pub(crate) enum Command {
     List(ListingArgs),
     /// Show a link: gateways, paths, refused offers, root certificates
     Show(LinkShowArgs),
+    /// Measure the throughput, RTT and loss of a link
+    Bench(bench::LinkBenchArgs),
     /// Temporarily stop sharing services over a link; established connections continue
     Pause(LinkPauseArgs),
     /// Resume sharing services over a paused link
@@ -60,6 +63,7 @@ impl Command {
             Self::Accept(args) => args.run(),
             Self::List(listing) => listing.show("/v1/links", table),
             Self::Show(args) => args.run(),
+            Self::Bench(args) => args.run(),
             Self::Pause(args) => set_paused(&args.target, &args.cluster, true),
             Self::Resume(args) => set_paused(&args.target, &args.cluster, false),
             Self::Set(args) => args.run(),

@@ -1,6 +1,6 @@
 //! Plain tables with space-separated columns and no borders, suitable for grep and awk.
 
-use super::{or_dash, printable};
+use super::{Palette, Tone, or_dash, printable};
 use comfy_table::presets::NOTHING;
 use comfy_table::{ColumnConstraint, ContentArrangement, Table as Grid, Width};
 use std::fmt;
@@ -12,6 +12,8 @@ const COLUMN_GAP: u16 = 2;
 #[derive(Debug)]
 pub(crate) struct TextTable {
     grid: Grid,
+    /// One for each line.
+    tones: Vec<Tone>,
 }
 
 impl TextTable {
@@ -24,6 +26,7 @@ impl TextTable {
     pub(crate) fn with_header(header: impl IntoIterator<Item = &'static str>) -> Self {
         let mut table = Self::without_header();
         table.grid.set_header(header);
+        table.tones.push(Tone::Heading);
         table
     }
 
@@ -43,7 +46,7 @@ impl TextTable {
         let mut grid = Grid::new();
         // Never wrap: each row is one line.
         grid.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-        Self { grid }
+        Self { grid, tones: Vec::new() }
     }
 
     /// Adds a row. Empty cells become a dash.
@@ -53,8 +56,26 @@ impl TextTable {
 
     /// Adds a row whose length is determined at run time. Empty cells become a dash.
     pub(crate) fn add(&mut self, cells: impl IntoIterator<Item = String>) {
+        self.add_with_tone(Tone::Plain, cells);
+    }
+
+    /// Like [`Self::add`], for a row that [`Self::paint`] colours.
+    pub(crate) fn add_with_tone(&mut self, tone: Tone, cells: impl IntoIterator<Item = String>) {
+        self.tones.push(tone);
         let cell = |cell: String| or_dash(printable(&cell).replace('\n', " "));
         self.grid.add_row(cells.into_iter().map(cell));
+    }
+
+    /// Whether it has no rows.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.grid.is_empty()
+    }
+
+    /// The text of the table, with colours if `palette` has them.
+    pub(crate) fn paint(&self, palette: Palette) -> String {
+        let text = self.to_string();
+        let lines = text.lines().zip(&self.tones).map(|(line, tone)| palette.paint(*tone, line));
+        lines.collect::<Vec<_>>().join("\n")
     }
 
     /// Adds a name and value row to a table without a header.

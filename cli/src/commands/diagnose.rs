@@ -1,0 +1,111 @@
+//! `causeway diagnose`: ranked causes of what is broken or slow, with remedies.
+
+use crate::api::{AdminRequest, LiveClient};
+use crate::context::ClusterArgs;
+use crate::output::{OutputArgs, Palette, Tone, labeled, printable, relative, with_progress};
+use anyhow::Result;
+use causeway_api::diagnosis::{DiagnosedCause, Diagnosis};
+use causeway_api::text::{join_limited, pluralize};
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// Affected callers that are named before the rest are only counted.
+const MAX_LISTED_CALLERS: usize = 10;
+
+const AFTER_HELP: &str = "Examines this cluster, its links and the services that it uses, and \
+    lists the most important cause first. A cause is critical if traffic or changes fail. The exit \
+    code is 1 if there is a critical one. `causeway check` also lists what passed, and examines \
+    this machine.\n\nExamples:\n  causeway diagnose\n  causeway diagnose -o json | jq -r \
+    '.causes[].summary'";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+impl Args {
+    pub(crate) fn run(&self) -> Result<ExitCode> {
+        let diagnosis: Diagnosis = with_progress("examining the cluster", || {
+            LiveClient::for_target(&self.target)?.get(&AdminRequest::get("/v1/diagnose"))
+        })?;
+        self.output.show(&diagnosis, |diagnosis| report(diagnosis, Palette::for_stdout()))?;
+        let has_critical = diagnosis.causes.iter().any(is_critical);
+        Ok(if has_critical { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    }
+}
+
+fn is_critical(cause: &DiagnosedCause) -> bool {
+    cause.severity == "critical"
+}
+
+fn report(diagnosis: &Diagnosis, palette: Palette) -> String {
+    let (cluster, causes) = (printable(&diagnosis.cluster), &diagnosis.causes);
+    if causes.is_empty() {
+        let checks = pluralize(diagnosis.checks, "check");
+        return palette
+            .paint(Tone::Good, &format!("{cluster} is healthy: {checks} found no problem"));
+    }
+    let critical = causes.iter().filter(|cause| is_critical(cause)).count();
+    let mut parts =
+        vec![format!("{cluster}: {}, {critical} critical", pluralize(causes.len(), "problem"))];
+    // Ages are relative to the gateway's clock, which may differ from this one.
+    let now = UNIX_EPOCH.checked_add(Duration::from_secs(diagnosis.at)).unwrap_or(UNIX_EPOCH);
+    parts.extend((1..).zip(causes).map(|(rank, cause)| describe(rank, cause, now, palette)));
+    parts.join("\n\n")
+}
+
+fn describe(rank: usize, cause: &DiagnosedCause, now: SystemTime, palette: Palette) -> String {
+    let tone = if is_critical(cause) { Tone::Bad } else { Tone::Warning };
+    let title = printable(&format!("{rank}. {}: {}", cause.severity, cause.summary));
+    let place = &cause.location;
+    let fields = [
+        ("where", format!("{} {} in {}", place.kind, place.name, place.cluster)),
+        ("since", cause.since.map(|since| relative(since, now)).unwrap_or_default()),
+        ("affects", join_limited(&cause.affected, MAX_LISTED_CALLERS, ", ")),
+        ("cause", cause.detail.clone()),
+        ("reason", cause.reason.clone()),
+        ("try", cause.remedy.clone()),
+    ];
+    let mut lines = vec![palette.paint(tone, &title.replace('\n', " "))];
+    for (name, text) in fields.iter().filter(|(_, text)| !text.is_empty()) {
+        lines.push(labeled(&format!("   {:9}", format!("{name}:")), text));
+    }
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_says_where_since_when_who_why_and_what_to_do() {
+        let diagnosis = serde_json::json!({
+            "cluster": "iad", "at": 1_700_000_090, "checks": 12,
+            "causes": [{
+                "reason": "failing-service", "severity": "critical", "since": 1_700_000_000,
+                "location": { "kind": "service", "name": "a.b", "cluster": "phx" },
+                "summary": "a.b fails", "detail": "GET /\u{1b}[2J", "remedy": "read its log",
+                "affected": ["c.d in iad", "e.f in fra"],
+            }],
+        });
+        let mut diagnosis: Diagnosis = serde_json::from_value(diagnosis).unwrap();
+        let expected = "\
+iad: 1 problem, 1 critical
+
+1. critical: a.b fails
+   where:   service a.b in phx
+   since:   2023-11-14T22:13:20Z (1m 30s ago)
+   affects: c.d in iad, e.f in fra
+   cause:   GET /?[2J
+   reason:  failing-service
+   try:     read its log";
+        assert_eq!(report(&diagnosis, Palette::default()), expected);
+        diagnosis.causes.clear();
+        let healthy = "iad is healthy: 12 checks found no problem";
+        assert_eq!(report(&diagnosis, Palette::default()), healthy);
+    }
+}

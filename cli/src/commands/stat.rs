@@ -1,0 +1,119 @@
+//! `causeway stat`: rate, success and latency of each service, or the details of one.
+
+use super::traffic::cells::TrafficState;
+use super::traffic::{self, TrafficFilter, TrafficOrder, tables};
+use crate::api::{AdminRequest, LiveClient};
+use crate::context::ClusterArgs;
+use crate::output::{self, OutputArgs, OutputFormat, Palette, TextTable, optional, with_progress};
+use anyhow::Result;
+use causeway_api::stats::{EndpointStats, ServiceActivity, ServiceStats, StatsResponse};
+use causeway_model::ServiceName;
+
+const AFTER_HELP: &str = "Shows the services of this cluster and those that linked clusters export \
+    to it. RATE counts requests, and connections that carry no HTTP. Latency is the time until the \
+    response starts. A service is failing if less than 99% succeed, and slow if 1 request in 200 \
+    takes at least 500 ms and five times the median. FAILURE is the most frequent \
+    reason.\n\nExamples:\n  causeway stat\n  causeway stat -n shop --sort p99 --window 10m\n  \
+    causeway stat payments.shop      with callers, endpoints and failures";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct Args {
+    /// Show this service with its callers, endpoints and failure reasons
+    #[arg(value_name = "SERVICE", conflicts_with_all = ["namespace", "cluster"])]
+    service: Option<ServiceName>,
+    #[command(flatten)]
+    filter: TrafficFilter,
+    /// The time that the figures cover, 2s to 1h
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = traffic::window)]
+    window: u32,
+    /// The order of the services
+    #[arg(long, value_enum, value_name = "KEY", default_value_t)]
+    sort: TrafficOrder,
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+impl Args {
+    pub(crate) fn run(&self) -> Result<()> {
+        let api = LiveClient::for_target(&self.target)?;
+        match &self.service {
+            Some(service) => self.show_one(&api, service),
+            None => self.show_all(&api),
+        }
+    }
+
+    fn show_all(&self, api: &LiveClient) -> Result<()> {
+        let request = self.filter.request("/v1/stats", self.window);
+        let mut stats: StatsResponse =
+            with_progress("collecting statistics", || api.get(&request))?;
+        self.sort.sort(&mut stats.services);
+        let palette = Palette::for_stdout();
+        self.output.show(&stats, |stats| tables::services(&stats.services).paint(palette))?;
+        tables::warnings(&stats).for_each(|warning| output::warn(&warning));
+        if stats.services.is_empty() {
+            self.filter.warn_of_unknown_names(api, None);
+        }
+        self.note_window(stats.window_seconds);
+        Ok(())
+    }
+
+    fn show_one(&self, api: &LiveClient, service: &ServiceName) -> Result<()> {
+        let request = AdminRequest::get(&format!("/v1/stats/{service}"))
+            .query("window", Some(&self.window.to_string()));
+        let mut activity: ServiceActivity =
+            with_progress("collecting statistics", || api.get(&request))?;
+        self.sort.sort(&mut activity.clusters);
+        self.output.show(&activity, |activity| details(activity, Palette::for_stdout()))?;
+        self.note_window(activity.window_seconds);
+        Ok(())
+    }
+
+    fn note_window(&self, seconds: u32) {
+        if self.output.format == OutputFormat::Table {
+            output::note(&format!("# over {}", tables::window(seconds)));
+        }
+    }
+}
+
+fn details(activity: &ServiceActivity, palette: Palette) -> String {
+    let sections = [
+        ("Failures", failures(&activity.clusters)),
+        ("Callers", tables::edges(&activity.callers)),
+        ("Calls to other services", tables::edges(&activity.callees)),
+        ("Endpoints, over at most the last minute", endpoints(&activity.endpoints)),
+    ];
+    let mut text = tables::services(&activity.clusters).paint(palette);
+    for (title, table) in sections.iter().filter(|(_, table)| !table.is_empty()) {
+        text.push_str(&format!("\n\n{title}:\n{}", table.paint(palette)));
+    }
+    text
+}
+
+fn failures(clusters: &[ServiceStats]) -> TextTable {
+    let mut table = TextTable::new(["REASON", "CLUSTER", "COUNT", "EXAMPLE"]);
+    for stats in clusters {
+        let total = stats.traffic.requests.saturating_add(stats.traffic.connections);
+        for failure in &stats.traffic.failures {
+            let count = format!("{}/{total}", failure.count);
+            table.row([
+                &failure.reason,
+                &optional(stats.cluster.as_ref()),
+                &count,
+                &failure.example,
+            ]);
+        }
+    }
+    table
+}
+
+fn endpoints(endpoints: &[EndpointStats]) -> TextTable {
+    let mut table = tables::with_columns(&["ENDPOINT", "CLUSTER", "HOST", "ZONE"]);
+    for EndpointStats { id, cluster, host, zone, traffic } in endpoints {
+        let first = [id.clone(), cluster.clone(), optional(host.as_ref()), optional(zone.as_ref())];
+        tables::add_row(&mut table, first, traffic, TrafficState::of(traffic));
+    }
+    table
+}

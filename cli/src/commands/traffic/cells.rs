@@ -1,0 +1,136 @@
+//! Judges and formats the figures of some traffic.
+
+use crate::output::{Tone, optional};
+use causeway_api::stats::{ServiceStats, TrafficSummary};
+
+/// Traffic with a lower share of successes is failing.
+const MIN_SUCCESS_RATIO: f64 = 0.99;
+/// Traffic is slow if at least one in this many requests is.
+const SLOW_ONE_IN: u64 = 200;
+
+/// The headers of [`figures`].
+pub(in crate::commands) const FIGURES: [&str; 6] =
+    ["RATE", "SUCCESS", "P50", "P95", "P99", "STATE"];
+
+/// The condition of some traffic, worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+pub(in crate::commands) enum TrafficState {
+    #[display("failing,slow")]
+    FailingAndSlow,
+    #[display("failing")]
+    Failing,
+    #[display("slow")]
+    Slow,
+    #[display("ok")]
+    Ok,
+    #[display("no-endpoints")]
+    NoEndpoints,
+    #[display("idle")]
+    Idle,
+}
+
+impl TrafficState {
+    pub(in crate::commands) fn of(traffic: &TrafficSummary) -> Self {
+        let is_failing = traffic.success_ratio.is_some_and(|ratio| ratio < MIN_SUCCESS_RATIO);
+        let is_slow = traffic.slow_requests >= traffic.requests.div_ceil(SLOW_ONE_IN).max(1);
+        match (is_failing, is_slow) {
+            (true, true) => Self::FailingAndSlow,
+            (true, false) => Self::Failing,
+            (false, true) => Self::Slow,
+            _ if traffic.success_ratio.is_none() && traffic.bytes_per_second == 0.0 => Self::Idle,
+            _ => Self::Ok,
+        }
+    }
+
+    pub(in crate::commands) fn of_service(stats: &ServiceStats) -> Self {
+        match Self::of(&stats.traffic) {
+            Self::Idle if stats.healthy_endpoints == 0 => Self::NoEndpoints,
+            state => state,
+        }
+    }
+
+    pub(in crate::commands) fn tone(self) -> Tone {
+        match self {
+            Self::FailingAndSlow | Self::Failing => Tone::Bad,
+            Self::Slow | Self::NoEndpoints => Tone::Warning,
+            Self::Ok | Self::Idle => Tone::Plain,
+        }
+    }
+}
+
+/// The cells under [`FIGURES`].
+pub(in crate::commands) fn figures(traffic: &TrafficSummary, state: TrafficState) -> [String; 6] {
+    [
+        optional(traffic.success_ratio.map(|_| rate(per_second(traffic)))),
+        optional(traffic.success_ratio.map(percent)),
+        optional(traffic.p50_ms.map(latency)),
+        optional(traffic.p95_ms.map(latency)),
+        optional(traffic.p99_ms.map(latency)),
+        state.to_string(),
+    ]
+}
+
+/// Requests and connections per second.
+pub(in crate::commands) fn per_second(traffic: &TrafficSummary) -> f64 {
+    traffic.requests_per_second + traffic.connections_per_second
+}
+
+fn rate(per_second: f64) -> String {
+    match per_second {
+        ..0.1 => "<0.1/s".to_owned(),
+        ..100.0 => format!("{per_second:.1}/s"),
+        _ => format!("{per_second:.0}/s"),
+    }
+}
+
+/// Never rounds up to 100%, which would hide rare failures.
+fn percent(ratio: f64) -> String {
+    if ratio >= 1.0 { "100%".to_owned() } else { format!("{:.1}%", (ratio * 100.0).min(99.9)) }
+}
+
+/// Formats milliseconds.
+pub(in crate::commands) fn latency(ms: f64) -> String {
+    match ms {
+        ..10.0 => format!("{ms:.1}ms"),
+        ..999.5 => format!("{ms:.0}ms"),
+        _ => format!("{:.2}s", ms / 1000.0),
+    }
+}
+
+/// Formats a number with a decimal prefix: `1.5MB` for the unit `B`.
+pub(in crate::commands) fn scaled(value: f64, unit: &str) -> String {
+    let prefixes = [(1e9, "G"), (1e6, "M"), (1e3, "k")];
+    match prefixes.into_iter().find(|(size, _)| value >= *size) {
+        Some((size, prefix)) => format!("{:.1}{prefix}{unit}", value / size),
+        None => format!("{value:.0}{unit}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounding_hides_neither_failures_nor_traffic() {
+        assert_eq!([1.0, 0.99999, 0.9, 0.0].map(percent), ["100%", "99.9%", "90.0%", "0.0%"]);
+        assert_eq!([0.01, 1.26, 1234.4].map(rate), ["<0.1/s", "1.3/s", "1234/s"]);
+        assert_eq!([0.42, 12.4, 999.7].map(latency), ["0.4ms", "12ms", "1.00s"]);
+        assert_eq!([12.0, 1500.0].map(|bytes| scaled(bytes, "B")), ["12B", "1.5kB"]);
+    }
+
+    #[test]
+    fn the_state_follows_the_thresholds() {
+        let state = |ratio, slow_requests| {
+            let traffic = TrafficSummary {
+                requests: 1000,
+                success_ratio: Some(ratio),
+                slow_requests,
+                ..Default::default()
+            };
+            TrafficState::of(&traffic).to_string()
+        };
+        assert_eq!([state(0.99, 4), state(0.989, 4)], ["ok", "failing"]);
+        assert_eq!([state(1.0, 5), state(0.9, 10)], ["slow", "failing,slow"]);
+        assert_eq!(TrafficState::of(&TrafficSummary::default()), TrafficState::Idle);
+    }
+}

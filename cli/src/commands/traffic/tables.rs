@@ -1,0 +1,64 @@
+//! Tables of services and of the calls between them.
+
+use super::cells::{FIGURES, TrafficState, figures, scaled};
+use crate::output::{TextTable, duration, optional};
+use causeway_api::stats::{EdgeStats, ServiceStats, StatsResponse, TrafficSummary};
+
+/// A table with these columns, followed by those of the traffic.
+pub(in crate::commands) fn with_columns(first: &[&'static str]) -> TextTable {
+    TextTable::with_header(first.iter().copied().chain(FIGURES).chain(["BYTES", "FAILURE"]))
+}
+
+/// Adds a row to a table of [`with_columns`].
+pub(in crate::commands) fn add_row(
+    table: &mut TextTable,
+    first: impl IntoIterator<Item = String>,
+    traffic: &TrafficSummary,
+    state: TrafficState,
+) {
+    let bytes = Some(traffic.bytes_per_second).filter(|bytes| *bytes > 0.0);
+    let last = [
+        optional(bytes.map(|bytes| scaled(bytes, "B/s"))),
+        optional(traffic.failures.first().map(|failure| &failure.reason)),
+    ];
+    table.add_with_tone(state.tone(), first.into_iter().chain(figures(traffic, state)).chain(last));
+}
+
+/// One row per service and cluster.
+pub(in crate::commands) fn services(services: &[ServiceStats]) -> TextTable {
+    let mut table = with_columns(&["SERVICE", "CLUSTER", "HEALTHY"]);
+    for stats in services {
+        let healthy = format!("{}/{}", stats.healthy_endpoints, stats.endpoints);
+        let first = [stats.service.clone(), optional(stats.cluster.as_ref()), healthy];
+        add_row(&mut table, first, &stats.traffic, TrafficState::of_service(stats));
+    }
+    table
+}
+
+/// One row per caller and called service.
+pub(in crate::commands) fn edges(edges: &[EdgeStats]) -> TextTable {
+    let mut table = with_columns(&["CALLER", "FROM", "SERVICE", "TO"]);
+    for edge in edges {
+        let first = [
+            edge.caller_name.clone(),
+            edge.caller_cluster.clone(),
+            edge.service.clone(),
+            optional(edge.cluster.as_ref()),
+        ];
+        add_row(&mut table, first, &edge.traffic, TrafficState::of(&edge.traffic));
+    }
+    table
+}
+
+/// Names the time that the figures cover.
+pub(in crate::commands) fn window(seconds: u32) -> String {
+    format!("the last {}", duration(seconds.into()))
+}
+
+/// One warning for each cluster whose figures are incomplete.
+pub(in crate::commands) fn warnings(stats: &StatsResponse) -> impl Iterator<Item = String> {
+    stats.clusters.iter().filter_map(|stats| {
+        let (cluster, why) = (&stats.cluster, stats.incomplete.as_ref()?);
+        Some(format!("the figures for {cluster} only cover calls from this cluster: {why}"))
+    })
+}
