@@ -1,6 +1,7 @@
 //! `causeway-ctl/1`.
 
 use crate::messages::Examples;
+use crate::telemetry;
 use crate::values::*;
 use causeway_model::{AccessPolicy, Health, NodeId, Revision, Route, Vip, WorkloadId};
 use causeway_wire::Message;
@@ -17,6 +18,7 @@ pub(crate) fn to_gateway() -> Examples<ToGateway> {
         .with("join", Join { request: 1, token: [1; 8], proof: [2; 32], csr: vec![0x30, 0x82] })
         .with("renew", Renew { request: 2, csr: vec![0x30; 251] })
         .with("attach", Attach { request: 70_000 })
+        .with("traffic", telemetry::report())
         .with("register", register())
         .with("register-opaque", register_opaque())
         .with("report-health", ReportHealth { service: parsed("a.b"), health: Health::Unhealthy })
@@ -98,6 +100,8 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
         .with("keys", Keys { cid_keys: cid_keys(), probe_key: probe_key() })
         .with("draining", Draining {})
         .with("renew-now", RenewNow { root: [7; 8], within_ms: 70_000 })
+        .with("taps", telemetry::taps())
+        .with("set-log-filter", telemetry::log_filter())
         .with("link-rtt", LinkRtt { cluster: cluster_id(7), rtt_us: 80_000 })
         .with("vip-is", VipIs { request: 5, name: parsed("payments.shop"), vip: vip() })
         .with("service-access", access())

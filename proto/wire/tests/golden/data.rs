@@ -23,6 +23,7 @@ pub(crate) fn messages() -> Examples<DataMessage> {
             },
         )
         .with("redundancy", RedundancyRequest)
+        .with("locality", ClientLocality { locality: locality("AD-1") })
         .with("hello", hello)
         .with("header-tcp", header(Protocol::Tcp))
         .with("header-udp", header(Protocol::Udp))

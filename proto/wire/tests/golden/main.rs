@@ -18,6 +18,7 @@ mod link;
 mod messages;
 mod packets;
 mod peer;
+mod telemetry;
 mod tokens;
 mod values;
 
@@ -41,6 +42,7 @@ fn golden() -> Golden {
     samples.extend(data::messages().samples());
     samples.extend(link::messages().samples());
     samples.extend(peer::messages().samples());
+    samples.extend(telemetry::link_queries().samples());
     samples.extend(packets::samples());
     samples.extend(tokens::samples());
     Golden::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden"), samples)
@@ -91,4 +93,5 @@ fn every_kind_of_message_has_a_sample() {
         none,
         "kinds of PeerMessage without a sample"
     );
+    assert_eq!(missing(&telemetry::link_queries()), none, "kinds of LinkQuery without a sample");
 }

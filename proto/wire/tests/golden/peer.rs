@@ -2,10 +2,12 @@
 //! its own golden files.
 
 use crate::messages::Examples;
+use crate::telemetry;
 use crate::values::*;
-use causeway_model::{DryRunRefusal, GatewayRole, NodeId, Revision};
+use causeway_model::{DryRunRefusal, GatewayRole, NodeId, Revision, WorkloadId};
 use causeway_wire::Message;
 use causeway_wire::peer::*;
+use causeway_wire::telemetry::siblings::{AskCauses, LocalCauses, RelayedLogFilter};
 
 pub(crate) fn messages() -> Examples<PeerMessage> {
     let call = |method| Call { method, body: vec![1, 2, 3] };
@@ -33,6 +35,14 @@ pub(crate) fn messages() -> Examples<PeerMessage> {
         .with("status", status())
         .with("pair-reports", crate::link::pair_reports())
         .with("reaches", Reaches { clusters: vec![crate::values::cluster_id(3)] })
+        .with("reports", telemetry::relayed_reports())
+        .with("taps", telemetry::taps())
+        .with(
+            "log-filter",
+            RelayedLogFilter { workloads: vec![WorkloadId(9)], change: telemetry::log_filter() },
+        )
+        .with("ask-causes", AskCauses {})
+        .with("causes", LocalCauses { json: "[]".into() })
         .with("ask-dry-runs", AskDryRuns {})
         .with(
             "dry-run-counts",

@@ -1,0 +1,138 @@
+//! Traffic reports, taps, and the questions between linked gateways.
+
+use crate::messages::Examples;
+use crate::values::*;
+use causeway_model::{PortKey, WorkloadId};
+use causeway_wire::telemetry::links::*;
+use causeway_wire::telemetry::siblings::*;
+use causeway_wire::telemetry::*;
+use std::time::Duration;
+
+const CALLER: &str = "spiffe://iad.mesh/ns/shop/sa/web";
+
+fn counts() -> TrafficCounts {
+    let mut counts = TrafficCounts {
+        requests: 300,
+        failed_requests: 2,
+        connections: 3,
+        failed_connections: 1,
+        retries: 4,
+        bytes_to_server: 70_000,
+        bytes_to_client: 1 << 40,
+        ..TrafficCounts::default()
+    };
+    for micros in [0, 100, 2_000, 2_001, 1_000_000, u64::MAX] {
+        counts.latency.record(Duration::from_micros(micros));
+    }
+    counts.add_failure("http-500", 2, "GET /pay");
+    counts
+}
+
+pub(crate) fn report() -> TrafficReport {
+    let key = TrafficKey {
+        side: ObservedBy::Server,
+        service: parsed("payments.shop"),
+        caller: Some(parsed(CALLER)),
+        peer_cluster: Some(cluster_id(7)),
+        endpoint: Some(WorkloadId(9)),
+    };
+    let rows = vec![TrafficRow { key, counts: counts() }];
+    TrafficReport { rows, events: vec![event()], events_skipped: 5, status: Some(status()) }
+}
+
+fn event() -> TapEvent {
+    TapEvent {
+        unix_ms: 1_700_000_000_123,
+        side: ObservedBy::Client,
+        caller: Some(parsed(CALLER)),
+        service: Some(parsed("payments.shop")),
+        port: 8443,
+        peer: Some((cluster_id(7), WorkloadId(9))),
+        protocol: "grpc".into(),
+        method: Some("POST".into()),
+        path: Some("/shop.Pay/Charge".into()),
+        status: Some(200),
+        grpc_status: Some(14),
+        duration_us: 80_000,
+        bytes_to_server: 1,
+        bytes_to_client: 2,
+        failure: Some("grpc-14".into()),
+        trace_id: Some([0x0a; 16]),
+    }
+}
+
+fn status() -> SidecarStatus {
+    let path = PeerPathStatus {
+        cluster: cluster_id(7),
+        endpoint: WorkloadId(9),
+        is_direct: false,
+        rtt_us: 80_000,
+        loss_per_mille: 10,
+        congestion_window: 1 << 20,
+        mtu: 1452,
+        peer_expires_at: 1_700_000_002,
+    };
+    let service = Some(parsed("payments.shop"));
+    let problem = SidecarProblem { reason: "wrong-local-port".into(), service, text: "81".into() };
+    SidecarStatus {
+        host: "web-0".into(),
+        unix_time: 1_700_000_000,
+        svid_expires_at: 1_700_000_001,
+        cpu_wait_percent: 3,
+        gateway_rtt_us: Some(300),
+        uses_tcp: true,
+        log_filter: "info".into(),
+        paths: vec![path],
+        problems: vec![problem],
+    }
+}
+
+pub(crate) fn taps() -> Taps {
+    let filter = TapFilter {
+        service: Some(parsed("payments.shop")),
+        caller: Some("/ns/shop/sa/web".into()),
+        method: Some("GET".into()),
+        path_prefix: Some("/pay".into()),
+        status: Some((500, 599)),
+        min_duration_us: 1000,
+        only_failed: true,
+    };
+    Taps { filters: vec![filter, TapFilter::default()] }
+}
+
+pub(crate) fn log_filter() -> SetLogFilter {
+    SetLogFilter { filter: "debug".into(), seconds: 900 }
+}
+
+pub(crate) fn relayed_reports() -> RelayedReports {
+    let sent =
+        AttributedReport { workload: WorkloadId(8), identity: parsed(CALLER), report: report() };
+    RelayedReports { reports: vec![causeway_wire::codec::to_vec(&sent).unwrap()] }
+}
+
+pub(crate) fn link_queries() -> Examples<LinkQuery> {
+    let call = AskCall {
+        caller: parsed(CALLER),
+        service: parsed("payments.shop"),
+        port: PortKey::tcp(8443),
+        request: Some(("GET".into(), "/pay".into())),
+        endpoint: Some(WorkloadId(9)),
+    };
+    let endpoint = Some(TracedEndpoint {
+        workload: WorkloadId(9),
+        identity: parsed("spiffe://phx.mesh/ns/shop/sa/payments"),
+        is_healthy: true,
+        svid_expires_at: Some(1_700_000_000),
+        gateway_rtt_us: Some(300),
+        uses_tcp: false,
+    });
+    let services = vec![(parsed("payments.shop"), counts())];
+    Examples::of("link-query")
+        .with("refused", refusal())
+        .with("ask-stats", AskStats { seconds: 3600 })
+        .with("stats", ExportStats { seconds: 60, services })
+        .with("ask-call", call)
+        .with("call", CallTrace { is_allowed: true, decision: "allowed".into(), endpoint })
+        .with("start-bench", StartBench {})
+        .with("bench-progress", BenchProgress { bytes: 1 << 40, elapsed_us: 100_000 })
+}
