@@ -1,30 +1,34 @@
-//! `/v1/check`: first-line diagnostics, each with a likely cause and a fix.
+//! Checks of the mesh itself, each with a likely cause and a fix, for `check` and `diagnose`.
 //!
-//! This file gathers the data. Each check is a pure function from that data to a [`CheckResult`],
-//! in one file per topic. What a gateway cannot determine is reported as unknown, not as fine.
+//! This file, `own_gateway` and `scans` gather the data. Each check is a pure function from that
+//! data to a [`CheckResult`], in one file per topic. What a gateway cannot determine is reported as
+//! unknown, not as fine.
 
 mod advertised_address;
 mod attestors;
 mod certificates;
 mod disk;
-mod gateway_names;
-mod host;
+pub(crate) mod findings;
+pub(crate) mod gateway_names;
+pub(crate) mod host;
 mod imports;
 mod link_paths;
 mod lost_sidecars;
+pub(crate) mod own_gateway;
 mod packet_drops;
 mod policy_bypass;
+mod reason;
 mod registry;
 mod releases;
+pub(crate) mod scans;
 mod service_health;
 mod siblings;
 mod tcp_fallback;
 mod trust;
 mod unknown_names;
 
-use crate::name_check::NameChecker;
-use axum::Json;
-use axum::extract::State;
+pub(crate) use reason::Reason;
+
 use causeway_api::CheckResult;
 use causeway_catalog::{Catalog, DrainGateway, LinkRecord};
 use causeway_federation::path_health::PairConnectivity;
@@ -35,53 +39,66 @@ use causeway_model::{AccessMode, ClusterId, GatewayRole, NodeId, ServiceName};
 use causeway_runtime::clock::unix_secs;
 use causeway_store::{ProposeError, RegistryStatus};
 use causeway_wire::view::VersionInfo;
+use findings::{Findings, cluster_wide, local, location, set_age};
 use siblings::SiblingMode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
 /// Maximum number of names that one result lists.
 const MAX_LISTED: usize = 8;
-/// Maximum number of imports scanned for conflicts. More would take seconds.
-const MAX_IMPORTS_SCANNED: usize = 20_000;
-/// Imports scanned per hold of the soft state lock.
-const IMPORT_PAGE_SIZE: usize = 128;
 
-pub(crate) async fn run(State(state): State<GatewayState>) -> Json<Vec<CheckResult>> {
+/// Runs all checks. Those that wait for other gateways take seconds if these are down.
+pub(crate) async fn check_all(state: &GatewayState) -> Vec<CheckResult> {
     let (current, occupant) = tokio::join!(state.registry.current(), state.node.find_occupant());
-    let current = current.map(drop);
-    let now = Instant::now();
-    let mut checks = check_registry(&state, &current, now);
-    checks.extend([
-        disk::writable(state.disk.dir(), &state.disk.status(), now),
-        disk::available(state.disk.dir()),
-    ]);
-    checks.extend(check_certificates(&state));
-    checks.extend(check_trust(&state, now));
-    checks.extend([check_clocks(&state, now), host::path_mtu()]);
-    let sockets = state.forwarder.sockets();
-    checks.extend(host::buffers(sockets.receive_buffer, sockets.send_buffer));
-    checks.extend(check_siblings(&state, now));
-    checks.extend(check_links(&state));
-    checks.extend(tcp_fallback::check_sidecars(state.forwarder.tunneled_workloads()));
-    checks.extend([check_services(&state), check_policy_bypass(&state)]);
-    checks.extend(check_attestors(&state));
-    checks.extend(check_imports(&state).await);
-    checks.extend(check_import_limits(&state));
-    checks.push(check_names(&state).await);
-    checks.extend([check_releases(&state), check_lost_sidecars(&state, now)]);
-    checks.extend(
-        occupant.map(|occupant| advertised_address::check(state.node.cluster(), &occupant)),
-    );
-    checks.extend(packet_drops::check(&state.forwarder.totals()));
-    gateway_names::add_to_checks(&state, &mut checks);
-    Json(checks)
+    let mut found = check_state(state, &current.map(drop));
+    found.append(scans::check(state).await);
+    let own = state.node.cluster();
+    found.checks.extend(occupant.map(|occupant| advertised_address::check(own, &occupant)));
+    found.checks
+}
+
+/// Runs the checks that neither wait nor scan. The registry is judged by its members' reports.
+pub(crate) fn check_quickly(state: &GatewayState) -> Findings {
+    let status = state.registry.status();
+    let unresponsive = unresponsive_members(state, &status, Instant::now());
+    if status.leader.is_some() && registry::has_quorum(&status.voters, &unresponsive) {
+        return check_state(state, &Ok(()));
+    }
+    let answering = status.voters.iter().filter(|node| !unresponsive.contains_key(node)).count();
+    check_state(state, &Err(ProposeError::NoLeader { answering, voters: status.voters.len() }))
+}
+
+/// `current` tells whether the registry accepts changes.
+fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> Findings {
+    let (mut found, now) = (Findings::default(), Instant::now());
+    let (cluster, here) =
+        (cluster_wide(state, "cluster"), local(state, "gateway", state.node.id()));
+    check_registry(state, current, now, &mut found);
+    found.append(own_gateway::check(state));
+    check_trust(state, now, &mut found);
+    check_clocks(state, now, &mut found);
+    check_siblings(state, now, &mut found);
+    check_links(state, &mut found);
+    found.checks.extend(tcp_fallback::check_sidecars(state.forwarder.tunneled_workloads()));
+    check_services(state, &mut found);
+    found.add(Reason::PolicyBypass, &cluster, check_policy_bypass(state));
+    for check in check_attestors(state) {
+        found.add(Reason::AttestorUnavailable, &here, check);
+    }
+    check_import_limits(state, &mut found);
+    found.add(Reason::MixedReleases, &cluster, check_releases(state, now));
+    check_lost_sidecars(state, now, &mut found);
+    // These count since startup, so they are no current cause.
+    found.checks.extend(packet_drops::check(&state.forwarder.totals()));
+    found
 }
 
 fn check_registry(
     state: &GatewayState,
     current: &Result<(), ProposeError>,
     now: Instant,
-) -> Vec<CheckResult> {
+    found: &mut Findings,
+) {
     let (status, catalog) = (state.registry.status(), state.catalog());
     let able = catalog
         .gateways()
@@ -92,11 +109,20 @@ fn check_registry(
     let lag = state.soft().lag.lag(now, status.applied);
     let voters =
         registry::VoterHealth { unresponsive: &unresponsive, eligible: able, recover: &recover };
-    vec![
-        registry::check(&status, current, &voters),
-        registry::replica(&status, lag),
-        registry::voters(&status, &voters),
-    ]
+    let at = cluster_wide(state, "registry");
+    let check = registry::check(&status, current, &voters);
+    if !registry::has_quorum(&status.voters, &unresponsive) {
+        let lost_for = status.voters.iter().filter_map(|node| unresponsive.get(node)).min();
+        set_age(found.add(Reason::LostQuorum, &at, check), lost_for.copied());
+    } else if check.state == "failed" {
+        found.add(Reason::RegistryUnavailable, &at, check);
+    } else {
+        found.add(Reason::RegistryLag, &at, check);
+    }
+    let lag_for = lag.as_ref().map(|lag| lag.duration);
+    set_age(found.add(Reason::RegistryLag, &at, registry::replica(&status, lag)), lag_for);
+    // Having few voters is a choice, and missing ones are reported as gateways.
+    found.checks.push(registry::voters(&status, &voters));
 }
 
 /// How long each unresponsive registry member has been unresponsive.
@@ -110,19 +136,7 @@ fn unresponsive_members(
     others.filter_map(|node| Some((*node, soft.siblings.dead_for(now, *node)?))).collect()
 }
 
-fn check_certificates(state: &GatewayState) -> Vec<CheckResult> {
-    let svid = state.node.svid().current();
-    let validity = certificates::SvidValidity {
-        issued: svid.issued_at(),
-        renew_at: svid.renew_at(),
-        not_after: svid.not_after(),
-    };
-    let own = certificates::gateway_svid(validity, SystemTime::now());
-    let ca = state.ca();
-    vec![own, certificates::seal_key(state.node.role(), state.node.seal(), ca.as_ref().err())]
-}
-
-fn check_trust(state: &GatewayState, now: Instant) -> Vec<CheckResult> {
+fn check_trust(state: &GatewayState, now: Instant, found: &mut Findings) {
     let (catalog, wall_time) = (state.catalog(), SystemTime::now());
     let ca = catalog.cluster().map(|cluster| &cluster.ca);
     // Start of the current step: the announcement, or the activation of the new root.
@@ -135,20 +149,27 @@ fn check_trust(state: &GatewayState, now: Instant) -> Vec<CheckResult> {
         since,
         unix_secs(wall_time),
     );
-    let own = state.ca().ok().map(|ca| trust::root(None, ca.expires(), wall_time));
+    let at = cluster_wide(state, "certificate");
+    found.add(Reason::StalledRotation, &at, rotation);
+    found.add(Reason::RevocationLimit, &at, trust::revocations(catalog.revoked().len()));
+    let own = state.ca().ok().map(|ca| (None, ca.expires()));
     // If a linked cluster has several roots, only the newest matters.
     let theirs = catalog.links().filter_map(|link| {
         let ends = link
             .roots
             .iter()
             .filter_map(|der| not_after(&[CertificateDer::from(der.as_slice())]).ok());
-        Some(trust::root(Some(link.peer.name.as_str()), ends.max()?, wall_time))
+        Some((Some(link.peer.name.as_str()), ends.max()?))
     });
-    let revocations = trust::revocations(catalog.revoked().len());
-    [rotation, revocations].into_iter().chain(own).chain(theirs).collect()
+    for (of, expires) in own.into_iter().chain(theirs) {
+        let at = of.map_or_else(|| at.clone(), |name| location("certificate", name, name));
+        let age = wall_time.duration_since(expires).ok();
+        let reason = age.map_or(Reason::CertificateExpiring, |_| Reason::CertificateExpired);
+        set_age(found.add(reason, &at, trust::root(of, expires, wall_time)), age);
+    }
 }
 
-fn check_clocks(state: &GatewayState, now: Instant) -> CheckResult {
+fn check_clocks(state: &GatewayState, now: Instant, found: &mut Findings) {
     let (catalog, local_time) = (state.catalog(), unix_secs(SystemTime::now()));
     let peers = catalog.links().filter_map(|link| {
         let (node, ahead) = state.with_peer(link.peer.id, |peer| peer.clock_skew).flatten()?;
@@ -164,10 +185,20 @@ fn check_clocks(state: &GatewayState, now: Instant) -> CheckResult {
     });
     clocks.extend(sibling_clocks);
     drop(soft);
-    host::clock(local_time, &clocks)
+    let check = host::clock(local_time, &clocks);
+    if host::is_own_clock_wrong(&clocks) {
+        found.add(Reason::WrongClock, &local(state, "gateway", state.node.id()), check);
+        return;
+    }
+    found.checks.push(check);
+    for clock in clocks.iter().filter(|clock| clock.is_skewed()) {
+        let cluster = clock.cluster.as_ref().unwrap_or(&state.node.cluster().name);
+        let check = host::clock(local_time, std::slice::from_ref(clock));
+        found.add_part(Reason::WrongClock, &location("gateway", clock.node, cluster), check);
+    }
 }
 
-fn check_siblings(state: &GatewayState, now: Instant) -> Vec<CheckResult> {
+fn check_siblings(state: &GatewayState, now: Instant, found: &mut Findings) {
     let (catalog, paths, own) = (state.catalog(), state.forwarder.paths(), state.node.id());
     let (gateways, status) = (state.gateways(), state.registry.status());
     let (has_quorum, recover) = (
@@ -175,7 +206,7 @@ fn check_siblings(state: &GatewayState, now: Instant) -> Vec<CheckResult> {
         state.node.recover_command(),
     );
     let recover = (!has_quorum).then_some(recover.as_str());
-    let others = gateways.iter().filter(|facts| facts.node != own).map(|facts| {
+    for facts in gateways.iter().filter(|facts| facts.node != own) {
         let path = paths.iter().find(|path| path.cluster.is_none() && path.node == facts.node);
         let last =
             state.soft().siblings.get(now, facts.node).map(|(status, ago)| (ago, status.revision));
@@ -190,15 +221,18 @@ fn check_siblings(state: &GatewayState, now: Instant) -> Vec<CheckResult> {
         } else {
             SiblingMode::Active
         };
-        siblings::sibling(facts, path, &last_status, mode)
-    });
+        let (reason, check) = siblings::sibling(facts, path, &last_status, mode);
+        let dead_for = state.soft().siblings.dead_for(now, facts.node);
+        set_age(found.add(reason, &local(state, "gateway", facts.node), check), dead_for);
+    }
     let local_time = unix_secs(SystemTime::now());
     // Without a quorum they can be neither undrained nor removed.
-    let drained =
-        gateways.iter().filter(|facts| has_quorum && catalog.is_draining(facts.node)).filter_map(
-            |facts| siblings::drained(facts.node, drained_at(&catalog, facts.node), local_time),
-        );
-    others.chain(drained).collect()
+    for facts in gateways.iter().filter(|facts| has_quorum && catalog.is_draining(facts.node)) {
+        let since = drained_at(&catalog, facts.node);
+        if let Some(check) = siblings::drained(facts.node, since, local_time) {
+            found.add(Reason::DrainedGateway, &local(state, "gateway", facts.node), check);
+        }
+    }
 }
 
 /// When `node` was last drained, if the audit log still has the entry.
@@ -213,10 +247,10 @@ fn drained_at(catalog: &Catalog, node: NodeId) -> Option<u64> {
     drains.filter(|entry| entry.subject == subject).map(|entry| entry.at).max()
 }
 
-fn check_links(gateway_state: &GatewayState) -> Vec<CheckResult> {
+fn check_links(gateway_state: &GatewayState, found: &mut Findings) {
     let (catalog, paths) = (gateway_state.catalog(), gateway_state.forwarder.paths());
     let own = gateway_state.node.cluster().id;
-    let check = |link: &LinkRecord| {
+    for link in catalog.links() {
         let (state, stale_for) = links::link_state(gateway_state, link);
         let known = gateway_state.with_peer(link.peer.id, |peer| {
             let sessions = peer.sessions.values().filter(|count| **count > 0).count();
@@ -237,9 +271,15 @@ fn check_links(gateway_state: &GatewayState) -> Vec<CheckResult> {
             pairs: &pair_statuses(gateway_state, link.peer.id),
             via: &links::via(gateway_state, link.peer.id),
         };
-        link_paths::link(&observed, own)
-    };
-    catalog.links().map(check).collect()
+        let (reason, check) = link_paths::link(&observed, own);
+        let of_link = local(gateway_state, "link", &link.peer.name);
+        let dead = observed.dead_path().filter(|_| reason == Reason::DeadGateway);
+        let of_gateway = dead.map(|path| location("gateway", path.node, &link.peer.name));
+        set_age(found.add(reason, of_gateway.as_ref().unwrap_or(&of_link), check), stale_for);
+        if let Some(check) = link_paths::stale_imports(&observed) {
+            set_age(found.add(Reason::StaleImport, &of_link, check), stale_for);
+        }
+    }
 }
 
 fn check_attestors(state: &GatewayState) -> Vec<CheckResult> {
@@ -262,7 +302,7 @@ fn check_policy_bypass(state: &GatewayState) -> CheckResult {
 }
 
 /// Checks for local services whose endpoints are all unavailable.
-fn check_services(state: &GatewayState) -> CheckResult {
+fn check_services(state: &GatewayState, found: &mut Findings) {
     let soft = state.soft();
     let mut down = service_health::DownServices::default();
     for name in soft.presence.services() {
@@ -284,101 +324,17 @@ fn check_services(state: &GatewayState) -> CheckResult {
             service_health::DownService { name: name.clone(), total, endpoints: listed.collect() }
         });
     }
-    service_health::local(&down)
-}
-
-/// Checks imported services for offers excluded by conflicting definitions, and for endpoints that
-/// are all unavailable.
-async fn check_imports(state: &GatewayState) -> Vec<CheckResult> {
-    let catalog = state.catalog();
-    let named = |id: ClusterId| match catalog.link_by_id(id) {
-        Some(link) => link.peer.name.to_string(),
-        None if id == state.node.cluster().id => state.node.cluster().name.to_string(),
-        None => id.to_string(),
-    };
-    let (mut excluded, mut scanned, mut all) = (Vec::new(), 0, 0);
-    let mut down = service_health::DownServices::default();
-    for cluster in catalog.links().map(|link| link.peer.id) {
-        all += state.with_peer(cluster, |peer| peer.imports.len()).unwrap_or_default();
-        let mut after = None;
-        while scanned < MAX_IMPORTS_SCANNED {
-            let Some(page) = import_page(state, &catalog, cluster, after.as_ref()) else { break };
-            scanned += page.count;
-            for (name, total) in page.down {
-                down.add(|| service_health::DownImport { name, cluster: named(cluster), total });
-            }
-            for name in page.shared {
-                let lost = state.service(&name, state.operator_requester()).conflicts;
-                excluded.extend(lost.into_iter().filter(|lost| lost.cluster == cluster).map(
-                    |lost| {
-                        let (cluster, against) = (named(lost.cluster), named(lost.against));
-                        imports::ExcludedImport {
-                            service: lost.service,
-                            cluster,
-                            against,
-                            why: lost.reason,
-                        }
-                    },
-                ));
-            }
-            after = Some(page.last);
-            tokio::task::yield_now().await;
-        }
+    drop(soft);
+    found.checks.push(service_health::local(&down));
+    for one in down.each() {
+        let Some(service) = one.first() else { continue };
+        let at = local(state, "service", &service.name);
+        found.add_part(Reason::NoEndpoints, &at, service_health::local(&one));
     }
-    vec![imports::definitions(&excluded, scanned, all), service_health::imported(&down)]
-}
-
-/// One page of a linked cluster's imports, in name order.
-struct ImportPage {
-    count: usize,
-    last: ServiceName,
-    /// Services that another cluster also has.
-    shared: Vec<ServiceName>,
-    /// Services that have endpoints but no healthy one, with their endpoint counts.
-    down: Vec<(ServiceName, u32)>,
-}
-
-/// Returns the imports of `cluster` that follow `after`, or `None` at the end.
-fn import_page(
-    state: &GatewayState,
-    catalog: &Catalog,
-    cluster: ClusterId,
-    after: Option<&ServiceName>,
-) -> Option<ImportPage> {
-    let soft = state.soft();
-    let peer = soft.peers.get(&cluster)?;
-    let offers: Vec<_> = peer.imports.after(after).take(IMPORT_PAGE_SIZE).collect();
-    let names: Vec<ServiceName> = offers.iter().map(|import| import.name()).collect();
-    let down = offers.iter().filter(|import| import.healthy() == 0 && import.total() > 0);
-    let down = down.map(|import| (import.name(), import.total())).collect();
-    let others = |name: &ServiceName| {
-        let mut others = soft.peers.iter().filter(|(id, _)| **id != cluster);
-        others.any(|(_, other)| other.imports.by_name(name).is_some())
-    };
-    let (count, last) = (names.len(), names.last().cloned()?);
-    let shared = names.into_iter().filter(|name| catalog.service(name).is_some() || others(name));
-    Some(ImportPage { count, last, shared: shared.collect(), down })
-}
-
-/// Checks documents and revocations for unknown names.
-async fn check_names(state: &GatewayState) -> CheckResult {
-    let state = state.clone();
-    // This scans every document.
-    let scanned = tokio::task::spawn_blocking(move || {
-        let documents = NameChecker::new(&state).check_stored_documents().into_iter();
-        let documents = documents.map(|(kind, name, warning)| {
-            (format!("{} {name}, {}", kind.to_lowercase(), warning.path), warning.message)
-        });
-        let revoked = NameChecker::new(&state).check_stored_revocations().into_iter();
-        documents
-            .chain(revoked.map(|warning| ("revocation".to_owned(), warning.message)))
-            .collect::<Vec<_>>()
-    });
-    unknown_names::check(&scanned.await.unwrap_or_default())
 }
 
 /// Checks for linked clusters that exceed the import limit.
-fn check_import_limits(state: &GatewayState) -> Vec<CheckResult> {
+fn check_import_limits(state: &GatewayState, found: &mut Findings) {
     let catalog = state.catalog();
     let check = |link: &LinkRecord| {
         state.with_peer(link.peer.id, |peer| {
@@ -388,7 +344,11 @@ fn check_import_limits(state: &GatewayState) -> Vec<CheckResult> {
             over.then(|| imports::over_limit(&link.peer.name, taken, most, peer.refused.over_cap))
         })?
     };
-    catalog.links().filter_map(check).collect()
+    for link in catalog.links() {
+        if let Some(check) = check(link) {
+            found.add(Reason::ImportLimit, &local(state, "link", &link.peer.name), check);
+        }
+    }
 }
 
 /// Returns the path status between this gateway and each gateway of `cluster`.
@@ -398,7 +358,7 @@ fn pair_statuses(state: &GatewayState, cluster: ClusterId) -> Vec<PairConnectivi
     pairs.into_iter().filter_map(|(_, pair)| pair.verdict).collect()
 }
 
-fn check_lost_sidecars(state: &GatewayState, now: Instant) -> CheckResult {
+fn check_lost_sidecars(state: &GatewayState, now: Instant, found: &mut Findings) {
     let (catalog, soft) = (state.catalog(), state.soft());
     let lost = soft.lost.recent(now).map(|lost| lost_sidecars::LostSidecarInfo {
         workload: lost.workload,
@@ -409,10 +369,20 @@ fn check_lost_sidecars(state: &GatewayState, now: Instant) -> CheckResult {
             .map(|service| (service.name.clone(), soft.presence.counts(&service.name).0))
             .collect(),
     });
-    lost_sidecars::check(&lost.collect::<Vec<_>>())
+    let lost: Vec<_> = lost.collect();
+    drop(soft);
+    found.checks.push(lost_sidecars::check(&lost));
+    for mut sidecar in lost.into_iter().rev() {
+        for service in std::mem::take(&mut sidecar.services) {
+            let at = local(state, "service", &service.0);
+            sidecar.services = vec![service];
+            let check = lost_sidecars::check(std::slice::from_ref(&sidecar));
+            set_age(found.add_part(Reason::NoEndpoints, &at, check), Some(sidecar.ago));
+        }
+    }
 }
 
-fn check_releases(state: &GatewayState) -> CheckResult {
+fn check_releases(state: &GatewayState, now: Instant) -> CheckResult {
     let mut workloads: BTreeMap<String, usize> = BTreeMap::new();
     let mut peers = Vec::new();
     let catalog = state.catalog();
@@ -425,7 +395,11 @@ fn check_releases(state: &GatewayState) -> CheckResult {
     }
     for link in catalog.links() {
         let release = soft.peers.get(&link.peer.id).and_then(|peer| peer.release.clone());
-        peers.extend(release.map(|release| (link.peer.name.to_string(), release)));
+        peers.extend(release.map(|release| (format!("cluster {}", link.peer.name), release)));
+    }
+    for node in catalog.gateways().map(|facts| facts.node) {
+        let release = soft.siblings.get(now, node).map(|(status, _)| status.release.clone());
+        peers.extend(release.map(|release| (format!("gateway {node}"), release)));
     }
     drop(soft);
     releases::check(&VersionInfo::current().release, &workloads, &peers)
@@ -440,7 +414,7 @@ mod tests {
     use std::time::Duration;
 
     async fn checks(state: &GatewayState) -> BTreeMap<String, CheckResult> {
-        let Json(checks) = run(State(state.clone())).await;
+        let checks = check_all(state).await;
         checks.into_iter().map(|check| (check.name.clone(), check)).collect()
     }
 

@@ -4,7 +4,7 @@ use causeway_api::CheckResult;
 use causeway_gateway_state::GatewayState;
 
 /// Rewrites each `gateway NODE` in `text` as `gateway NAME (NODE)`.
-fn with_gateway_names(state: &GatewayState, mut text: String) -> String {
+pub(crate) fn with_gateway_names(state: &GatewayState, mut text: String) -> String {
     for facts in state.catalog().gateways() {
         let node = facts.node;
         if let Some(name) = state.gateway_name(node) {
@@ -16,7 +16,7 @@ fn with_gateway_names(state: &GatewayState, mut text: String) -> String {
 
 /// Adds gateway names to `checks`. Suggested fixes keep bare node IDs, because names need not be
 /// unique.
-pub(super) fn add_to_checks(state: &GatewayState, checks: &mut [CheckResult]) {
+pub(crate) fn add_to_checks(state: &GatewayState, checks: &mut [CheckResult]) {
     for check in checks {
         for text in [Some(&mut check.name), Some(&mut check.seen), check.cause.as_mut()]
             .into_iter()

@@ -1,14 +1,20 @@
-//! Checks the host: clock, socket buffers and path MTU.
+//! Checks the host: clock, socket buffers, path MTU and CPU.
 
 use causeway_api::CheckResult;
 use causeway_api::check::{ok, warning};
 use causeway_api::text::{format_rough_duration, pluralize};
 use causeway_model::{ClusterName, NodeId};
 use causeway_transport::forward::SOCKET_BUFFER;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Clock skew above this is reported. Certificates tolerate 5 minutes.
-const MAX_CLOCK_SKEW_SECS: u64 = 60;
+pub(crate) const MAX_CLOCK_SKEW_SECS: u64 = 60;
+/// A process that waits for a CPU for this share of the time is starved.
+const MAX_CPU_WAIT_PERCENT: u8 = 50;
+/// QUIC's smallest datagram of 1,200 bytes, with UDP and IP headers.
+const MIN_MTU_V4: u32 = 1228;
+const MIN_MTU_V6: u32 = 1248;
 
 /// How many seconds another gateway's clock is ahead of the local one.
 pub(super) struct ClockOffset {
@@ -20,6 +26,10 @@ pub(super) struct ClockOffset {
 }
 
 impl ClockOffset {
+    pub(super) fn is_skewed(&self) -> bool {
+        self.ahead.unsigned_abs() > MAX_CLOCK_SKEW_SECS
+    }
+
     fn describe(&self) -> String {
         let direction = if self.ahead > 0 { "ahead" } else { "behind" };
         let by = format_rough_duration(Duration::from_secs(self.ahead.unsigned_abs()));
@@ -32,10 +42,15 @@ impl ClockOffset {
     }
 }
 
+/// Whether the local clock is the only one that disagrees with several others.
+pub(super) fn is_own_clock_wrong(others: &[ClockOffset]) -> bool {
+    others.len() > 1 && others.iter().all(ClockOffset::is_skewed)
+}
+
 /// Compares the local clock with those of siblings and of gateways in linked clusters.
 pub(super) fn clock(now: u64, others: &[ClockOffset]) -> CheckResult {
     const NAME: &str = "clock";
-    let skewed = others.iter().filter(|other| other.ahead.unsigned_abs() > MAX_CLOCK_SKEW_SECS);
+    let skewed = others.iter().filter(|other| other.is_skewed());
     let skewed: Vec<String> = skewed.map(ClockOffset::describe).collect();
     if skewed.is_empty() {
         let compared = match others.len() {
@@ -49,7 +64,7 @@ pub(super) fn clock(now: u64, others: &[ClockOffset]) -> CheckResult {
         };
         return ok(NAME, format!("unix time {now} here; {compared}"));
     }
-    let cause = if skewed.len() > 1 && skewed.len() == others.len() {
+    let cause = if is_own_clock_wrong(others) {
         "all other clocks differ: this gateway's clock is probably wrong"
     } else {
         "one of the two clocks is wrong; certificates are refused if the skew exceeds 5 minutes"
@@ -59,13 +74,39 @@ pub(super) fn clock(now: u64, others: &[ClockOffset]) -> CheckResult {
     warning(NAME, format!("unix time {now} here; {}", skewed.join("; ")), cause, fix)
 }
 
-/// Notes that only sidecars measure the path MTU.
-pub(super) fn path_mtu() -> CheckResult {
-    ok(
-        "path MTU",
-        "not measured here: each connection between sidecars discovers its own, starting at 1200 \
-         bytes",
-    )
+/// Checks the MTU of the route to each other gateway. Only sidecars measure whole paths.
+pub(super) fn path_mtu(routes: &[(SocketAddr, u32)]) -> CheckResult {
+    const NAME: &str = "path MTU";
+    let needed = |addr: &SocketAddr| if addr.is_ipv4() { MIN_MTU_V4 } else { MIN_MTU_V6 };
+    let Some((addr, mtu)) = routes.iter().find(|(addr, mtu)| *mtu < needed(addr)) else {
+        let seen = "not measured here: each connection between sidecars discovers its own, \
+            starting at 1200 bytes; no route to a gateway is known to be below that";
+        return ok(NAME, seen);
+    };
+    let cause = format!(
+        "QUIC needs an MTU of at least {} bytes: probes and small packets get through, but \
+         handshakes and data do not",
+        needed(addr)
+    );
+    let fix = format!(
+        "raise the MTU of the interface, tunnel or route to at least 1280; `ip route get {0}` and \
+         `tracepath {0}` on the gateway's host show where it is limited",
+        addr.ip()
+    );
+    warning(NAME, format!("{mtu} bytes to {addr}"), cause, fix)
+}
+
+/// Checks the share of the last seconds in which a process waited for a CPU.
+pub(crate) fn cpu_wait(percent: u8) -> CheckResult {
+    const NAME: &str = "CPU";
+    let seen = format!("waited for a CPU for {percent} % of the last seconds");
+    if percent < MAX_CPU_WAIT_PERCENT {
+        return ok(NAME, seen);
+    }
+    let cause = "the host is overloaded or a CPU limit throttles the process, which delays traffic";
+    let fix = "raise its CPU limit or request, or move other work off its host; `top` and \
+        /proc/pressure/cpu there show the load";
+    warning(NAME, seen, cause, fix)
 }
 
 /// Checks the granted socket buffers. Sizes are in bytes as the kernel reports them: twice the
@@ -112,7 +153,7 @@ mod tests {
     #[test]
     fn unknown_values_are_reported_as_unknown() {
         assert!(clock(1_700_000_000, &[]).seen.contains("not compared"));
-        assert!(path_mtu().seen.contains("not measured"));
+        assert!(path_mtu(&[]).seen.contains("not measured"));
     }
 
     #[test]

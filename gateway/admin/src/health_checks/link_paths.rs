@@ -1,5 +1,6 @@
 //! Checks links to other clusters and the paths to their gateways.
 
+use super::Reason;
 use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
 use causeway_api::text::{format_rough_duration, pluralize};
@@ -88,6 +89,11 @@ impl LinkObservation<'_> {
         }
     }
 
+    /// The first path whose gateway neither responds nor drains.
+    pub(super) fn dead_path(&self) -> Option<&PathStatus> {
+        self.paths.iter().copied().find(|path| path.ports_alive == 0 && path.ports_draining == 0)
+    }
+
     /// Returns the failed direction of each pair that works one way only.
     fn lost_directions(&self) -> Vec<(GatewayId, GatewayId)> {
         let lost = self.pairs.iter().filter_map(|status| match *status {
@@ -104,24 +110,25 @@ impl LinkObservation<'_> {
     }
 }
 
-/// Checks the link with a peer. `own` is the local cluster.
-pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> CheckResult {
+/// Checks the link with a peer. `own` is the local cluster. The reason applies if the check does
+/// not pass.
+pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, CheckResult) {
     let (cluster, name) = (observed.cluster, format!("link {}", observed.cluster));
     let description = observed.describe();
     if observed.paused != (false, false) {
-        return paused(name, description, observed);
+        return (Reason::LinkPaused, paused(name, description, observed));
     }
     if let Some(check) = one_way(&name, &description, observed, own) {
-        return check;
+        return (Reason::OneWayLink, check);
     }
     if observed.state == "one-way" {
-        return one_way_elsewhere(name, description, cluster);
+        return (Reason::OneWayLink, one_way_elsewhere(name, description, cluster));
     }
     if observed.state == "up" && !observed.via.is_empty() {
-        return ok(name, description);
+        return (Reason::LinkDown, ok(name, description));
     }
     if observed.state == "down" || observed.paths.iter().all(|path| path.ports_alive == 0) {
-        return unreachable_link(name, description, observed);
+        return (Reason::LinkDown, unreachable_link(name, description, observed));
     }
     if observed.sessions == 0 || observed.state != "up" {
         let cause = format!(
@@ -132,11 +139,9 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> CheckResul
             "check the logs on both sides for the close reason; run the clock and certificate \
              checks in {cluster}"
         );
-        return warning(name, description, cause, fix);
+        return (Reason::LinkDown, warning(name, description, cause, fix));
     }
-    if let Some(dead) =
-        observed.paths.iter().find(|path| path.ports_alive == 0 && path.ports_draining == 0)
-    {
+    if let Some(dead) = observed.dead_path() {
         let cause = format!(
             "gateway {} at {} does not respond: it is stopped, or UDP to it is blocked; the other \
              gateways handle its traffic",
@@ -144,15 +149,31 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> CheckResul
         );
         let fix = "unless it was stopped on purpose, start it or allow UDP to it; a removed \
             gateway disappears from this list automatically";
-        return warning(name, description, cause, fix);
+        return (Reason::DeadGateway, warning(name, description, cause, fix));
     }
     if let Some(path) = observed.paths.iter().find(|path| path.over_tcp) {
-        return super::tcp_fallback::gateway_warning(name, description, path);
+        return (Reason::UdpBlocked, super::tcp_fallback::gateway_warning(name, description, path));
     }
     if observed.paths.iter().any(|path| path.ports_alive + path.ports_draining < path.ports) {
-        return warning(name, description, PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX);
+        return (
+            Reason::PacketLoss,
+            warning(name, description, PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX),
+        );
     }
-    ok(name, description)
+    (Reason::LinkDown, ok(name, description))
+}
+
+/// Reports imports that the peer no longer updates, if there are any.
+pub(super) fn stale_imports(observed: &LinkObservation<'_>) -> Option<CheckResult> {
+    let is_in_use = observed.services > 0 && observed.paused == (false, false);
+    let (cluster, stale_for) = (observed.cluster, observed.stale_for.filter(|_| is_in_use)?);
+    let seen = format!("no update for {}", format_rough_duration(stale_for));
+    let cause = format!("{cluster} is unresponsive: {}", observed.describe_staleness(stale_for));
+    let fix = format!(
+        "repair the link, which `causeway link show {cluster}` describes; `causeway link set` \
+         selects what happens to stale services"
+    );
+    Some(warning(format!("stale imports of {cluster}"), seen, cause, fix))
 }
 
 fn paused(name: String, description: String, observed: &LinkObservation<'_>) -> CheckResult {
@@ -266,6 +287,10 @@ pub(super) fn describe_path(path: &PathStatus) -> String {
 pub(super) mod tests {
     use super::*;
     use causeway_model::NodeId;
+
+    fn link(observed: &LinkObservation<'_>, own: ClusterId) -> CheckResult {
+        super::link(observed, own).1
+    }
 
     pub(in crate::health_checks) fn path(node: u64, ports_alive: usize) -> PathStatus {
         let srtt_us = (ports_alive > 0).then_some(80_250);

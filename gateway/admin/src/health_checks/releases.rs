@@ -1,4 +1,4 @@
-//! Checks for mixed releases among sidecars and linked clusters.
+//! Checks for mixed releases among gateways, sidecars and linked clusters.
 
 use super::MAX_LISTED;
 use causeway_api::CheckResult;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const NAME: &str = "releases";
 
 /// `own` is this gateway's release, `workloads` counts sidecars by release, and `peers` lists
-/// linked clusters with their releases.
+/// other gateways and linked clusters, as `gateway NODE` or `cluster NAME`, with their releases.
 pub(super) fn check(
     own: &str,
     workloads: &BTreeMap<String, usize>,
@@ -20,15 +20,16 @@ pub(super) fn check(
         .map(|(release, &count)| format!("{release} on {}", pluralize(count, "sidecar")))
         .collect();
     let others = peers.iter().filter(|(_, release)| release != own);
-    different.extend(others.map(|(cluster, release)| format!("cluster {cluster} runs {release}")));
+    different.extend(others.map(|(peer, release)| format!("{peer} runs {release}")));
     if different.is_empty() {
         let sidecars: usize = workloads.values().sum();
+        let clusters = peers.iter().filter(|(peer, _)| peer.starts_with("cluster ")).count();
         return ok(
             NAME,
             format!(
                 "{own}, same as {} and {}",
                 pluralize(sidecars, "sidecar"),
-                pluralize(peers.len(), "linked cluster")
+                pluralize(clusters, "linked cluster")
             ),
         );
     }
@@ -44,7 +45,7 @@ mod tests {
     #[test]
     fn other_releases_are_counted() {
         let workloads: BTreeMap<String, usize> = [("0.1.0".to_owned(), 7)].into();
-        let peer = |release: &str| vec![("phx".to_owned(), release.to_owned())];
+        let peer = |release: &str| vec![("cluster phx".to_owned(), release.to_owned())];
         let same = check("0.1.0", &workloads, &peer("0.1.0"));
         assert_eq!(
             (same.state.as_str(), same.seen.as_str()),

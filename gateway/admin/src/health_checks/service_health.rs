@@ -29,6 +29,16 @@ impl<T> DownServices<T> {
         }
     }
 
+    /// Splits the listed services into lists of one.
+    pub(super) fn each(self) -> impl Iterator<Item = Self> {
+        self.first.into_iter().map(|service| Self { first: vec![service], count: 1 })
+    }
+
+    /// The first listed service.
+    pub(super) fn first(&self) -> Option<&T> {
+        self.first.first()
+    }
+
     /// Formats each listed service, followed by the number of omitted ones.
     fn describe(&self, describe_one: impl Fn(&T) -> String) -> String {
         let named: Vec<String> = self.first.iter().map(describe_one).collect();

@@ -1,5 +1,6 @@
 //! Checks whether the cluster's other gateways are alive and in service.
 
+use super::Reason;
 use super::link_paths::{PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX, describe_path};
 use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
@@ -56,13 +57,14 @@ impl LastSiblingStatus<'_> {
     }
 }
 
-/// Checks another gateway, using its probe results and status reports.
+/// Checks another gateway, using its probe results and status reports. The reason applies if the
+/// check does not pass.
 pub(super) fn sibling(
     facts: &GatewayFacts,
     path: Option<&PathStatus>,
     status: &LastSiblingStatus<'_>,
     mode: SiblingMode,
-) -> CheckResult {
+) -> (Reason, CheckResult) {
     let (node, name) = (facts.node, format!("gateway {}", facts.node));
     if mode == SiblingMode::Drained {
         // It ignores probes so that no traffic goes through it, and may be stopped for maintenance.
@@ -71,7 +73,10 @@ pub(super) fn sibling(
         } else {
             "it is running"
         };
-        return ok(name, format!("drained: intentionally out of service; {liveness}"));
+        return (
+            Reason::DeadGateway,
+            ok(name, format!("drained: intentionally out of service; {liveness}")),
+        );
     }
     let answers = path.is_some_and(|path| path.ports_alive > 0);
     if let Some((silent, last)) = status.unresponsive_for() {
@@ -81,26 +86,31 @@ pub(super) fn sibling(
             format_rough_duration(silent)
         );
         if answers {
-            return control_plane_down(name, seen, facts.role);
+            return (Reason::UnreachableGateway, control_plane_down(name, seen, facts.role));
         }
-        return dead(name, seen, path, &permanent_loss_fix(node, status.recover));
+        return (
+            Reason::DeadGateway,
+            dead(name, seen, path, &permanent_loss_fix(node, status.recover)),
+        );
     }
-    let Some(path) = path else { return no_usable_address(name, facts) };
+    let Some(path) = path else {
+        return (Reason::UnreachableGateway, no_usable_address(name, facts));
+    };
     let seen = describe_path(path);
     if path.ports_alive == 0 {
         let fix =
             format!("allow UDP to and from {}, for every source port of this host", path.addr);
         let cause = "it sends status reports but does not respond to probes: a firewall blocks \
             them, or its forwarder is hung";
-        return failed(name, seen, cause, fix);
+        return (Reason::UnreachableGateway, failed(name, seen, cause, fix));
     }
     if path.over_tcp {
-        return super::tcp_fallback::gateway_warning(name, seen, path);
+        return (Reason::UdpBlocked, super::tcp_fallback::gateway_warning(name, seen, path));
     }
     if path.ports_alive < path.ports {
-        return warning(name, seen, PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX);
+        return (Reason::PacketLoss, warning(name, seen, PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX));
     }
-    ok(name, seen)
+    (Reason::DeadGateway, ok(name, seen))
 }
 
 /// The suggested fix if `node` is permanently lost.
@@ -184,6 +194,15 @@ mod tests {
     use super::*;
     use crate::health_checks::link_paths::tests::path;
     use causeway_model::Locality;
+
+    fn sibling(
+        facts: &GatewayFacts,
+        path: Option<&PathStatus>,
+        status: &LastSiblingStatus<'_>,
+        mode: SiblingMode,
+    ) -> CheckResult {
+        super::sibling(facts, path, status, mode).1
+    }
 
     fn facts() -> GatewayFacts {
         GatewayFacts {

@@ -18,7 +18,7 @@ async fn apply_and_check_warn_about_unknown_names() {
         assert!(warning.message.ends_with("the policy protects nothing"), "{}", warning.message);
     }
     let names = async || {
-        let Json(checks) = crate::health_checks::run(State(fixture.state.clone())).await;
+        let checks = crate::health_checks::check_all(&fixture.state).await;
         checks.into_iter().find(|check| check.name == "names").unwrap()
     };
     let check = names().await;

@@ -1,0 +1,208 @@
+//! `/v1/diagnose`: the ranked causes of what is broken or slow. `/v1/check` reports them too.
+//!
+//! [`health_checks`] covers the mesh itself. This file gathers what sidecars and other gateways
+//! report, and the rules in its submodules are pure functions of that.
+
+mod failures;
+mod latency;
+mod onset;
+mod ranking;
+mod service_traffic;
+mod sidecars;
+#[cfg(test)]
+mod tests;
+
+use crate::health_checks::findings::{Findings, describe};
+use crate::health_checks::{self, Reason, gateway_names, own_gateway, scans};
+use crate::traffic;
+use axum::extract::State;
+use axum::routing::get;
+use axum::{Json, Router};
+use causeway_api::CheckResult;
+use causeway_api::check::{ok, warning};
+use causeway_api::diagnosis::{DiagnosedCause, Diagnosis};
+use causeway_api::stats::{EdgeStats, ServiceStats};
+use causeway_api::text::pluralize;
+use causeway_catalog::{CommandBody, RemoveLink};
+use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_runtime::clock::unix_now;
+use failures::RemovedLink;
+use onset::FirstNoticed;
+use service_traffic::{ServiceTraffic, WINDOW_SECS};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+
+/// How long a diagnosis is reused, which bounds the cost of any number of dashboards.
+const DIAGNOSIS_TTL: Duration = Duration::from_millis(250);
+/// A scan of all imports and documents is reused for this many times as long as it took.
+const SCAN_TTL_FACTOR: u32 = 20;
+/// Limits that time, so that its findings stay current.
+const MAX_SCAN_TTL: Duration = Duration::from_secs(5);
+/// Maximum number of services whose endpoints and history are examined.
+const MAX_EXAMINED: usize = 100;
+/// How long a removed link counts as the reason why a called service is unknown, in seconds.
+const REMOVED_LINK_SECS: u64 = 3600;
+
+/// The state of both routes.
+struct Diagnoser {
+    state: GatewayState,
+    peers: ClusterPeers,
+    memory: Mutex<DiagnosisMemory>,
+}
+
+/// What is kept between requests. Each result has the time until which it is reused.
+#[derive(Default)]
+struct DiagnosisMemory {
+    diagnosis: Option<(Diagnosis, Instant)>,
+    scan: Option<(Findings, Instant)>,
+    first_noticed: FirstNoticed,
+}
+
+/// What sidecars and other gateways report.
+struct ReportedCauses {
+    causes: Vec<DiagnosedCause>,
+    edges: Vec<EdgeStats>,
+    /// The number of services with traffic.
+    services: usize,
+    /// The number of sidecars with a status.
+    sidecars: usize,
+}
+
+pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<GatewayState> {
+    own_gateway::start_cpu_meter(state);
+    let diagnoser = Diagnoser { state: state.clone(), peers, memory: Mutex::default() };
+    Router::new()
+        .route("/v1/check", get(check))
+        .route("/v1/diagnose", get(diagnose))
+        .with_state(Arc::new(diagnoser))
+}
+
+/// The causes that only this gateway can know about itself, for the other gateways of its cluster.
+pub fn local_causes(state: &GatewayState) -> Vec<DiagnosedCause> {
+    own_gateway::check(state).causes
+}
+
+async fn diagnose(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Diagnosis> {
+    let Diagnoser { state, peers, memory } = &*diagnoser;
+    let mut memory = memory.lock().await;
+    if let Some(diagnosis) = reusable(memory.diagnosis.as_ref()) {
+        return Json(diagnosis);
+    }
+    let scanned = memory.scan(state).await;
+    let reported = gather_reports(state, peers).await;
+    // Last, so that a gateway that died in the meantime is included.
+    let mut found = health_checks::check_quickly(state);
+    found.append(scanned);
+    let (at, checks) = (unix_now(), found.checks.len() + reported.services + reported.sidecars);
+    found.causes.extend(reported.causes);
+    let mut causes = ranking::rank(found.causes, &reported.edges);
+    memory.first_noticed.apply(&mut causes, at);
+    for text in causes.iter_mut().flat_map(|cause| [&mut cause.summary, &mut cause.detail]) {
+        *text = gateway_names::with_gateway_names(state, std::mem::take(text));
+    }
+    let diagnosis =
+        Diagnosis { cluster: state.node.cluster().name.to_string(), at, checks, causes };
+    memory.diagnosis = Some((diagnosis.clone(), Instant::now() + DIAGNOSIS_TTL));
+    Json(diagnosis)
+}
+
+async fn check(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Vec<CheckResult>> {
+    let Diagnoser { state, peers, .. } = &*diagnoser;
+    let (mut checks, reported) =
+        tokio::join!(health_checks::check_all(state), gather_reports(state, peers));
+    if reported.causes.is_empty() {
+        let (services, sidecars) =
+            (pluralize(reported.services, "service"), pluralize(reported.sidecars, "sidecar"));
+        checks.push(ok("traffic", format!("no problem reported for {services} and {sidecars}")));
+    }
+    // They are only warnings: scripts rely on the exit code being about this gateway and its peers.
+    checks.extend(ranking::rank(reported.causes, &reported.edges).into_iter().map(|cause| {
+        let name = format!("{}, {}", cause.reason, describe(&cause.location));
+        warning(name, cause.summary, cause.detail, cause.remedy)
+    }));
+    gateway_names::add_to_checks(state, &mut checks);
+    Json(checks)
+}
+
+impl DiagnosisMemory {
+    async fn scan(&mut self, state: &GatewayState) -> Findings {
+        if let Some(found) = reusable(self.scan.as_ref()) {
+            return found;
+        }
+        let began = Instant::now();
+        let found = scans::check(state).await;
+        let ttl = (began.elapsed() * SCAN_TTL_FACTOR).min(MAX_SCAN_TTL);
+        self.scan = Some((found.clone(), Instant::now() + ttl));
+        found
+    }
+}
+
+fn reusable<T: Clone>(kept: Option<&(T, Instant)>) -> Option<T> {
+    kept.filter(|(_, until)| Instant::now() < *until).map(|(value, _)| value.clone())
+}
+
+async fn gather_reports(state: &GatewayState, peers: &ClusterPeers) -> ReportedCauses {
+    let (mut causes, services) = tokio::join!(
+        traffic::sibling_causes(state, peers),
+        traffic::service_stats(state, WINDOW_SECS)
+    );
+    let (edges, statuses) = (traffic::edges(state, WINDOW_SECS), traffic::sidecars(state));
+    let (cluster, now) = (state.node.cluster().name.as_str(), unix_now());
+    causes.extend(statuses.iter().flat_map(|status| sidecars::causes(status, cluster, now)));
+    causes.extend(traffic_causes(state, &services, &edges, now));
+    ReportedCauses { causes, edges, services: services.len(), sidecars: statuses.len() }
+}
+
+fn traffic_causes(
+    state: &GatewayState,
+    services: &[ServiceStats],
+    edges: &[EdgeStats],
+    now: u64,
+) -> Vec<DiagnosedCause> {
+    let mut suspects: Vec<&ServiceStats> = services
+        .iter()
+        .filter(|stats| failures::is_suspect(&stats.traffic) || latency::is_suspect(stats))
+        .collect();
+    suspects.sort_by_key(|stats| {
+        Reverse((service_traffic::failed(&stats.traffic), stats.traffic.slow_requests))
+    });
+    let mut callers: BTreeMap<_, Vec<&EdgeStats>> = BTreeMap::new();
+    for edge in edges {
+        callers.entry(&edge.service).or_default().push(edge);
+    }
+    let (own, removed) = (state.node.cluster().name.as_str(), removed_link(state, now));
+    let mut causes = Vec::new();
+    for stats in suspects.into_iter().take(MAX_EXAMINED) {
+        let Ok(name) = stats.service.parse() else { continue };
+        let cluster = stats.cluster.as_deref().unwrap_or(own);
+        let mut endpoints = traffic::endpoints(state, &name, WINDOW_SECS);
+        endpoints.retain(|endpoint| Some(&endpoint.cluster) == stats.cluster.as_ref());
+        let (minutes, recent) = traffic::history(state, &name);
+        let mut callers = callers.get(&stats.service).cloned().unwrap_or_default();
+        callers.retain(|edge| edge.cluster.is_none() || edge.cluster == stats.cluster);
+        let service = ServiceTraffic { stats, cluster, callers, endpoints, minutes, recent, now };
+        causes.extend(failures::causes(&service));
+        causes.extend(latency::cause(&service));
+    }
+    let unknown = causes.iter().filter(|cause| cause.reason == Reason::UnknownService.name());
+    let unlinked = removed.and_then(|link| failures::unlinked_cluster(&link, unknown.collect()));
+    causes.extend(unlinked);
+    causes
+}
+
+/// The latest link that was removed recently and not established again.
+fn removed_link(state: &GatewayState, now: u64) -> Option<RemovedLink> {
+    let catalog = state.catalog();
+    let command = CommandBody::from(RemoveLink { cluster: state.node.cluster().name.clone() });
+    let removals = catalog.audit().filter(|entry| {
+        entry.refused.is_none()
+            && entry.command == command.name()
+            && now.saturating_sub(entry.at) <= REMOVED_LINK_SECS
+            && catalog.links().all(|link| link.peer.name.as_str() != entry.subject)
+    });
+    let entry = removals.max_by_key(|entry| entry.at)?;
+    Some(RemovedLink { cluster: entry.subject.clone(), by: entry.by.clone(), at: entry.at })
+}

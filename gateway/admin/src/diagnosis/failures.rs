@@ -1,0 +1,193 @@
+//! Rules for requests and connections that fail.
+
+use super::onset;
+use super::service_traffic::{ServiceTraffic, WINDOW_SECS, calls, failed, host, percent};
+use crate::health_checks::Reason;
+use crate::health_checks::findings::{CRITICAL, cause, location};
+use causeway_api::diagnosis::DiagnosedCause;
+use causeway_api::stats::{EndpointStats, FailureInfo, TrafficSummary};
+use causeway_api::text::join_limited;
+use std::collections::BTreeSet;
+
+/// Fewer failures than this in the window are not reported.
+const MIN_FAILURES: u64 = 3;
+/// Nor are they if they are a smaller share of the calls of the service and of each caller.
+const MIN_FAILED_PERCENT: u64 = 1;
+/// An endpoint is named if it fails this many times as often as the most reliable one.
+const OUTLIER_FACTOR: u64 = 5;
+/// Maximum number of failure reasons, or services, in one detail.
+const MAX_LISTED: usize = 3;
+
+/// A link that an operator of either cluster removed.
+pub(super) struct RemovedLink {
+    pub(super) cluster: String,
+    pub(super) by: String,
+    /// In Unix seconds.
+    pub(super) at: u64,
+}
+
+/// Whether the service needs a closer look. Retries can hide an endpoint's failures from callers.
+pub(super) fn is_suspect(traffic: &TrafficSummary) -> bool {
+    failed(traffic).saturating_add(traffic.retries) >= MIN_FAILURES
+}
+
+/// The cause that a failure reason of the access log points to.
+pub(super) fn classify(failure: &FailureInfo) -> Reason {
+    match failure.reason.as_str() {
+        "denied" | "not-exported" | "not-a-workload" | "revoked" | "invalid-token" => {
+            Reason::DeniedByPolicy
+        }
+        "service-unknown" | "port-unknown" => Reason::UnknownService,
+        "no-endpoint" => Reason::NoEndpoints,
+        "no-route" | "rate-limited" | "fault-injected" | "circuit-open" | "max-requests"
+        | "concurrency-limit" | "max-connections" => Reason::LimitedByRoute,
+        "upstream-closed" | "upstream-invalid" | "upstream-timeout" | "request-timeout"
+        | "deadline-exceeded" => Reason::FailingService,
+        other if other.starts_with("http-") || other.starts_with("grpc-") => Reason::FailingService,
+        _ => Reason::UnreachableService,
+    }
+}
+
+fn count(traffic: &TrafficSummary, reason: Reason) -> u64 {
+    let failures = traffic.failures.iter().filter(|failure| classify(failure) == reason);
+    failures.fold(0, |sum, failure| sum.saturating_add(failure.count))
+}
+
+fn is_significant(traffic: &TrafficSummary, reason: Reason) -> bool {
+    let count = count(traffic, reason);
+    count >= MIN_FAILURES && percent(count, calls(traffic)) >= MIN_FAILED_PERCENT
+}
+
+/// One cause for each failing endpoint, and for each kind of failure of the whole service.
+pub(super) fn causes(service: &ServiceTraffic<'_>) -> Vec<DiagnosedCause> {
+    let total = &service.stats.traffic;
+    let mut causes: Vec<_> =
+        outliers(&service.endpoints).map(|endpoint| failing_endpoint(service, endpoint)).collect();
+    for reason in total.failures.iter().map(classify).collect::<BTreeSet<_>>() {
+        let mut traffic = service.callers.iter().map(|edge| &edge.traffic).chain([total]);
+        if traffic.any(|traffic| is_significant(traffic, reason)) {
+            causes.push(failing_service(service, reason));
+        }
+    }
+    let since = onset::start(service, |point| point.success_ratio.is_some_and(|ratio| ratio < 1.0));
+    causes.iter_mut().for_each(|cause| cause.since = since);
+    causes
+}
+
+/// The endpoints that fail while another one, with enough calls to tell, works.
+fn outliers(endpoints: &[EndpointStats]) -> impl Iterator<Item = &EndpointStats> {
+    let share =
+        |endpoint: &EndpointStats| percent(failed(&endpoint.traffic), calls(&endpoint.traffic));
+    endpoints.iter().filter(move |endpoint| {
+        let is_better = |other: &EndpointStats| {
+            // At the endpoint's rate, the other would have had this many failures.
+            let expected = calls(&other.traffic).saturating_mul(share(endpoint)) / 100;
+            expected >= OUTLIER_FACTOR.saturating_mul(failed(&other.traffic).max(1))
+        };
+        let reasons = [Reason::FailingService, Reason::UnreachableService];
+        reasons.iter().any(|reason| is_significant(&endpoint.traffic, *reason))
+            && endpoints.iter().any(is_better)
+    })
+}
+
+fn failing_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointStats) -> DiagnosedCause {
+    let traffic = &endpoint.traffic;
+    let detail = describe_failures(traffic, failed(traffic), traffic.failures.iter());
+    let remedy = format!(
+        "read the log of the application {}, then restart or replace it; other endpoints of {} work",
+        host(endpoint),
+        service.stats.service
+    );
+    let at = service.endpoint_location(endpoint);
+    let mut cause = cause(Reason::FailingEndpoint, at, detail, remedy);
+    cause.affected = service.affected(|traffic| failed(traffic) > 0);
+    if failed(&service.stats.traffic) > 0 {
+        cause.severity = CRITICAL.to_owned();
+    }
+    cause
+}
+
+fn failing_service(service: &ServiceTraffic<'_>, reason: Reason) -> DiagnosedCause {
+    let total = &service.stats.traffic;
+    let failures = total.failures.iter().filter(|failure| classify(failure) == reason);
+    let detail = describe_failures(total, count(total, reason), failures);
+    let mut cause = cause(reason, service.location(), detail, remedy(service, reason));
+    cause.affected = service.affected(|traffic| count(traffic, reason) > 0);
+    // Refusing calls may be what the operator wants.
+    if !matches!(reason, Reason::DeniedByPolicy | Reason::LimitedByRoute) {
+        cause.severity = CRITICAL.to_owned();
+    }
+    cause
+}
+
+fn describe_failures<'a>(
+    traffic: &TrafficSummary,
+    count: u64,
+    failures: impl Iterator<Item = &'a FailureInfo>,
+) -> String {
+    let failures = failures.map(|FailureInfo { reason, count, example }| match example.as_str() {
+        "" => format!("{count} with {reason}"),
+        example => format!("{count} with {reason} ({example})"),
+    });
+    format!(
+        "{count} of {} calls ({} %) failed in the last {WINDOW_SECS} s: {}",
+        calls(traffic),
+        percent(count, calls(traffic)),
+        join_limited(failures, MAX_LISTED, ", ")
+    )
+}
+
+fn remedy(service: &ServiceTraffic<'_>, reason: Reason) -> String {
+    let (name, cluster) = (&service.stats.service, service.cluster);
+    match reason {
+        Reason::DeniedByPolicy => format!(
+            "if the callers should have access, allow them in the access policy or export of \
+             {name} in {cluster}; `causeway access test` there shows which rule decides"
+        ),
+        Reason::UnknownService => format!(
+            "compare the name and port with `causeway services`; if {name} runs in another \
+             cluster, link it (`causeway link invite`) and run `causeway export {name}` there"
+        ),
+        Reason::NoEndpoints => format!(
+            "start the application and its sidecar; `causeway services show {name}` lists the \
+             endpoints and their health"
+        ),
+        Reason::LimitedByRoute => format!(
+            "unless this is intended, change the matches, limits or faults in the routes of \
+             {name}; `causeway get routes` lists them"
+        ),
+        Reason::FailingService => format!(
+            "read the log of the application of {name} in {cluster}, and roll back its latest \
+             change if the time matches; `causeway tap {name}` shows the requests"
+        ),
+        _ => format!(
+            "`causeway trace-path` from an affected caller to {name} shows the hop that fails; \
+             check that the application is running and that UDP reaches its sidecar"
+        ),
+    }
+}
+
+/// Names `link` as the reason for the causes of `unknown` services.
+pub(super) fn unlinked_cluster(
+    link: &RemovedLink,
+    mut unknown: Vec<&DiagnosedCause>,
+) -> Option<DiagnosedCause> {
+    let RemovedLink { cluster, by, at } = link;
+    // Calls that failed earlier have another reason. The start is only known to the minute.
+    unknown.retain(|cause| cause.since.is_none_or(|since| since.saturating_add(60) >= *at));
+    if unknown.is_empty() {
+        return None;
+    }
+    let names = join_limited(unknown.iter().map(|cause| &cause.location.name), MAX_LISTED, ", ");
+    let detail = format!("the link was removed by {by}; since then, calls to {names} fail");
+    let remedy = format!(
+        "link the clusters again: `causeway link invite --for {cluster}` here, and `causeway link \
+         accept` there"
+    );
+    Some(DiagnosedCause {
+        severity: CRITICAL.to_owned(),
+        since: Some(*at),
+        affected: unknown.iter().flat_map(|cause| cause.affected.clone()).collect(),
+        ..cause(Reason::UnlinkedCluster, location("cluster", cluster, cluster), detail, remedy)
+    })
+}

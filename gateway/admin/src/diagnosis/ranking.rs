@@ -1,0 +1,99 @@
+//! Relates causes to the calls that fail because of them, and puts the most important first.
+
+use super::failures::classify;
+use super::service_traffic::caller;
+use crate::health_checks::Reason;
+use crate::health_checks::findings::CRITICAL;
+use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
+use causeway_api::stats::EdgeStats;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+/// Maximum number of causes in a diagnosis.
+const MAX_CAUSES: usize = 100;
+/// Maximum number of affected callers of one cause.
+const MAX_AFFECTED: usize = 50;
+
+/// Merges duplicates and orders the rest: critical ones first, root causes before their symptoms,
+/// then by the number of affected callers.
+pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<DiagnosedCause> {
+    let undelivered: Vec<&EdgeStats> = edges.iter().filter(|edge| is_undelivered(edge)).collect();
+    let mut causes = merge(causes);
+    for cause in &mut causes {
+        if Reason::from_name(&cause.reason).is_some_and(stops_calls) {
+            let stopped = undelivered.iter().filter(|edge| depends_on(edge, &cause.location));
+            let stopped: Vec<String> = stopped.map(|edge| caller(edge)).collect();
+            if !stopped.is_empty() {
+                cause.severity = CRITICAL.to_owned();
+            }
+            cause.affected.extend(stopped);
+        }
+        cause.affected.sort();
+        cause.affected.dedup();
+    }
+    causes.sort_by_cached_key(|cause| {
+        let reason = Reason::from_name(&cause.reason).unwrap_or(Reason::SidecarProblem);
+        (cause.severity != CRITICAL, reason, Reverse(cause.affected.len()))
+    });
+    causes.truncate(MAX_CAUSES);
+    causes.iter_mut().for_each(|cause| cause.affected.truncate(MAX_AFFECTED));
+    causes
+}
+
+/// Combines causes with the same reason and location. The first one provides the text.
+fn merge(causes: Vec<DiagnosedCause>) -> Vec<DiagnosedCause> {
+    let mut merged = BTreeMap::new();
+    for cause in causes {
+        match merged.entry((cause.reason.clone(), cause.location.clone())) {
+            Entry::Vacant(entry) => drop(entry.insert(cause)),
+            Entry::Occupied(entry) => {
+                let first = entry.into_mut();
+                first.since = first.since.into_iter().chain(cause.since).min();
+                first.affected.extend(cause.affected);
+                if cause.severity == CRITICAL {
+                    first.severity = cause.severity;
+                }
+            }
+        }
+    }
+    merged.into_values().collect()
+}
+
+/// Whether some calls did not reach an application although nothing forbids them.
+fn is_undelivered(edge: &EdgeStats) -> bool {
+    edge.traffic.failures.iter().map(classify).any(|reason| {
+        matches!(reason, Reason::UnknownService | Reason::NoEndpoints | Reason::UnreachableService)
+    })
+}
+
+/// Whether `reason` explains undelivered calls at its location.
+fn stops_calls(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::OneWayLink
+            | Reason::LinkDown
+            | Reason::LinkPaused
+            | Reason::StaleImport
+            | Reason::MtuTooSmall
+            | Reason::CertificateExpired
+            | Reason::WrongLocalPort
+            | Reason::RouteToUnknownService
+            | Reason::NoEndpoints
+    )
+}
+
+/// Whether the calls of `edge` need the part of the mesh at `location`.
+fn depends_on(edge: &EdgeStats, location: &CauseLocation) -> bool {
+    // Calls that found no endpoint may have been meant for any cluster.
+    let may_go_to = |cluster: &String| edge.cluster.as_ref().is_none_or(|to| to == cluster);
+    match location.kind.as_str() {
+        "link" => may_go_to(&location.name) || edge.caller_cluster == location.name,
+        "gateway" => edge.cluster.as_ref().is_some_and(|to| *to != edge.caller_cluster),
+        "certificate" => may_go_to(&location.cluster) || edge.caller_cluster == location.cluster,
+        _ => {
+            (location.name == edge.service || location.service.as_ref() == Some(&edge.service))
+                && may_go_to(&location.cluster)
+        }
+    }
+}

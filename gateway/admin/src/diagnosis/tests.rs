@@ -1,0 +1,154 @@
+//! Tests of the rules' thresholds and of the ranking.
+
+use super::service_traffic::ServiceTraffic;
+use super::{FirstNoticed, failures, latency, ranking};
+use crate::health_checks::Reason;
+use crate::health_checks::findings::{cause, location};
+use causeway_api::diagnosis::DiagnosedCause;
+use causeway_api::stats::{
+    EdgeStats, EndpointStats, FailureInfo, ServiceStats, TrafficPoint, TrafficSummary,
+};
+
+const NOW: u64 = 6000;
+
+fn failing(requests: u64, count: u64, reason: &str) -> TrafficSummary {
+    let failures = vec![FailureInfo { reason: reason.into(), count, example: String::new() }];
+    TrafficSummary { requests, failed_requests: count, failures, ..TrafficSummary::default() }
+}
+
+fn taking(requests: u64, median: f64) -> TrafficSummary {
+    TrafficSummary { requests, p50_ms: Some(median), max_ms: Some(median), ..Default::default() }
+}
+
+fn edge(caller: &str, traffic: TrafficSummary) -> EdgeStats {
+    EdgeStats {
+        caller: String::new(),
+        caller_name: caller.into(),
+        caller_cluster: "iad".into(),
+        caller_services: Vec::new(),
+        service: "pay.shop".into(),
+        cluster: Some("phx".into()),
+        observed_by: "client".into(),
+        traffic,
+    }
+}
+
+fn point(at: u64, success: f64, median: f64) -> TrafficPoint {
+    let (success_ratio, p50_ms) = (Some(success), Some(median));
+    TrafficPoint { at, per_second: 1.0, success_ratio, p50_ms, p99_ms: p50_ms, slow_requests: 0 }
+}
+
+/// What the rules are given, besides the total.
+#[derive(Default)]
+struct TrafficCase {
+    callers: Vec<EdgeStats>,
+    endpoints: Vec<TrafficSummary>,
+    minutes: Vec<TrafficPoint>,
+    recent: Vec<TrafficPoint>,
+}
+
+impl TrafficCase {
+    fn causes(&self, traffic: TrafficSummary) -> Vec<DiagnosedCause> {
+        let (service, cluster) = ("pay.shop".into(), Some("phx".into()));
+        let stats = ServiceStats { service, cluster, healthy_endpoints: 2, endpoints: 2, traffic };
+        let endpoints = self.endpoints.iter().enumerate().map(|(id, traffic)| EndpointStats {
+            id: id.to_string(),
+            cluster: "phx".into(),
+            host: None,
+            zone: None,
+            traffic: traffic.clone(),
+        });
+        let service = ServiceTraffic {
+            stats: &stats,
+            cluster: "phx",
+            callers: self.callers.iter().collect(),
+            endpoints: endpoints.collect(),
+            minutes: self.minutes.clone(),
+            recent: self.recent.clone(),
+            now: NOW,
+        };
+        failures::causes(&service).into_iter().chain(latency::cause(&service)).collect()
+    }
+
+    fn named(&self, traffic: TrafficSummary) -> Vec<String> {
+        let causes = self.causes(traffic).into_iter();
+        causes.map(|cause| format!("{} {}", cause.reason, cause.location.name)).collect()
+    }
+}
+
+#[test]
+fn rare_failures_count_only_if_one_caller_has_many() {
+    let mut case = TrafficCase::default();
+    assert!(case.named(failing(2, 2, "http-500")).is_empty());
+    assert!(case.named(failing(1000, 9, "http-500")).is_empty());
+    assert_eq!(case.named(failing(1000, 10, "http-500")), ["failing-service pay.shop"]);
+    case.callers =
+        vec![edge("job.shop", failing(5, 5, "denied")), edge("web.shop", taking(995, 1.0))];
+    let causes = case.causes(failing(1000, 5, "denied"));
+    assert_eq!((&*causes[0].reason, &*causes[0].severity), ("denied-by-policy", "warning"));
+    assert_eq!(causes[0].affected, ["job.shop in iad"]);
+}
+
+#[test]
+fn an_endpoint_is_named_only_if_another_does_better() {
+    let named = |other| {
+        let endpoints = vec![failing(100, 10, "http-500"), other];
+        TrafficCase { endpoints, ..TrafficCase::default() }.named(failing(200, 10, "http-500"))
+    };
+    assert_eq!(named(taking(100, 1.0)), ["failing-endpoint 0", "failing-service pay.shop"]);
+    assert_eq!(named(failing(100, 6, "http-500")), ["failing-service pay.shop"]);
+    assert_eq!(named(taking(9, 1.0)), ["failing-service pay.shop"]);
+}
+
+#[test]
+fn slowness_is_relative_to_other_endpoints_and_to_the_past() {
+    let mut case = TrafficCase::default();
+    assert_eq!(case.named(taking(10, 900.0)), ["slow-service pay.shop"]);
+    case.minutes = vec![point(NOW - 600, 1.0, 800.0)];
+    assert!(case.named(taking(10, 900.0)).is_empty());
+    case.endpoints = vec![taking(100, 2.0), taking(3, 40.0)];
+    assert!(case.named(taking(103, 2.0)).is_empty());
+    case.endpoints[1] = taking(3, 300.0);
+    assert_eq!(case.named(taking(103, 2.0)), ["slow-endpoint 1"]);
+}
+
+#[test]
+fn a_cause_starts_with_the_latest_run_of_failures() {
+    let minute = |ago: u64| point(NOW - 60 * ago, if ago == 4 { 1.0 } else { 0.9 }, 1.0);
+    let seconds = |since: u64| (1..=since / 2).rev().map(|ago| point(NOW - 2 * ago, 0.9, 1.0));
+    let mut case =
+        TrafficCase { minutes: (0..9).rev().map(minute).collect(), ..Default::default() };
+    for (failing_for, since) in [(20, NOW - 20), (60, NOW - 180)] {
+        case.recent = seconds(failing_for).collect();
+        assert_eq!(case.causes(failing(10, 5, "http-500"))[0].since, Some(since));
+    }
+}
+
+#[test]
+fn a_start_is_kept_until_the_cause_clears() {
+    let mut noticed = FirstNoticed::default();
+    let since = |noticed: &mut FirstNoticed, now| {
+        let mut causes = [cause(Reason::LinkPaused, location("link", "phx", "iad"), "", "")];
+        noticed.apply(&mut causes, now);
+        causes[0].since.unwrap()
+    };
+    assert_eq!([since(&mut noticed, 100), since(&mut noticed, 130)], [100, 100]);
+    noticed.apply(&mut [], 131);
+    assert_eq!([since(&mut noticed, 132), since(&mut noticed, 900)], [132, 900]);
+}
+
+#[test]
+fn a_link_comes_before_the_calls_that_it_stops() {
+    let rank = |failure| {
+        let traffic = failing(10, 10, failure);
+        let mut causes = TrafficCase::default().causes(traffic.clone());
+        for peer in ["fra", "phx"] {
+            causes.push(cause(Reason::LinkPaused, location("link", peer, "iad"), "", ""));
+        }
+        let ranked = ranking::rank(causes, &[edge("web.shop", traffic)]).into_iter();
+        ranked.map(|cause| (cause.location.name, cause.affected.len())).collect::<Vec<_>>()
+    };
+    let expect = |order: [(&str, usize); 3]| order.map(|(name, count)| (name.to_owned(), count));
+    assert_eq!(rank("no-endpoint"), expect([("phx", 1), ("pay.shop", 1), ("fra", 0)]));
+    assert_eq!(rank("http-500"), expect([("pay.shop", 0), ("fra", 0), ("phx", 0)]));
+}

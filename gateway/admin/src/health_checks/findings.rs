@@ -1,0 +1,111 @@
+//! Collects check results, and the causes that those which did not pass stand for.
+
+use super::Reason;
+use causeway_api::CheckResult;
+use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
+use causeway_gateway_state::GatewayState;
+use causeway_runtime::clock::unix_now;
+use std::fmt::Display;
+use std::time::Duration;
+
+pub(crate) const CRITICAL: &str = "critical";
+pub(crate) const WARNING: &str = "warning";
+
+/// The results of some checks.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) checks: Vec<CheckResult>,
+    /// Each is reported by one of `checks`.
+    pub(crate) causes: Vec<DiagnosedCause>,
+}
+
+impl Findings {
+    /// Adds `check`. Unless it passed, it also becomes a cause, which is returned.
+    pub(super) fn add(
+        &mut self,
+        reason: Reason,
+        location: &CauseLocation,
+        check: CheckResult,
+    ) -> Option<&mut DiagnosedCause> {
+        self.checks.push(check.clone());
+        self.add_part(reason, location, check)
+    }
+
+    /// Like `add`, for one part of a check that is added separately.
+    pub(super) fn add_part(
+        &mut self,
+        reason: Reason,
+        location: &CauseLocation,
+        check: CheckResult,
+    ) -> Option<&mut DiagnosedCause> {
+        let why = check.cause?;
+        let detail = format!("{why} ({}: {})", check.name, check.seen);
+        let mut cause = cause(reason, location.clone(), detail, check.fix.unwrap_or_default());
+        if check.state == "failed" {
+            cause.severity = CRITICAL.to_owned();
+        }
+        self.causes.push(cause);
+        self.causes.last_mut()
+    }
+
+    pub(crate) fn append(&mut self, other: Self) {
+        self.checks.extend(other.checks);
+        self.causes.extend(other.causes);
+    }
+}
+
+/// Records that `cause`, if there is one, began `age` ago.
+pub(super) fn set_age(cause: Option<&mut DiagnosedCause>, age: Option<Duration>) {
+    if let Some(cause) = cause {
+        cause.since = age.map(|age| unix_now().saturating_sub(age.as_secs()));
+    }
+}
+
+/// A cause with the severity [`WARNING`], whose start and affected callers are not known yet.
+pub(crate) fn cause(
+    reason: Reason,
+    location: CauseLocation,
+    detail: impl Into<String>,
+    remedy: impl Into<String>,
+) -> DiagnosedCause {
+    DiagnosedCause {
+        reason: reason.name().to_owned(),
+        severity: WARNING.to_owned(),
+        summary: format!("{} {}", describe(&location), reason.headline()),
+        location,
+        detail: detail.into(),
+        remedy: remedy.into(),
+        since: None,
+        affected: Vec::new(),
+    }
+}
+
+/// Formats `location` as the subject of a sentence.
+pub(crate) fn describe(location: &CauseLocation) -> String {
+    let CauseLocation { kind, name, cluster, service } = location;
+    match (kind.as_str(), service) {
+        ("cluster", _) => format!("cluster {name}"),
+        ("link", _) => format!("the link from {cluster} to {name}"),
+        ("registry", _) => format!("the registry of {cluster}"),
+        ("certificate", _) => format!("the certificate authority of {cluster}"),
+        ("service", _) => format!("{name} in {cluster}"),
+        (_, Some(service)) => format!("{kind} {name} of {service} in {cluster}"),
+        (_, None) => format!("{kind} {name} in {cluster}"),
+    }
+}
+
+pub(crate) fn location(kind: &str, name: impl Display, cluster: impl Display) -> CauseLocation {
+    let name = name.to_string();
+    let service = (kind == "service").then(|| name.clone());
+    CauseLocation { kind: kind.to_owned(), name, cluster: cluster.to_string(), service }
+}
+
+/// A location in this cluster.
+pub(super) fn local(state: &GatewayState, kind: &str, name: impl Display) -> CauseLocation {
+    location(kind, name, &state.node.cluster().name)
+}
+
+/// The location of something of which this cluster has only one.
+pub(super) fn cluster_wide(state: &GatewayState, kind: &str) -> CauseLocation {
+    local(state, kind, &state.node.cluster().name)
+}

@@ -1,0 +1,77 @@
+//! Gathers what only this gateway can know about itself. Other gateways ask for the causes.
+
+use super::findings::{Findings, local, set_age};
+use super::{Reason, certificates, disk, host};
+use causeway_gateway_state::GatewayState;
+use causeway_runtime::cpu_wait::CpuWaitMeter;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::time::{Duration, Instant, SystemTime};
+
+/// The time over which waiting for a CPU is averaged.
+const CPU_WAIT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The result of the latest interval. It describes the whole process.
+static CPU_WAIT_PERCENT: AtomicU8 = AtomicU8::new(0);
+
+/// Measures how long this process waits for a CPU, until it shuts down.
+pub(crate) fn start_cpu_meter(state: &GatewayState) {
+    let stop = state.tasks.token();
+    state.tasks.spawn("cpu wait", async move {
+        let mut meter = CpuWaitMeter::new();
+        while stop.run_until_cancelled(tokio::time::sleep(CPU_WAIT_INTERVAL)).await.is_some() {
+            CPU_WAIT_PERCENT.store(meter.percent(), Relaxed);
+        }
+    });
+}
+
+pub(crate) fn check(state: &GatewayState) -> Findings {
+    let (mut found, here) = (Findings::default(), local(state, "gateway", state.node.id()));
+    let (now, probe) = (Instant::now(), state.disk.status());
+    let writable = disk::writable(state.disk.dir(), &probe, now);
+    let failing_for = probe.failure.map(|(_, since)| now.saturating_duration_since(since));
+    set_age(found.add(Reason::FailingDisk, &here, writable), failing_for);
+    found.add(Reason::FullDisk, &here, disk::available(state.disk.dir()));
+
+    let (svid, wall_time) = (state.node.svid().current(), SystemTime::now());
+    let validity = certificates::SvidValidity {
+        issued: svid.issued_at(),
+        renew_at: svid.renew_at(),
+        not_after: svid.not_after(),
+    };
+    let expired_for = wall_time.duration_since(validity.not_after).ok();
+    let reason = expired_for.map_or(Reason::CertificateExpiring, |_| Reason::CertificateExpired);
+    set_age(found.add(reason, &here, certificates::gateway_svid(validity, wall_time)), expired_for);
+    let refused = state.ca().err();
+    let seal_key = certificates::seal_key(state.node.role(), state.node.seal(), refused.as_ref());
+    found.add(Reason::CannotSign, &here, seal_key);
+
+    let paths = state.forwarder.paths().into_iter();
+    let routes: Vec<_> =
+        paths.filter_map(|path| Some((path.addr, route_mtu(path.addr)?))).collect();
+    found.add(Reason::MtuTooSmall, &here, host::path_mtu(&routes));
+    let sockets = state.forwarder.sockets();
+    for check in host::buffers(sockets.receive_buffer, sockets.send_buffer) {
+        found.add(Reason::SmallSocketBuffers, &here, check);
+    }
+    found.add(Reason::CpuStarvation, &here, host::cpu_wait(CPU_WAIT_PERCENT.load(Relaxed)));
+    found
+}
+
+/// The kernel's MTU for packets to `addr`, which includes what it learned from ICMP. Sends nothing.
+fn route_mtu(addr: SocketAddr) -> Option<u32> {
+    let socket = match addr {
+        SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)),
+        SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)),
+    };
+    let socket = socket.ok()?;
+    socket.connect(addr).ok()?;
+    match addr {
+        #[cfg(target_os = "linux")]
+        SocketAddr::V4(_) => rustix::net::sockopt::ip_mtu(&socket).ok(),
+        #[cfg(target_os = "linux")]
+        SocketAddr::V6(_) => rustix::net::sockopt::ipv6_mtu(&socket).ok(),
+        #[cfg(not(target_os = "linux"))]
+        _ => None,
+    }
+}

@@ -1,0 +1,144 @@
+//! Gathers the checks that read every import or document, and so may take long.
+
+use super::findings::{Findings, cluster_wide, local, location};
+use super::{Reason, imports, service_health, unknown_names};
+use crate::name_check::NameChecker;
+use causeway_api::ApiWarning;
+use causeway_api::diagnosis::CauseLocation;
+use causeway_catalog::Catalog;
+use causeway_gateway_state::GatewayState;
+use causeway_model::{ClusterId, ServiceName};
+
+/// Maximum number of imports scanned for conflicts. More would take seconds.
+const MAX_IMPORTS_SCANNED: usize = 20_000;
+/// Imports scanned per hold of the soft state lock.
+const IMPORT_PAGE_SIZE: usize = 128;
+
+pub(crate) async fn check(state: &GatewayState) -> Findings {
+    let mut found = check_imports(state).await;
+    let state = state.clone();
+    found
+        .append(tokio::task::spawn_blocking(move || check_names(&state)).await.unwrap_or_default());
+    found
+}
+
+/// Checks imported services for offers excluded by conflicting definitions, and for endpoints that
+/// are all unavailable.
+async fn check_imports(state: &GatewayState) -> Findings {
+    let catalog = state.catalog();
+    let named = |id: ClusterId| match catalog.link_by_id(id) {
+        Some(link) => link.peer.name.to_string(),
+        None if id == state.node.cluster().id => state.node.cluster().name.to_string(),
+        None => id.to_string(),
+    };
+    let (mut excluded, mut scanned, mut all) = (Vec::new(), 0, 0);
+    let mut down = service_health::DownServices::default();
+    for cluster in catalog.links().map(|link| link.peer.id) {
+        all += state.with_peer(cluster, |peer| peer.imports.len()).unwrap_or_default();
+        let mut after = None;
+        while scanned < MAX_IMPORTS_SCANNED {
+            let Some(page) = import_page(state, &catalog, cluster, after.as_ref()) else { break };
+            scanned += page.count;
+            for (name, total) in page.down {
+                down.add(|| service_health::DownImport { name, cluster: named(cluster), total });
+            }
+            for name in page.shared {
+                let lost = state.service(&name, state.operator_requester()).conflicts;
+                excluded.extend(lost.into_iter().filter(|lost| lost.cluster == cluster).map(
+                    |lost| {
+                        let (cluster, against) = (named(lost.cluster), named(lost.against));
+                        imports::ExcludedImport {
+                            service: lost.service,
+                            cluster,
+                            against,
+                            why: lost.reason,
+                        }
+                    },
+                ));
+            }
+            after = Some(page.last);
+            tokio::task::yield_now().await;
+        }
+    }
+    let mut found = Findings::default();
+    let definitions = imports::definitions(&excluded, scanned, all);
+    found.add(Reason::ServiceConflict, &cluster_wide(state, "cluster"), definitions);
+    found.checks.push(service_health::imported(&down));
+    for one in down.each() {
+        let Some(import) = one.first() else { continue };
+        let at = location("service", &import.name, &import.cluster);
+        found.add_part(Reason::NoEndpoints, &at, service_health::imported(&one));
+    }
+    found
+}
+
+/// One page of a linked cluster's imports, in name order.
+struct ImportPage {
+    count: usize,
+    last: ServiceName,
+    /// Services that another cluster also has.
+    shared: Vec<ServiceName>,
+    /// Services that have endpoints but no healthy one, with their endpoint counts.
+    down: Vec<(ServiceName, u32)>,
+}
+
+/// Returns the imports of `cluster` that follow `after`, or `None` at the end.
+fn import_page(
+    state: &GatewayState,
+    catalog: &Catalog,
+    cluster: ClusterId,
+    after: Option<&ServiceName>,
+) -> Option<ImportPage> {
+    let soft = state.soft();
+    let peer = soft.peers.get(&cluster)?;
+    let offers: Vec<_> = peer.imports.after(after).take(IMPORT_PAGE_SIZE).collect();
+    let names: Vec<ServiceName> = offers.iter().map(|import| import.name()).collect();
+    let down = offers.iter().filter(|import| import.healthy() == 0 && import.total() > 0);
+    let down = down.map(|import| (import.name(), import.total())).collect();
+    let others = |name: &ServiceName| {
+        let mut others = soft.peers.iter().filter(|(id, _)| **id != cluster);
+        others.any(|(_, other)| other.imports.by_name(name).is_some())
+    };
+    let (count, last) = (names.len(), names.last().cloned()?);
+    let shared = names.into_iter().filter(|name| catalog.service(name).is_some() || others(name));
+    Some(ImportPage { count, last, shared: shared.collect(), down })
+}
+
+/// Checks documents and revocations for unknown names.
+fn check_names(state: &GatewayState) -> Findings {
+    let (mut found, mut unknown) = (Findings::default(), Vec::new());
+    for (kind, name, warning) in NameChecker::new(state).check_stored_documents() {
+        let place = format!("{} {name}, {}", kind.to_lowercase(), warning.path);
+        let fault = broken_reference(state, kind, &name, &warning);
+        let entry = (place, warning.message);
+        if let Some((reason, at)) = fault {
+            found.add_part(reason, &at, unknown_names::check(std::slice::from_ref(&entry)));
+        }
+        unknown.push(entry);
+    }
+    let revoked = NameChecker::new(state).check_stored_revocations().into_iter();
+    unknown.extend(revoked.map(|warning| ("revocation".to_owned(), warning.message)));
+    found.checks.push(unknown_names::check(&unknown));
+    found
+}
+
+/// The cause that an unknown name in a document stands for, if it makes calls fail.
+fn broken_reference(
+    state: &GatewayState,
+    kind: &str,
+    document: &str,
+    warning: &ApiWarning,
+) -> Option<(Reason, CauseLocation)> {
+    let path = warning.path.as_str();
+    let is_backend =
+        kind == "Route" && path.contains(".backendRefs[") && !path.contains(".filters");
+    let is_export_target = kind == "Export" && path.starts_with("spec.to[");
+    if is_export_target || (is_backend && path.ends_with(".cluster")) {
+        return Some((Reason::UnlinkedCluster, location("cluster", &warning.name, &warning.name)));
+    }
+    let catalog = is_backend.then(|| state.catalog())?;
+    let parent = catalog.route(&document.parse().ok()?)?.route.parent_refs.first()?;
+    let service = Some(parent.name.to_string());
+    let at = CauseLocation { service, ..local(state, "service", &warning.name) };
+    Some((Reason::RouteToUnknownService, at))
+}
