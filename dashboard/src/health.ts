@@ -81,6 +81,11 @@ export function perSecond(traffic: TrafficSummary): number {
   return traffic.requests_per_second + traffic.connections_per_second;
 }
 
+/** The rate's order of magnitude. Rows that are sorted by it rarely swap places. */
+export function magnitude(traffic: TrafficSummary): number {
+  return Math.floor(Math.log10(1 + perSecond(traffic)));
+}
+
 export interface Totals {
   perSecond: number;
   success: number | null; /** Percentiles cannot be added up, so this is the highest one. */

@@ -3,7 +3,16 @@
 import { Observable, useObservable } from "./observable";
 
 const fragment = new Observable(location.hash);
-window.addEventListener("hashchange", () => fragment.set(location.hash));
+const currentPath = new Observable(parse(location.hash).path);
+/** Browsers limit how often the address may change, so it follows after this many milliseconds. */
+const ADDRESS_DELAY = 250;
+let addressTimer: number | undefined;
+
+window.addEventListener("hashchange", () => {
+  clearTimeout(addressTimer);
+  currentPath.set(parse(location.hash).path);
+  fragment.set(location.hash);
+});
 
 function parse(hash: string): { path: string; query: URLSearchParams } {
   const [path = "", ...query] = hash.replace(/^#\/?/, "").split("?");
@@ -11,7 +20,7 @@ function parse(hash: string): { path: string; query: URLSearchParams } {
 }
 
 export function usePath(): string {
-  return parse(useObservable(fragment)).path;
+  return useObservable(currentPath);
 }
 
 /** A query parameter and its setter, which adds no history entry. */
@@ -22,7 +31,10 @@ export function useParameter(name: string): [string, (value: string) => void] {
     else query.set(name, value);
     const hash = query.size > 0 ? `#/${path}?${query.toString()}` : `#/${path}`;
     fragment.set(hash);
-    history.replaceState(null, "", hash);
+    clearTimeout(addressTimer);
+    addressTimer = window.setTimeout(() => {
+      if (parse(location.hash).path === path) history.replaceState(null, "", hash);
+    }, ADDRESS_DELAY);
   };
   return [parse(useObservable(fragment)).query.get(name) ?? "", set];
 }

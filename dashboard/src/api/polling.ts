@@ -80,16 +80,21 @@ function pollAll(): void {
 document.addEventListener("visibilitychange", pollAll);
 paused.subscribe(pollAll);
 
+function pollerFor(key: string, load: (previous: unknown) => Promise<unknown>, interval: number) {
+  const poller = pollers.get(key) ?? new Poller(load, interval);
+  pollers.set(key, poller);
+  return poller;
+}
+
 /** Polls with `load`. Components that pass the same `key` share the requests. */
 export function usePolled<T>(
   key: string,
   load: (previous?: T) => Promise<T>,
   interval: number,
 ): Polled<T> {
-  const poller =
-    pollers.get(key) ?? new Poller<unknown>((previous) => load(previous as T), interval);
-  pollers.set(key, poller);
+  const poller = pollerFor(key, (previous) => load(previous as T), interval);
   useLayoutEffect(() => {
+    // The previous page may have removed it since this render.
     pollers.set(key, poller);
     if (poller.users++ === 0) void poller.poll();
     return () => {

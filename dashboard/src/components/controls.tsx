@@ -89,6 +89,6 @@ export function matches(search: string, text: string): boolean {
   const lower = text.toLowerCase();
   return search
     .toLowerCase()
-    .split(/\s+/)
+    .split(" ")
     .every((word) => lower.includes(word));
 }

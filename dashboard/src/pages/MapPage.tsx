@@ -6,6 +6,7 @@ import { FAST, useApi } from "../api/polling";
 import type { DiagnosedCause, EdgesResponse, StatsResponse } from "../api/traffic";
 import { useDiagnosis } from "../components/Causes";
 import { Checkbox, Search, Select, useWindow, WindowSelect } from "../components/controls";
+import { Deferred } from "../components/Deferred";
 import { Empty, Loaded, Page } from "../components/layout";
 import { count, plural } from "../format";
 import { useParameter } from "../router";
@@ -21,7 +22,11 @@ function Filters({ services }: { services: MapService[] }) {
   const [search, setSearch] = useParameter("search");
   const [namespace, setNamespace] = useParameter("namespace");
   const [problems, setProblems] = useParameter("problems");
-  const names = new Set([namespace, ...services.map(({ service }) => namespaceOf(service))]);
+  const known = useMemo(
+    () => new Set(services.map(({ service }) => namespaceOf(service))),
+    [services],
+  );
+  const names = new Set([namespace, ...known]);
   names.delete("");
   return (
     <>
@@ -69,7 +74,7 @@ export function MapPage() {
   const seconds = useWindow();
   const stats = useApi<StatsResponse>(`/v1/stats?window=${seconds}`);
   const edges = useApi<EdgesResponse>(`/v1/edges?window=${seconds}`);
-  const links = useApi<LinkInfo[]>("/v1/links", FAST).data ?? [];
+  const links = useApi<LinkInfo[]>("/v1/links", FAST).data;
   const [filter, causes] = [useFilter(), useCauses()];
   const services = useMemo(
     () => withHealth(stats.data?.services ?? [], causes),
@@ -84,13 +89,15 @@ export function MapPage() {
   const cards = useMemo(
     () =>
       groupByCluster(clusters ?? [], selected).map((cluster) => (
-        <ClusterCard
-          key={cluster.name}
-          cluster={cluster}
-          expanded={selected.length <= EXPAND_UP_TO}
-        />
+        <Deferred key={cluster.name}>
+          <ClusterCard cluster={cluster} expanded={selected.length <= EXPAND_UP_TO} />
+        </Deferred>
       )),
     [clusters, selected],
+  );
+  const topology = useMemo(
+    () => <Topology clusters={clusters ?? []} links={links ?? []} services={services} />,
+    [clusters, links, services],
   );
   const graph = useMemo(
     () => <CallGraph edges={edges} services={services} filter={filter} />,
@@ -103,11 +110,11 @@ export function MapPage() {
   return (
     <Page title="Map" note={note} controls={<Filters services={services} />}>
       <Loaded from={stats}>
-        {(data) => (
+        {() => (
           <>
             <div class="diagrams">
-              <Topology clusters={data.clusters} links={links} services={services} />
-              {graph}
+              <Deferred>{topology}</Deferred>
+              <Deferred>{graph}</Deferred>
             </div>
             {cards.length > 0 ? (
               <div class="clusters">{cards}</div>

@@ -12,7 +12,7 @@ import { clock, count, NONE, percent, plural, rate } from "../format";
 import {
   causeLevel,
   type Health,
-  perSecond,
+  magnitude,
   RANK,
   serviceHealth,
   successLevel,
@@ -100,7 +100,10 @@ export function OverviewPage() {
   const rows = (stats.data?.services ?? [])
     .filter((row) => matches(search, `${row.service} ${row.cluster ?? ""}`))
     .map((row) => ({ ...row, health: serviceHealth(row, diagnosis.data?.causes ?? []) }))
-    .sort((a, b) => RANK[a.health.level] - RANK[b.health.level] || magnitude(b) - magnitude(a));
+    .sort(
+      (a, b) =>
+        RANK[a.health.level] - RANK[b.health.level] || magnitude(b.traffic) - magnitude(a.traffic),
+    );
   return (
     <Page title="Overview">
       <Loaded from={diagnosis}>{(data) => <Verdict diagnosis={data} />}</Loaded>
@@ -125,9 +128,4 @@ export function OverviewPage() {
       </Panel>
     </Page>
   );
-}
-
-/** The order of magnitude of the rate, so that rows do not swap places with every update. */
-function magnitude(row: Row): number {
-  return Math.floor(Math.log10(1 + perSecond(row.traffic)));
 }

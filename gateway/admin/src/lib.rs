@@ -6,6 +6,7 @@
 //! TLS.
 
 mod authorize;
+mod dashboard;
 mod diagnosis;
 mod error;
 mod extract;
@@ -47,6 +48,7 @@ pub fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> R
         .layer(middleware::from_fn_with_state(state.clone(), suggest_closest_name))
         .with_state(state.clone());
     with_common_layers(routes, authorize::authenticator(state, credential))
+        .merge(dashboard::routes())
 }
 
 /// Adds authorization, the body size limit, and `ApiProblem` responses for unknown paths and

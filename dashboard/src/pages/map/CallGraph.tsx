@@ -10,6 +10,7 @@ import {
   callerService,
   isProblem,
   type Level,
+  magnitude,
   perSecond,
   RANK,
   successLevel,
@@ -24,35 +25,39 @@ const MAX_NODES = 16;
 
 interface Call extends Arrow {
   edge: EdgeStats;
+  caller: string;
   level: Level;
+  /** The worse of its own level and that of the called service. */
+  concern: Level;
   priority: number;
 }
 
 const nodeId = (name: string, cluster: string | null) => `${name} in ${cluster ?? "no cluster"}`;
 
-function matchingCalls(
-  edges: EdgeStats[],
-  services: Map<string, MapService>,
-  filter: MapFilter,
-): Call[] {
-  return edges.flatMap((edge) => {
+/** The calls between different nodes, most important first. */
+function rankedCalls(edges: EdgeStats[], services: Map<string, MapService>): Call[] {
+  const calls = edges.map((edge) => {
     const caller = callerService(edge) ?? edge.caller_name;
     const [from, to] = [nodeId(caller, edge.caller_cluster), nodeId(edge.service, edge.cluster)];
     const level = successLevel(edge.traffic.success_ratio);
     const concern = worst([level, services.get(to)?.health.level ?? "idle"]);
-    const isSelected =
-      selects(filter, edge.service, edge.cluster, concern) ||
-      selects(filter, caller, edge.caller_cluster, concern);
-    // Only the order of magnitude of the rate counts, so that the selection rarely changes.
-    const priority = RANK[concern] * 100 - Math.floor(Math.log10(1 + perSecond(edge.traffic)));
-    return isSelected && from !== to ? [{ from, to, edge, level, priority }] : [];
+    const priority = RANK[concern] * 100 - magnitude(edge.traffic);
+    return { from, to, caller, edge, level, concern, priority };
   });
+  return calls.filter(({ from, to }) => from !== to).sort((a, b) => a.priority - b.priority);
+}
+
+function isSelected({ caller, edge, concern }: Call, filter: MapFilter): boolean {
+  return (
+    selects(filter, edge.service, edge.cluster, concern) ||
+    selects(filter, caller, edge.caller_cluster, concern)
+  );
 }
 
 function mostImportant(calls: Call[]): Call[] {
   const nodes = new Set<string>();
   const chosen: Call[] = [];
-  for (const call of calls.toSorted((a, b) => a.priority - b.priority)) {
+  for (const call of calls) {
     const added = Number(!nodes.has(call.from)) + Number(!nodes.has(call.to));
     if (nodes.size + added > MAX_NODES) continue;
     nodes.add(call.from).add(call.to);
@@ -169,8 +174,13 @@ export function CallGraph(props: {
   services: MapService[];
   filter: MapFilter;
 }) {
-  const services = new Map(props.services.map((row) => [nodeId(row.service, row.cluster), row]));
-  const matching = matchingCalls(props.edges.data?.edges ?? [], services, props.filter);
+  const services = useMemo(
+    () => new Map(props.services.map((row) => [nodeId(row.service, row.cluster), row])),
+    [props.services],
+  );
+  const edges = props.edges.data?.edges;
+  const ranked = useMemo(() => rankedCalls(edges ?? [], services), [edges, services]);
+  const matching = ranked.filter((call) => isSelected(call, props.filter));
   const calls = mostImportant(matching);
   const first = calls.some(({ level }) => isProblem(level)) ? "failing and busiest" : "busiest";
   const note =

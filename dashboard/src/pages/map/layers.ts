@@ -1,8 +1,8 @@
 // Lays out a directed graph in columns, from callers on the left to callees on the right.
 
-export const NODE_WIDTH = 176;
+export const NODE_WIDTH = 188;
 export const NODE_HEIGHT = 46;
-const COLUMN_GAP = 64;
+const COLUMN_GAP = 48;
 const ROW_GAP = 12;
 /** The height that an arrow takes in a column that it crosses. */
 const LANE_HEIGHT = 4;
