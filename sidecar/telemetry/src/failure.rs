@@ -64,6 +64,8 @@ impl TrafficRecord<'_> {
     fn has_normal_end(&self) -> bool {
         match self.reason {
             "done" | "cut-short" | "outrun" | "outside" | "idle" | "idle-timeout" => true,
+            // a route responded, as configured
+            "redirected" | "cors" => true,
             "tcp-reset" => !self.is_aborted_by_server,
             // the caller's sidecar cancelled, went away, or tries another endpoint
             "stream-closed" | "stream-reset" | "closed-by-peer" | "instance-gone" | "reset"

@@ -11,6 +11,8 @@ use causeway_runtime::Metrics;
 use causeway_wire::telemetry::{SidecarProblem, SidecarStatus, Taps, TrafficReport};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 /// Turns records into metrics, reports and tap events. Clones share their state.
@@ -22,6 +24,7 @@ struct SinkState {
     tables: SharedTables,
     signal: Arc<ReportSignal>,
     status: DataPathStatus,
+    hides_paths: AtomicBool,
 }
 
 impl TrafficSink {
@@ -35,6 +38,12 @@ impl TrafficSink {
             let collector = Box::new(IstioCollector(tables.clone()));
             metrics.unprefixed(|registry| registry.register_collector(collector));
         }
+    }
+
+    /// Sets whether reports and tap events contain methods, paths and the details of failures,
+    /// which they do by default. Without them, taps that select a method or path match nothing.
+    pub fn set_report_paths(&self, is_enabled: bool) {
+        self.0.hides_paths.store(!is_enabled, Relaxed);
     }
 
     /// Counts an accepted connection, or starts counting the bytes of a long request. Its record
@@ -54,6 +63,13 @@ impl TrafficSink {
     /// Counts a finished request or connection, and returns its [`TrafficRecord::failure`].
     pub fn record(&self, record: &TrafficRecord<'_>) -> Option<FailureReason> {
         let failure = record.failure();
+        let without_paths;
+        let record = if self.0.hides_paths.load(Relaxed) {
+            without_paths = TrafficRecord { method: None, path: None, detail: "", ..*record };
+            &without_paths
+        } else {
+            record
+        };
         let TrafficTables { local, pairs, transfers, rows, taps, .. } = &mut *self.0.tables.lock();
         pairs.record(record, failure);
         rows.record(record, failure);

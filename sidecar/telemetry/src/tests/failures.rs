@@ -34,6 +34,8 @@ fn refusals_by_the_mesh_fail_whatever_their_status() {
         check(&TrafficRecord { reason, ..record }, reason);
         check(&TrafficRecord { peer_refusal: Some(reason), ..record }, reason);
     }
+    check(&TrafficRecord { reason: "redirected", status: Some(301), ..call.request() }, "");
+    check(&TrafficRecord { reason: "cors", ..call.request() }, "");
     check(&TrafficRecord { peer_refusal: Some("made-up"), ..call.request() }, "");
     check(&TrafficRecord { reason: "no-endpoint", ..call.connection() }, "no-endpoint");
 }

@@ -121,6 +121,24 @@ fn taps_select_a_bounded_number_of_records_until_their_lease_ends() {
 }
 
 #[test]
+fn paths_can_be_kept_from_gateways() {
+    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    sink.set_report_paths(false);
+    let failed = TrafficRecord { reason: "denied", detail: "GET /cart", ..call.request() };
+    let tap = |filter| {
+        sink.lease_taps(Taps { filters: vec![filter] }, Instant::now());
+        sink.record(&failed);
+        take(&sink)
+    };
+    let guess = TapFilter { path_prefix: Some("/c".to_owned()), ..TapFilter::default() };
+    assert_eq!(tap(guess).events, [], "a filter must not reveal the path either");
+    let report = tap(TapFilter::default());
+    assert_eq!((report.events.len(), report.rows[0].counts.failed_requests), (1, 1));
+    let text = format!("{report:?}");
+    assert!(!text.contains("GET") && !text.contains("cart"), "{text}");
+}
+
+#[test]
 fn a_problem_is_announced_when_it_starts_or_ends() {
     let sink = TrafficSink::default();
     sink.set_status_source(|status| status.cpu_wait_percent = 40);
