@@ -3,6 +3,7 @@
 use super::counters::ForwarderTotals;
 use super::gateway_paths::ForwardTarget;
 use super::shared::{ForwarderShared, ForwarderSocketInfo};
+use super::source::SourceClass;
 use super::tables::{ForwarderInputs, SiblingReachability};
 use causeway_model::{ClusterId, NodeId, WorkloadId};
 use causeway_runtime::Tasks;
@@ -149,6 +150,17 @@ impl Forwarder {
         let tables = self.shared.tables.load();
         let paths = tables.links.get(&cluster)?.iter().map(|to| PathStatus::from_target(to));
         paths.filter_map(|path| path.srtt_us.filter(|_| path.ports_alive > 0)).min()
+    }
+
+    /// The gateways of `cluster` from which packets arrived in the last `within`.
+    pub fn heard_from(&self, cluster: ClusterId, within: Duration) -> Vec<NodeId> {
+        let (now_ms, tables) = (self.shared.millis(Instant::now()), self.shared.tables.load());
+        let heard = tables.sources.iter().filter_map(|(_, source)| {
+            let SourceClass::Link(of, node) = source.class else { return None };
+            let ago = now_ms.saturating_sub(source.last_seen_ms.load(Relaxed));
+            (of == cluster && Duration::from_millis(ago) <= within).then_some(node)
+        });
+        heard.collect()
     }
 
     /// Whether any gateway of `cluster` responds; `None` if the cluster is not linked.

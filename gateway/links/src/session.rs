@@ -93,6 +93,7 @@ pub(crate) async fn run(
     let remote = connection.remote_address();
     let (cluster, node, dialled) = (peer.cluster.name.clone(), peer.node, peer.dialled);
     let _admitted = state.forwarder.admit_control(remote);
+    let _measured = state.metrics.track_link(peer.cluster.id, node, connection);
     let (queue, frames) = mpsc::channel(SEND_QUEUE);
     let mut writing = pin!(write(FrameWriter::new(send), frames));
     let mut hello_done = false;

@@ -195,3 +195,39 @@ impl GatewayState {
         self.telemetry.add(received);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Fixture;
+    use causeway_wire::telemetry::{TrafficKey, TrafficReport};
+
+    #[tokio::test]
+    async fn a_sidecar_cannot_report_for_other_workloads_or_unknown_clusters() {
+        let fixture = Fixture::start().await;
+        let (state, own) = (&fixture.state, fixture.state.cluster());
+        let identity = |name| format!("spiffe://{}/ns/shop/sa/{name}", own.trust_domain).parse();
+        let row = |side, service: &str, cluster| TrafficRow {
+            key: TrafficKey {
+                side,
+                service: service.parse().unwrap(),
+                caller: identity("victim").ok(),
+                peer_cluster: Some(cluster),
+                endpoint: None,
+            },
+            counts: TrafficCounts { requests: 1, ..TrafficCounts::default() },
+        };
+        let rows = vec![
+            row(ObservedBy::Server, "served-by-others.shop", own.id),
+            row(ObservedBy::Client, "far.shop", ClusterId::new(own.id.get() % 100 + 1).unwrap()),
+            row(ObservedBy::Client, "pay.shop", own.id),
+        ];
+        let (identity, report) =
+            (identity("web").unwrap(), TrafficReport { rows, ..TrafficReport::default() });
+        state.handle_report(AttributedReport { workload: WorkloadId(1), identity, report });
+        let sums = state.telemetry.edges(3600);
+        let edges = sums.edges.iter().map(|(key, ..)| (key.caller.path(), key.service.to_string()));
+        assert_eq!(edges.collect::<Vec<_>>(), [("/ns/shop/sa/web", "pay.shop".to_owned())]);
+        fixture.stop().await;
+    }
+}

@@ -96,6 +96,7 @@ pub struct TrafficStore {
     /// Nothing before this time is kept.
     start: u64,
     bytes: usize,
+    max_bytes: usize,
     dropped_rows: u64,
 }
 
@@ -110,6 +111,7 @@ impl TrafficStore {
             expired_at: now,
             start: now,
             bytes: 0,
+            max_bytes: MAX_BYTES,
             dropped_rows: 0,
         }
     }
@@ -170,7 +172,7 @@ impl TrafficStore {
         }
         self.expired_at = now;
         self.drop_before(now);
-        while self.bytes > MAX_BYTES && self.start < now {
+        while self.bytes > self.max_bytes && self.start < now {
             let kept = now - self.start.max(Resolution::Coarse.oldest(now));
             let resolution = if kept > 120 { Resolution::Coarse } else { Resolution::Fine };
             self.start = resolution.floor(now - kept + (kept / 8).max(resolution.step()));

@@ -15,6 +15,8 @@ const MAX_COLUMNS: usize = 100;
 const WIDTH_EXEMPTIONS: &[&str] = &[
     // Generated.
     "Cargo.lock",
+    "dashboard/dist/",
+    "dashboard/package-lock.json",
     "deploy/helm/causeway/definitions.yaml",
     "deploy/kubernetes/install.yaml",
     "docs/conformance/",
@@ -22,6 +24,8 @@ const WIDTH_EXEMPTIONS: &[&str] = &[
     "/golden/",
     "kubernetes/istio/examples/expected/",
     "tests/layers/log-targets.txt",
+    // JSON cannot wrap a query.
+    "deploy/grafana/",
     // Tables with one row per line.
     "tests/oci/mistakes",
     "tests/programs/clients/pairs.txt",

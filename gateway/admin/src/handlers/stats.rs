@@ -61,7 +61,8 @@ pub(super) fn require_service(state: &GatewayState, service: &ServiceName) -> Re
     if state.service(service, state.operator_requester()).view.offers.is_empty()
         && !state.telemetry.store().has_service(service)
     {
-        let message = format!("no cluster offers the service {service}");
+        let message =
+            format!("{service} is not in this cluster, and no linked cluster exports it here");
         let error = ApiError::from_reason("service-unknown", message);
         return Err(error.with_unknown_name(NameKind::Service, &service.to_string()));
     }

@@ -5,7 +5,6 @@ mod hops;
 use super::stats::require_service;
 use crate::error::ApiError;
 use crate::extract::{QueryParams, parse_field, parse_optional_field};
-use crate::name_check::NameKind;
 use crate::traffic::caller_name;
 use axum::Json;
 use axum::extract::State;
@@ -15,6 +14,7 @@ use causeway_api::paths::{PathTrace, TracePathQuery};
 use causeway_gateway_state::GatewayState;
 use causeway_model::{AccessPort, Protocol, ServiceName, ServicePort};
 use causeway_presence::WorkloadRow;
+use causeway_runtime::suggest::{closest_name, did_you_mean};
 use causeway_wire::telemetry::links::AskCall;
 use causeway_wire::view::Offer;
 use std::sync::Arc;
@@ -50,23 +50,24 @@ pub(super) async fn trace(
 /// The live workload that `from` names. Of several, the one with the most connections.
 fn find_caller(state: &GatewayState, from: &str) -> Result<Arc<WorkloadRow>, ApiError> {
     let rows: Vec<_> = state.soft().presence.workloads().map(|view| view.row.clone()).collect();
-    let service = from.parse::<ServiceName>().ok();
-    let named = rows.into_iter().filter(|row| {
-        row.services.iter().any(|served| Some(&served.name) == service.as_ref())
-            || [row.workload.to_string(), row.identity.to_string(), caller_name(&row.identity)]
-                .contains(&from.to_owned())
-    });
+    let named = rows.iter().filter(|row| names_of(row).any(|name| name == from));
     let paths =
-        |row: &Arc<WorkloadRow>| Some(state.telemetry.status(row.workload)?.status.paths.len());
-    named.max_by_key(paths).ok_or_else(|| {
+        |row: &&Arc<WorkloadRow>| Some(state.telemetry.status(row.workload)?.status.paths.len());
+    named.max_by_key(paths).cloned().ok_or_else(|| {
+        let known: Vec<_> = rows.iter().flat_map(|row| names_of(row)).collect();
         let message = format!(
             "{from:?} is no running workload of cluster {}: use a name from `causeway workloads`, \
-             in the context of the caller's cluster",
-            state.node.cluster().name
+             in the context of the caller's cluster{}",
+            state.node.cluster().name,
+            did_you_mean(closest_name(from, known.iter().map(String::as_str)))
         );
-        let error = ApiError::new(StatusCode::NOT_FOUND, "workload-unknown", message);
-        error.with_unknown_name(NameKind::Identity, from)
+        ApiError::new(StatusCode::NOT_FOUND, "workload-unknown", message)
     })
+}
+
+fn names_of(row: &WorkloadRow) -> impl Iterator<Item = String> {
+    let services = row.services.iter().map(|served| served.name.to_string());
+    services.chain([caller_name(&row.identity), row.identity.to_string(), row.workload.to_string()])
 }
 
 fn find_port(

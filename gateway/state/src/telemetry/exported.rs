@@ -113,3 +113,35 @@ impl GatewayState {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Fixture;
+    use causeway_model::{ClusterId, PortKey};
+
+    #[tokio::test]
+    async fn a_linked_cluster_can_only_ask_about_its_own_workloads_and_about_exports() {
+        let fixture = Fixture::start().await;
+        let own = fixture.state.cluster();
+        let asker = ClusterFacts {
+            id: ClusterId::new(own.id.get() % 100 + 1).unwrap(),
+            name: "other".parse().unwrap(),
+            trust_domain: "other.mesh".parse().unwrap(),
+            ..own.clone()
+        };
+        let refusal = |domain: &str| {
+            let call = AskCall {
+                caller: format!("spiffe://{domain}/ns/shop/sa/web").parse().unwrap(),
+                service: "pay.shop".parse().unwrap(),
+                port: PortKey::tcp(80),
+                request: None,
+                endpoint: None,
+            };
+            fixture.state.trace_linked_call(&asker, &call).unwrap_err().reason
+        };
+        assert_eq!(refusal(own.trust_domain.as_str()), "wrong-role");
+        assert_eq!(refusal("other.mesh"), "not-exported");
+        fixture.stop().await;
+    }
+}

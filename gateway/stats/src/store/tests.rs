@@ -104,7 +104,8 @@ fn one_identity_cannot_take_the_room_of_others() {
 #[test]
 fn over_the_memory_limit_the_oldest_minutes_go_first() {
     let mut store = TrafficStore::new(cluster(1), START);
-    let mut rows: Vec<_> = (0..2000).map(|n| client_row(&format!("s{n}.shop"), 1)).collect();
+    store.max_bytes = MAX_BYTES / 100;
+    let mut rows: Vec<_> = (0..20).map(|n| client_row(&format!("s{n}.shop"), 1)).collect();
     for counts in rows.iter_mut().map(|row| &mut row.counts) {
         (0..8).for_each(|n| counts.add_failure(&format!("{n:040}"), u64::MAX, ""));
         (0..26).for_each(|n| counts.latency.record(Duration::from_micros(1 << n)));
@@ -113,8 +114,8 @@ fn over_the_memory_limit_the_oldest_minutes_go_first() {
     let end = START + 50 * 60;
     for now in (START..=end).step_by(60) {
         rows.iter().for_each(|row| add(&mut store, now, "web", row));
-        rows.iter().take(1000).for_each(|row| add(&mut store, now, "api", row));
-        assert!(store.bytes() <= MAX_BYTES);
+        rows.iter().take(10).for_each(|row| add(&mut store, now, "api", row));
+        assert!(store.bytes() <= store.max_bytes);
     }
     let minutes = store.span(3600, end).seconds() / 60;
     assert!((30..50).contains(&minutes), "{minutes}");

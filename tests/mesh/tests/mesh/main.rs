@@ -75,6 +75,7 @@ mod tokens;
 mod traffic;
 mod traffic_commands;
 mod traffic_metrics;
+mod traffic_statistics;
 mod transit;
 mod upstream_resolver;
 mod vips;

@@ -125,6 +125,11 @@ fn share_a_link(inviting: &Release, accepting: &Release) {
     for command in READ_COMMANDS {
         cli(&accepting.mesh, "iad", command);
     }
+    // a new gateway does not wait for answers that an old one cannot give
+    let (new, context) =
+        if inviting.name == "new" { (inviting, "iad") } else { (accepting, "phx") };
+    let stats = cli_json(&new.mesh, context, "stat");
+    assert_eq!(stats["clusters"][1]["incomplete"], "its gateways run an older release");
 
     // with one process of a cluster down, all packets pass through the other
     for cluster in [&mut iad, &mut phx] {

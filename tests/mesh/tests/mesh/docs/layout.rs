@@ -12,7 +12,8 @@ fn markdown_files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
         let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
-        if entry.file_type().unwrap().is_dir() && name != "target" && !name.starts_with('.') {
+        let is_skipped = ["target", "node_modules"].contains(&&*name) || name.starts_with('.');
+        if entry.file_type().unwrap().is_dir() && !is_skipped {
             files.extend(markdown_files(&path));
         } else if path.extension().is_some_and(|extension| extension == "md") {
             files.push(path);

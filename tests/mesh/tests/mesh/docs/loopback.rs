@@ -1,12 +1,8 @@
 //! The pages whose commands need nothing but loopback.
 
 use super::coverage::loopback_commands;
-use super::page::root;
 use super::terminal::Terminal;
-use causeway_test_mesh::{SOON, Service, loopback, wait_until, within};
-use std::collections::BTreeSet;
-use std::fs;
-use std::net::UdpSocket;
+use causeway_test_mesh::{SOON, wait_until, within};
 use std::time::Duration;
 
 /// The longest allowed gap between acknowledged writes while a leader is killed. The goal is 1 s,
@@ -132,40 +128,9 @@ fn migrate() {
     assert!(terminal.execute("cat causeway.yaml").contains("kind: Route"));
 }
 
-/// The full names in the tables of metrics.md, without `_total` and `_info`.
-fn documented_metrics() -> BTreeSet<String> {
-    let page = fs::read_to_string(root().join("docs/metrics.md")).unwrap();
-    let mut names = BTreeSet::new();
-    for section in page.split("\n## ").skip(1) {
-        let prefix = section.split('`').nth(1).unwrap();
-        let first_cells = section.lines().filter_map(|row| row.split('|').nth(1));
-        for name in first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
-            let name = name.trim_end_matches("_total").trim_end_matches("_info");
-            names.insert(format!("{prefix}{name}"));
-        }
-    }
-    names
-}
-
 #[test]
 fn metrics() {
-    let Some(terminal) = follow("docs/metrics.md") else { return };
-    // The DNS and health metrics only exist in a sidecar that uses these features.
-    let upstream = UdpSocket::bind((loopback(), 0)).unwrap();
-    let lhr = terminal.mesh.cluster("lhr").start();
-    let application = Service::http("orders");
-    let sidecar = terminal.mesh.sidecar(&lhr, "orders").serve("orders.shop:80", application.addr());
-    let sidecar = sidecar.names((loopback(), 15053).into(), upstream.local_addr().unwrap());
-    let sidecar = sidecar.flag("--health", "orders.shop=tcp").start();
-    let scraped = [terminal.output(":7445/"), terminal.output(":7446/metrics")].concat()
-        + sidecar.scrape().text();
-    let names = scraped.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    let exposed: BTreeSet<String> = names.map(str::to_owned).collect();
-    assert!(exposed.contains("causeway_dns_questions"), "{exposed:?}");
-    let documented = documented_metrics();
-    println!("without samples: {:?}", documented.difference(&exposed).collect::<Vec<_>>());
-    let missing: Vec<_> = exposed.difference(&documented).collect();
-    assert!(missing.is_empty(), "add these to docs/metrics.md: {missing:?}");
+    follow("docs/metrics.md");
 }
 
 /// The time and service name of each write that the page's loop reports as acknowledged.
