@@ -2,12 +2,13 @@
 
 use crate::api::{AdminRequest, LiveClient};
 use crate::context::ClusterArgs;
-use crate::output::{OutputArgs, Palette, Tone, labeled, printable, relative, with_progress};
+use crate::output::{
+    OutputArgs, Palette, Tone, duration, instant, labeled, printable, with_progress,
+};
 use anyhow::Result;
 use causeway_api::diagnosis::{DiagnosedCause, Diagnosis};
 use causeway_api::text::{join_limited, pluralize};
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Affected callers that are named before the rest are only counted.
 const MAX_LISTED_CALLERS: usize = 10;
@@ -53,18 +54,19 @@ fn report(diagnosis: &Diagnosis, palette: Palette) -> String {
     let mut parts =
         vec![format!("{cluster}: {}, {critical} critical", pluralize(causes.len(), "problem"))];
     // Ages are relative to the gateway's clock, which may differ from this one.
-    let now = UNIX_EPOCH.checked_add(Duration::from_secs(diagnosis.at)).unwrap_or(UNIX_EPOCH);
+    let now = diagnosis.at;
     parts.extend((1..).zip(causes).map(|(rank, cause)| describe(rank, cause, now, palette)));
     parts.join("\n\n")
 }
 
-fn describe(rank: usize, cause: &DiagnosedCause, now: SystemTime, palette: Palette) -> String {
+fn describe(rank: usize, cause: &DiagnosedCause, now: u64, palette: Palette) -> String {
     let tone = if is_critical(cause) { Tone::Bad } else { Tone::Warning };
     let title = printable(&format!("{rank}. {}: {}", cause.severity, cause.summary));
+    let since = |at| format!("{} ({} ago)", instant(at), duration(now.saturating_sub(at)));
     let place = &cause.location;
     let fields = [
         ("where", format!("{} {} in {}", place.kind, place.name, place.cluster)),
-        ("since", cause.since.map(|since| relative(since, now)).unwrap_or_default()),
+        ("since", cause.since.map(since).unwrap_or_default()),
         ("affects", join_limited(&cause.affected, MAX_LISTED_CALLERS, ", ")),
         ("cause", cause.detail.clone()),
         ("reason", cause.reason.clone()),

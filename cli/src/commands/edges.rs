@@ -40,7 +40,7 @@ impl Args {
         self.output
             .show(&found, |found| tables::edges(&found.edges).paint(Palette::for_stdout()))?;
         if found.edges.is_empty() {
-            self.filter.warn_of_unknown_names(&api, self.service.as_ref());
+            self.filter.warn_of_unknown_namespace(&api);
         }
         if self.output.format == OutputFormat::Table {
             let what = if found.edges.is_empty() { "no calls in" } else { "over" };

@@ -7,8 +7,10 @@ use crate::output::{self, OutputArgs, duration, printable, with_progress};
 use anyhow::Result;
 use causeway_api::sidecars::{LogLevelRequest, LogLevelResponse};
 use causeway_api::text::join_limited;
+use causeway_runtime::suggest::{closest_name, did_you_mean};
 use std::process::ExitCode;
 
+const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// Processes that are named before the rest are only counted.
 const MAX_LISTED_PROCESSES: usize = 10;
 
@@ -23,11 +25,8 @@ pub(crate) struct Args {
     /// `gateways`, a gateway's name or node ID, a workload ID, or a service for all its sidecars
     #[arg(value_name = "TARGET")]
     processes: String,
-    /// A level (error, warn, info, debug or trace), or a filter as for --log
-    #[arg(
-        value_name = "FILTER", required_unless_present = "reset",
-        value_parser = clap::builder::NonEmptyStringValueParser::new()
-    )]
+    /// A level (error, warn, info, debug or trace), and any TARGET=LEVEL, separated by commas
+    #[arg(value_name = "FILTER", required_unless_present = "reset", value_parser = filter)]
     filter: Option<String>,
     /// How long the filter applies, 1s to 24h
     #[arg(
@@ -41,6 +40,14 @@ pub(crate) struct Args {
     output: OutputArgs,
     #[command(flatten)]
     target: ClusterArgs,
+}
+
+/// A process would take a misspelled level for a target, and log nothing else.
+fn filter(text: &str) -> Result<String, String> {
+    let is_valid = |part: &str| part.contains('=') || LEVELS.contains(&&*part.to_lowercase());
+    let Some(wrong) = text.split(',').find(|part| !is_valid(part)) else { return Ok(text.into()) };
+    let (levels, suggestion) = (LEVELS.join(", "), did_you_mean(closest_name(wrong, LEVELS)));
+    Err(format!("{wrong:?} is not a level{suggestion}: use {levels}, or TARGET=LEVEL"))
 }
 
 impl Args {

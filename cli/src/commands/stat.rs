@@ -1,6 +1,6 @@
 //! `causeway stat`: rate, success and latency of each service, or the details of one.
 
-use super::traffic::cells::TrafficState;
+use super::traffic::cells::{TrafficState, per_second};
 use super::traffic::{self, TrafficFilter, TrafficOrder, tables};
 use crate::api::{AdminRequest, LiveClient};
 use crate::context::ClusterArgs;
@@ -11,8 +11,9 @@ use causeway_model::ServiceName;
 
 const AFTER_HELP: &str = "Shows the services of this cluster and those that linked clusters export \
     to it. RATE counts requests, and connections that carry no HTTP. Latency is the time until the \
-    response starts. A service is failing if less than 99% succeed, and slow if 1 request in 200 \
-    takes at least 500 ms and five times the median. FAILURE is the most frequent \
+    response starts. A service is failing if less than 99% succeed, and slow if the median is \
+    500 ms or more, or if at least two requests, and 1 in 500, take that long and five times the \
+    median. FAILURE is the most frequent \
     reason.\n\nExamples:\n  causeway stat\n  causeway stat -n shop --sort p99 --window 10m\n  \
     causeway stat payments.shop      with callers, endpoints and failures";
 
@@ -54,7 +55,7 @@ impl Args {
         self.output.show(&stats, |stats| tables::services(&stats.services).paint(palette))?;
         tables::warnings(&stats).for_each(|warning| output::warn(&warning));
         if stats.services.is_empty() {
-            self.filter.warn_of_unknown_names(api, None);
+            self.filter.warn_of_unknown_namespace(api);
         }
         self.note_window(stats.window_seconds);
         Ok(())
@@ -89,7 +90,20 @@ fn details(activity: &ServiceActivity, palette: Palette) -> String {
     for (title, table) in sections.iter().filter(|(_, table)| !table.is_empty()) {
         text.push_str(&format!("\n\n{title}:\n{}", table.paint(palette)));
     }
+    if has_other_callers(activity) {
+        text.push_str(
+            "\n\nSome calls come from other clusters, which the service's cluster lists.",
+        );
+    }
     text
+}
+
+/// Whether the callers that this cluster knows explain clearly less than the service's traffic.
+fn has_other_callers(activity: &ServiceActivity) -> bool {
+    let total: f64 = activity.clusters.iter().map(|stats| per_second(&stats.traffic)).sum();
+    let known: f64 = activity.callers.iter().map(|edge| per_second(&edge.traffic)).sum();
+    let is_served_here = activity.endpoints.iter().any(|endpoint| endpoint.host.is_some());
+    !is_served_here && known < 0.8 * total
 }
 
 fn failures(clusters: &[ServiceStats]) -> TextTable {

@@ -3,7 +3,6 @@
 mod printer;
 
 use super::stop_request::StopRequest;
-use super::traffic::TrafficFilter;
 use crate::api::{AdminRequest, LiveClient};
 use crate::context::ClusterArgs;
 use crate::error::is_temporary;
@@ -82,7 +81,6 @@ impl Args {
     pub(crate) fn run(&self) -> Result<()> {
         let api = LiveClient::for_target(&self.target)?;
         let mut tap = with_progress("starting the tap", || TapCursor::open(&api, self.request()))?;
-        TrafficFilter::default().warn_of_unknown_names(&api, self.service.as_ref());
         let (stop, start) = (StopRequest::on_signals()?, Instant::now());
         let mut printer = TapPrinter::new(self.output.format);
         let mut remaining = self.count.unwrap_or(usize::MAX);

@@ -48,7 +48,7 @@ impl Args {
         let api = LiveClient::for_target(&self.target)?;
         let mut stats = output::with_progress("collecting statistics", || self.fetch(&api))?;
         if stats.services.is_empty() {
-            self.filter.warn_of_unknown_names(&api, None);
+            self.filter.warn_of_unknown_namespace(&api);
         }
         let stop = StopRequest::on_signals()?;
         let wants_screen = self.output.format == OutputFormat::Table && self.count.is_none();

@@ -6,7 +6,7 @@ pub(super) mod tables;
 use crate::api::{AdminRequest, LiveClient};
 use crate::output;
 use causeway_api::stats::{ServiceStats, StatsResponse};
-use causeway_model::{ClusterName, Label, ServiceName};
+use causeway_model::{ClusterName, Label};
 use causeway_runtime::ConfigDuration;
 use causeway_runtime::suggest::{closest_name, did_you_mean};
 use cells::TrafficState;
@@ -36,7 +36,7 @@ pub(super) fn window(text: &str) -> Result<u32, String> {
 }
 
 /// Flags that select services.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(super) struct TrafficFilter {
     /// Only services in this namespace
     #[arg(short = 'n', long, value_name = "NAMESPACE")]
@@ -55,25 +55,15 @@ impl TrafficFilter {
             .query("cluster", self.cluster.as_ref().map(ClusterName::as_str))
     }
 
-    /// Warns about the names in these filters and in `service` that the gateway does not know.
-    pub(super) fn warn_of_unknown_names(&self, api: &LiveClient, service: Option<&ServiceName>) {
-        if self.namespace.is_none() && self.cluster.is_none() && service.is_none() {
-            return;
-        }
+    /// Warns if no service is in the namespace. The gateway refuses other unknown names.
+    pub(super) fn warn_of_unknown_namespace(&self, api: &LiveClient) {
+        let Some(name) = self.namespace.as_ref().map(Label::as_str) else { return };
         let Ok(all) = api.get::<StatsResponse>(&AdminRequest::get("/v1/stats")) else { return };
-        let services = || all.services.iter().map(|stats| stats.service.as_str());
-        let namespaces = services().filter_map(|name| Some(name.split_once('.')?.1));
-        let clusters = all.clusters.iter().map(|stats| stats.cluster.as_str());
-        warn_if_unknown("service", service, &services().collect::<Vec<_>>());
-        warn_if_unknown("namespace", self.namespace.as_ref(), &namespaces.collect::<Vec<_>>());
-        warn_if_unknown("cluster", self.cluster.as_ref(), &clusters.collect::<Vec<_>>());
-    }
-}
-
-fn warn_if_unknown(noun: &str, name: Option<&impl ToString>, known: &[&str]) {
-    if let Some(name) = name.map(ToString::to_string).filter(|name| !known.contains(&&**name)) {
-        let suggestion = did_you_mean(closest_name(&name, known.iter().copied()));
-        output::warn(&format!("there is no {noun} {name:?}{suggestion}"));
+        let known = all.services.iter().filter_map(|stats| Some(stats.service.split_once('.')?.1));
+        if !known.clone().any(|known| known == name) {
+            let suggestion = did_you_mean(closest_name(name, known));
+            output::warn(&format!("there is no namespace {name:?}{suggestion}"));
+        }
     }
 }
 

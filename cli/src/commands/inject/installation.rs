@@ -36,6 +36,8 @@ fn parse_arguments(arguments: &[&str]) -> InjectionSettings {
         cpu_limit: one("--sidecar-cpu-limit"),
         memory_limit: one("--sidecar-memory-limit"),
         log: one("--sidecar-log").unwrap_or(defaults.log),
+        // the controller does not start with an invalid one
+        telemetry: values(arguments, "--sidecar-telemetry").flat_map(str::parse).collect(),
         ..InjectionSettings::default()
     }
 }
@@ -76,6 +78,7 @@ mod tests {
             "--sidecar-memory-limit=128Mi",
             "--cluster-domain=corp.example",
             "--agents",
+            "--sidecar-telemetry=trace-sampling=1",
         ];
         let expected = InjectionSettings {
             image: "registry.example/causeway:0.1.0".to_owned(),
@@ -85,6 +88,7 @@ mod tests {
             cpu: "20m".to_owned(),
             memory_limit: Some("128Mi".to_owned()),
             domain: "corp.example".to_owned(),
+            telemetry: vec!["trace-sampling=1".parse().unwrap()],
             ..InjectionSettings::default()
         };
         assert_eq!(parse_arguments(&arguments), expected);

@@ -1,6 +1,6 @@
 //! Prints the events of a tap, one per line.
 
-use crate::commands::traffic::cells::{latency, scaled};
+use crate::commands::traffic::cells::{SLOW_MS, latency, scaled};
 use crate::output::{self, OutputFormat, Palette, TextTable, Tone, instant, optional};
 use anyhow::Result;
 use causeway_api::tap::TapEventInfo;
@@ -18,8 +18,6 @@ const HEADER: [&str; 11] = [
     "FAILURE",
     "REQUEST",
 ];
-/// Events that took at least this long are highlighted.
-const SLOW_MS: f64 = 500.0;
 
 /// Keeps the columns of successive batches aligned.
 #[derive(Debug)]

@@ -5,8 +5,10 @@ use causeway_api::stats::{ServiceStats, TrafficSummary};
 
 /// Traffic with a lower share of successes is failing.
 const MIN_SUCCESS_RATIO: f64 = 0.99;
-/// Traffic is slow if at least one in this many requests is.
-const SLOW_ONE_IN: u64 = 200;
+/// Traffic is slow if at least two requests, and one in this many, are.
+const SLOW_ONE_IN: u64 = 500;
+/// It is also slow if its median is this many milliseconds.
+pub(in crate::commands) const SLOW_MS: f64 = 500.0;
 
 /// The headers of [`figures`].
 pub(in crate::commands) const FIGURES: [&str; 6] =
@@ -32,7 +34,8 @@ pub(in crate::commands) enum TrafficState {
 impl TrafficState {
     pub(in crate::commands) fn of(traffic: &TrafficSummary) -> Self {
         let is_failing = traffic.success_ratio.is_some_and(|ratio| ratio < MIN_SUCCESS_RATIO);
-        let is_slow = traffic.slow_requests >= traffic.requests.div_ceil(SLOW_ONE_IN).max(1);
+        let is_slow = traffic.slow_requests >= traffic.requests.div_ceil(SLOW_ONE_IN).max(2)
+            || traffic.p50_ms.is_some_and(|median| median >= SLOW_MS);
         match (is_failing, is_slow) {
             (true, true) => Self::FailingAndSlow,
             (true, false) => Self::Failing,
@@ -129,8 +132,8 @@ mod tests {
             };
             TrafficState::of(&traffic).to_string()
         };
-        assert_eq!([state(0.99, 4), state(0.989, 4)], ["ok", "failing"]);
-        assert_eq!([state(1.0, 5), state(0.9, 10)], ["slow", "failing,slow"]);
+        assert_eq!([state(0.99, 1), state(0.989, 1)], ["ok", "failing"]);
+        assert_eq!([state(1.0, 2), state(0.9, 10)], ["slow", "failing,slow"]);
         assert_eq!(TrafficState::of(&TrafficSummary::default()), TrafficState::Idle);
     }
 }
