@@ -149,6 +149,28 @@ proxy:
 networkPolicy:
   enabled: true
 
+# Metrics, traces and access logs of sidecars and proxies. Empty: the default. Pod annotations such
+# as causeway.mesh/trace-sampling override these. Pods get changes when they are recreated.
+telemetry:
+  # An OTLP/HTTP receiver, such as http://collector.monitoring:4318. Gateways also push to it.
+  otlpEndpoint: ""
+  # The time between pushes of the metrics, such as 30s. 0s: only spans.
+  otlpInterval: ""
+  # The share of requests to trace, from 0 to 1.
+  traceSampling: ""
+  # Requests that take this long are traced in any case, such as 500ms.
+  traceSlow: ""
+  # istio: also exposes Istio's standard metrics.
+  metricsNaming: ""
+  # false: gateways do not learn HTTP methods and paths.
+  reportPaths: ""
+  # text, json or combined.
+  accessLogFormat: ""
+  # The shares of lines to write, such as failed=1,all=0.1.
+  accessLogSampling: ""
+  # The maximum number of lines per second.
+  accessLogRate: ""
+
 # Metrics for the Prometheus Operator.
 podMonitor:
   enabled: false

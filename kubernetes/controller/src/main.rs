@@ -81,6 +81,9 @@ struct ControllerRunArgs {
     /// The log filter of sidecars
     #[arg(long, default_value = "info")]
     sidecar_log: String,
+    /// A setting of sidecars for metrics, traces or the access log. Repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
+    sidecar_telemetry: Vec<causeway_inject::TelemetrySetting>,
     /// The domain of the Kubernetes cluster [default: from this pod's resolv.conf]
     #[arg(long)]
     cluster_domain: Option<String>,
@@ -127,6 +130,7 @@ fn run(args: ControllerRunArgs) -> Result<(), ControllerError> {
         memory_limit: args.sidecar_memory_limit,
         domain: args.cluster_domain.unwrap_or_else(cluster_domain),
         log: args.sidecar_log,
+        telemetry: args.sidecar_telemetry,
         ..InjectionSettings::default()
     };
     let config = ControllerConfig {

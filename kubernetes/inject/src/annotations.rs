@@ -1,6 +1,7 @@
 //! Parses the pod annotations that configure the sidecar.
 
-use crate::{Error, InjectionSettings};
+use crate::telemetry::TELEMETRY_RULES;
+use crate::{Error, InjectionSettings, TelemetrySetting};
 use serde_json::{Map, Value};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -42,6 +43,7 @@ pub(crate) struct PodAnnotations {
     pub(crate) cpu_limit: Option<String>,
     pub(crate) memory: Option<String>,
     pub(crate) memory_limit: Option<String>,
+    pub(crate) telemetry: Vec<TelemetrySetting>,
 }
 
 impl PodAnnotations {
@@ -50,10 +52,15 @@ impl PodAnnotations {
         for (name, value) in annotations {
             let Some(key) = name.strip_prefix(PREFIX) else { continue };
             let text = value.as_str().unwrap_or_default().trim();
+            let invalid = |rule| Error::Annotation { name: name.clone(), value: text.into(), rule };
+            if let Some(setting) = TelemetrySetting::new(key, text) {
+                options.telemetry.push(setting.map_err(invalid)?);
+                continue;
+            }
             let Some((_, rule)) = KNOWN.iter().find(|(known, _)| *known == key) else {
                 return Err(unknown(name, key));
             };
-            let wrong = || Error::Annotation { name: name.clone(), value: text.to_owned(), rule };
+            let wrong = || invalid(rule);
             let checked = |is_good: bool| if is_good { Ok(text.to_owned()) } else { Err(wrong()) };
             let each = |is_good: fn(&str) -> bool| {
                 let items: Vec<String> =
@@ -106,12 +113,13 @@ impl PodAnnotations {
 }
 
 fn unknown(name: &str, key: &str) -> Error {
+    let keys = KNOWN.iter().map(|known| known.0).chain(TELEMETRY_RULES.map(|rule| rule.0));
     let similarity =
-        KNOWN.iter().map(|(known, _)| (strsim::normalized_damerau_levenshtein(known, key), *known));
+        keys.clone().map(|known| (strsim::normalized_damerau_levenshtein(known, key), known));
     let closest =
         similarity.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(similarity, _)| *similarity > 0.6);
     let closest = closest.map(|(_, known)| format!("{PREFIX}{known}"));
-    let known: Vec<String> = KNOWN.iter().map(|(known, _)| format!("{PREFIX}{known}")).collect();
+    let known: Vec<String> = keys.map(|known| format!("{PREFIX}{known}")).collect();
     Error::Unknown { name: name.to_owned(), closest, known: known.join(", ") }
 }
 

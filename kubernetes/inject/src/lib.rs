@@ -8,11 +8,13 @@ mod annotations;
 mod inbound;
 mod pod;
 mod services;
+mod telemetry;
 mod workloads;
 
 pub use inbound::refuses_plain_traffic;
 pub use pod::inject_pod;
 pub use services::{ServiceManifest, port_protocol};
+pub use telemetry::TelemetrySetting;
 pub use workloads::{InjectionResult, inject};
 
 use std::net::IpAddr;
@@ -78,6 +80,8 @@ pub struct InjectionSettings {
     pub service_ips: Vec<IpAddr>,
     /// The log filter.
     pub log: String,
+    /// Settings for metrics, traces and the access log.
+    pub telemetry: Vec<TelemetrySetting>,
 }
 
 impl Default for InjectionSettings {
@@ -97,6 +101,7 @@ impl Default for InjectionSettings {
             open_ports: Vec::new(),
             service_ips: Vec::new(),
             log: "info".to_owned(),
+            telemetry: Vec::new(),
         }
     }
 }

@@ -4,7 +4,7 @@ use crate::annotations::PodAnnotations;
 use crate::inbound::closed_ports;
 use crate::{
     CaptureInstaller, Error, INJECT, InjectionSettings, PinSource, SIDECAR as LABEL,
-    ServiceManifest, SkipReason,
+    ServiceManifest, SkipReason, TelemetrySetting,
 };
 use serde_json::{Map, Value, json};
 
@@ -242,6 +242,7 @@ fn sidecar_container(
         format!("--telemetry=[::]:{TELEMETRY_PORT}"),
         format!("--log={log}"),
     ]);
+    args.extend(TelemetrySetting::flags(&settings.telemetry, &options.telemetry));
     args.extend(options.drain.iter().map(|drain| format!("--drain={drain}")));
     args.extend(serve.iter().map(|serve| format!("--serve={serve}")));
     let pin = match &settings.pin {

@@ -96,6 +96,12 @@ spec:
             - --context=local
             - {{ printf "--log=%s" .Values.gateway.log | quote }}
             - --log-format={{ .Values.gateway.logFormat }}
+            {{- with .Values.telemetry.otlpEndpoint }}
+            - {{ printf "--otlp-endpoint=%s" . | quote }}
+            {{- with $.Values.telemetry.otlpInterval }}
+            - {{ printf "--otlp-interval=%s" . | quote }}
+            {{- end }}
+            {{- end }}
             {{- range .Values.gateway.extraArgs }}
             - {{ . | quote }}
             {{- end }}
@@ -148,6 +154,11 @@ spec:
             - {{ printf "--sidecar-memory-limit=%v" . | quote }}
             {{- end }}
             - {{ printf "--sidecar-log=%s" .Values.injector.log | quote }}
+            {{- range $key, $value := .Values.telemetry }}
+            {{- if ne (toString $value) "" }}
+            - {{ printf "--sidecar-telemetry=%s=%v" (kebabcase $key) $value | quote }}
+            {{- end }}
+            {{- end }}
             {{- with .Values.clusterDomain }}
             - {{ printf "--cluster-domain=%s" . | quote }}
             {{- end }}

@@ -54,6 +54,11 @@ spec:
             - --instance=$(POD_UID)
             - "--telemetry=[::]:7446"
             - {{ printf "--log=%s" .Values.injector.log | quote }}
+            {{- range $key, $value := .Values.telemetry }}
+            {{- if ne (toString $value) "" }}
+            - {{ printf "--%s=%v" (kebabcase $key) $value | quote }}
+            {{- end }}
+            {{- end }}
           env:
             - { name: POD_UID, valueFrom: { fieldRef: { fieldPath: metadata.uid } } }
             # Written by the controller.
