@@ -71,6 +71,7 @@ class Mesh(Path):
     clusters: tuple[Cluster, ...] = (IAD, PHX)
     # If false, `size` only names the setup, and connections discover it.
     sets_size = True
+    log = LOG
 
     def __init__(self, workdir, binary, size):
         super().__init__()
@@ -102,7 +103,7 @@ class Mesh(Path):
 
     def start_gateway(self, name, at, flags):
         argv = [
-            *("gateway", "--config", self._config(name), "--log", LOG, *flags),
+            *("gateway", "--config", self._config(name), "--log", self.log, *flags),
             *("--data-dir", self.workdir / name, "--listen", f"{at}:{GATEWAY_PORT}"),
             *("--admin", f"{at}:{ADMIN_PORT}", "--telemetry", f"{at}:{GATEWAY_TELEMETRY}"),
         ]
@@ -126,7 +127,7 @@ class Mesh(Path):
         """
         name, at = sidecar_name(cluster, number), cluster.sidecar(number)
         argv = [
-            *("sidecar", "--config", self._config(name), "--log", LOG),
+            *("sidecar", "--config", self._config(name), "--log", self.log),
             *("--token", token, "--state-dir", self.workdir / name),
             *("--overlay", f"{at}:0", "--telemetry", f"{at}:{SIDECAR_TELEMETRY}"),
             *(arg for what in serve for arg in ("--serve", what)),
