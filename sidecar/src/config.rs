@@ -112,6 +112,8 @@ pub struct SidecarConfig {
     pub access_log: AccessLogConfig,
     /// Whether Istio's standard metrics are exposed as well.
     pub metrics_naming: MetricsNaming,
+    /// Whether reports to gateways include HTTP methods, paths and failure details.
+    pub report_paths: bool,
     /// OTLP export and trace sampling. [`OtlpConfig::to_table`] has its keys.
     #[serde(skip)]
     pub otlp: OtlpConfig,

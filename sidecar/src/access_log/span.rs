@@ -99,7 +99,9 @@ impl AccessLogEntry {
         };
         let locality = self.peer_locality.as_deref();
         attributes.text("causeway.peer.identity", identity);
-        attributes.text("causeway.peer.cluster", self.cluster_name(identity));
+        let cluster = self.cluster_name(identity).map(|name| name.to_string());
+        let domain = || Some(identity?.trust_domain().to_string());
+        attributes.text("causeway.peer.cluster", cluster.or_else(domain));
         attributes.text("causeway.peer.endpoint", Some(peer.1));
         attributes.text("causeway.peer.region", locality.map(|locality| &locality.region));
         attributes.text("causeway.peer.zone", locality.map(|locality| &locality.zone));

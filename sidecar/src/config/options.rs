@@ -149,6 +149,7 @@ fn merge(file: &ConfigReader, flags: SidecarOptions) -> SidecarConfig {
         log_format: file.merged("log-format", flags.log_format).unwrap_or_default(),
         access_log: AccessLogConfig::read(file),
         metrics_naming: file.optional("metrics-naming").unwrap_or_default(),
+        report_paths: file.or("report-paths", true),
         otlp: OtlpConfig::read(file, &OtlpOptions { header, ..OtlpOptions::default() }),
     };
     check_token(file, &config);

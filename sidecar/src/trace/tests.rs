@@ -17,8 +17,8 @@ fn sampler(share: &str) -> Option<Sampler> {
 }
 
 fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
-    let pair = |(name, value): &(_, &str)| (HeaderName::from_static(name), value.parse().unwrap());
-    pairs.iter().map(pair).collect()
+    let pairs = pairs.iter().copied();
+    pairs.map(|(name, value)| (HeaderName::from_static(name), value.parse().unwrap())).collect()
 }
 
 /// Returns the client's and the server's trace, and leaves what the application gets in `headers`.

@@ -80,6 +80,12 @@ const SETTINGS: [(&str, &[SettingFlag]); 6] = [
                 "istio adds Istio's standard metrics to /metrics [default: causeway]",
             ),
             (
+                "report-paths",
+                "BOOL",
+                "Send HTTP methods, paths and failure details to this cluster's gateways, for tap \
+                 and diagnose [default: true]",
+            ),
+            (
                 "otlp-endpoint",
                 "URL",
                 "An OTLP/HTTP receiver for spans and metrics, such as http://collector:4318 \

@@ -1,1 +1,6 @@
-//! Pending.
+//! What sidecars record of requests: spans, access log lines, and their own status.
+
+mod access_log;
+mod span_receiver;
+mod status;
+mod traces;
