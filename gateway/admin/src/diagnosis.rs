@@ -28,7 +28,7 @@ use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_runtime::clock::unix_now;
 use failures::RemovedLink;
 use onset::FirstNoticed;
-use service_traffic::{ServiceTraffic, WINDOW_SECS};
+use service_traffic::{LATEST_SECS, ServiceTraffic, WINDOW_SECS};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -178,14 +178,25 @@ fn traffic_causes(
     for stats in suspects.into_iter().take(MAX_EXAMINED) {
         let Ok(name) = stats.service.parse() else { continue };
         let cluster = stats.cluster.as_deref().unwrap_or(own);
-        let mut endpoints = traffic::endpoints(state, &name, WINDOW_SECS);
-        endpoints.retain(|endpoint| Some(&endpoint.cluster) == stats.cluster.as_ref());
+        let [endpoints, latest_endpoints] = [WINDOW_SECS, LATEST_SECS].map(|seconds| {
+            let all = traffic::endpoints(state, &name, seconds).into_iter();
+            all.filter(|endpoint| Some(&endpoint.cluster) == stats.cluster.as_ref()).collect()
+        });
         let (minutes, recent) = traffic::history(state, &name);
         let mut callers = callers.get(&stats.service).cloned().unwrap_or_default();
         callers.retain(|edge| edge.cluster.is_none() || edge.cluster == stats.cluster);
-        let service = ServiceTraffic { stats, cluster, callers, endpoints, minutes, recent, now };
+        let service = ServiceTraffic {
+            stats,
+            cluster,
+            callers,
+            endpoints,
+            latest_endpoints,
+            minutes,
+            recent,
+            now,
+        };
         causes.extend(failures::causes(&service));
-        causes.extend(latency::cause(&service));
+        causes.extend(latency::causes(&service));
     }
     let unknown = causes.iter().filter(|cause| cause.reason == Reason::UnknownService.name());
     let unlinked = removed.and_then(|link| failures::unlinked_cluster(&link, unknown.collect()));

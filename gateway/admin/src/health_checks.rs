@@ -270,6 +270,7 @@ fn check_links(gateway_state: &GatewayState, found: &mut Findings) {
             sessions,
             pairs: &pair_statuses(gateway_state, link.peer.id),
             via: &links::via(gateway_state, link.peer.id),
+            heard: &gateway_state.forwarder.heard_from(link.peer.id, link_paths::HEARD_WITHIN),
         };
         let (reason, check) = link_paths::link(&observed, own);
         let of_link = local(gateway_state, "link", &link.peer.name);

@@ -142,7 +142,7 @@ fn remedy(service: &ServiceTraffic<'_>, reason: Reason) -> String {
     match reason {
         Reason::DeniedByPolicy => format!(
             "if the callers should have access, allow them in the access policy or export of \
-             {name} in {cluster}; `causeway access test` there shows which rule decides"
+             {name} in {cluster}; `causeway policy test` there shows which rule decides"
         ),
         Reason::UnknownService => format!(
             "compare the name and port with `causeway services`; if {name} runs in another \
@@ -154,11 +154,11 @@ fn remedy(service: &ServiceTraffic<'_>, reason: Reason) -> String {
         ),
         Reason::LimitedByRoute => format!(
             "unless this is intended, change the matches, limits or faults in the routes of \
-             {name}; `causeway get routes` lists them"
+             {name}; `causeway get route` lists them"
         ),
         Reason::FailingService => format!(
             "read the log of the application of {name} in {cluster}, and roll back its latest \
-             change if the time matches; `causeway tap {name}` shows the requests"
+             change if the time matches; `causeway tap {name} --failed` shows the requests"
         ),
         _ => format!(
             "`causeway trace-path` from an affected caller to {name} shows the hop that fails; \

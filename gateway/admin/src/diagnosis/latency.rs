@@ -1,7 +1,7 @@
 //! Rules for services and endpoints that respond slowly.
 
 use super::onset;
-use super::service_traffic::{ServiceTraffic, WINDOW_SECS, host};
+use super::service_traffic::{LATEST_SECS, ServiceTraffic, WINDOW_SECS, host};
 use crate::health_checks::Reason;
 use crate::health_checks::findings;
 use causeway_api::diagnosis::DiagnosedCause;
@@ -13,10 +13,12 @@ const SLOW_MS: f64 = 500.0;
 const SLOW_ENDPOINT_MS: f64 = 100.0;
 /// How many times the median of another endpoint, or the usual one, counts as slow.
 const SLOW_FACTOR: f64 = 5.0;
-/// Fewer slow requests than this in the window are not reported.
+/// Fewer slow requests than this are not reported.
 const MIN_SLOW: u64 = 2;
 /// Nor is less than one in this many.
 const REQUESTS_PER_SLOW: u64 = 500;
+/// An endpoint without slow requests is faster than another if this many were to be expected.
+const MIN_EXPECTED_SLOW: u64 = 8;
 /// The minutes that are older than this define the usual median, in seconds.
 const USUAL_AGE_SECS: u64 = 300;
 
@@ -26,41 +28,80 @@ pub(super) fn is_suspect(stats: &ServiceStats) -> bool {
     stats.traffic.max_ms.is_some_and(|max| max >= limit)
 }
 
-/// The most specific reason why the service is slow, if it is.
-pub(super) fn cause(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
-    slow_endpoint(service).or_else(|| slow_median(service)).or_else(|| slow_tail(service))
+/// The slowest endpoint if it stands out, and the service if it is slow as a whole.
+pub(super) fn causes(service: &ServiceTraffic<'_>) -> impl Iterator<Item = DiagnosedCause> {
+    let windows = [(&service.endpoints, WINDOW_SECS), (&service.latest_endpoints, LATEST_SECS)];
+    let endpoint = windows.into_iter().find_map(|(endpoints, seconds)| {
+        let outlier = median_outlier(endpoints).or_else(|| tail_outlier(endpoints))?;
+        Some(slow_endpoint(service, &outlier, seconds))
+    });
+    endpoint.into_iter().chain(slow_median(service).or_else(|| slow_tail(service)))
+}
+
+/// An endpoint that is slower than another.
+struct SlowOutlier<'a> {
+    endpoint: &'a EndpointStats,
+    /// How long its slow requests take.
+    slow_ms: f64,
+    evidence: String,
 }
 
 fn median(traffic: &TrafficSummary) -> Option<f64> {
     traffic.p50_ms.filter(|_| traffic.requests >= MIN_SLOW)
 }
 
-fn slow_endpoint(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
-    let medians = service.endpoints.iter().filter_map(|one| Some((one, median(&one.traffic)?)));
-    let by_median = |a: &(&EndpointStats, f64), b: &(&EndpointStats, f64)| a.1.total_cmp(&b.1);
-    let (endpoint, slow) = medians.clone().max_by(by_median)?;
-    // An endpoint that fails at once is no standard for the others.
-    let working =
-        medians.filter(|(one, _)| one.traffic.failed_requests <= one.traffic.requests / 2);
-    let (_, fast) = working.min_by(by_median)?;
-    if slow < SLOW_ENDPOINT_MS || slow < SLOW_FACTOR * fast {
-        return None;
-    }
-    let detail = format!(
-        "the median of its {} requests in the last {WINDOW_SECS} s is {slow:.0} ms, and that of \
-         the fastest endpoint {fast:.1} ms",
-        endpoint.traffic.requests
+/// An endpoint that fails at once is no standard for the others.
+fn is_working(endpoint: &&EndpointStats) -> bool {
+    endpoint.traffic.failed_requests <= endpoint.traffic.requests / 2
+}
+
+fn median_outlier(endpoints: &[EndpointStats]) -> Option<SlowOutlier<'_>> {
+    let medians = endpoints.iter().filter_map(|one| Some((one, median(&one.traffic)?)));
+    let (endpoint, slow_ms) = medians.max_by(|a, b| a.1.total_cmp(&b.1))?;
+    let working = endpoints.iter().filter(is_working);
+    let fast = working.filter_map(|one| median(&one.traffic)).min_by(f64::total_cmp)?;
+    (slow_ms >= SLOW_ENDPOINT_MS && slow_ms >= SLOW_FACTOR * fast).then(|| SlowOutlier {
+        endpoint,
+        slow_ms,
+        evidence: format!("its median is {slow_ms:.0} ms, and that of another one {fast:.1} ms"),
+    })
+}
+
+/// Callers avoid an endpoint once it is slow, so its earlier requests still decide its median.
+fn tail_outlier(endpoints: &[EndpointStats]) -> Option<SlowOutlier<'_>> {
+    let endpoint = endpoints.iter().max_by_key(|one| one.traffic.slow_requests)?;
+    let TrafficSummary { slow_requests: slow, requests, .. } = endpoint.traffic;
+    let is_faster = |other: &&EndpointStats| {
+        // At the endpoint's rate, the other would have had this many slow requests.
+        let expected = other.traffic.requests.saturating_mul(slow) / requests.max(1);
+        expected >= MIN_EXPECTED_SLOW && other.traffic.max_ms.is_some_and(|max| max < SLOW_MS)
+    };
+    let other = &endpoints.iter().filter(is_working).find(is_faster)?.traffic;
+    let evidence = format!(
+        "{slow} of its {requests} requests took at least {SLOW_MS} ms, and none of the {} of \
+         another one",
+        other.requests
     );
+    (slow >= MIN_SLOW).then_some(SlowOutlier { endpoint, slow_ms: SLOW_MS, evidence })
+}
+
+fn slow_endpoint(
+    service: &ServiceTraffic<'_>,
+    outlier: &SlowOutlier<'_>,
+    seconds: u32,
+) -> DiagnosedCause {
+    let detail = format!("in the last {seconds} s, {}", outlier.evidence);
     let remedy = format!(
         "check the CPU, memory and log of the application {}, then restart or replace it",
-        host(endpoint)
+        host(outlier.endpoint)
     );
-    let at = service.endpoint_location(endpoint);
-    Some(DiagnosedCause {
-        affected: service.affected(|traffic| traffic.max_ms.is_some_and(|max| max >= slow / 2.0)),
-        since: onset::start(service, |point| point.p99_ms.is_some_and(|p99| p99 >= slow / 2.0)),
+    let at = service.endpoint_location(outlier.endpoint);
+    let is_slow = |ms: Option<f64>| ms.is_some_and(|ms| ms >= outlier.slow_ms / 2.0);
+    DiagnosedCause {
+        affected: service.affected(|traffic| is_slow(traffic.max_ms)),
+        since: onset::start(service, |point| point.slow_requests > 0 || is_slow(point.p99_ms)),
         ..findings::cause(Reason::SlowEndpoint, at, detail, remedy)
-    })
+    }
 }
 
 /// Most requests are slow, and that is not known to be usual.
@@ -85,7 +126,10 @@ fn slow_median(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
 fn slow_tail(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
     let TrafficSummary { slow_requests: slow, requests, p50_ms, max_ms, .. } =
         service.stats.traffic;
-    if slow < MIN_SLOW || slow < requests / REQUESTS_PER_SLOW {
+    // With little traffic, the window often holds only one.
+    let last_minute = service.recent.iter().map(|point| point.slow_requests);
+    let repeats = last_minute.fold(0, u64::saturating_add).max(slow) >= MIN_SLOW;
+    if slow == 0 || !repeats || slow < requests / REQUESTS_PER_SLOW {
         return None;
     }
     let detail = format!(
@@ -102,8 +146,8 @@ fn slow_tail(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
 fn slow_service(service: &ServiceTraffic<'_>, detail: String) -> DiagnosedCause {
     let name = &service.stats.service;
     let remedy = format!(
-        "`causeway tap {name}` shows which requests are slow; check the application's load and \
-         the services that it calls, which `causeway edges` lists"
+        "`causeway tap {name} --min-duration 500ms` shows the slow requests; check the \
+         application's load and the services that it calls, which `causeway edges` lists"
     );
     DiagnosedCause {
         affected: service.affected(|traffic| traffic.max_ms.is_some_and(|max| max >= SLOW_MS)),

@@ -6,6 +6,8 @@ use causeway_api::stats::{EdgeStats, EndpointStats, ServiceStats, TrafficPoint, 
 
 /// The traffic of this many seconds is judged. A cause clears this long after its last symptom.
 pub(super) const WINDOW_SECS: u32 = 15;
+/// Endpoints are also compared over this many seconds, so that a change shows sooner.
+pub(super) const LATEST_SECS: u32 = 6;
 
 /// The recent traffic of a service in one cluster.
 pub(super) struct ServiceTraffic<'a> {
@@ -14,6 +16,8 @@ pub(super) struct ServiceTraffic<'a> {
     pub(super) cluster: &'a str,
     pub(super) callers: Vec<&'a EdgeStats>,
     pub(super) endpoints: Vec<EndpointStats>,
+    /// The same over [`LATEST_SECS`].
+    pub(super) latest_endpoints: Vec<EndpointStats>,
     /// The last hour by minute, and the last minute by two seconds. Oldest first.
     pub(super) minutes: Vec<TrafficPoint>,
     pub(super) recent: Vec<TrafficPoint>,

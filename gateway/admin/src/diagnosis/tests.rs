@@ -63,11 +63,12 @@ impl TrafficCase {
             cluster: "phx",
             callers: self.callers.iter().collect(),
             endpoints: endpoints.collect(),
+            latest_endpoints: Vec::new(),
             minutes: self.minutes.clone(),
             recent: self.recent.clone(),
             now: NOW,
         };
-        failures::causes(&service).into_iter().chain(latency::cause(&service)).collect()
+        failures::causes(&service).into_iter().chain(latency::causes(&service)).collect()
     }
 
     fn named(&self, traffic: TrafficSummary) -> Vec<String> {
@@ -110,6 +111,10 @@ fn slowness_is_relative_to_other_endpoints_and_to_the_past() {
     assert!(case.named(taking(103, 2.0)).is_empty());
     case.endpoints[1] = taking(3, 300.0);
     assert_eq!(case.named(taking(103, 2.0)), ["slow-endpoint 1"]);
+    case.endpoints[1] = TrafficSummary { slow_requests: 2, ..taking(20, 2.0) };
+    assert_eq!(case.named(taking(120, 2.0)), ["slow-endpoint 1"]);
+    case.endpoints[1].requests = 100;
+    assert!(case.named(taking(200, 2.0)).is_empty());
 }
 
 #[test]

@@ -6,12 +6,14 @@ use causeway_api::check::{failed, ok, warning};
 use causeway_api::text::{format_rough_duration, pluralize};
 use causeway_federation::path_health::{GatewayId, PairConnectivity};
 use causeway_forwarder::PathStatus;
-use causeway_model::{ClusterId, ClusterName, StalePolicy};
+use causeway_model::{ClusterId, ClusterName, NodeId, StalePolicy};
 use std::time::Duration;
 
 pub(super) const PARTIAL_PORTS_CAUSE: &str = "some of this gateway's source ports get no response: \
     a firewall or load balancer on the path blocks them, or packets are lost";
 pub(super) const PARTIAL_PORTS_FIX: &str = "allow UDP from every source port of this host";
+/// A gateway that can reach this one sends a probe or another packet within this time.
+pub(super) const HEARD_WITHIN: Duration = Duration::from_millis(1500);
 
 /// The state of a link as observed by this gateway.
 pub(super) struct LinkObservation<'a> {
@@ -33,6 +35,8 @@ pub(super) struct LinkObservation<'a> {
     pub(super) pairs: &'a [PairConnectivity],
     /// Transit clusters on the path. Empty if the peer is reached directly or is unreachable.
     pub(super) via: &'a [String],
+    /// The peer's gateways from which packets arrived within [`HEARD_WITHIN`].
+    pub(super) heard: &'a [NodeId],
 }
 
 impl LinkObservation<'_> {
@@ -126,6 +130,9 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, C
     }
     if observed.state == "up" && !observed.via.is_empty() {
         return (Reason::LinkDown, ok(name, description));
+    }
+    if let Some(check) = outbound_loss(&name, &description, observed) {
+        return (Reason::OneWayLink, check);
     }
     if observed.state == "down" || observed.paths.iter().all(|path| path.ports_alive == 0) {
         return (Reason::LinkDown, unreachable_link(name, description, observed));
@@ -241,6 +248,30 @@ fn one_way(
     Some(make(name.to_owned(), description.to_owned(), cause, fix))
 }
 
+/// Reports a peer that still sends packets, but has stopped responding to ours.
+fn outbound_loss(
+    name: &str,
+    description: &str,
+    observed: &LinkObservation<'_>,
+) -> Option<CheckResult> {
+    // Until then, the packets may be the last ones of a gateway that has died.
+    observed.stale_for.filter(|stale_for| *stale_for > HEARD_WITHIN)?;
+    let is_silent = observed.paths.iter().all(|path| path.ports_alive + path.ports_draining == 0);
+    let path =
+        observed.paths.iter().find(|path| is_silent && observed.heard.contains(&path.node))?;
+    let cause = format!(
+        "one-way loss: packets from gateway {} ({}) arrive here, but it responds to none of ours: \
+         a firewall, route or cable passes only one direction",
+        path.node, observed.cluster
+    );
+    let fix = format!(
+        "allow UDP from this cluster's gateways to {}; `tcpdump udp` at both ends shows where \
+         packets are lost",
+        path.addr
+    );
+    Some(failed(name, description, cause, fix))
+}
+
 fn unreachable_link(
     name: String,
     description: String,
@@ -338,6 +369,7 @@ pub(super) mod tests {
             sessions: 2,
             pairs,
             via: &[],
+            heard: &[],
         };
         change(&mut observed);
         link(&observed, own())
