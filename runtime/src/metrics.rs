@@ -6,7 +6,7 @@
 mod process;
 mod text_format;
 
-pub(crate) use text_format::prefers_open_metrics;
+pub(crate) use text_format::prefers_text;
 
 use process::ProcessCollector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};

@@ -102,10 +102,10 @@ impl TelemetryServer {
 
 async fn scrape(State(metrics): State<Metrics>, headers: HeaderMap) -> impl IntoResponse {
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    let (content_type, body) = if accept.is_some_and(metrics::prefers_open_metrics) {
-        (metrics::CONTENT_TYPE, metrics.encode())
-    } else {
+    let (content_type, body) = if accept.is_some_and(metrics::prefers_text) {
         (metrics::TEXT_CONTENT_TYPE, metrics.encode_text())
+    } else {
+        (metrics::CONTENT_TYPE, metrics.encode())
     };
     ([(header::CONTENT_TYPE, content_type), (header::VARY, "accept")], body)
 }
@@ -169,7 +169,7 @@ mod tests {
         let telemetry = start();
         let metrics = request(telemetry.addr, "/metrics").await;
         assert!(metrics.starts_with("HTTP/1.1 200 OK\r\n"), "{metrics}");
-        assert!(metrics.contains("text/plain; version=0.0.4"), "{metrics}");
+        assert!(metrics.contains("application/openmetrics-text"), "{metrics}");
         assert!(metrics.contains("process_cpu_seconds_total"), "{metrics}");
         assert!(request(telemetry.addr, "/live").await.ends_with("\r\n\r\nalive\n"));
         assert!(request(telemetry.addr, "/other").await.starts_with("HTTP/1.1 404"));

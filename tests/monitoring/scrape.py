@@ -104,12 +104,14 @@ def prometheus_command(home: Path, targets: list[str]) -> list[str]:
 
 
 def check_formats(targets: list[str]) -> None:
-    """Prometheus asks for OpenMetrics, and promtool reads the text format."""
+    """The default is OpenMetrics, and promtool reads the text format."""
     for target in targets:
         url = f"http://{target}/metrics"
-        content_type, body = fetch(url, OPEN_METRICS)
+        content_type, body = fetch(url)
         assert content_type.startswith(OPEN_METRICS) and body.endswith("# EOF\n"), target
-        subprocess.run(["promtool", "check", "metrics"], input=fetch(url)[1], text=True, check=True)
+        content_type, body = fetch(url, "text/plain")
+        assert content_type.startswith("text/plain; version=0.0.4"), target
+        subprocess.run(["promtool", "check", "metrics"], input=body, text=True, check=True)
     print(f"ok: promtool accepts the metrics of {len(targets)} processes")
 
 

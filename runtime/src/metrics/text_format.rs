@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-/// Whether an `Accept` header ranks OpenMetrics at least as high as plain text.
-pub(crate) fn prefers_open_metrics(accept: &str) -> bool {
+/// Whether an `Accept` header ranks plain text higher than OpenMetrics.
+pub(crate) fn prefers_text(accept: &str) -> bool {
     let quality = |media_type: &str| {
         let of_range = |range: &str| {
             let mut parts = range.split(';').map(str::trim);
@@ -12,8 +12,7 @@ pub(crate) fn prefers_open_metrics(accept: &str) -> bool {
         };
         accept.split(',').filter_map(of_range).fold(0.0, f32::max)
     };
-    let open_metrics = quality("application/openmetrics-text");
-    open_metrics > 0.0 && open_metrics >= quality("text/plain")
+    quality("text/plain") > quality("application/openmetrics-text")
 }
 
 /// Converts the output of the OpenMetrics encoder. Samples stay the same, but the comments of the
@@ -47,20 +46,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn open_metrics_is_served_only_to_clients_that_prefer_it() {
+    fn text_is_served_only_to_clients_that_prefer_it() {
         let prometheus = "application/openmetrics-text;version=1.0.0;q=0.5,\
             application/openmetrics-text;version=0.0.1;q=0.4,text/plain;version=0.0.4;q=0.3";
-        for accept in [prometheus, "Application/OpenMetrics-Text"] {
-            assert!(prefers_open_metrics(accept), "{accept}");
+        for accept in [prometheus, "", "*/*", "text/plain;q=0", "text/plain;q=high"] {
+            assert!(!prefers_text(accept), "{accept}");
         }
         for accept in [
-            "",
-            "*/*",
+            "Text/Plain",
+            "text/plain;version=0.0.4;q=1,*/*;q=0.1",
             "text/plain, application/openmetrics-text; q=0.9",
-            "application/openmetrics-text;q=0",
-            "application/openmetrics-text;q=high",
         ] {
-            assert!(!prefers_open_metrics(accept), "{accept}");
+            assert!(prefers_text(accept), "{accept}");
         }
     }
 
