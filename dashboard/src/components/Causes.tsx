@@ -1,6 +1,6 @@
 // The diagnosed causes: what, since when, where, why and what to do.
 
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { FAST, useApi } from "../api/polling";
 import type { DiagnosedCause, Diagnosis } from "../api/traffic";
 import { clock, dateTime, duration } from "../format";
@@ -9,6 +9,8 @@ import { serviceHref } from "../router";
 import { Facts, Message, Status } from "./layout";
 
 const FIRST_CAUSES = 10;
+/** How many causes start expanded. */
+const EXPANDED_CAUSES = 2;
 const PAGES: Record<string, string | undefined> = {
   gateway: "#/gateways",
   sidecar: "#/gateways",
@@ -21,7 +23,10 @@ export function useDiagnosis() {
   return useApi<Diagnosis>("/v1/diagnose", FAST);
 }
 
-function Cause({ cause, now }: { cause: DiagnosedCause; now: number }) {
+function Cause({ cause, now, rank }: { cause: DiagnosedCause; now: number; rank: number }) {
+  // It does not close by itself, because someone may be reading it.
+  const expanded = useRef(false);
+  expanded.current ||= rank < EXPANDED_CAUSES;
   const { location, since, affected } = cause;
   const service = causeService(cause);
   const href = service ? serviceHref(service) : (PAGES[location.kind] ?? "#/map");
@@ -34,33 +39,35 @@ function Cause({ cause, now }: { cause: DiagnosedCause; now: number }) {
   );
   return (
     <article class={`cause ${level}`}>
-      <div class="cause-head">
-        <Status level={level} text={level} />
-        <h2>
-          <Message text={cause.summary} />
-        </h2>
-        {since !== null && (
-          <span class="muted">
-            since {now - since < 86400 ? clock(since) : dateTime(since)} ({duration(now - since)})
-          </span>
-        )}
-      </div>
-      <Facts
-        facts={{
-          Where: where,
-          Why: <Message text={cause.detail} />,
-          ...(affected.length > 0 && {
-            Affected: (
-              <ul class="chips">
-                {affected.map((caller) => (
-                  <li key={caller}>{caller}</li>
-                ))}
-              </ul>
-            ),
-          }),
-          "What to do": <Message text={cause.remedy} />,
-        }}
-      />
+      <details open={expanded.current}>
+        <summary class="cause-head">
+          <Status level={level} text={level} />
+          <h2>
+            <Message text={cause.summary} />
+          </h2>
+          {since !== null && (
+            <span class="muted">
+              since {now - since < 86400 ? clock(since) : dateTime(since)} ({duration(now - since)})
+            </span>
+          )}
+        </summary>
+        <Facts
+          facts={{
+            Where: where,
+            Why: <Message text={cause.detail} />,
+            ...(affected.length > 0 && {
+              Affected: (
+                <ul class="chips">
+                  {affected.map((caller) => (
+                    <li key={caller}>{caller}</li>
+                  ))}
+                </ul>
+              ),
+            }),
+            "What to do": <Message text={cause.remedy} />,
+          }}
+        />
+      </details>
     </article>
   );
 }
@@ -73,9 +80,10 @@ export function Causes({ filter }: { filter?: (cause: DiagnosedCause) => boolean
   if (!data || causes.length === 0) return null;
   return (
     <section class="causes" aria-label="Problems">
-      {causes.slice(0, limit).map((cause) => (
+      {causes.slice(0, limit).map((cause, rank) => (
         <Cause
-          key={`${cause.reason} ${cause.location.cluster} ${cause.location.name}`}
+          rank={rank}
+          key={`${cause.reason} ${cause.location.cluster} ${cause.location.name} ${cause.location.service ?? ""}`}
           cause={cause}
           now={data.at}
         />

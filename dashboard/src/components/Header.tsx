@@ -82,7 +82,8 @@ export function Header({
         </button>
         <a class="brand" href="#/">
           <img src="icon.svg" alt="" width={22} height={22} />
-          Causeway<span class="muted">{status?.cluster}</span>
+          <span class="brand-name">Causeway</span>
+          <span class="muted">{status?.cluster}</span>
         </a>
         <nav aria-label="Pages">
           {pages.map(({ path, title }) => (

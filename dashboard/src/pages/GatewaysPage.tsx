@@ -2,12 +2,12 @@
 
 import type { GatewayDetail, SidecarInfo, StatusResponse } from "../api/mesh";
 import { FAST, useApi } from "../api/polling";
-import { Causes } from "../components/Causes";
+import { Causes, useDiagnosis } from "../components/Causes";
 import { matches, Search } from "../components/controls";
 import { Facts, Loaded, Page, Panel, Status } from "../components/layout";
 import { type Column, numberColumn, Table, textColumn } from "../components/Table";
 import { count, duration, list, micros, NONE, rate } from "../format";
-import { gatewayHealth } from "../health";
+import { causeLevel, gatewayHealth, worst } from "../health";
 import { useParameter } from "../router";
 
 export const GATEWAY_COLUMNS: Column<GatewayDetail>[] = [
@@ -25,6 +25,9 @@ export const GATEWAY_COLUMNS: Column<GatewayDetail>[] = [
   textColumn("Zone", (row) => row.zone),
 ];
 
+export const byName = (a: GatewayDetail, b: GatewayDetail) =>
+  (a.name ?? a.node).localeCompare(b.name ?? b.node);
+
 const COLUMNS: Column<GatewayDetail>[] = [
   ...GATEWAY_COLUMNS,
   textColumn("Addresses", (row) => list(row.cluster_addrs)),
@@ -41,16 +44,19 @@ export const SIDECAR_COLUMNS: Column<SidecarInfo>[] = [
   textColumn("Host", (row) => row.host),
 ];
 
+function SidecarStatus({ sidecar }: { sidecar: SidecarInfo }) {
+  const causes =
+    useDiagnosis().data?.causes.filter(({ location }) => location.name === sidecar.id) ?? [];
+  const reasons = new Set([...causes, ...sidecar.problems].map(({ reason }) => reason));
+  if (reasons.size === 0) return <Status level="ok" text="ok" />;
+  return <Status level={worst(["warning", ...causes.map(causeLevel)])} text={list([...reasons])} />;
+}
+
 const CONDITION_COLUMNS: Column<SidecarInfo>[] = [
   ...SIDECAR_COLUMNS,
   {
     title: "Status",
-    cell: ({ problems }) =>
-      problems.length === 0 ? (
-        <Status level="ok" text="ok" />
-      ) : (
-        <Status level="warning" text={list(problems.map(({ reason }) => reason))} />
-      ),
+    cell: (row) => <SidecarStatus sidecar={row} />,
   },
   textColumn("Transport", (row) => row.transport.toUpperCase()),
   numberColumn("RTT", (row) => row.gateway_rtt_us, micros),
@@ -103,7 +109,7 @@ export function GatewaysPage() {
             <Table
               label="Gateways"
               columns={COLUMNS}
-              rows={rows}
+              rows={rows.toSorted(byName)}
               rowKey={(row) => row.node}
               empty="No gateway is registered."
             />

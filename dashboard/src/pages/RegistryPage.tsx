@@ -6,7 +6,7 @@ import { Causes } from "../components/Causes";
 import { Figure, Figures, Loaded, Page, Panel } from "../components/layout";
 import { type Column, numberColumn, Table } from "../components/Table";
 import { count, millis, plural } from "../format";
-import { GATEWAY_COLUMNS } from "./GatewaysPage";
+import { byName, GATEWAY_COLUMNS } from "./GatewaysPage";
 
 const COLUMNS: Column<GatewayDetail>[] = [
   ...GATEWAY_COLUMNS,
@@ -60,7 +60,7 @@ export function RegistryPage() {
             <Table
               label="Members"
               columns={COLUMNS}
-              rows={rows.filter((row) => row.registry !== "none")}
+              rows={rows.filter((row) => row.registry !== "none").sort(byName)}
               rowKey={(row) => row.node}
               empty="No member is known."
             />

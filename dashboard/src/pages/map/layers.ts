@@ -31,19 +31,33 @@ export interface Layout {
 
 /** Puts each node to the right of its callers, except those that close a cycle. */
 function assignColumns(arrows: Arrow[]): Map<string, number> {
-  const columns = new Map<string, number>();
-  const visiting = new Set<string>();
-  const visit = (node: string): number => {
-    const known = columns.get(node);
-    if (known !== undefined) return known;
-    visiting.add(node);
-    const callers = arrows.filter(({ from, to }) => to === node && !visiting.has(from));
-    const column = Math.max(-1, ...callers.map(({ from }) => visit(from))) + 1;
-    visiting.delete(node);
-    columns.set(node, column);
-    return column;
+  const callees = (node: string) =>
+    arrows
+      .filter(({ from }) => from === node)
+      .map(({ to }) => to)
+      .sort();
+  const isCalled = (node: string) => Number(arrows.some(({ to }) => to === node));
+  const seen = new Set<string>();
+  // Reverse postorder: callers come before their callees.
+  const order: string[] = [];
+  const visit = (node: string) => {
+    if (seen.has(node)) return;
+    seen.add(node);
+    callees(node).forEach(visit);
+    order.unshift(node);
   };
-  for (const node of arrows.flatMap(({ from, to }) => [from, to]).sort()) visit(node);
+  arrows
+    .map(({ from }) => from)
+    .sort()
+    .sort((a, b) => isCalled(a) - isCalled(b))
+    .forEach(visit);
+  const columns = new Map<string, number>();
+  for (const node of order) {
+    const callers = arrows
+      .filter(({ to }) => to === node)
+      .map(({ from }) => columns.get(from) ?? -1);
+    columns.set(node, Math.max(-1, ...callers) + 1);
+  }
   return columns;
 }
 

@@ -68,9 +68,12 @@ function groups(services: MapService[], key: (service: MapService) => string): M
 }
 
 export function groupByCluster(clusters: ClusterStats[], services: MapService[]): MapCluster[] {
-  return groups(services, (row) => row.cluster ?? "No cluster").map((group) => ({
-    ...group,
-    stats: clusters.find(({ cluster }) => cluster === group.name),
-    namespaces: groups(group.services, (row) => namespaceOf(row.service)),
-  }));
+  const isLocal = ({ stats }: MapCluster) => Number(stats?.local ?? false);
+  return groups(services, (row) => row.cluster ?? "No cluster")
+    .map((group) => ({
+      ...group,
+      stats: clusters.find(({ cluster }) => cluster === group.name),
+      namespaces: groups(group.services, (row) => namespaceOf(row.service)),
+    }))
+    .sort((a, b) => urgency(a.level) - urgency(b.level) || isLocal(b) - isLocal(a));
 }

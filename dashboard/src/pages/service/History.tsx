@@ -8,7 +8,7 @@ import { millis, percent, rate } from "../../format";
 import { useParameter } from "../../router";
 
 /** With fewer minutes of traffic than this, the charts start with the last minute. */
-const MIN_MINUTES = 3;
+const MIN_MINUTES = 5;
 
 export function History({ activity }: { activity: ServiceActivity }) {
   const [chosen, choose] = useParameter("history");
