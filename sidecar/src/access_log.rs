@@ -91,8 +91,8 @@ pub(crate) struct AccessLogEntry {
     pub(crate) dst_addr: Option<SocketAddr>,
     /// The protocol, as far as it is declared.
     pub(crate) protocol: Protocol,
-    /// Set if the entry is for an HTTP request.
-    pub(crate) http: Option<HttpLogFields>,
+    /// Set if the entry is for an HTTP request. Boxed, to keep idle connections small.
+    pub(crate) http: Option<Box<HttpLogFields>>,
     /// The route rule that matched.
     pub(crate) rule: Option<String>,
     kind: LogEntryKind,
@@ -104,14 +104,12 @@ pub(crate) struct AccessLogEntry {
     pub(crate) attempts: u32,
     /// Time until the connection was accepted.
     connect_time: Option<Duration>,
-    /// Time until the last attempt was sent to the peer or the application.
-    sent_after: Option<Duration>,
     /// Why it ended.
     reason: &'static str,
     /// Details about the end for the operator; may be empty.
     detail: String,
     /// Why dry-run access policies would refuse it; empty if they would not.
-    dry_run: String,
+    dry_run: Box<str>,
     /// The connection's permit from the descriptor budget.
     pub(crate) descriptor: Option<OwnedSemaphorePermit>,
     _drain_guard: DrainGuard,
@@ -180,10 +178,9 @@ impl AccessLogEntry {
             datagrams: None,
             attempts: 0,
             connect_time: None,
-            sent_after: None,
             reason: "cut-short",
             detail: String::new(),
-            dry_run: String::new(),
+            dry_run: Box::default(),
             descriptor: None,
             _drain_guard: drain_guard,
         }
@@ -192,8 +189,8 @@ impl AccessLogEntry {
     /// Marks it as accepted and starts counting it by source and destination.
     pub(crate) fn mark_connected(&mut self) {
         self.mark_accepted();
-        if self.direction == TrafficDirection::Inbound {
-            self.sent_after = self.connect_time;
+        if let (TrafficDirection::Inbound, Some(http)) = (self.direction, &mut self.http) {
+            http.sent_after = self.connect_time;
         }
         match self.kind {
             LogEntryKind::Request => self.start_pair_metrics(),
@@ -214,7 +211,9 @@ impl AccessLogEntry {
 
     /// Records that an attempt is sent to the peer `at` this time.
     pub(crate) fn mark_sent(&mut self, at: Instant) {
-        self.sent_after = Some(at.saturating_duration_since(self.started));
+        if let Some(http) = &mut self.http {
+            http.sent_after = Some(at.saturating_duration_since(self.started));
+        }
     }
 
     /// Time since it started.
@@ -309,7 +308,7 @@ impl AccessLogEntry {
     /// Records the request, and continues the trace in its `headers`.
     pub(crate) fn record_request(&mut self, mut http: HttpLogFields, headers: &HeaderMap) {
         http.read_request(headers, self.metrics.access_log.is_combined());
-        self.http = Some(http);
+        self.http = Some(Box::new(http));
         self.trace.read_headers(headers, self.metrics.tracer.get().map(|tracer| tracer.sampler));
     }
 
@@ -359,7 +358,7 @@ impl AccessLogEntry {
 
     /// Records that dry-run access policies would refuse it.
     pub(crate) fn record_dry_run_refusal(&mut self, decision: &AccessOutcome) {
-        self.dry_run = decision.to_string();
+        self.dry_run = decision.to_string().into();
         self.metrics.dry_run_refusals.inc();
         let (Some(caller), Some((service, port))) = (&self.src, &self.service) else { return };
         let last = match &self.http {

@@ -25,6 +25,8 @@ pub(crate) struct HttpLogFields {
     pub(super) hop: Option<RefusingHop>,
     /// The reason in a response that the server's sidecar generated (outbound only).
     pub(super) peer_refusal: Option<HeaderValue>,
+    /// Time until the last attempt was sent to the peer or the application.
+    pub(super) sent_after: Option<Duration>,
     /// Time until the response head.
     pub(super) response_time: Option<Duration>,
     /// Whether the server broke off its response.

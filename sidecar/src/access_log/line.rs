@@ -14,7 +14,7 @@ impl AccessLogEntry {
     /// Writes the line of this entry, which ended after `duration`, if it is wanted.
     pub(super) fn write_line(&self, failure: Option<FailureReason>, duration: Duration) {
         let (log, status) =
-            (&self.metrics.access_log, self.http.as_ref().and_then(HttpLogFields::status_code));
+            (&self.metrics.access_log, self.http.as_deref().and_then(HttpLogFields::status_code));
         if !tracing::enabled!(target: "access", Level::INFO)
             || !log.keeps(self.trace.id, status, failure.is_some(), self.started + duration)
         {
@@ -60,7 +60,7 @@ impl AccessLogEntry {
             http.method = self.http.as_ref().map(|http| http.method.as_str()),
             http.host = self.http.as_ref().and_then(|http| http.host.as_deref()),
             http.path = self.http.as_ref().map(|http| http.path.as_str()),
-            http.status = self.http.as_ref().and_then(HttpLogFields::status_code),
+            http.status = self.http.as_deref().and_then(HttpLogFields::status_code),
             route = self.rule.as_deref(),
             hop = self.http.as_ref().and_then(|http| http.hop).map(RefusingHop::as_str),
             attempts = (self.attempts > 0).then_some(self.attempts),
@@ -73,7 +73,7 @@ impl AccessLogEntry {
             duration_ms = millis(duration),
             reason = self.reason,
             detail = (!self.detail.is_empty()).then_some(self.detail.as_str()),
-            dry_run = (!self.dry_run.is_empty()).then_some(self.dry_run.as_str()),
+            dry_run = (!self.dry_run.is_empty()).then_some(&*self.dry_run),
             grpc.status = self.http.as_ref().and_then(|http| http.grpc_status),
             upstream_ms = self.upstream_time().map(millis),
             failure = failure.map(|failure| failure.to_string()),

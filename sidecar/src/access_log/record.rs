@@ -82,7 +82,7 @@ impl AccessLogEntry {
     /// The time from sending the last attempt to the head of the response that came back.
     pub(super) fn upstream_time(&self) -> Option<Duration> {
         let http = self.http.as_ref().filter(|http| http.hop.is_none())?;
-        http.response_time?.checked_sub(self.sent_after?)
+        http.response_time?.checked_sub(http.sent_after?)
     }
 
     /// Where on the way to the application `failure` happened, as far as this sidecar can tell.

@@ -44,7 +44,7 @@ impl AccessLogEntry {
         attributes.text("causeway.export_cause", Some(cause));
         self.add_request(&mut attributes, failure);
         self.add_peer(&mut attributes, tracer);
-        attributes.micros("causeway.time.before_send_us", self.sent_after);
+        attributes.micros("causeway.time.before_send_us", http.sent_after);
         attributes.micros("causeway.time.upstream_us", self.upstream_time());
         let body_time = http.response_time.map(|head| duration.saturating_sub(head));
         attributes.micros("causeway.time.response_body_us", body_time);
