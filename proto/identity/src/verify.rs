@@ -238,12 +238,13 @@ pub fn peer_id(chain: &[CertificateDer<'_>]) -> Result<SpiffeId, VerifyError> {
     Ok(PresentedChain::parse(chain)?.id)
 }
 
-/// When the leaf of a verified chain expires.
+/// When the first certificate of `chain` expires, which may be a root.
 ///
 /// # Errors
-/// Same as [`peer_id`].
+/// There is none, or it is malformed.
 pub fn not_after(chain: &[CertificateDer<'_>]) -> Result<SystemTime, VerifyError> {
-    Ok(PresentedChain::parse(chain)?.facts.not_after)
+    let first = chain.first().ok_or(VerifyError::NoCertificate)?;
+    Ok(CertInfo::parse(first).map_err(|cause| VerifyError::NotSpiffe { cause })?.not_after)
 }
 
 /// When the leaf of a verified chain was issued, by the signing gateway's clock. Revocations

@@ -157,3 +157,9 @@ fn a_verified_chain_has_an_identity_and_an_expiry() {
     assert_eq!(not_after(&chain).unwrap(), start() + TTL);
     assert_eq!(peer_id(&[]).unwrap_err(), VerifyError::NoCertificate);
 }
+
+#[test]
+fn a_root_has_an_expiry() {
+    let ca = ca("iad.mesh");
+    assert_eq!(not_after(&[CertificateDer::from(ca.root_der().to_vec())]).unwrap(), ca.expires());
+}
