@@ -23,7 +23,9 @@ impl GatewayState {
             .access_policies_of(service)
             .map(|(name, policy)| (name.clone(), policy.clone()));
         let policies: Vec<_> = policies.collect();
-        let needs_clusters = policies.iter().any(|(_, policy)| policy.matches_on_cluster());
+        // the sidecar also names the clusters of its callers in metrics and logs
+        let needs_clusters = catalog.links().len() > 0
+            || policies.iter().any(|(_, policy)| policy.matches_on_cluster());
         let clusters =
             if needs_clusters { self.clusters(catalog).into_iter().collect() } else { Vec::new() };
         ServiceAccess { service: service.clone(), policies, clusters }
