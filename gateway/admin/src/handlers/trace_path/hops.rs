@@ -42,7 +42,7 @@ pub(super) async fn trace(
         hops.extend([local_gateway(state, status), linked_gateway(state, cluster, &link)]);
         hops.push(server(cluster, ask(link, call).await.map_err(|error| error.to_string())));
     }
-    for hop in hops.iter_mut().skip(1) {
+    for hop in hops.iter_mut().skip(1).take_while(|hop| hop.problem.is_none()) {
         // what passes from end to end passes each hop
         hop.mtu = hop.mtu.max(connection.map(|path| path.mtu));
     }
