@@ -13,7 +13,7 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use live::LiveClient;
+pub(crate) use live::{LiveClient, POLL_TIMEOUT};
 pub(crate) use request::AdminRequest;
 pub(crate) use roots::roots;
 pub(crate) use watch::{WatchStream, watch_ended};

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use ureq::http::Response;
 
-/// Time after which a gateway that does not respond is given up for the next.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// For repeated requests: the time after which a silent gateway is given up for the next.
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends `GET` requests from any thread. Unlike [`AdminClient`], it repeats them at the next
 /// gateway after any transport error, and replaces a broken port forward.
@@ -52,10 +52,10 @@ impl LiveClient {
 
     /// Returns the first complete response of any gateway, whatever its status.
     pub(crate) fn exchange(&self, request: &AdminRequest) -> Result<Response<Vec<u8>>> {
-        let (request, client) = (request.clone().timeout(READ_TIMEOUT), self.current());
-        match read_from_any(&client, &request) {
+        let client = self.current();
+        match read_from_any(&client, request) {
             Err(_) if client.access.is_forwarded() => {
-                Ok(read_from_any(&*self.replace(&client)?, &request)?)
+                Ok(read_from_any(&*self.replace(&client)?, request)?)
             }
             result => Ok(result?),
         }

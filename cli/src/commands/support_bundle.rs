@@ -125,8 +125,6 @@ fn create(path: &Path, bytes: &[u8]) -> Result<()> {
             let what = format!("{} already exists", path.display());
             Err(CliError::new("file_exists", what).fix("remove it, or pass another --file").into())
         }
-        // The error itself names the temporary file.
-        Err(error) => Err(std::io::Error::from(error.kind()))
-            .with_context(|| format!("cannot write {}", path.display())),
+        Err(error) => Err(error).with_context(|| format!("cannot write {}", path.display())),
     }
 }

@@ -3,7 +3,7 @@
 mod printer;
 
 use super::stop_request::StopRequest;
-use crate::api::{AdminRequest, LiveClient};
+use crate::api::{AdminRequest, LiveClient, POLL_TIMEOUT};
 use crate::context::ClusterArgs;
 use crate::error::is_temporary;
 use crate::output::{self, OutputArgs, with_progress};
@@ -105,6 +105,7 @@ impl Args {
     fn request(&self) -> AdminRequest {
         let min_duration = self.min_duration.map(|duration| duration.as_millis().to_string());
         AdminRequest::get("/v1/tap")
+            .timeout(POLL_TIMEOUT)
             .query("service", self.service.as_ref().map(ToString::to_string).as_deref())
             .query("caller", self.from.as_deref())
             .query("method", self.method.as_deref().map(str::to_ascii_uppercase).as_deref())

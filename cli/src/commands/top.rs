@@ -4,7 +4,7 @@ mod screen;
 
 use super::stop_request::StopRequest;
 use super::traffic::{self, TrafficFilter, TrafficOrder, seconds_in, tables};
-use crate::api::LiveClient;
+use crate::api::{LiveClient, POLL_TIMEOUT};
 use crate::context::ClusterArgs;
 use crate::error::is_temporary;
 use crate::output::{self, OutputArgs, OutputFormat, Palette, Tone, instant, printable};
@@ -76,7 +76,8 @@ impl Args {
     }
 
     fn fetch(&self, api: &LiveClient) -> Result<StatsResponse> {
-        let mut stats: StatsResponse = api.get(&self.filter.request("/v1/stats", self.window))?;
+        let request = self.filter.request("/v1/stats", self.window).timeout(POLL_TIMEOUT);
+        let mut stats: StatsResponse = api.get(&request)?;
         self.sort.sort(&mut stats.services);
         Ok(stats)
     }

@@ -10,6 +10,7 @@ use super::topology::{DemoGateway, DemoPlan, DemoSidecar};
 use super::wait::{self, UnmetCondition};
 use super::{http_client, ports};
 use anyhow::{Context, Result};
+use causeway_api::ServiceInfo;
 use causeway_api::context::{ContextFile, context_path};
 use causeway_api::text::pluralize;
 use std::path::PathBuf;
@@ -18,6 +19,8 @@ use std::time::Duration;
 
 /// Time allowed for every gateway to learn every endpoint.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same with a third cluster or with traffic, which add processes.
+const LARGE_CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time allowed for processes to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Number of gateways a sidecar attaches to, if that many exist.
@@ -161,7 +164,9 @@ impl DemoMesh {
     pub(super) async fn wait_converged(&self) -> Result<(Duration, String)> {
         let what = "every gateway lists every endpoint, and every sidecar is attached";
         let mut last = "immediately".to_owned();
-        let ((), took) = wait::until(what, CONVERGENCE_TIMEOUT, async || {
+        let is_large = self.plan.cluster_count > 2 || self.plan.has_traffic;
+        let limit = if is_large { LARGE_CONVERGENCE_TIMEOUT } else { CONVERGENCE_TIMEOUT };
+        let ((), took) = wait::until(what, limit, async || {
             for gateway in self.running_gateways() {
                 if let Err(UnmetCondition::Pending(missing)) = self.check_converged(gateway).await {
                     last = format!("last waited for {missing}");
@@ -187,7 +192,8 @@ impl DemoMesh {
         );
         let ((), took) = wait::until(&what, limit, async || {
             for gateway in self.running_gateways() {
-                self.check_endpoints(gateway, app).await?;
+                let services = self.env.services(&gateway.context()).await?;
+                self.check_endpoints(gateway, &services, app)?;
             }
             Ok(())
         })
@@ -197,8 +203,9 @@ impl DemoMesh {
 
     async fn check_converged(&self, gateway: DemoGateway) -> Result<(), UnmetCondition> {
         let is_listed = |app: &DemoApp| app.is_exported() || app.cluster() == gateway.cluster;
+        let services = self.env.services(&gateway.context()).await?;
         for app in self.plan.apps().filter(is_listed) {
-            self.check_endpoints(gateway, app).await?;
+            self.check_endpoints(gateway, &services, app)?;
         }
         let of_cluster =
             self.running_gateways().filter(|other| other.cluster == gateway.cluster).count();
@@ -215,15 +222,15 @@ impl DemoMesh {
         }
     }
 
-    async fn check_endpoints(
+    fn check_endpoints(
         &self,
         gateway: DemoGateway,
+        services: &[ServiceInfo],
         app: DemoApp,
     ) -> Result<(), UnmetCondition> {
-        let services = self.env.services(&gateway.context()).await?;
         let running = self.running_sidecars(app);
         let (name, cluster) = (gateway.name(), app.cluster());
-        let Some(offer) = offer(&services, app.service(), cluster.name()) else {
+        let Some(offer) = offer(services, app.service(), cluster.name()) else {
             return Err(UnmetCondition::Pending(format!(
                 "{name} does not list {} of {cluster}",
                 app.service()

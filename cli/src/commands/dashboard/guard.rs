@@ -10,17 +10,14 @@ use data_encoding::HEXLOWER;
 use subtle::ConstantTimeEq;
 
 /// The routes below `/v1/` that the dashboard may read.
-const READABLE_ROUTES: [&str; 19] = [
+const READABLE_ROUTES: [&str; 14] = [
     "access",
     "audit",
     "ca",
-    "check",
     "diagnose",
     "edges",
-    "exports",
     "gateways",
     "links",
-    "resolve",
     "resources",
     "revocations",
     "services",
@@ -28,8 +25,6 @@ const READABLE_ROUTES: [&str; 19] = [
     "stats",
     "status",
     "tap",
-    "trace-path",
-    "workloads",
 ];
 
 /// What to do with an admitted request.

@@ -2,7 +2,7 @@
 
 use super::browser::redirecting_page;
 use super::guard::{DashboardAction, DashboardGuard, is_from_other_origin};
-use crate::api::{AdminRequest, LiveClient};
+use crate::api::{AdminRequest, LiveClient, POLL_TIMEOUT};
 use anyhow::Result;
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, SET_COOKIE};
@@ -70,7 +70,8 @@ fn sign_in(guard: &DashboardGuard, request: &Parts) -> Response {
 }
 
 async fn forward(proxy: Arc<DashboardProxy>, request: &Parts) -> Result<Response> {
-    let mut forwarded = AdminRequest::get(request.uri.path_and_query().map_or("", |p| p.as_str()));
+    let mut forwarded = AdminRequest::get(request.uri.path_and_query().map_or("", |p| p.as_str()))
+        .timeout(POLL_TIMEOUT);
     for name in REQUEST_HEADERS {
         if let Some(value) = request.headers.get(name).and_then(|value| value.to_str().ok()) {
             forwarded = forwarded.header(name, value);

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 use std::io::{Read, Write, stdin, stdout};
 
-/// Switches to the alternate screen, hides the cursor, and cuts long lines off.
+/// Switches to the alternate screen, hides the cursor, and turns off line wrapping.
 const ENTER: &str = "\u{1b}[?1049h\u{1b}[?25l\u{1b}[?7l";
 const LEAVE: &str = "\u{1b}[?7h\u{1b}[?25h\u{1b}[?1049l";
 /// The height of a terminal that does not report one.
@@ -52,9 +52,26 @@ impl FullScreen {
 
     /// Replaces the contents of the window.
     pub(super) fn draw(&self, text: &str) -> Result<()> {
-        let lines: Vec<_> = text.lines().take(self.rows()).collect();
+        let columns = termios::tcgetwinsize(stdout()).map_or(0, |size| size.ws_col);
+        // The last column stays empty, because erasing the rest of the window includes it.
+        let width = usize::from(columns.checked_sub(1).unwrap_or(u16::MAX));
+        let lines: Vec<_> = text.lines().take(self.rows()).map(|line| cut(line, width)).collect();
         write(&format!("\u{1b}[H\u{1b}[K{}\u{1b}[J", lines.join("\n\u{1b}[K")))
     }
+}
+
+/// Keeps the first `width` characters of `line`, and all of its colour sequences.
+fn cut(line: &str, width: usize) -> String {
+    let (mut shown, mut is_in_sequence) = (0, false);
+    let is_kept = |c: &char| {
+        if is_in_sequence || *c == '\u{1b}' {
+            is_in_sequence = *c != 'm';
+            return true;
+        }
+        shown += 1;
+        shown <= width
+    };
+    line.chars().filter(is_kept).collect()
 }
 
 impl Drop for FullScreen {
@@ -70,4 +87,15 @@ fn write(text: &str) -> Result<()> {
     let mut stdout = stdout().lock();
     let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
     written.context("cannot write to the terminal")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_line_is_cut_and_keeps_its_colours() {
+        assert_eq!(cut("\u{1b}[1;31mpayments\u{1b}[0m", 4), "\u{1b}[1;31mpaym\u{1b}[0m");
+        assert_eq!(cut("web", 4), "web");
+    }
 }
