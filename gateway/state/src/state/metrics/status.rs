@@ -94,10 +94,13 @@ fn registry(state: &GatewayState, gauges: &mut GaugeSet) {
     let (voters, alive) = (status.voters.len(), status.voters.iter().filter(responds).count());
     let lag = soft.lag.lag(now, status.applied);
     drop(soft);
-    let leads = status.leader == Some(status.node);
+    let has_quorum = alive * 2 > voters;
+    // a leader that is cut off keeps its role, but cannot commit anything
+    let leader = status.leader.filter(|leader| has_quorum || *leader != status.node);
+    let leads = leader == Some(status.node);
     gauges.set("registry_is_leader", "Whether this gateway leads the registry", leads);
-    gauges.set("registry_has_leader", "Whether a leader is known", status.leader.is_some());
-    gauges.set("registry_has_quorum", "Whether most voters respond", alive * 2 > voters);
+    gauges.set("registry_has_leader", "Whether a leader is known", leader.is_some());
+    gauges.set("registry_has_quorum", "Whether most voters respond", has_quorum);
     gauges.set("registry_voters", "Voters of the registry", voters as f64);
     gauges.set("registry_voters_alive", "Voters that respond", alive as f64);
     gauges.set("registry_term", "The election term", status.term as f64);
@@ -142,15 +145,13 @@ fn certificates(state: &GatewayState, gauges: &mut GaugeSet) {
     gauges.set("certificate_renewal_timestamp_seconds", help, unix_seconds(svid.renew_at()));
 }
 
-/// The forwarder's probes. Of several addresses with one transport, the best counts.
+/// The forwarder's probes. A drained gateway answers them, so it counts as up.
 fn paths(state: &GatewayState, gauges: &mut GaugeSet) {
-    let mut paths = state.forwarder.paths();
-    paths.sort_by_key(|path| (path.ports_alive > 0, std::cmp::Reverse(path.srtt_us)));
-    for path in paths {
+    for path in state.forwarder.paths() {
         let cluster = path.cluster.unwrap_or(state.node.cluster().id);
         let mut labels = gateway_labels(state, cluster, path.node);
         labels.push(("transport", if path.over_tcp { "tcp" } else { "udp" }.to_owned()));
-        let up = path.ports_alive > 0;
+        let up = path.ports_alive + path.ports_draining > 0;
         gauges.set_for(&labels, "gateway_path_up", "Whether a gateway answers probes", up.into());
         if let Some(micros) = path.srtt_us.filter(|_| up) {
             let help = "Smoothed round-trip time of probes to a gateway";
