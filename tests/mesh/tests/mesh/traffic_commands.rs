@@ -140,7 +140,8 @@ fn a_failing_and_slow_service_is_named_with_its_caller() {
     }
     let lines = shop.run("top --count 2 --interval 1s --window 1h -o json").ok();
     let failed = lines.lines().map(|line| {
-        serde_json::from_str::<Value>(line).unwrap()["services"][0]["traffic"]["failed_requests"].clone()
+        let stats: Value = serde_json::from_str(line).unwrap();
+        stats["services"][0]["traffic"]["failed_requests"].clone()
     });
     assert_eq!(failed.collect::<Vec<_>>(), [10, 10]);
 }
