@@ -51,8 +51,7 @@ fn a_request_across_regions_is_one_nested_trace_with_two_log_lines() {
         (&inner, "orders.shop", "iad", "us-ashburn-1"),
     ] {
         assert_eq!(span.0.name, "GET orders.shop");
-        assert_eq!(span.get("service.name"), service);
-        assert!(span.get("causeway.peer.cluster").starts_with(peer), "{span:?}");
+        assert_attributes(span, &[("service.name", service), ("causeway.peer.cluster", peer)]);
         assert_attributes(span, &[("causeway.peer.region", region), ("causeway.path", "gateway")]);
         assert_attributes(span, &[("http.response.status_code", "200"), ("error.type", "")]);
     }
