@@ -1,6 +1,6 @@
 //! The definition of a failed request or connection, shared by metrics, reports, logs and spans.
 
-use crate::record::{RecordKind, TrafficRecord};
+use crate::record::{TrafficKind, TrafficRecord};
 use causeway_wire::CloseCode;
 use causeway_wire::telemetry::ObservedBy;
 use std::fmt;
@@ -48,7 +48,7 @@ impl TrafficRecord<'_> {
     /// Failures are 5xx statuses, gRPC server errors, and refusals, timeouts and resets by the
     /// mesh. A caller that cancels and a 4xx status from the application are not.
     pub fn failure(&self) -> Option<FailureReason> {
-        if self.parties.kind == RecordKind::UnusedAttempt {
+        if self.parties.kind == TrafficKind::UnusedAttempt {
             return None;
         }
         if !self.has_normal_end() {

@@ -3,7 +3,7 @@
 use crate::failure::FailureReason;
 use crate::histogram::{BucketCounts, ISTIO_BYTES, ISTIO_MILLISECONDS, RESPONSE_SECONDS};
 use crate::open::LiveCounts;
-use crate::record::{RecordKind, TrafficParties, TrafficRecord, micros};
+use crate::record::{TrafficKind, TrafficParties, TrafficRecord, micros};
 use causeway_model::{Locality, ServiceName, SpiffeId};
 use causeway_wire::telemetry::ObservedBy;
 use rustc_hash::{FxBuildHasher, FxHashMap};
@@ -196,7 +196,7 @@ impl PairTable {
     /// Counts an accepted connection, and returns the counters for its bytes.
     pub(crate) fn open(&mut self, parties: &TrafficParties<'_>) -> Arc<LiveCounts> {
         let pair = self.pairs.get(parties);
-        if parties.kind == RecordKind::Connection {
+        if parties.kind == TrafficKind::Connection {
             pair.count(TrafficOutcome::default(), &mut self.outcomes);
         }
         Arc::clone(&pair.live)
@@ -209,7 +209,7 @@ impl PairTable {
         pair.live.add_bytes(record.uncounted_bytes());
         let outcome = TrafficOutcome { failure, ..TrafficOutcome::default() };
         match record.parties.kind {
-            RecordKind::Request => {
+            TrafficKind::Request => {
                 pair.response_time.record(&RESPONSE_SECONDS, micros(record.latency()));
                 let (status, grpc_status) = (record.status, record.grpc_status);
                 let outcome = TrafficOutcome { status, grpc_status, ..outcome };
@@ -221,11 +221,11 @@ impl PairTable {
                     istio.response_bytes.record(&ISTIO_BYTES, record.bytes_to_client);
                 }
             }
-            RecordKind::Connection if !record.was_opened => {
+            TrafficKind::Connection if !record.was_opened => {
                 pair.count(outcome, &mut self.outcomes);
                 pair.live.closed.fetch_add(1, Relaxed);
             }
-            RecordKind::Connection | RecordKind::UnusedAttempt => {}
+            TrafficKind::Connection | TrafficKind::UnusedAttempt => {}
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// What a record describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecordKind {
+pub enum TrafficKind {
     /// An HTTP or gRPC request.
     Request,
     /// A TCP connection or UDP flow that carries no HTTP.
@@ -21,7 +21,7 @@ pub struct TrafficParties<'a> {
     /// This sidecar's side.
     pub side: ObservedBy,
     /// What they exchange.
-    pub kind: RecordKind,
+    pub kind: TrafficKind,
     /// The protocol. Only `Grpc` matters for a request, and only `Udp` for a connection.
     pub protocol: Protocol,
     /// The called service. `None` for traffic that leaves the mesh.
@@ -61,8 +61,8 @@ impl<'a> TrafficParties<'a> {
     /// `http`, `grpc`, `tcp` or `udp`.
     pub(crate) fn protocol_name(&self) -> &'static str {
         match (self.kind, self.protocol) {
-            (RecordKind::Connection, Protocol::Udp) => "udp",
-            (RecordKind::Connection, _) => "tcp",
+            (TrafficKind::Connection, Protocol::Udp) => "udp",
+            (TrafficKind::Connection, _) => "tcp",
             (_, Protocol::Grpc) => "grpc",
             _ => "http",
         }
@@ -113,7 +113,7 @@ impl TrafficRecord<'_> {
     /// Attempts after the first.
     pub(crate) fn retries(&self) -> u64 {
         match self.parties.kind {
-            RecordKind::UnusedAttempt => 1,
+            TrafficKind::UnusedAttempt => 1,
             _ => self.attempts.saturating_sub(1).into(),
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::failure::FailureReason;
 use crate::open::LiveCounts;
-use crate::record::{RecordKind, TrafficParties, TrafficRecord};
+use crate::record::{TrafficKind, TrafficParties, TrafficRecord};
 use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
 use causeway_wire::telemetry::{MAX_ROWS, ObservedBy, TrafficCounts, TrafficKey, TrafficRow};
 use rustc_hash::{FxBuildHasher, FxHashMap};
@@ -98,7 +98,7 @@ impl RowTable {
     /// Counts an accepted connection, and returns the counters for its bytes.
     pub(crate) fn open(&mut self, parties: &TrafficParties<'_>) -> Option<Arc<LiveCounts>> {
         let row = self.get(parties)?;
-        row.counts.connections += u64::from(parties.kind == RecordKind::Connection);
+        row.counts.connections += u64::from(parties.kind == TrafficKind::Connection);
         Some(Arc::clone(&row.live))
     }
 
@@ -110,16 +110,16 @@ impl RowTable {
         counts.bytes_to_client += to_client;
         counts.retries += record.retries();
         match record.parties.kind {
-            RecordKind::Request => {
+            TrafficKind::Request => {
                 counts.requests += 1;
                 counts.failed_requests += u64::from(failure.is_some());
                 counts.latency.record(record.latency());
             }
-            RecordKind::Connection if !record.was_opened => {
+            TrafficKind::Connection if !record.was_opened => {
                 counts.connections += 1;
                 counts.failed_connections += u64::from(failure.is_some());
             }
-            RecordKind::Connection | RecordKind::UnusedAttempt => return,
+            TrafficKind::Connection | TrafficKind::UnusedAttempt => return,
         }
         if let Some(failure) = failure {
             counts.add_failure(&failure.to_string(), 1, &example(record));

@@ -4,7 +4,7 @@ use crate::exposition::{IstioCollector, TrafficCollector};
 use crate::failure::FailureReason;
 use crate::naming::MetricsNaming;
 use crate::open::{OpenTraffic, ReportSignal};
-use crate::record::{RecordKind, TrafficParties, TrafficRecord};
+use crate::record::{TrafficKind, TrafficParties, TrafficRecord};
 use crate::status::DataPathStatus;
 use crate::tables::{ObservingWorkload, SharedTables, TrafficTables};
 use causeway_runtime::Metrics;
@@ -77,7 +77,7 @@ impl TrafficSink {
             let bytes = record.uncounted_bytes();
             transfers.with(&local.locality, &record.parties, |counts| counts.add_bytes(bytes));
         }
-        if !taps.is_empty() && record.parties.kind != RecordKind::UnusedAttempt {
+        if !taps.is_empty() && record.parties.kind != TrafficKind::UnusedAttempt {
             taps.record(record, failure, Instant::now());
         }
         self.0.signal.raise();

@@ -2,7 +2,7 @@
 
 use crate::pairs::PairTable;
 use crate::rows::RowTable;
-use crate::taps::ActiveTaps;
+use crate::taps::TapBuffer;
 use crate::transfers::TransferTable;
 use causeway_model::{ClusterName, Locality, SpiffeId, TrustDomain};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,7 +27,7 @@ pub(crate) struct TrafficTables {
     pub(crate) pairs: PairTable,
     pub(crate) transfers: TransferTable,
     pub(crate) rows: RowTable,
-    pub(crate) taps: ActiveTaps,
+    pub(crate) taps: TapBuffer,
     /// Requests and connections in reports that no gateway took.
     pub(crate) discarded: u64,
 }

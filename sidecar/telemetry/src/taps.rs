@@ -10,14 +10,14 @@ use std::mem;
 use std::time::Instant;
 
 #[derive(Debug, Default)]
-pub(crate) struct ActiveTaps {
+pub(crate) struct TapBuffer {
     /// Each filter with the end of its lease, the earliest first.
     leases: Vec<(TapFilter, Instant)>,
     events: Vec<TapEvent>,
     skipped: u32,
 }
 
-impl ActiveTaps {
+impl TapBuffer {
     /// Starts or renews a tap. Beyond [`MAX_TAPS`], the one that was renewed least recently ends.
     pub(crate) fn lease(&mut self, filter: TapFilter, now: Instant) {
         self.leases.retain(|(known, _)| *known != filter);

@@ -5,7 +5,7 @@ mod metrics;
 mod reports;
 
 use crate::{
-    MetricsNaming, ObservingWorkload, RecordKind, TrafficParties, TrafficRecord, TrafficSink,
+    MetricsNaming, ObservingWorkload, TrafficKind, TrafficParties, TrafficRecord, TrafficSink,
 };
 use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, WorkloadId};
 use causeway_runtime::Metrics;
@@ -43,7 +43,7 @@ impl ExampleCall {
     fn request(&self) -> TrafficRecord<'_> {
         let parties = TrafficParties {
             side: ObservedBy::Client,
-            kind: RecordKind::Request,
+            kind: TrafficKind::Request,
             protocol: Protocol::Http,
             service: Some(&self.service),
             is_known_service: true,
@@ -75,7 +75,7 @@ impl ExampleCall {
 
     fn connection(&self) -> TrafficRecord<'_> {
         let mut record = TrafficRecord { method: None, path: None, status: None, ..self.request() };
-        (record.parties.kind, record.parties.protocol) = (RecordKind::Connection, Protocol::Tcp);
+        (record.parties.kind, record.parties.protocol) = (TrafficKind::Connection, Protocol::Tcp);
         record
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use causeway_model::Protocol;
-use causeway_telemetry::{RecordKind, TrafficParties, TrafficRecord, TrafficSink};
+use causeway_telemetry::{TrafficKind, TrafficParties, TrafficRecord, TrafficSink};
 use causeway_wire::control::own_version;
 use causeway_wire::telemetry::{ObservedBy, SidecarProblem, TapFilter, Taps, TrafficReport};
 
@@ -11,7 +11,7 @@ fn refuse(traffic: &TrafficSink, service: &str) {
     let service = name(service);
     let parties = TrafficParties {
         side: ObservedBy::Client,
-        kind: RecordKind::Connection,
+        kind: TrafficKind::Connection,
         protocol: Protocol::Tcp,
         service: Some(&service),
         is_known_service: true,

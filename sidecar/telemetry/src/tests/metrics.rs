@@ -17,7 +17,7 @@ fn requests_are_counted_with_both_ends_and_their_outcome() {
     sink.record(&call.request());
     sink.record(&TrafficRecord { status: Some(500), attempts: 3, ..call.request() });
     let mut hedge = TrafficRecord { reason: "outrun", bytes_to_client: 0, ..call.request() };
-    hedge.parties.kind = RecordKind::UnusedAttempt;
+    hedge.parties.kind = TrafficKind::UnusedAttempt;
     sink.record(&hedge);
     let pair = "{direction=\"outbound\",protocol=\"http\",\
         source_identity=\"spiffe://iad.mesh/ns/front/sa/web\",source_workload=\"web\",\
