@@ -12,7 +12,7 @@ mod sidecars;
 #[cfg(test)]
 mod tests;
 
-use crate::health_checks::findings::{Findings, describe};
+use crate::health_checks::findings::{CheckFindings, describe};
 use crate::health_checks::{self, Reason, gateway_names, own_gateway, scans};
 use crate::traffic;
 use axum::extract::State;
@@ -57,7 +57,7 @@ struct Diagnoser {
 #[derive(Default)]
 struct DiagnosisMemory {
     diagnosis: Option<(Diagnosis, Instant)>,
-    scan: Option<(Findings, Instant)>,
+    scan: Option<(CheckFindings, Instant)>,
     first_noticed: FirstNoticed,
 }
 
@@ -128,7 +128,7 @@ async fn check(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Vec<CheckResult>
 }
 
 impl DiagnosisMemory {
-    async fn scan(&mut self, state: &GatewayState) -> Findings {
+    async fn scan(&mut self, state: &GatewayState) -> CheckFindings {
         if let Some(found) = reusable(self.scan.as_ref()) {
             return found;
         }

@@ -39,7 +39,7 @@ use causeway_model::{AccessMode, ClusterId, GatewayRole, NodeId, ServiceName};
 use causeway_runtime::clock::unix_secs;
 use causeway_store::{ProposeError, RegistryStatus};
 use causeway_wire::view::VersionInfo;
-use findings::{Findings, cluster_wide, local, location, set_age};
+use findings::{CheckFindings, cluster_wide, local, location, set_age};
 use siblings::SiblingMode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
@@ -58,7 +58,7 @@ pub(crate) async fn check_all(state: &GatewayState) -> Vec<CheckResult> {
 }
 
 /// Runs the checks that neither wait nor scan. The registry is judged by its members' reports.
-pub(crate) fn check_quickly(state: &GatewayState) -> Findings {
+pub(crate) fn check_quickly(state: &GatewayState) -> CheckFindings {
     let status = state.registry.status();
     let unresponsive = unresponsive_members(state, &status, Instant::now());
     if status.leader.is_some() && registry::has_quorum(&status.voters, &unresponsive) {
@@ -69,8 +69,8 @@ pub(crate) fn check_quickly(state: &GatewayState) -> Findings {
 }
 
 /// `current` tells whether the registry accepts changes.
-fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> Findings {
-    let (mut found, now) = (Findings::default(), Instant::now());
+fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> CheckFindings {
+    let (mut found, now) = (CheckFindings::default(), Instant::now());
     let (cluster, here) =
         (cluster_wide(state, "cluster"), local(state, "gateway", state.node.id()));
     check_registry(state, current, now, &mut found);
@@ -97,7 +97,7 @@ fn check_registry(
     state: &GatewayState,
     current: &Result<(), ProposeError>,
     now: Instant,
-    found: &mut Findings,
+    found: &mut CheckFindings,
 ) {
     let (status, catalog) = (state.registry.status(), state.catalog());
     let able = catalog
@@ -136,7 +136,7 @@ fn unresponsive_members(
     others.filter_map(|node| Some((*node, soft.siblings.dead_for(now, *node)?))).collect()
 }
 
-fn check_trust(state: &GatewayState, now: Instant, found: &mut Findings) {
+fn check_trust(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
     let (catalog, wall_time) = (state.catalog(), SystemTime::now());
     let ca = catalog.cluster().map(|cluster| &cluster.ca);
     // Start of the current step: the announcement, or the activation of the new root.
@@ -169,7 +169,7 @@ fn check_trust(state: &GatewayState, now: Instant, found: &mut Findings) {
     }
 }
 
-fn check_clocks(state: &GatewayState, now: Instant, found: &mut Findings) {
+fn check_clocks(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
     let (catalog, local_time) = (state.catalog(), unix_secs(SystemTime::now()));
     let peers = catalog.links().filter_map(|link| {
         let (node, ahead) = state.with_peer(link.peer.id, |peer| peer.clock_skew).flatten()?;
@@ -198,7 +198,7 @@ fn check_clocks(state: &GatewayState, now: Instant, found: &mut Findings) {
     }
 }
 
-fn check_siblings(state: &GatewayState, now: Instant, found: &mut Findings) {
+fn check_siblings(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
     let (catalog, paths, own) = (state.catalog(), state.forwarder.paths(), state.node.id());
     let (gateways, status) = (state.gateways(), state.registry.status());
     let (has_quorum, recover) = (
@@ -247,7 +247,7 @@ fn drained_at(catalog: &Catalog, node: NodeId) -> Option<u64> {
     drains.filter(|entry| entry.subject == subject).map(|entry| entry.at).max()
 }
 
-fn check_links(gateway_state: &GatewayState, found: &mut Findings) {
+fn check_links(gateway_state: &GatewayState, found: &mut CheckFindings) {
     let (catalog, paths) = (gateway_state.catalog(), gateway_state.forwarder.paths());
     let own = gateway_state.node.cluster().id;
     for link in catalog.links() {
@@ -303,7 +303,7 @@ fn check_policy_bypass(state: &GatewayState) -> CheckResult {
 }
 
 /// Checks for local services whose endpoints are all unavailable.
-fn check_services(state: &GatewayState, found: &mut Findings) {
+fn check_services(state: &GatewayState, found: &mut CheckFindings) {
     let soft = state.soft();
     let mut down = service_health::DownServices::default();
     for name in soft.presence.services() {
@@ -335,7 +335,7 @@ fn check_services(state: &GatewayState, found: &mut Findings) {
 }
 
 /// Checks for linked clusters that exceed the import limit.
-fn check_import_limits(state: &GatewayState, found: &mut Findings) {
+fn check_import_limits(state: &GatewayState, found: &mut CheckFindings) {
     let catalog = state.catalog();
     let check = |link: &LinkRecord| {
         state.with_peer(link.peer.id, |peer| {
@@ -359,7 +359,7 @@ fn pair_statuses(state: &GatewayState, cluster: ClusterId) -> Vec<PairConnectivi
     pairs.into_iter().filter_map(|(_, pair)| pair.verdict).collect()
 }
 
-fn check_lost_sidecars(state: &GatewayState, now: Instant, found: &mut Findings) {
+fn check_lost_sidecars(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
     let (catalog, soft) = (state.catalog(), state.soft());
     let lost = soft.lost.recent(now).map(|lost| lost_sidecars::LostSidecarInfo {
         workload: lost.workload,

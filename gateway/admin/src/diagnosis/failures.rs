@@ -94,7 +94,8 @@ fn failing_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointStats) -> D
     let traffic = &endpoint.traffic;
     let detail = describe_failures(traffic, failed(traffic), traffic.failures.iter());
     let remedy = format!(
-        "read the log of the application {}, then restart or replace it; other endpoints of {} work",
+        "read the log of the application {}, then restart or replace it; other endpoints of {} \
+         work",
         host(endpoint),
         service.stats.service
     );

@@ -13,13 +13,13 @@ pub(crate) const WARNING: &str = "warning";
 
 /// The results of some checks.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Findings {
+pub(crate) struct CheckFindings {
     pub(crate) checks: Vec<CheckResult>,
     /// Each is reported by one of `checks`.
     pub(crate) causes: Vec<DiagnosedCause>,
 }
 
-impl Findings {
+impl CheckFindings {
     /// Adds `check`. Unless it passed, it also becomes a cause, which is returned.
     pub(super) fn add(
         &mut self,

@@ -1,6 +1,6 @@
 //! Gathers what only this gateway can know about itself. Other gateways ask for the causes.
 
-use super::findings::{Findings, local, set_age};
+use super::findings::{CheckFindings, local, set_age};
 use super::{Reason, certificates, disk, host};
 use causeway_gateway_state::GatewayState;
 use causeway_runtime::cpu_wait::CpuWaitMeter;
@@ -25,8 +25,8 @@ pub(crate) fn start_cpu_meter(state: &GatewayState) {
     });
 }
 
-pub(crate) fn check(state: &GatewayState) -> Findings {
-    let (mut found, here) = (Findings::default(), local(state, "gateway", state.node.id()));
+pub(crate) fn check(state: &GatewayState) -> CheckFindings {
+    let (mut found, here) = (CheckFindings::default(), local(state, "gateway", state.node.id()));
     let (now, probe) = (Instant::now(), state.disk.status());
     let writable = disk::writable(state.disk.dir(), &probe, now);
     let failing_for = probe.failure.map(|(_, since)| now.saturating_duration_since(since));

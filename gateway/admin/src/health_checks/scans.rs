@@ -1,6 +1,6 @@
 //! Gathers the checks that read every import or document, and so may take long.
 
-use super::findings::{Findings, cluster_wide, local, location};
+use super::findings::{CheckFindings, cluster_wide, local, location};
 use super::{Reason, imports, service_health, unknown_names};
 use crate::name_check::NameChecker;
 use causeway_api::ApiWarning;
@@ -14,7 +14,7 @@ const MAX_IMPORTS_SCANNED: usize = 20_000;
 /// Imports scanned per hold of the soft state lock.
 const IMPORT_PAGE_SIZE: usize = 128;
 
-pub(crate) async fn check(state: &GatewayState) -> Findings {
+pub(crate) async fn check(state: &GatewayState) -> CheckFindings {
     let mut found = check_imports(state).await;
     let state = state.clone();
     found
@@ -24,7 +24,7 @@ pub(crate) async fn check(state: &GatewayState) -> Findings {
 
 /// Checks imported services for offers excluded by conflicting definitions, and for endpoints that
 /// are all unavailable.
-async fn check_imports(state: &GatewayState) -> Findings {
+async fn check_imports(state: &GatewayState) -> CheckFindings {
     let catalog = state.catalog();
     let named = |id: ClusterId| match catalog.link_by_id(id) {
         Some(link) => link.peer.name.to_string(),
@@ -60,7 +60,7 @@ async fn check_imports(state: &GatewayState) -> Findings {
             tokio::task::yield_now().await;
         }
     }
-    let mut found = Findings::default();
+    let mut found = CheckFindings::default();
     let definitions = imports::definitions(&excluded, scanned, all);
     found.add(Reason::ServiceConflict, &cluster_wide(state, "cluster"), definitions);
     found.checks.push(service_health::imported(&down));
@@ -105,8 +105,8 @@ fn import_page(
 }
 
 /// Checks documents and revocations for unknown names.
-fn check_names(state: &GatewayState) -> Findings {
-    let (mut found, mut unknown) = (Findings::default(), Vec::new());
+fn check_names(state: &GatewayState) -> CheckFindings {
+    let (mut found, mut unknown) = (CheckFindings::default(), Vec::new());
     for (kind, name, warning) in NameChecker::new(state).check_stored_documents() {
         let place = format!("{} {name}, {}", kind.to_lowercase(), warning.path);
         let fault = broken_reference(state, kind, &name, &warning);
