@@ -6,7 +6,7 @@ use crate::api::{AdminRequest, LiveClient};
 use crate::context::ClusterArgs;
 use crate::output::{self, OutputArgs, OutputFormat, Palette, TextTable, optional, with_progress};
 use anyhow::Result;
-use causeway_api::stats::{EndpointStats, ServiceActivity, ServiceStats, StatsResponse};
+use causeway_api::stats::{EndpointTraffic, ServiceActivity, ServiceStats, StatsResponse};
 use causeway_model::ServiceName;
 
 const AFTER_HELP: &str = "Shows the services of this cluster and those that linked clusters export \
@@ -123,9 +123,9 @@ fn failures(clusters: &[ServiceStats]) -> TextTable {
     table
 }
 
-fn endpoints(endpoints: &[EndpointStats]) -> TextTable {
+fn endpoints(endpoints: &[EndpointTraffic]) -> TextTable {
     let mut table = tables::with_columns(&["ENDPOINT", "CLUSTER", "HOST", "ZONE"]);
-    for EndpointStats { id, cluster, host, zone, traffic } in endpoints {
+    for EndpointTraffic { id, cluster, host, zone, traffic } in endpoints {
         let first = [id.clone(), cluster.clone(), optional(host.as_ref()), optional(zone.as_ref())];
         tables::add_row(&mut table, first, traffic, TrafficState::of(traffic));
     }

@@ -11,7 +11,7 @@ pub(crate) use services::{ServiceTotals, service_stats};
 
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::sidecars::{SidecarInfo, SidecarPathInfo, SidecarProblemInfo};
-use causeway_api::stats::{EdgeStats, EndpointStats, TrafficPoint};
+use causeway_api::stats::{EdgeStats, EndpointTraffic, TrafficPoint};
 use causeway_gateway_state::telemetry::ReportedStatus;
 use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_model::{ServiceName, WorkloadId};
@@ -65,7 +65,7 @@ pub(crate) fn endpoints(
     state: &GatewayState,
     service: &ServiceName,
     window_seconds: u32,
-) -> Vec<EndpointStats> {
+) -> Vec<EndpointTraffic> {
     let store = state.telemetry.store();
     let span = store.span(window_seconds.min(60), state.telemetry.now());
     let (all, names) = (store.endpoints(service, &span), ClusterDirectory::new(state));
@@ -73,7 +73,7 @@ pub(crate) fn endpoints(
     let to_api = all.into_iter().map(|(key, counts)| {
         let local = (key.cluster == state.node.cluster().id).then_some(key.workload);
         let zone = |id| Some(state.soft().presence.get(id)?.row.locality.zone.clone());
-        EndpointStats {
+        EndpointTraffic {
             id: key.workload.to_string(),
             cluster: names.name(key.cluster),
             host: local.and_then(|id| Some(state.telemetry.status(id)?.status.host.clone())),

@@ -150,7 +150,7 @@ pub struct ServiceActivity {
     /// Calls by the identities that serve it.
     pub callees: Vec<EdgeStats>,
     /// Its endpoints with traffic, over at most the last minute.
-    pub endpoints: Vec<EndpointStats>,
+    pub endpoints: Vec<EndpointTraffic>,
     /// The sum of `callers` for each minute of the last hour, oldest first.
     pub history: Vec<TrafficPoint>,
     /// The same for every two seconds of the last minute.
@@ -159,7 +159,7 @@ pub struct ServiceActivity {
 
 /// The traffic of one endpoint: as its sidecar saw it, or for remote ones as local callers did.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct EndpointStats {
+pub struct EndpointTraffic {
     /// Its workload ID.
     pub id: String,
     /// Its cluster.

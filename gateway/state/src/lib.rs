@@ -20,7 +20,6 @@ mod sibling_connections;
 pub mod sibling_status;
 mod state;
 mod sync;
-pub mod telemetry;
 pub mod throttle;
 pub mod token_bucket;
 pub mod transit_router;
@@ -32,7 +31,7 @@ pub use state::{
     AttachmentGuard, ChangedServices, ConnectionLimitError, DescriptionMap, GatewayState,
     LinkedCluster, MAX_ANONYMOUS, MAX_SESSIONS, RefusedOffers, ReplicaLag, RootId, SessionMeter,
     SoftState, StateChange, ViewRequester, VipOutcome, VipWaiter, WatchCursor, cluster_addrs,
-    command, link_addrs, min_enforcing_version, names_from, root_id, spawn_tasks,
+    command, link_addrs, min_enforcing_version, names_from, root_id, spawn_tasks, telemetry,
 };
 
 // The fixture is shared with other crates, so it names this one as they do.

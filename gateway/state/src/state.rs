@@ -26,6 +26,7 @@ mod service_index;
 mod service_updates;
 mod service_views;
 mod session_tracking;
+pub mod telemetry;
 mod trust;
 
 mod vips;
@@ -52,7 +53,6 @@ use crate::node::{LocalNode, NodeError};
 use crate::request_error::REGISTRY_NOT_RECEIVED;
 use crate::sibling_status::SiblingStatuses;
 use crate::sync::lock;
-use crate::telemetry::TelemetryState;
 use crate::token_bucket::DebtBucket;
 use crate::transit_router::TransitRouter;
 use assignments::AssignmentTable;
@@ -79,6 +79,7 @@ use replica_lag::LagTracker;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
+use telemetry::TelemetryState;
 use tokio::sync::{Notify, broadcast};
 use trust::TrustReports;
 

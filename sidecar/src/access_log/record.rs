@@ -4,7 +4,7 @@ use super::{AccessLogEntry, AttemptRole, LogEntryKind};
 use crate::metrics::TrafficDirection;
 use causeway_http::RefusingHop;
 use causeway_model::{ClusterId, Protocol, WorkloadId};
-use causeway_telemetry::{FailureReason, RecordKind, TrafficParties, TrafficRecord};
+use causeway_telemetry::{FailureReason, TrafficKind, TrafficParties, TrafficRecord};
 use causeway_wire::CloseCode;
 use causeway_wire::telemetry::ObservedBy;
 use std::time::Duration;
@@ -28,9 +28,9 @@ impl AccessLogEntry {
 
     pub(super) fn parties(&self) -> TrafficParties<'_> {
         let kind = match (self.role, self.kind) {
-            (AttemptRole::Unused, _) => RecordKind::UnusedAttempt,
-            (_, LogEntryKind::Request) => RecordKind::Request,
-            _ => RecordKind::Connection,
+            (AttemptRole::Unused, _) => TrafficKind::UnusedAttempt,
+            (_, LogEntryKind::Request) => TrafficKind::Request,
+            _ => TrafficKind::Connection,
         };
         let protocol = match &self.http {
             Some(http) if http.is_grpc => Protocol::Grpc,

@@ -23,6 +23,6 @@ mod transfers;
 pub use failure::FailureReason;
 pub use naming::MetricsNaming;
 pub use open::OpenTraffic;
-pub use record::{TrafficKind, TrafficKind as RecordKind, TrafficParties, TrafficRecord};
+pub use record::{TrafficKind, TrafficParties, TrafficRecord};
 pub use sink::TrafficSink;
 pub use tables::{ClusterNameLookup, ObservingWorkload};

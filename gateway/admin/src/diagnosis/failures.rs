@@ -5,7 +5,7 @@ use super::service_traffic::{ServiceTraffic, WINDOW_SECS, calls, failed, host, p
 use crate::health_checks::Reason;
 use crate::health_checks::findings::{CRITICAL, cause, location};
 use causeway_api::diagnosis::DiagnosedCause;
-use causeway_api::stats::{EndpointStats, FailureInfo, TrafficSummary};
+use causeway_api::stats::{EndpointTraffic, FailureInfo, TrafficSummary};
 use causeway_api::text::join_limited;
 use std::collections::BTreeSet;
 
@@ -75,11 +75,11 @@ pub(super) fn causes(service: &ServiceTraffic<'_>) -> Vec<DiagnosedCause> {
 }
 
 /// The endpoints that fail while another one, with enough calls to tell, works.
-fn outliers(endpoints: &[EndpointStats]) -> impl Iterator<Item = &EndpointStats> {
+fn outliers(endpoints: &[EndpointTraffic]) -> impl Iterator<Item = &EndpointTraffic> {
     let share =
-        |endpoint: &EndpointStats| percent(failed(&endpoint.traffic), calls(&endpoint.traffic));
+        |endpoint: &EndpointTraffic| percent(failed(&endpoint.traffic), calls(&endpoint.traffic));
     endpoints.iter().filter(move |endpoint| {
-        let is_better = |other: &EndpointStats| {
+        let is_better = |other: &EndpointTraffic| {
             // At the endpoint's rate, the other would have had this many failures.
             let expected = calls(&other.traffic).saturating_mul(share(endpoint)) / 100;
             expected >= OUTLIER_FACTOR.saturating_mul(failed(&other.traffic).max(1))
@@ -90,7 +90,7 @@ fn outliers(endpoints: &[EndpointStats]) -> impl Iterator<Item = &EndpointStats>
     })
 }
 
-fn failing_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointStats) -> DiagnosedCause {
+fn failing_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointTraffic) -> DiagnosedCause {
     let traffic = &endpoint.traffic;
     let detail = describe_failures(traffic, failed(traffic), traffic.failures.iter());
     let remedy = format!(

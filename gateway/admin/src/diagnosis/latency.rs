@@ -5,7 +5,7 @@ use super::service_traffic::{LATEST_SECS, ServiceTraffic, WINDOW_SECS, host};
 use crate::health_checks::Reason;
 use crate::health_checks::findings;
 use causeway_api::diagnosis::DiagnosedCause;
-use causeway_api::stats::{EndpointStats, ServiceStats, TrafficSummary};
+use causeway_api::stats::{EndpointTraffic, ServiceStats, TrafficSummary};
 
 /// A median from this up is slow, unless it is usual for the service.
 const SLOW_MS: f64 = 500.0;
@@ -40,7 +40,7 @@ pub(super) fn causes(service: &ServiceTraffic<'_>) -> impl Iterator<Item = Diagn
 
 /// An endpoint that is slower than another.
 struct SlowOutlier<'a> {
-    endpoint: &'a EndpointStats,
+    endpoint: &'a EndpointTraffic,
     /// How long its slow requests take.
     slow_ms: f64,
     evidence: String,
@@ -51,11 +51,11 @@ fn median(traffic: &TrafficSummary) -> Option<f64> {
 }
 
 /// An endpoint that fails at once is no standard for the others.
-fn is_working(endpoint: &&EndpointStats) -> bool {
+fn is_working(endpoint: &&EndpointTraffic) -> bool {
     endpoint.traffic.failed_requests <= endpoint.traffic.requests / 2
 }
 
-fn median_outlier(endpoints: &[EndpointStats]) -> Option<SlowOutlier<'_>> {
+fn median_outlier(endpoints: &[EndpointTraffic]) -> Option<SlowOutlier<'_>> {
     let medians = endpoints.iter().filter_map(|one| Some((one, median(&one.traffic)?)));
     let (endpoint, slow_ms) = medians.max_by(|a, b| a.1.total_cmp(&b.1))?;
     let working = endpoints.iter().filter(is_working);
@@ -68,10 +68,10 @@ fn median_outlier(endpoints: &[EndpointStats]) -> Option<SlowOutlier<'_>> {
 }
 
 /// Callers avoid an endpoint once it is slow, so its earlier requests still decide its median.
-fn tail_outlier(endpoints: &[EndpointStats]) -> Option<SlowOutlier<'_>> {
+fn tail_outlier(endpoints: &[EndpointTraffic]) -> Option<SlowOutlier<'_>> {
     let endpoint = endpoints.iter().max_by_key(|one| one.traffic.slow_requests)?;
     let TrafficSummary { slow_requests: slow, requests, .. } = endpoint.traffic;
-    let is_faster = |other: &&EndpointStats| {
+    let is_faster = |other: &&EndpointTraffic| {
         // At the endpoint's rate, the other would have had this many slow requests.
         let expected = other.traffic.requests.saturating_mul(slow) / requests.max(1);
         expected >= MIN_EXPECTED_SLOW && other.traffic.max_ms.is_some_and(|max| max < SLOW_MS)

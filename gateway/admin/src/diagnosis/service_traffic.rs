@@ -2,7 +2,7 @@
 
 use crate::health_checks::findings::location;
 use causeway_api::diagnosis::CauseLocation;
-use causeway_api::stats::{EdgeStats, EndpointStats, ServiceStats, TrafficPoint, TrafficSummary};
+use causeway_api::stats::{EdgeStats, EndpointTraffic, ServiceStats, TrafficPoint, TrafficSummary};
 
 /// The traffic of this many seconds is judged. A cause clears this long after its last symptom.
 pub(super) const WINDOW_SECS: u32 = 15;
@@ -15,9 +15,9 @@ pub(super) struct ServiceTraffic<'a> {
     /// The cluster that runs it, or this one if there is none.
     pub(super) cluster: &'a str,
     pub(super) callers: Vec<&'a EdgeStats>,
-    pub(super) endpoints: Vec<EndpointStats>,
+    pub(super) endpoints: Vec<EndpointTraffic>,
     /// The same over [`LATEST_SECS`].
-    pub(super) latest_endpoints: Vec<EndpointStats>,
+    pub(super) latest_endpoints: Vec<EndpointTraffic>,
     /// The last hour by minute, and the last minute by two seconds. Oldest first.
     pub(super) minutes: Vec<TrafficPoint>,
     pub(super) recent: Vec<TrafficPoint>,
@@ -30,7 +30,7 @@ impl ServiceTraffic<'_> {
         location("service", &self.stats.service, self.cluster)
     }
 
-    pub(super) fn endpoint_location(&self, endpoint: &EndpointStats) -> CauseLocation {
+    pub(super) fn endpoint_location(&self, endpoint: &EndpointTraffic) -> CauseLocation {
         CauseLocation { kind: "endpoint".to_owned(), name: endpoint.id.clone(), ..self.location() }
     }
 
@@ -46,7 +46,7 @@ pub(super) fn caller(edge: &EdgeStats) -> String {
 }
 
 /// Where to look for the application of `endpoint`.
-pub(super) fn host(endpoint: &EndpointStats) -> String {
+pub(super) fn host(endpoint: &EndpointTraffic) -> String {
     match &endpoint.host {
         Some(host) => format!("on {host}"),
         None => format!("of workload {} in {}", endpoint.id, endpoint.cluster),

@@ -6,7 +6,7 @@ use crate::health_checks::Reason;
 use crate::health_checks::findings::{cause, location};
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::stats::{
-    EdgeStats, EndpointStats, FailureInfo, ServiceStats, TrafficPoint, TrafficSummary,
+    EdgeStats, EndpointTraffic, FailureInfo, ServiceStats, TrafficPoint, TrafficSummary,
 };
 
 const NOW: u64 = 6000;
@@ -51,7 +51,7 @@ impl TrafficCase {
     fn causes(&self, traffic: TrafficSummary) -> Vec<DiagnosedCause> {
         let (service, cluster) = ("pay.shop".into(), Some("phx".into()));
         let stats = ServiceStats { service, cluster, healthy_endpoints: 2, endpoints: 2, traffic };
-        let endpoints = self.endpoints.iter().enumerate().map(|(id, traffic)| EndpointStats {
+        let endpoints = self.endpoints.iter().enumerate().map(|(id, traffic)| EndpointTraffic {
             id: id.to_string(),
             cluster: "phx".into(),
             host: None,

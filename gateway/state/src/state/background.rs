@@ -3,9 +3,8 @@
 
 use super::revocation::SeenRevocations;
 use super::service_updates::{BATCH_SIZE, publish_catalog_events, run_presence};
-use super::{GatewayState, forwarding_tables, import_rules};
+use super::{GatewayState, forwarding_tables, import_rules, telemetry};
 use crate::sibling_connections::ClusterPeers;
-use crate::telemetry;
 use causeway_catalog::Catalog;
 use causeway_identity::{IdentityError, TrustBundle};
 use causeway_model::{NodeId, Revision};
