@@ -83,7 +83,7 @@ export function Causes({ filter }: { filter?: (cause: DiagnosedCause) => boolean
       {causes.slice(0, limit).map((cause, rank) => (
         <Cause
           rank={rank}
-          key={`${cause.reason} ${cause.location.cluster} ${cause.location.name} ${cause.location.service ?? ""}`}
+          key={JSON.stringify([cause.reason, cause.location])}
           cause={cause}
           now={data.at}
         />

@@ -35,9 +35,9 @@ export function SignIn({ refused }: { refused: boolean }) {
             Sign in
           </button>
           <p class="muted">
-            A credential with the role viewer is enough; <code>causeway credential create</code>{" "}
-            makes one. It is kept until you close this tab. <code>causeway dashboard</code> signs in
-            for you.
+            The role viewer is enough, and <code>causeway credential create</code> makes a
+            credential. It is kept until you close this tab. <code>causeway dashboard</code> signs
+            in for you.
           </p>
         </form>
       </Page>

@@ -26,7 +26,8 @@ const COLUMNS: Column<AuditEntryInfo>[] = [
 ];
 
 function text(row: AuditEntryInfo): string {
-  return `${row.command} ${row.subject} ${row.by} ${row.refused === null ? "applied" : `refused ${row.refused}`}`;
+  const result = row.refused === null ? "applied" : `refused ${row.refused}`;
+  return `${row.command} ${row.subject} ${row.by} ${result}`;
 }
 
 export function AuditPage() {

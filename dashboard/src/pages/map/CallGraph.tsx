@@ -67,7 +67,8 @@ function mostImportant(calls: Call[]): Call[] {
 }
 
 function describe({ from, to, edge: { traffic } }: Call): string {
-  return `${from} calls ${to}: ${rate(perSecond(traffic))}, ${percent(traffic.success_ratio)} success, p99 ${millis(traffic.p99_ms)}`;
+  const quality = `${percent(traffic.success_ratio)} success, p99 ${millis(traffic.p99_ms)}`;
+  return `${from} calls ${to}: ${rate(perSecond(traffic))}, ${quality}`;
 }
 
 function NodeText({ id, service }: { id: string; service?: MapService }) {
