@@ -131,9 +131,9 @@ fn describe_failures<'a>(
         example => format!("{count} with {reason} ({example})"),
     });
     format!(
-        "{count} of {} calls ({} %) failed in the last {WINDOW_SECS} s: {}",
+        "{count} of {} calls ({:.1} %) failed in the last {WINDOW_SECS} s: {}",
         calls(traffic),
-        percent(count, calls(traffic)),
+        100.0 * count as f64 / calls(traffic).max(1) as f64,
         join_limited(failures, MAX_LISTED, ", ")
     )
 }
