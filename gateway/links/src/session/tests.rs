@@ -12,7 +12,7 @@ fn peer() -> LinkedGateway {
 
 fn hello() -> LinkHello {
     LinkHello {
-        version: VersionInfo::current(),
+        version: link_version(),
         cluster: facts("phx", 2),
         node: NodeId(7),
         unix_time: 1000,
