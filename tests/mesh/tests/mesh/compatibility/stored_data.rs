@@ -140,6 +140,8 @@ fn differences(path: &str, old: &Value, new: &Value) -> Vec<String> {
             .flat_map(|index| differences(&format!("{path}/{index}"), &old[index], &new[index]))
             .collect(),
         _ if old == new => Vec::new(),
+        // release 0.1.0 could not read the expiry of a root
+        (Value::Null, Value::Number(_)) if path.ends_with("/not_after") => Vec::new(),
         _ => vec![format!("{path}: {old} became {new}")],
     }
 }
