@@ -111,6 +111,12 @@ class ServiceRing(Mesh):
         self.wait_until(lambda: listening(*self.listeners()), "all listen", 2 * READY_SECONDS)
         return self
 
+    def stop(self) -> None:
+        # Draining a hundred sidecars one after the other takes minutes.
+        for process in self.processes.values():
+            process.kill()
+        super().stop()
+
     def listeners(self) -> list[tuple[str, int]]:
         ports = range(FIRST_PORT + 1, FIRST_PORT + CALLEES + 1)
         return [(IAD.sidecar(number), port) for number in range(SIDECARS) for port in ports]
