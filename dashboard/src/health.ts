@@ -44,6 +44,7 @@ export function serviceHealth(stats: ServiceStats, causes: DiagnosedCause[]): He
   const cause = causes.find(
     (cause) => causeService(cause) === stats.service && cause.location.cluster === stats.cluster,
   );
+  if (stats.unreachable) return { level: "critical", text: "unreachable" };
   if (endpoints > 0 && healthy === 0) return { level: "critical", text: "no healthy endpoint" };
   if (success === "critical") return { level: success, text: "failing" };
   if (cause) return { level: causeLevel(cause), text: cause.reason.replaceAll("-", " ") };

@@ -49,6 +49,7 @@ function stats(round: number): StatsResponse {
     cluster: clusterOf(n),
     healthy_endpoints: 3,
     endpoints: 3,
+    unreachable: false,
     traffic: traffic(n, round),
   });
   return {

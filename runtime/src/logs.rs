@@ -245,5 +245,6 @@ mod tests {
         }
         assert!(!enabled());
         assert!(check_filter("").is_ok() && check_filter("a=loud").is_err());
+        assert!(check_filter("INFO,a=debug").is_ok() && check_filter("a=info,debgu").is_err());
     }
 }

@@ -17,6 +17,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use text_format::TextLineWriter;
 
 /// The content type of [`Metrics::encode`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -94,22 +95,33 @@ impl Metrics {
 
     /// Encodes all metrics as [`TEXT_CONTENT_TYPE`].
     pub fn encode_text(&self) -> String {
-        text_format::from_open_metrics(&self.encode())
+        let mut text = String::new();
+        self.for_each_text_line(|line| text.extend([line, "\n"]));
+        text
+    }
+
+    /// Passes each line of [`Self::encode_text`] to `visit`, without keeping the text. `visit` runs
+    /// while metrics are locked, so it must not block.
+    pub fn for_each_text_line(&self, visit: impl FnMut(&str)) {
+        self.write(&mut TextLineWriter::new(visit));
     }
 
     /// Encodes all metrics as [`CONTENT_TYPE`].
     pub fn encode(&self) -> String {
         let mut text = String::new();
+        self.write(&mut text);
+        text
+    }
+
+    fn write(&self, out: &mut impl fmt::Write) {
         let registries = self.lock();
-        let encoded = encode_registry(&mut text, &registries.standard)
-            .and_then(|()| encode_registry(&mut text, &registries.prefixed))
-            .and_then(|()| encode_eof(&mut text));
+        let encoded = encode_registry(out, &registries.standard)
+            .and_then(|()| encode_registry(out, &registries.prefixed))
+            .and_then(|()| encode_eof(out));
         if let Err(error) = encoded {
-            // writing to a String cannot fail, so one of our metrics did; the output then has no
-            // EOF marker
+            // the writers cannot fail, so a metric did; the output then has no EOF marker
             tracing::error!(%error, "cannot encode a metric");
         }
-        text
     }
 
     pub(crate) fn channels(&self) -> &ChannelMetrics {

@@ -6,7 +6,7 @@ use anyhow::Result;
 use causeway_gateway::config::{
     AdvertiseScope, AdvertisedAddr, GatewayConfig, GatewayOptions, OtlpOptions, load,
 };
-use causeway_runtime::ConfigDuration;
+use causeway_runtime::{ConfigDuration, ConfigErrors};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use toml::{Table, Value, toml};
@@ -148,6 +148,10 @@ impl Args {
         let config = load(file.as_deref(), self.options())
             .map_err(|errors| config_error("gateway", &errors))?;
         if check {
+            config.otlp.check_ca_file().map_err(|error| {
+                let path = file.unwrap_or_default();
+                config_error("gateway", &ConfigErrors { path, errors: vec![error] })
+            })?;
             output::print(&to_toml(effective_config(&config)?)?)?;
         } else {
             causeway_gateway::run(config)?;

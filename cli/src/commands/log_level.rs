@@ -7,10 +7,9 @@ use crate::output::{self, OutputArgs, duration, printable, with_progress};
 use anyhow::Result;
 use causeway_api::sidecars::{LogLevelRequest, LogLevelResponse};
 use causeway_api::text::join_limited;
-use causeway_runtime::suggest::{closest_name, did_you_mean};
+use causeway_runtime::logs::{LogError, check_filter};
 use std::process::ExitCode;
 
-const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// Processes that are named before the rest are only counted.
 const MAX_LISTED_PROCESSES: usize = 10;
 
@@ -42,12 +41,8 @@ pub(crate) struct Args {
     target: ClusterArgs,
 }
 
-/// A process would take a misspelled level for a target, and log nothing else.
-fn filter(text: &str) -> Result<String, String> {
-    let is_valid = |part: &str| part.contains('=') || LEVELS.contains(&&*part.to_lowercase());
-    let Some(wrong) = text.split(',').find(|part| !is_valid(part)) else { return Ok(text.into()) };
-    let (levels, suggestion) = (LEVELS.join(", "), did_you_mean(closest_name(wrong, LEVELS)));
-    Err(format!("{wrong:?} is not a level{suggestion}: use {levels}, or TARGET=LEVEL"))
+fn filter(text: &str) -> Result<String, LogError> {
+    check_filter(text).map(|()| text.to_owned())
 }
 
 impl Args {

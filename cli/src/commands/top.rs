@@ -128,6 +128,7 @@ mod tests {
             cluster: None,
             healthy_endpoints: 1,
             endpoints: 1,
+            unreachable: false,
             traffic: Default::default(),
         };
         let services = (0..30).map(service).collect();

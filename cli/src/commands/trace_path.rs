@@ -61,7 +61,11 @@ fn report(trace: &PathTrace, palette: Palette) -> String {
 }
 
 fn describe(path: &ClusterPath, palette: Palette) -> String {
-    let (tone, result) = if path.works { (Tone::Good, "works") } else { (Tone::Bad, "fails") };
+    let (tone, result) = match (path.works, path.verified) {
+        (true, true) => (Tone::Good, "works"),
+        (true, false) => (Tone::Warning, "works up to the last hop, which is unknown"),
+        (false, _) => (Tone::Bad, "fails"),
+    };
     let title = printable(&format!("The path to {} {result}:", path.cluster));
     let mut lines = vec![palette.paint(tone, &title), hops(&path.hops).paint(palette)];
     for (number, hop) in (1..).zip(&path.hops) {

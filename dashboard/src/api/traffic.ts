@@ -43,6 +43,7 @@ export interface ServiceStats {
   cluster: string | null;
   healthy_endpoints: number;
   endpoints: number;
+  unreachable: boolean;
   traffic: TrafficSummary;
 }
 

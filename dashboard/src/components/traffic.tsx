@@ -1,6 +1,6 @@
 // How traffic appears in tables.
 
-import type { TrafficSummary } from "../api/traffic";
+import type { ServiceStats, TrafficSummary } from "../api/traffic";
 import { millis, percent, rate, throughput } from "../format";
 import { perSecond, successLevel } from "../health";
 import { serviceHref } from "../router";
@@ -13,6 +13,12 @@ export function ServiceLink({ service }: { service: string }) {
 export function Success({ ratio }: { ratio: number | null }) {
   return <span class={`value ${successLevel(ratio)}`}>{percent(ratio)}</span>;
 }
+
+export const ENDPOINTS_COLUMN: Column<ServiceStats> = {
+  title: "Endpoints",
+  kind: "number",
+  cell: (row) => `${row.unreachable ? "?" : row.healthy_endpoints} of ${row.endpoints}`,
+};
 
 export function trafficColumns<Row extends { traffic?: TrafficSummary }>(): Column<Row>[] {
   return [

@@ -7,7 +7,7 @@ import { Causes, useDiagnosis } from "../components/Causes";
 import { matches, Search } from "../components/controls";
 import { Figure, Figures, Loaded, Mark, Page, Panel, Status } from "../components/layout";
 import { type Column, Table, textColumn } from "../components/Table";
-import { ServiceLink, trafficColumns } from "../components/traffic";
+import { ENDPOINTS_COLUMN, ServiceLink, trafficColumns } from "../components/traffic";
 import { clock, count, NONE, percent, plural, rate } from "../format";
 import {
   causeLevel,
@@ -36,11 +36,7 @@ const COLUMNS: Column<Row>[] = [
     cell: (row) => <Status {...row.health} />,
     order: (row) => RANK[row.health.level],
   },
-  {
-    title: "Endpoints",
-    kind: "number",
-    cell: (row) => `${row.healthy_endpoints} of ${row.endpoints}`,
-  },
+  ENDPOINTS_COLUMN,
   ...trafficColumns<Row>(),
 ];
 

@@ -50,12 +50,12 @@ const REMOVED_LINK_SECS: u64 = 3600;
 struct Diagnoser {
     state: GatewayState,
     peers: ClusterPeers,
-    memory: Mutex<DiagnosisMemory>,
+    cache: Mutex<DiagnosisCache>,
 }
 
 /// What is kept between requests. Each result has the time until which it is reused.
 #[derive(Default)]
-struct DiagnosisMemory {
+struct DiagnosisCache {
     diagnosis: Option<(Diagnosis, Instant)>,
     scan: Option<(CheckFindings, Instant)>,
     first_noticed: FirstNoticed,
@@ -72,8 +72,7 @@ struct ReportedCauses {
 }
 
 pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<GatewayState> {
-    own_gateway::start_cpu_meter(state);
-    let diagnoser = Diagnoser { state: state.clone(), peers, memory: Mutex::default() };
+    let diagnoser = Diagnoser { state: state.clone(), peers, cache: Mutex::default() };
     Router::new()
         .route("/v1/check", get(check))
         .route("/v1/diagnose", get(diagnose))
@@ -86,12 +85,12 @@ pub fn local_causes(state: &GatewayState) -> Vec<DiagnosedCause> {
 }
 
 async fn diagnose(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Diagnosis> {
-    let Diagnoser { state, peers, memory } = &*diagnoser;
-    let mut memory = memory.lock().await;
-    if let Some(diagnosis) = reusable(memory.diagnosis.as_ref()) {
+    let Diagnoser { state, peers, cache } = &*diagnoser;
+    let mut cache = cache.lock().await;
+    if let Some(diagnosis) = reusable(cache.diagnosis.as_ref()) {
         return Json(diagnosis);
     }
-    let scanned = memory.scan(state).await;
+    let scanned = cache.scan(state).await;
     let reported = gather_reports(state, peers).await;
     // Last, so that a gateway that died in the meantime is included.
     let mut found = health_checks::check_quickly(state);
@@ -99,13 +98,13 @@ async fn diagnose(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Diagnosis> {
     let (at, checks) = (unix_now(), found.checks.len() + reported.services + reported.sidecars);
     found.causes.extend(reported.causes);
     let mut causes = ranking::rank(found.causes, &reported.edges);
-    memory.first_noticed.apply(&mut causes, at);
+    cache.first_noticed.apply(&mut causes, at);
     for text in causes.iter_mut().flat_map(|cause| [&mut cause.summary, &mut cause.detail]) {
         *text = gateway_names::with_gateway_names(state, std::mem::take(text));
     }
     let diagnosis =
         Diagnosis { cluster: state.node.cluster().name.to_string(), at, checks, causes };
-    memory.diagnosis = Some((diagnosis.clone(), Instant::now() + DIAGNOSIS_TTL));
+    cache.diagnosis = Some((diagnosis.clone(), Instant::now() + DIAGNOSIS_TTL));
     Json(diagnosis)
 }
 
@@ -127,7 +126,7 @@ async fn check(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Vec<CheckResult>
     Json(checks)
 }
 
-impl DiagnosisMemory {
+impl DiagnosisCache {
     async fn scan(&mut self, state: &GatewayState) -> CheckFindings {
         if let Some(found) = reusable(self.scan.as_ref()) {
             return found;

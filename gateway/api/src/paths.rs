@@ -34,6 +34,9 @@ pub struct ClusterPath {
     pub cluster: String,
     /// Whether no hop has a problem.
     pub works: bool,
+    /// Whether that cluster described its server and policy decision. If not, calls may still be
+    /// denied there.
+    pub verified: bool,
     /// The caller's open connection to that cluster, if it reported one.
     pub connection: Option<crate::sidecars::SidecarPathInfo>,
     /// From the caller's sidecar to the service's.

@@ -102,6 +102,9 @@ pub struct ServiceStats {
     pub healthy_endpoints: u32,
     /// All endpoints.
     pub endpoints: u32,
+    /// Whether the link to its cluster is down or paused. The numbers of endpoints are then the
+    /// last known ones.
+    pub unreachable: bool,
     /// Its traffic, from all callers.
     pub traffic: TrafficSummary,
 }

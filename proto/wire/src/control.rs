@@ -402,8 +402,8 @@ pub struct ServiceAccess {
     /// The policies that target it; at most [`AccessPolicy::MAX_PER_SERVICE`]. Without any, every
     /// caller that can reach it is allowed.
     pub policies: Vec<(PolicyName, Arc<AccessPolicy>)>,
-    /// This cluster and all linked clusters by trust domain, if a rule matches on clusters; at most
-    /// [`MAX_BUNDLES`].
+    /// This cluster and all linked clusters by trust domain, if there is a link or a rule matches
+    /// on clusters; at most [`MAX_BUNDLES`].
     pub clusters: Vec<(TrustDomain, ClusterName)>,
 }
 

@@ -95,7 +95,7 @@ impl HttpClient for CollectorClient {
     }
 }
 
-fn roots(ca_file: Option<&Path>) -> Result<RootCerts, OtlpError> {
+pub(crate) fn roots(ca_file: Option<&Path>) -> Result<RootCerts, OtlpError> {
     let failure = |problem: String| OtlpError::Roots {
         from: ca_file.map_or("the system's store".to_owned(), |path| path.display().to_string()),
         problem,

@@ -1,7 +1,9 @@
 //! The settings for OTLP export and trace sampling, from flags and a file with the same keys.
 
+use crate::client::roots;
+use crate::error::OtlpError;
 use crate::sampler::Sampler;
-use causeway_runtime::{ConfigDuration, ConfigSection, Secret};
+use causeway_runtime::{ConfigDuration, ConfigError, ConfigSection, Secret};
 use http::{HeaderName, HeaderValue, Uri};
 use std::fmt::{self, Display};
 use std::path::PathBuf;
@@ -99,6 +101,21 @@ impl OtlpConfig {
     /// Whether there is an endpoint.
     pub fn is_enabled(&self) -> bool {
         self.endpoint.is_some()
+    }
+
+    /// Checks that `otlp-ca-file`, if it is set, contains certificates.
+    ///
+    /// # Errors
+    /// The entry for the list of configuration errors.
+    pub fn check_ca_file(&self) -> Result<(), ConfigError> {
+        let Some(path) = &self.ca_file else { return Ok(()) };
+        let Err(OtlpError::Roots { problem, .. }) = roots(Some(path)) else { return Ok(()) };
+        Err(ConfigError {
+            key: "otlp-ca-file".to_owned(),
+            value: Some(format!("{:?}", path.display().to_string())),
+            problem: format!("{problem}; give a PEM file with the collector's root certificate"),
+            line: None,
+        })
     }
 
     /// The sampling settings.
@@ -253,6 +270,17 @@ mod tests {
         let expected = "otlp-endpoint = 'https://b:1/x'\ntrace-sampling = 0.5\n\
             otlp-header = ['authorization=***', 'key=***']";
         assert_eq!(config.to_table(), expected.parse().unwrap());
+    }
+
+    #[test]
+    fn a_ca_file_without_certificates_fails_the_check() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = format!("otlp-endpoint = 'https://a'\notlp-ca-file = {:?}", file.path());
+        let config = read(&text, &OtlpOptions::default()).unwrap();
+        assert!(config.check_ca_file().unwrap_err().problem.contains("no certificate"));
+        let root = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
+        std::fs::write(&file, root.cert.pem()).unwrap();
+        assert!(config.check_ca_file().is_ok());
     }
 
     #[test]

@@ -23,24 +23,37 @@ struct SampleLine<'a> {
     value: f64,
 }
 
-/// Converts `text` lazily, to one metric per series, so that few are in memory at once.
-pub(crate) fn series(text: &str, times: PointTimes) -> impl Iterator<Item = Metric> {
-    let (mut name, mut help, mut kind) = ("", "", "");
-    let mut histogram = HistogramDataPoint::default();
-    text.lines().filter_map(move |line| {
+/// Converts the text format line by line, to one metric per series.
+pub(crate) struct SeriesReader {
+    times: PointTimes,
+    /// The name and description of the current family.
+    family: Metric,
+    kind: String,
+    histogram: HistogramDataPoint,
+}
+
+impl SeriesReader {
+    pub(crate) fn new(times: PointTimes) -> Self {
+        let (family, kind, histogram) = Default::default();
+        Self { times, family, kind, histogram }
+    }
+
+    /// Returns the series that `line` completes.
+    pub(crate) fn read(&mut self, line: &str) -> Option<Metric> {
         if let Some(rest) = line.strip_prefix("# HELP ") {
-            help = rest.split_once(' ')?.1;
+            self.family.description = rest.split_once(' ')?.1.to_owned();
             return None;
         }
         if let Some(rest) = line.strip_prefix("# TYPE ") {
-            (name, kind) = rest.split_once(' ')?;
+            let (name, kind) = rest.split_once(' ')?;
+            (self.family.name, self.kind) = (name.to_owned(), kind.to_owned());
             return None;
         }
-        let sample = SampleLine::parse(line)?;
+        let (sample, times) = (SampleLine::parse(line)?, self.times);
         let aggregation_temporality = AggregationTemporality::Cumulative.into();
-        let data = match kind {
+        let data = match self.kind.as_str() {
             "histogram" => Data::Histogram(Histogram {
-                data_points: vec![add_to_histogram(&mut histogram, sample, times)?],
+                data_points: vec![add_to_histogram(&mut self.histogram, sample, times)?],
                 aggregation_temporality,
             }),
             "counter" => Data::Sum(Sum {
@@ -50,9 +63,8 @@ pub(crate) fn series(text: &str, times: PointTimes) -> impl Iterator<Item = Metr
             }),
             _ => Data::Gauge(Gauge { data_points: vec![sample.into_point(times)] }),
         };
-        let (name, description) = (name.to_owned(), help.to_owned());
-        Some(Metric { name, description, data: Some(data), ..Metric::default() })
-    })
+        Some(Metric { data: Some(data), ..self.family.clone() })
+    }
 }
 
 /// Joins neighbors with the same name.
@@ -156,8 +168,9 @@ mod tests {
     type Labels = [(&'static str, String); 1];
 
     fn converted(metrics: &Metrics, name: &str) -> Data {
-        let text = metrics.encode_text();
-        let mut all = series(&text, PointTimes { start: 1, now: 2 }).collect();
+        let (mut reader, mut all) =
+            (SeriesReader::new(PointTimes { start: 1, now: 2 }), Vec::new());
+        metrics.for_each_text_line(|line| all.extend(reader.read(line)));
         merge(&mut all);
         all.into_iter().find(|metric| metric.name == name).unwrap().data.unwrap()
     }

@@ -3,7 +3,7 @@
 //! A failed push is not repeated, because the next one has the cumulative values.
 
 use crate::client::CollectorClient;
-use crate::conversion::{self, PointTimes};
+use crate::conversion::{self, PointTimes, SeriesReader};
 use causeway_runtime::Metrics;
 use opentelemetry::KeyValue;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
@@ -14,7 +14,7 @@ use prometheus_client::metrics::counter::Counter;
 use prost::Message;
 
 /// Maximum number of series in a request, which bounds its size and the memory to build it.
-const BATCH_SERIES: usize = 256;
+const BATCH_SERIES: usize = 64;
 
 /// Pushes the metrics of this process to one collector.
 pub(crate) struct MetricsPush {
@@ -48,19 +48,27 @@ impl MetricsPush {
 
     /// Sends the current values. Blocks, and gives up at the first failed request.
     pub(crate) fn push(&self) {
-        let text = self.metrics.encode_text();
-        let times = PointTimes { start: self.start, now: unix_nanos() };
-        let mut series = conversion::series(&text, times).peekable();
-        while series.peek().is_some() {
-            if !self.post(series.by_ref().take(BATCH_SERIES).collect()) {
-                self.failed.inc();
-                return;
-            }
+        if !self.encode_all().into_iter().all(|body| self.post(body)) {
+            self.failed.inc();
         }
     }
 
-    /// Returns whether the collector accepted the request.
-    fn post(&self, mut metrics: Vec<Metric>) -> bool {
+    /// The bodies of all requests. They are a fraction of the text format, which repeats the labels
+    /// of a histogram for each bucket.
+    fn encode_all(&self) -> Vec<Vec<u8>> {
+        let mut reader = SeriesReader::new(PointTimes { start: self.start, now: unix_nanos() });
+        let (mut bodies, mut batch) = (Vec::new(), Vec::new());
+        self.metrics.for_each_text_line(|line| {
+            batch.extend(reader.read(line));
+            if batch.len() == BATCH_SERIES {
+                bodies.push(self.encode(std::mem::take(&mut batch)));
+            }
+        });
+        bodies.extend((!batch.is_empty()).then(|| self.encode(batch)));
+        bodies
+    }
+
+    fn encode(&self, mut metrics: Vec<Metric>) -> Vec<u8> {
         conversion::merge(&mut metrics);
         let scope = Some(InstrumentationScope { name: "causeway".into(), ..Default::default() });
         let resource_metrics = vec![ResourceMetrics {
@@ -68,7 +76,11 @@ impl MetricsPush {
             scope_metrics: vec![ScopeMetrics { scope, metrics, ..ScopeMetrics::default() }],
             ..ResourceMetrics::default()
         }];
-        let body = ExportMetricsServiceRequest { resource_metrics }.encode_to_vec();
+        ExportMetricsServiceRequest { resource_metrics }.encode_to_vec()
+    }
+
+    /// Returns whether the collector accepted the request.
+    fn post(&self, body: Vec<u8>) -> bool {
         let request = http::Request::post(&self.url)
             .header(http::header::CONTENT_TYPE, "application/x-protobuf")
             .body(body.into());

@@ -3,12 +3,13 @@
 //! A dedicated thread drains the queue. When it is full, lines are dropped and counted. Other log
 //! lines are rare and written synchronously, so a failing process does not lose its last messages.
 //! They are queued only while that thread is writing, because they would have to wait for it.
+//! Part of the queue is reserved for them.
 
 use crate::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;
 use std::cell::Cell;
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -19,8 +20,10 @@ const LOG_TARGET: &str = "causeway_runtime::logs::queue";
 
 /// The log target whose lines are queued.
 pub(super) const QUEUED_TARGET: &str = "access";
-/// Maximum number of queued lines: about 2 MiB at 500 bytes each.
+/// Maximum number of queued access log lines: about 2 MiB at 500 bytes each.
 const QUEUE_CAPACITY: usize = 4096;
+/// Room for other lines, which access log lines cannot use up.
+const RESERVED_LINES: usize = 256;
 /// Lines are joined up to this size, `PIPE_BUF`, so that other writers to a pipe cannot split one.
 const MAX_WRITE_BYTES: usize = 4096;
 /// The pause after the queue runs empty. Lines that arrive in it need no system call to wake the
@@ -38,7 +41,7 @@ thread_local! {
 /// the log filter.
 pub fn write_access_line(mut line: Vec<u8>) {
     line.push(b'\n');
-    STDERR.enqueue(line);
+    STDERR.enqueue(line, LineKind::Access);
 }
 
 /// Blocks until the queued lines are written, for at most `timeout`.
@@ -61,14 +64,22 @@ pub fn register_metrics(metrics: &Metrics) {
 pub(super) struct LogSink {
     /// `None` if the thread could not be started. Lines are then written synchronously.
     queue: Option<SyncSender<Vec<u8>>>,
+    /// The number of pending lines from which access log lines are dropped.
+    access_limit: usize,
     state: Arc<LogQueueState>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LineKind {
+    Access,
+    Other,
 }
 
 #[derive(Debug, Default)]
 struct LogQueueState {
     dropped: Counter,
     /// Lines that were queued and are not yet written.
-    pending: AtomicU64,
+    pending: AtomicUsize,
     /// Whether the thread is writing, and therefore possibly blocked.
     writing: AtomicBool,
 }
@@ -77,6 +88,7 @@ struct LogQueueState {
 pub(super) struct LogLineWriter<'a> {
     /// The sink that receives the line on drop. `None` writes synchronously.
     sink: Option<&'a LogSink>,
+    kind: LineKind,
     text: Vec<u8>,
 }
 
@@ -91,24 +103,26 @@ impl LogSink {
         }
     }
 
-    fn new(capacity: usize) -> (Self, Receiver<Vec<u8>>) {
-        let (queue, queued) = sync_channel(capacity);
-        (Self { queue: Some(queue), state: Arc::default() }, queued)
+    fn new(access_limit: usize) -> (Self, Receiver<Vec<u8>>) {
+        let (queue, queued) = sync_channel(access_limit + RESERVED_LINES);
+        (Self { queue: Some(queue), access_limit, state: Arc::default() }, queued)
     }
 
     fn line(&self, target: &str) -> LogLineWriter<'_> {
+        let kind = if target == QUEUED_TARGET { LineKind::Access } else { LineKind::Other };
         let queued =
-            target == QUEUED_TARGET || (self.state.writing.load(Relaxed) && !IS_WRITER.get());
-        LogLineWriter { sink: queued.then_some(self), text: Vec::new() }
+            kind == LineKind::Access || (self.state.writing.load(Relaxed) && !IS_WRITER.get());
+        LogLineWriter { sink: queued.then_some(self), kind, text: Vec::new() }
     }
 
-    fn enqueue(&self, line: Vec<u8>) {
+    fn enqueue(&self, line: Vec<u8>, kind: LineKind) {
         let Some(queue) = &self.queue else {
             let _ = io::stderr().write_all(&line);
             return;
         };
-        self.state.pending.fetch_add(1, Relaxed);
-        if queue.try_send(line).is_err() {
+        let pending = self.state.pending.fetch_add(1, Relaxed);
+        let has_room = kind == LineKind::Other || pending < self.access_limit;
+        if !has_room || queue.try_send(line).is_err() {
             self.state.pending.fetch_sub(1, Relaxed);
             self.state.dropped.inc();
         }
@@ -178,7 +192,7 @@ impl Write for LogLineWriter<'_> {
 impl Drop for LogLineWriter<'_> {
     fn drop(&mut self) {
         if let Some(sink) = self.sink.filter(|_| !self.text.is_empty()) {
-            sink.enqueue(std::mem::take(&mut self.text));
+            sink.enqueue(std::mem::take(&mut self.text), self.kind);
         }
     }
 }
@@ -188,16 +202,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stalled_reader_drops_lines_without_blocking() {
+    fn a_stalled_reader_drops_access_lines_without_blocking() {
         let (lines, queued) = LogSink::new(2);
         for number in 0..5 {
             write!(lines.line(QUEUED_TARGET), "line {number};").unwrap();
         }
+        lines.state.writing.store(true, Relaxed);
+        write!(lines.line("causeway_sidecar"), "an error;").unwrap();
         let state = Arc::clone(&lines.state);
         drop(lines);
         let mut out = Vec::new();
         write_out(&queued, &state, &mut out);
-        assert_eq!(out, b"line 0;line 1;");
+        assert_eq!(out, b"line 0;line 1;an error;");
         assert_eq!((state.dropped.get(), state.pending.load(Relaxed)), (3, 0));
     }
 
@@ -205,7 +221,7 @@ mod tests {
     fn lines_of_any_length_are_written_in_order() {
         let (lines, queued) = LogSink::new(8);
         let texts = ["a".repeat(3000), "b".repeat(3000), "c".into(), "d".repeat(9000), "e".into()];
-        texts.iter().for_each(|text| lines.enqueue(text.clone().into_bytes()));
+        texts.iter().for_each(|text| lines.enqueue(text.clone().into_bytes(), LineKind::Access));
         let state = Arc::clone(&lines.state);
         drop(lines);
         let mut out = Vec::new();

@@ -1,6 +1,7 @@
 //! Replaces the log filter of the running process for a limited time.
 
 use super::{LogError, parse_filter};
+use crate::suggest::{closest_name, did_you_mean};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,6 +9,7 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 
 /// The source of an override, for error messages.
 const SOURCE: &str = "the request";
+const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
 /// `None` until logging is initialized.
 static STATE: Mutex<Option<FilterState>> = Mutex::new(None);
@@ -42,12 +44,20 @@ pub(super) fn install(handle: reload::Handle<EnvFilter, Registry>, configured: S
     *state() = Some(FilterState { handle, configured, current, generation: 0, timer: None });
 }
 
-/// Validates a filter for [`override_filter`].
+/// Validates a filter for [`override_filter`]. A word without `=` must be a level: a misspelled one
+/// would count as a target, and turn off all other lines.
 ///
 /// # Errors
 /// The filter is invalid.
 pub fn check_filter(filter: &str) -> Result<(), LogError> {
-    parse_filter(SOURCE, filter).map(drop)
+    let is_valid = |part: &&str| {
+        part.is_empty() || part.contains('=') || LEVELS.contains(&&*part.to_lowercase())
+    };
+    let Some(wrong) = filter.split(',').map(str::trim).find(|part| !is_valid(part)) else {
+        return parse_filter(SOURCE, filter).map(drop);
+    };
+    let problem = format!("{wrong:?} is not a level{}", did_you_mean(closest_name(wrong, LEVELS)));
+    Err(LogError::Filter { from: SOURCE, filter: filter.to_owned(), problem })
 }
 
 /// Uses `filter` for `duration`, then the configured filter again. An empty `filter` restores the

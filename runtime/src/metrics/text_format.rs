@@ -1,6 +1,6 @@
 //! The Prometheus text format 0.0.4, and the choice between it and OpenMetrics.
 
-use std::fmt::Write;
+use std::fmt::{self, Write};
 
 /// Whether an `Accept` header ranks plain text higher than OpenMetrics.
 pub(crate) fn prefers_text(accept: &str) -> bool {
@@ -15,14 +15,24 @@ pub(crate) fn prefers_text(accept: &str) -> bool {
     quality("text/plain") > quality("application/openmetrics-text")
 }
 
-/// Converts the output of the OpenMetrics encoder. Samples stay the same, but the comments of the
-/// text format name them in full, and it has no `info` type, units or end marker.
-pub(super) fn from_open_metrics(open_metrics: &str) -> String {
-    let mut text = String::with_capacity(open_metrics.len());
-    let mut help = "";
-    for line in open_metrics.lines() {
+/// Converts the output of the OpenMetrics encoder line by line. Samples stay the same, but the
+/// comments of the text format name them in full, and it has no `info` type, units or end marker.
+pub(super) struct TextLineWriter<F> {
+    /// Receives each line, without its newline.
+    visit: F,
+    unfinished: String,
+    help: String,
+}
+
+impl<F: FnMut(&str)> TextLineWriter<F> {
+    pub(super) fn new(visit: F) -> Self {
+        Self { visit, unfinished: String::new(), help: String::new() }
+    }
+
+    fn finish_line(&mut self) {
+        let line = self.unfinished.as_str();
         if let Some(rest) = line.strip_prefix("# HELP ") {
-            help = rest.split_once(' ').map_or("", |(_, help)| help);
+            rest.split_once(' ').map_or("", |(_, help)| help).clone_into(&mut self.help);
         } else if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, kind) = rest.split_once(' ').unwrap_or((rest, "unknown"));
             let (suffix, kind) = match kind {
@@ -31,14 +41,25 @@ pub(super) fn from_open_metrics(open_metrics: &str) -> String {
                 "gauge" | "histogram" => ("", kind),
                 _ => ("", "untyped"),
             };
-            // writing to a String cannot fail
-            let _ = writeln!(text, "# HELP {name}{suffix} {help}\n# TYPE {name}{suffix} {kind}");
+            (self.visit)(&format!("# HELP {name}{suffix} {}", self.help));
+            (self.visit)(&format!("# TYPE {name}{suffix} {kind}"));
         } else if !line.starts_with('#') {
-            text.push_str(line);
-            text.push('\n');
+            (self.visit)(line);
         }
+        self.unfinished.clear();
     }
-    text
+}
+
+impl<F: FnMut(&str)> Write for TextLineWriter<F> {
+    fn write_str(&mut self, mut text: &str) -> fmt::Result {
+        while let Some((end, rest)) = text.split_once('\n') {
+            self.unfinished.push_str(end);
+            self.finish_line();
+            text = rest;
+        }
+        self.unfinished.push_str(text);
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -67,6 +88,10 @@ mod tests {
             a_bytes_total 1\n# HELP b B b.\n# TYPE b info\nb_info{v=\"# 1\"} 1\n# EOF\n";
         let expected = "# HELP a_bytes_total A.\n# TYPE a_bytes_total counter\na_bytes_total 1\n\
             # HELP b_info B b.\n# TYPE b_info gauge\nb_info{v=\"# 1\"} 1\n";
-        assert_eq!(from_open_metrics(given), expected);
+        let mut lines = Vec::new();
+        let mut writer = TextLineWriter::new(|line: &str| lines.push(line.to_owned()));
+        let (first, second) = given.split_at(20);
+        writer.write_str(first).and_then(|()| writer.write_str(second)).unwrap();
+        assert_eq!(lines, expected.lines().collect::<Vec<_>>());
     }
 }

@@ -24,12 +24,10 @@ pub fn check_files(config: &SidecarConfig) -> Result<(), ConfigErrors> {
         Ok(_) => None,
     };
     let ca_file = config.issuer_ca_file.as_ref();
-    let otlp = config.otlp.to_table();
-    let otlp_ca = otlp.get("otlp-ca-file").and_then(|path| path.as_str()).map(PathBuf::from);
     let errors = [
         file_error("token-file", config.token_file.as_ref(), token),
         file_error("issuer-ca-file", ca_file, ca_file.and_then(|path| read_problem(path))),
-        file_error("otlp-ca-file", otlp_ca.as_ref(), otlp_ca.as_deref().and_then(read_problem)),
+        config.otlp.check_ca_file().err(),
         file_error("dns-resolv-conf", resolv_conf, resolv_conf.and_then(|path| read_problem(path))),
     ];
     let errors: Vec<ConfigError> = errors.into_iter().flatten().collect();

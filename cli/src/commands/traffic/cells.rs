@@ -17,6 +17,8 @@ pub(in crate::commands) const FIGURES: [&str; 6] =
 /// The condition of some traffic, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub(in crate::commands) enum TrafficState {
+    #[display("unreachable")]
+    Unreachable,
     #[display("failing,slow")]
     FailingAndSlow,
     #[display("failing")]
@@ -47,6 +49,7 @@ impl TrafficState {
 
     pub(in crate::commands) fn of_service(stats: &ServiceStats) -> Self {
         match Self::of(&stats.traffic) {
+            _ if stats.unreachable => Self::Unreachable,
             Self::Idle if stats.healthy_endpoints == 0 => Self::NoEndpoints,
             state => state,
         }
@@ -54,7 +57,7 @@ impl TrafficState {
 
     pub(in crate::commands) fn tone(self) -> Tone {
         match self {
-            Self::FailingAndSlow | Self::Failing => Tone::Bad,
+            Self::Unreachable | Self::FailingAndSlow | Self::Failing => Tone::Bad,
             Self::Slow | Self::NoEndpoints => Tone::Warning,
             Self::Ok | Self::Idle => Tone::Plain,
         }

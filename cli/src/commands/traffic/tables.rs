@@ -28,7 +28,10 @@ pub(in crate::commands) fn add_row(
 pub(in crate::commands) fn services(services: &[ServiceStats]) -> TextTable {
     let mut table = with_columns(&["SERVICE", "CLUSTER", "HEALTHY"]);
     for stats in services {
-        let healthy = format!("{}/{}", stats.healthy_endpoints, stats.endpoints);
+        let healthy = match stats.unreachable {
+            true => format!("?/{}", stats.endpoints),
+            false => format!("{}/{}", stats.healthy_endpoints, stats.endpoints),
+        };
         let first = [stats.service.clone(), optional(stats.cluster.as_ref()), healthy];
         add_row(&mut table, first, &stats.traffic, TrafficState::of_service(stats));
     }

@@ -11,7 +11,7 @@ import type {
 import { useDiagnosis } from "../../components/Causes";
 import { Empty, Panel, Status } from "../../components/layout";
 import { type Column, numberColumn, Table, textColumn } from "../../components/Table";
-import { ServiceLink, trafficColumns } from "../../components/traffic";
+import { ENDPOINTS_COLUMN, ServiceLink, trafficColumns } from "../../components/traffic";
 import { duration, list, NONE } from "../../format";
 import { callerService, type Level, RANK, serviceHealth, successLevel } from "../../health";
 
@@ -37,11 +37,7 @@ export function Clusters({ activity, detail }: Props) {
     textColumn("Cluster", (row) => row.cluster ?? NONE),
     { title: "Status", cell: (row) => <Status {...serviceHealth(row, causes)} /> },
     textColumn("Sharing", sharing),
-    {
-      title: "Endpoints",
-      kind: "number",
-      cell: (row) => `${row.healthy_endpoints} of ${row.endpoints}`,
-    },
+    ENDPOINTS_COLUMN,
     ...trafficColumns<ServiceStats>(),
   ];
   return (

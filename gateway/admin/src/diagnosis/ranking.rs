@@ -6,20 +6,23 @@ use crate::health_checks::Reason;
 use crate::health_checks::findings::CRITICAL;
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
 use causeway_api::stats::EdgeStats;
+use causeway_api::text::join_limited;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of causes in a diagnosis.
 const MAX_CAUSES: usize = 100;
 /// Maximum number of affected callers of one cause.
 const MAX_AFFECTED: usize = 50;
+/// Maximum number of failing services that the cause of a link names.
+const MAX_LISTED_SERVICES: usize = 5;
 
 /// Merges duplicates and orders the rest: critical ones first, root causes before their symptoms,
 /// then by the number of affected callers.
 pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<DiagnosedCause> {
     let undelivered: Vec<&EdgeStats> = edges.iter().filter(|edge| is_undelivered(edge)).collect();
-    let mut causes = merge(causes);
+    let mut causes = fold_into_links(merge(causes));
     for cause in &mut causes {
         if Reason::from_name(&cause.reason).is_some_and(stops_calls) {
             let stopped = undelivered.iter().filter(|edge| depends_on(edge, &cause.location));
@@ -58,6 +61,42 @@ fn merge(causes: Vec<DiagnosedCause>) -> Vec<DiagnosedCause> {
         }
     }
     merged.into_values().collect()
+}
+
+/// Replaces the symptoms of each link that passes no traffic with a list of the failing services.
+/// Their own remedies, such as starting the application, would mislead.
+fn fold_into_links(causes: Vec<DiagnosedCause>) -> Vec<DiagnosedCause> {
+    let (mut links, mut others): (Vec<_>, Vec<_>) = causes.into_iter().partition(is_blocked_link);
+    for link in &mut links {
+        let peer = &link.location.name;
+        let symptoms: Vec<_> = others.extract_if(.., |cause| is_symptom(cause, peer)).collect();
+        let failing = symptoms.iter().filter(|cause| !cause.affected.is_empty());
+        let services: BTreeSet<_> = failing.map(|cause| &cause.location.name).collect();
+        if !services.is_empty() {
+            let services = join_limited(services, MAX_LISTED_SERVICES, ", ");
+            link.detail = format!("{}; calls to {services} fail", link.detail);
+            link.severity = CRITICAL.to_owned();
+        }
+        link.affected.extend(symptoms.into_iter().flat_map(|cause| cause.affected));
+    }
+    links.into_iter().chain(others).collect()
+}
+
+fn is_blocked_link(cause: &DiagnosedCause) -> bool {
+    match Reason::from_name(&cause.reason) {
+        // it is only a warning while packets get through
+        Some(Reason::LinkDown) => cause.severity == CRITICAL,
+        reason => reason == Some(Reason::LinkPaused),
+    }
+}
+
+/// Whether `cause` follows from a blocked link to `peer`.
+fn is_symptom(cause: &DiagnosedCause, peer: &str) -> bool {
+    match Reason::from_name(&cause.reason) {
+        Some(Reason::StaleImport) => cause.location.name == peer,
+        Some(Reason::NoEndpoints | Reason::UnreachableService) => cause.location.cluster == peer,
+        _ => false,
+    }
 }
 
 /// Whether some calls did not reach an application although nothing forbids them.

@@ -50,7 +50,14 @@ struct TrafficCase {
 impl TrafficCase {
     fn causes(&self, traffic: TrafficSummary) -> Vec<DiagnosedCause> {
         let (service, cluster) = ("pay.shop".into(), Some("phx".into()));
-        let stats = ServiceStats { service, cluster, healthy_endpoints: 2, endpoints: 2, traffic };
+        let stats = ServiceStats {
+            service,
+            cluster,
+            healthy_endpoints: 2,
+            endpoints: 2,
+            unreachable: false,
+            traffic,
+        };
         let endpoints = self.endpoints.iter().enumerate().map(|(id, traffic)| EndpointTraffic {
             id: id.to_string(),
             cluster: "phx".into(),
@@ -143,7 +150,7 @@ fn a_start_is_kept_until_the_cause_clears() {
 }
 
 #[test]
-fn a_link_comes_before_the_calls_that_it_stops() {
+fn a_blocked_link_replaces_the_failures_that_it_causes() {
     let rank = |failure| {
         let traffic = failing(10, 10, failure);
         let mut causes = TrafficCase::default().causes(traffic.clone());
@@ -151,9 +158,10 @@ fn a_link_comes_before_the_calls_that_it_stops() {
             causes.push(cause(Reason::LinkPaused, location("link", peer, "iad"), "", ""));
         }
         let ranked = ranking::rank(causes, &[edge("web.shop", traffic)]).into_iter();
-        ranked.map(|cause| (cause.location.name, cause.affected.len())).collect::<Vec<_>>()
+        let describe =
+            |cause: DiagnosedCause| format!("{} {}", cause.location.name, cause.affected.len());
+        ranked.map(describe).collect::<Vec<_>>()
     };
-    let expect = |order: [(&str, usize); 3]| order.map(|(name, count)| (name.to_owned(), count));
-    assert_eq!(rank("no-endpoint"), expect([("phx", 1), ("pay.shop", 1), ("fra", 0)]));
-    assert_eq!(rank("http-500"), expect([("pay.shop", 0), ("fra", 0), ("phx", 0)]));
+    assert_eq!(rank("no-endpoint"), ["phx 1", "fra 0"]);
+    assert_eq!(rank("http-500"), ["pay.shop 0", "fra 0", "phx 0"]);
 }

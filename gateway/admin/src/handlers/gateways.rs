@@ -159,12 +159,10 @@ impl<'h> GatewayInfoBuilder<'h> {
             rtt_us: path.and_then(|path| path.srtt_us),
             lag: reported.as_ref().map(|(status, _)| newest.saturating_sub(status.revision.0)),
             attached: reported.as_ref().filter(|_| alive).map(|(status, _)| status.attached),
-            packets_per_second: self
-                .state
-                .soft()
-                .siblings
-                .packets_per_second(node)
-                .filter(|_| alive),
+            packets_per_second: match own {
+                true => self.state.telemetry.own_load().packets_per_second,
+                false => self.state.soft().siblings.packets_per_second(node).filter(|_| alive),
+            },
             release: reported.as_ref().map(|(status, _)| status.release.clone()),
             up_seconds: reported.as_ref().map(|(status, _)| status.up_secs),
             heard_ms_ago: reported

@@ -31,7 +31,9 @@ pub(super) async fn set(
     } else {
         tell_gateways(&state, &peers, gateways, change, &mut response).await;
     }
-    tracing::info!(by, processes = request.target, filter, seconds, "log filter changed");
+    if !response.processes.is_empty() {
+        tracing::info!(by, processes = request.target, filter, seconds, "log filter changed");
+    }
     Ok(Json(response))
 }
 

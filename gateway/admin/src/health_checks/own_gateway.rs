@@ -3,27 +3,8 @@
 use super::findings::{CheckFindings, local, set_age};
 use super::{Reason, certificates, disk, host};
 use causeway_gateway_state::GatewayState;
-use causeway_runtime::cpu_wait::CpuWaitMeter;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
-use std::time::{Duration, Instant, SystemTime};
-
-/// The time over which waiting for a CPU is averaged.
-const CPU_WAIT_INTERVAL: Duration = Duration::from_secs(3);
-
-/// The result of the latest interval. It describes the whole process.
-static CPU_WAIT_PERCENT: AtomicU8 = AtomicU8::new(0);
-
-/// Measures how long this process waits for a CPU, until it shuts down.
-pub(crate) fn start_cpu_meter(state: &GatewayState) {
-    let stop = state.tasks.token();
-    state.tasks.spawn("cpu wait", async move {
-        let mut meter = CpuWaitMeter::new();
-        while stop.run_until_cancelled(tokio::time::sleep(CPU_WAIT_INTERVAL)).await.is_some() {
-            CPU_WAIT_PERCENT.store(meter.percent(), Relaxed);
-        }
-    });
-}
+use std::time::{Instant, SystemTime};
 
 pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     let (mut found, here) = (CheckFindings::default(), local(state, "gateway", state.node.id()));
@@ -54,7 +35,8 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     for check in host::buffers(sockets.receive_buffer, sockets.send_buffer) {
         found.add(Reason::SmallSocketBuffers, &here, check);
     }
-    found.add(Reason::CpuStarvation, &here, host::cpu_wait(CPU_WAIT_PERCENT.load(Relaxed)));
+    let cpu_wait = host::cpu_wait(state.telemetry.own_load().cpu_wait_percent);
+    found.add(Reason::CpuStarvation, &here, cpu_wait);
     found
 }
 

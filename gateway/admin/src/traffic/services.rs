@@ -96,12 +96,17 @@ impl ServiceTotals {
                 cluster: cluster.map(|id| self.clusters.name(id)),
                 healthy_endpoints: offer.map_or(0, |offer| offer.healthy),
                 endpoints: offer.map_or(0, |offer| offer.total),
+                unreachable: cluster.is_some_and(|id| self.is_unreachable(id)),
                 traffic: summarize(parts),
             }
         });
         let mut services: Vec<_> = to_api.collect();
         services.sort_by(|a, b| (&a.service, &a.cluster).cmp(&(&b.service, &b.cluster)));
         services
+    }
+
+    fn is_unreachable(&self, cluster: ClusterId) -> bool {
+        matches!(self.linked.get(&cluster), Some(Err(LinkQueryError::LinkNotUp("down" | "paused"))))
     }
 
     fn answers(&self) -> impl Iterator<Item = (ClusterId, &ExportStats)> {

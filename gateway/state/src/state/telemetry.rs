@@ -7,9 +7,12 @@
 mod exported;
 pub mod link_queries;
 mod log_filters;
+mod own_load;
 mod relay;
 mod taps;
 
+pub use own_load::OwnLoad;
+pub(crate) use own_load::run as measure_load;
 pub(crate) use relay::run as run_relay;
 pub use taps::TooManyTaps;
 
@@ -70,6 +73,7 @@ pub struct TelemetryState {
     events: Mutex<TapLog>,
     taps: Mutex<taps::ActiveTaps>,
     relay: relay::RelayQueue,
+    load: Mutex<OwnLoad>,
     /// Questions to linked clusters.
     pub links: LinkQueries,
 }
@@ -86,6 +90,7 @@ impl TelemetryState {
             events: Mutex::default(),
             taps: Mutex::default(),
             relay: relay::RelayQueue::default(),
+            load: Mutex::default(),
             links: LinkQueries::default(),
         }
     }
@@ -98,6 +103,11 @@ impl TelemetryState {
     /// [`Self::now`] in microseconds.
     pub fn now_micros(&self) -> u64 {
         u64::try_from((self.origin + self.started.elapsed()).as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// This gateway's load in the last few seconds.
+    pub fn own_load(&self) -> OwnLoad {
+        *lock(&self.load)
     }
 
     /// Locks the time series.

@@ -17,7 +17,7 @@ struct ShopMesh {
     orders: Sidecar,
     _payments: Sidecar,
     iad: Cluster,
-    _phx: Cluster,
+    phx: Cluster,
     _application: Service,
     mesh: Mesh,
 }
@@ -32,7 +32,7 @@ impl ShopMesh {
         mesh.wait_offer("iad", "payments.shop", "phx", 1);
         let orders = mesh.sidecar(&iad, "orders").serve("orders.shop:80/http", application.addr());
         let orders = orders.listen(PAYMENTS).start();
-        Self { orders, _payments: payments, iad, _phx: phx, _application: application, mesh }
+        Self { orders, _payments: payments, iad, phx, _application: application, mesh }
     }
 
     fn call(&self, path: &str) -> u16 {
@@ -202,6 +202,9 @@ fn paths_links_and_log_filters_are_examined_and_changed() {
     );
     wait_until(SOON, "the configured filter is back", || shop.log_filter() == "info");
     shop.run("log-level gateways info,a=loud").refused(&["a=loud"]);
+    wait_until(SOON, "the only gateway has a packet rate", || {
+        shop.json("gateways")[0]["packets_per_second"].is_u64()
+    });
 
     let policy = shop.mesh.path("deny.yaml");
     let deny = "{apiVersion: causeway/v1, kind: AccessPolicy, metadata: {name: nobody.shop}, \
@@ -210,6 +213,25 @@ fn paths_links_and_log_filters_are_examined_and_changed() {
     shop.mesh.ok(&["apply", "-f", policy.to_str().unwrap(), "--context", "phx"]);
     let denied = shop.run("trace-path orders.shop payments.shop:80");
     assert!(denied.code == Some(1) && denied.stdout.contains("hop 4 fails: "), "{denied:?}");
+}
+
+#[test]
+fn a_cluster_without_gateways_is_one_cause_and_its_services_are_unreachable() {
+    let mut shop = ShopMesh::start("commands-link-down");
+    assert_eq!(shop.call("/"), 200);
+    shop.phx.gateways[0].process.kill();
+    let (critical, _) = wait_for(SOON, "the link is the reason for failing calls", || {
+        let _ = get(shop.orders.addr(PAYMENTS), "/");
+        let diagnosis: Value = serde_json::from_str(&shop.run("diagnose -o json").stdout).unwrap();
+        let mut causes = diagnosis["causes"].as_array().unwrap().clone();
+        causes.retain(|cause| cause["severity"] == "critical");
+        let detail = causes.first()?["detail"].as_str()?;
+        detail.ends_with("calls to payments.shop fail").then(|| causes.clone())
+    });
+    assert!(critical.len() == 1 && critical[0]["reason"] == "link-down", "{critical:#?}");
+    let stat = shop.run("stat").stdout;
+    let payments = row(&stat, "payments.shop");
+    assert!(payments[2] == "?/1" && payments.contains(&"unreachable"), "{stat}");
 }
 
 #[test]

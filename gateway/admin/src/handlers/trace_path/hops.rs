@@ -14,6 +14,8 @@ use causeway_wire::telemetry::links::{AskCall, CallTrace, LinkQuery};
 use causeway_wire::telemetry::{PeerPathStatus, SidecarStatus, bounded_text};
 use causeway_wire::view::Offer;
 
+const NO_HEALTHY_ENDPOINT: &str = "no endpoint is healthy: check the application";
+
 /// Traces `call` from `caller` to the cluster of `offer`.
 pub(super) async fn trace(
     state: &GatewayState,
@@ -29,10 +31,12 @@ pub(super) async fn trace(
     let connection = status.and_then(|status| status.paths.iter().find(serves));
     call.endpoint = connection.map(|path| path.endpoint);
     let mut hops = vec![client(state, caller, status)];
+    let trace;
     if cluster.id == state.node.cluster().id {
         let is_relayed = connection.is_some_and(|path| !path.is_direct);
         hops.extend(is_relayed.then(|| local_gateway(state, status)));
-        let mut last = server(cluster, state.trace_call(&call).map_err(|error| error.message));
+        trace = state.trace_call(&call).map_err(|error| error.message);
+        let mut last = server(offer, &trace);
         if !is_relayed {
             (last.rtt_us, last.transport) = (connection.map(|p| p.rtt_us), Some("udp".into()));
         }
@@ -40,7 +44,8 @@ pub(super) async fn trace(
     } else {
         let link = state.link_connection(cluster.id);
         hops.extend([local_gateway(state, status), linked_gateway(state, cluster, &link)]);
-        hops.push(server(cluster, ask(link, call).await.map_err(|error| error.to_string())));
+        trace = ask(link, call).await.map_err(|error| error.to_string());
+        hops.push(server(offer, &trace));
     }
     for hop in hops.iter_mut().skip(1).take_while(|hop| hop.problem.is_none()) {
         // what passes from end to end passes each hop
@@ -50,6 +55,7 @@ pub(super) async fn trace(
     ClusterPath {
         cluster: cluster.name.to_string(),
         works: hops.iter().all(|hop| hop.problem.is_none()),
+        verified: trace.is_ok(),
         connection: connection.map(|path| path_to_api(path, &ClusterDirectory::new(state))),
         hops,
     }
@@ -128,14 +134,15 @@ fn linked_gateway(
     }
 }
 
-/// The server's sidecar. Without an answer from its cluster, only the reason is known.
-fn server(cluster: &ClusterFacts, trace: Result<CallTrace, String>) -> PathHop {
-    let (kind, cluster) = ("server".into(), cluster.name.to_string());
+/// The server's sidecar. Without an answer from its cluster, only the imported health is known.
+fn server(offer: &Offer, trace: &Result<CallTrace, String>) -> PathHop {
+    let (kind, cluster) = ("server".into(), offer.cluster.name.to_string());
     let mut hop = PathHop { kind, cluster, name: "unknown".into(), ..PathHop::default() };
     let trace = match trace {
         Ok(trace) => trace,
         Err(cause) => {
-            return PathHop { decision: Some(format!("unknown, because {cause}")), ..hop };
+            let problem = (offer.healthy == 0).then(|| NO_HEALTHY_ENDPOINT.into());
+            return PathHop { decision: Some(format!("unknown, because {cause}")), problem, ..hop };
         }
     };
     let decision = bounded_text(&trace.decision);
@@ -143,10 +150,10 @@ fn server(cluster: &ClusterFacts, trace: Result<CallTrace, String>) -> PathHop {
         _ if !trace.is_allowed => Some(decision.clone()),
         None => Some("the service has no endpoints: start one of its workloads".into()),
         Some(endpoint) if endpoint.is_healthy => None,
-        Some(_) => Some("no endpoint is healthy: check the application".into()),
+        Some(_) => Some(NO_HEALTHY_ENDPOINT.into()),
     };
     hop.decision = Some(decision);
-    let Some(endpoint) = trace.endpoint else { return PathHop { name: "none".into(), ..hop } };
+    let Some(endpoint) = &trace.endpoint else { return PathHop { name: "none".into(), ..hop } };
     PathHop {
         name: format!("{} ({})", caller_name(&endpoint.identity), endpoint.workload),
         rtt_us: endpoint.gateway_rtt_us,
