@@ -4,10 +4,9 @@ type Optional = number | null | undefined;
 
 export const NONE = "–";
 
-const integers = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
-
+/** Groups digits without `Intl`, whose start delays the first frame by tens of milliseconds. */
 export function count(value: Optional): string {
-  return value == null ? NONE : integers.format(value);
+  return value == null ? NONE : value.toFixed(0).replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
 export function plural(value: number, noun: string): string {

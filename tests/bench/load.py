@@ -9,9 +9,10 @@ import socket
 import subprocess
 import time
 from pathlib import Path as File
+from typing import Any
 
 import backends
-from paths import GATEWAYS
+from paths import GATEWAYS, Path
 from processes import BenchError, children_cpu
 
 HERE = File(__file__).resolve().parent
@@ -173,6 +174,10 @@ def _wrk(path, web, key, connections, seconds, extra):
 
 
 def _wrk_once(path, connections, seconds, extra):
+    return wrk_result(path, _output(wrk_command(path, connections, seconds, extra), seconds + 30))
+
+
+def wrk_command(path: Path, connections: int, seconds: int, extra: list[str]) -> list[str]:
     host, port = path.web
     argv = [
         "wrk",
@@ -185,7 +190,10 @@ def _wrk_once(path, connections, seconds, extra):
         "-s",
         str(HERE / "report.lua"),
     ]
-    out = _output([*argv, *extra, f"http://{host}:{port}/"], seconds + 30)
+    return [*argv, *extra, f"http://{host}:{port}/"]
+
+
+def wrk_result(path: Path, out: str) -> dict[str, Any]:
     line = next((line for line in out.splitlines() if line.startswith("RESULT ")), None)
     if line is None:
         raise BenchError(f"{path.name}: wrk gave no result: {out[:300]!r}\n{path.logs()}")

@@ -183,7 +183,7 @@ class Causeway(Mesh):
         self.start_clusters()
         self.start_server()
         listen = [f"{self.web[0]}:{self.web[1]}={WEB}", f"{self.iperf[0]}:{self.iperf[1]}={IPERF}"]
-        self.start_sidecar(self.clusters[0], self.token(IAD), listen=listen)
+        self.start_sidecar(self.clusters[0], self.token(self.clusters[0]), listen=listen)
         self.wait_for_response(READY_SECONDS)
         return self
 
@@ -224,7 +224,7 @@ class CausewaySame(Causeway):
         return self
 
     def start_server(self):
-        self.serve(IAD, 1)
+        self.serve(self.clusters[0], 1)
 
     def verify(self):
         """Returns the share of datagrams that each sidecar sent directly to the other since `up`.
@@ -244,9 +244,8 @@ class CausewaySame(Causeway):
         return shares
 
     def _overlays(self):
-        return {
-            sidecar_name(IAD, n): overlay_metrics(IAD.sidecar(n)) for n in range(len(SAME_CLUSTER))
-        }
+        sidecars = enumerate(SAME_CLUSTER)
+        return {name: overlay_metrics(self.clusters[0].sidecar(n)) for n, name in sidecars}
 
 
 class CausewayHttp(CausewaySame):

@@ -5,6 +5,7 @@ import shutil
 import sys
 import threading
 import time
+from contextlib import ExitStack
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -12,8 +13,8 @@ from statistics import median
 from typing import Optional
 
 import backends
-import load
-from mesh import IAD, READY_SECONDS, CausewayHttp, Mesh, sidecar_name
+from alternating_load import cpu_per_request
+from mesh import IAD, READY_SECONDS, WEB, CausewayHttp, Cluster, Mesh, sidecar_name
 from paths import SAME_CLUSTER
 from processes import BenchError, listening
 
@@ -57,19 +58,36 @@ class Build:
     def configure(self, mesh: Mesh, sidecars: list[str]) -> None:
         if self.receiver:
             otlp = f'otlp-endpoint = "http://127.0.0.1:{self.receiver.server_port}"\n'
+            # more often than by default, so that each run includes a push
+            otlp += 'otlp-interval = "5s"\n'
             mesh.settings = dict.fromkeys(sidecars, otlp + 'metrics-naming = "istio"\n')
             mesh.settings["gateway-iad"] = otlp
 
 
-def compare_requests(
-    builds: tuple[Build, Build], web: backends.Web, log: str, runs: int, seconds: int
-) -> None:
+class FirstSetup(CausewayHttp):
+    """Serves only the web port. Waiting for another one to open would cost CPU time in both."""
+
+    def start_server(self) -> None:
+        cluster, web = self.clusters[0], f"{WEB}/http"
+        served = f"{web}={backends.HOST}:{backends.WEB_PORT}"
+        self.start_sidecar(cluster, self.token(cluster, web), 1, serve=[served])
+
+
+class SecondSetup(FirstSetup):
+    """The same setup on other addresses, so that both can run at once."""
+
+    clusters = (Cluster(IAD.name, IAD.region, IAD.zone, "127.0.23"),)
+    web, iperf = ("127.0.0.1", 18081), ("127.0.0.1", 15281)
+
+
+def compare_requests(builds: tuple[Build, Build], log: str, runs: int, seconds: int) -> None:
     """Prints the CPU time of all processes per HTTP request, and the sidecars' memory."""
     samples: tuple[list[dict[str, float]], ...] = ([], [])
     for run in range(runs):
-        for index in (0, 1) if run % 2 else (1, 0):
-            samples[index].append(_requests(builds[index], web, log, seconds))
-            print(log, run, index, samples[index][-1], file=sys.stderr)
+        order = (0, 1) if run % 2 else (1, 0)
+        for index, sample in zip(order, _run([builds[n] for n in order], log, seconds)):
+            samples[index].append(sample)
+        print(log, run, samples[0][-1], samples[1][-1], file=sys.stderr)
     before, after = ({key: median(s[key] for s in of) for key in of[0]} for of in samples)
     logged = "with the access log" if log == "info" else "without it"
     change = f"{after['cpu'] / before['cpu'] - 1:+.1%}"
@@ -79,18 +97,24 @@ def compare_requests(
         _row(f"{side} sidecar, RSS, MiB", before[name], after[name], change, "< 3")
 
 
-def _requests(build: Build, web: backends.Web, log: str, seconds: int) -> dict[str, float]:
-    exported = build.receiver.span_requests if build.receiver else -1
-    with CausewayHttp(build.workdir, build.binary, 1452) as mesh:
-        mesh.log = log
-        build.configure(mesh, list(SAME_CLUSTER))
-        mesh.up()
-        result = load.requests(mesh, web, 64, seconds, build.workdir)
-        memory = {name: mesh[name].memory()["rss"] / 1024 for name in SAME_CLUSTER}
-        if build.receiver and build.receiver.span_requests == exported:
-            raise BenchError(f"{build.binary} exported no spans\n{mesh.logs()}")
-    shutil.rmtree(mesh.workdir)
-    return {"cpu": result["rps64.cpu_ms_per_1000.proxies"], **memory}
+def _run(builds: list[Build], log: str, seconds: int) -> list[dict[str, float]]:
+    (receiver,) = (build.receiver for build in builds if build.receiver)
+    exported = receiver.span_requests
+    with ExitStack() as stack:
+        meshes = []
+        for build, setup in zip(builds, (FirstSetup, SecondSetup)):
+            mesh = setup(build.workdir, build.binary, 1452)
+            stack.callback(shutil.rmtree, mesh.workdir)
+            mesh.log = log
+            build.configure(mesh, list(SAME_CLUSTER))
+            meshes.append(stack.enter_context(mesh).up())
+        samples = [
+            {"cpu": cpu} | {name: mesh[name].memory()["rss"] / 1024 for name in SAME_CLUSTER}
+            for mesh, cpu in zip(meshes, cpu_per_request(meshes, seconds))
+        ]
+        if receiver.span_requests == exported:
+            raise BenchError("no spans were exported\n" + "\n".join(m.logs() for m in meshes))
+    return samples
 
 
 class ServiceRing(Mesh):
@@ -123,14 +147,16 @@ class ServiceRing(Mesh):
 
 
 def compare_gateways(builds: tuple[Build, Build], seconds: int) -> None:
-    """Prints the memory of a gateway with 100 sidecars and services."""
+    """Prints the memory of a gateway with 100 sidecars and services, and of those sidecars."""
     # The baseline keeps no history, so a minute is enough for it.
     before, after = _gateway(builds[0], min(seconds, 60)), _gateway(builds[1], seconds)
-    what = f"Gateway with {SIDECARS} sidecars and services after {seconds} s, RSS, MiB"
-    _row(what, before, after, f"{after - before:+.1f}", "< 10")
+    gateway = f"Gateway with {SIDECARS} sidecars and services after {seconds} s, RSS, MiB"
+    rows = ((gateway, "< 10"), ("The median of its sidecars, RSS, MiB", "< 3"))
+    for (what, goal), old, new in zip(rows, before, after):
+        _row(what, old, new, f"{new - old:+.1f}", goal)
 
 
-def _gateway(build: Build, seconds: int) -> float:
+def _gateway(build: Build, seconds: int) -> tuple[float, float]:
     with ServiceRing(build.workdir, build.binary, 1452) as mesh:
         build.configure(mesh, [sidecar_name(IAD, number) for number in range(SIDECARS)])
         mesh.up()
@@ -147,7 +173,8 @@ def _gateway(build: Build, seconds: int) -> float:
             edges = json.loads(mesh.run_cli("edges", "--context", IAD.name, "-o", "json"))["edges"]
             if len(edges) != SIDECARS * CALLEES:
                 raise BenchError(f"the gateway has {len(edges)} of {SIDECARS * CALLEES} edges")
-        return mesh["gateway-iad"].memory()["rss"] / 1024
+        rss = {name: memory["rss"] / 1024 for name, memory in mesh.memory().items()}
+        return rss.pop("gateway-iad"), median(rss.values())
 
 
 def _row(what: str, before: float, after: float, change: str, goal: str) -> None:
