@@ -1,7 +1,9 @@
-//! Finds listening ports in the host's socket tables under `/proc`.
+//! Finds listening ports in the host's socket tables.
 //!
 //! This has no side effects. A test connection could use up the only one an application accepts
 //! (`nc -l`), and a test bind could block the application's own bind.
+
+mod sock_diag;
 
 use causeway_model::Transport;
 use std::collections::BTreeSet;
@@ -38,21 +40,25 @@ pub(crate) fn has_wildcard_listener(addr: SocketAddr, transport: Transport) -> b
 
 /// The ports on which any local socket listens for TCP connections.
 pub(crate) fn listening_tcp_ports() -> BTreeSet<u16> {
-    let tables = TCP_TABLES.iter().filter_map(|table| File::open(table).ok());
-    let addrs = tables.flat_map(|file| listening_addrs(BufReader::new(file), Transport::Tcp));
-    addrs.map(|addr| addr.port()).collect()
+    listeners(Transport::Tcp).iter().map(SocketAddr::port).collect()
 }
 
 fn any_listener(transport: Transport, wanted: impl Fn(SocketAddr) -> bool) -> bool {
+    listeners(transport).into_iter().any(wanted)
+}
+
+fn listeners(transport: Transport) -> Vec<SocketAddr> {
+    let from_netlink = (transport == Transport::Tcp).then(sock_diag::tcp_listeners).flatten();
+    from_netlink.unwrap_or_else(|| listeners_in_proc(transport))
+}
+
+fn listeners_in_proc(transport: Transport) -> Vec<SocketAddr> {
     let tables = match transport {
         Transport::Udp => UDP_TABLES,
         Transport::Tcp => TCP_TABLES,
     };
-    tables.iter().any(|table| {
-        File::open(table).is_ok_and(|file| {
-            listening_addrs(BufReader::new(file), transport).into_iter().any(&wanted)
-        })
-    })
+    let files = tables.iter().filter_map(|table| File::open(table).ok());
+    files.flat_map(|file| listening_addrs(BufReader::new(file), transport)).collect()
 }
 
 /// The addresses of the listening sockets in `table`.
@@ -129,6 +135,19 @@ mod tests {
             assert!(listener.accept().is_err(), "{own}: somebody connected");
             drop(listener);
             assert!(!is_listening((ip, port).into(), Transport::Tcp), "{own}");
+        }
+    }
+
+    #[test]
+    fn netlink_and_proc_list_the_same_listeners() {
+        // more than fit in one response
+        let addrs = ["127.0.0.63:0", "[::1]:0"].repeat(100);
+        let own: Vec<_> = addrs.iter().filter_map(|addr| TcpListener::bind(addr).ok()).collect();
+        let own: BTreeSet<_> = own.iter().map(|socket| socket.local_addr().unwrap()).collect();
+        let netlink = sock_diag::tcp_listeners().expect("the kernel supports sock_diag");
+        for found in [netlink, listeners_in_proc(Transport::Tcp)] {
+            let missing: Vec<_> = own.iter().filter(|addr| !found.contains(addr)).collect();
+            assert!(own.len() >= 100 && missing.is_empty(), "{missing:?}");
         }
     }
 

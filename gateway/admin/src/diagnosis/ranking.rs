@@ -92,11 +92,9 @@ fn is_blocked_link(cause: &DiagnosedCause) -> bool {
 
 /// Whether `cause` follows from a blocked link to `peer`.
 fn is_symptom(cause: &DiagnosedCause, peer: &str) -> bool {
-    match Reason::from_name(&cause.reason) {
-        Some(Reason::StaleImport) => cause.location.name == peer,
-        Some(Reason::NoEndpoints | Reason::UnreachableService) => cause.location.cluster == peer,
-        _ => false,
-    }
+    let reason = Reason::from_name(&cause.reason);
+    matches!(reason, Some(Reason::NoEndpoints | Reason::UnreachableService))
+        && cause.location.cluster == peer
 }
 
 /// Whether some calls did not reach an application although nothing forbids them.
@@ -113,7 +111,6 @@ fn stops_calls(reason: Reason) -> bool {
         Reason::OneWayLink
             | Reason::LinkDown
             | Reason::LinkPaused
-            | Reason::StaleImport
             | Reason::MtuTooSmall
             | Reason::CertificateExpired
             | Reason::WrongLocalPort

@@ -1,0 +1,82 @@
+//! Asks the kernel for its listening TCP sockets; see sock_diag(7).
+//!
+//! Reading `/proc/net/tcp` also scans the hash table of all connections on the host, which takes
+//! milliseconds even if it is empty.
+
+use rustix::net::netlink::SOCK_DIAG;
+use rustix::net::{
+    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with,
+};
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
+
+/// The sizes of `nlmsghdr`, and of it together with `inet_diag_req_v2`.
+const HEADER_BYTES: usize = 16;
+const REQUEST_BYTES: u8 = 72;
+/// The kernel fills no more than this per response, unless it is offered more.
+const RESPONSE_BYTES: usize = 8192;
+const NLMSG_DONE: u16 = 3;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+/// `NLM_F_REQUEST | NLM_F_DUMP`
+const DUMP_REQUEST: u16 = 0x301;
+const AF_INET: u8 = 2;
+const AF_INET6: u8 = 10;
+const IPPROTO_TCP: u8 = 6;
+const TCP_LISTEN: u32 = 10;
+
+/// The listening addresses in this thread's network namespace. `None` if the kernel lacks the
+/// interface, or a sandbox forbids it.
+pub(super) fn tcp_listeners() -> Option<Vec<SocketAddr>> {
+    // never blocks, because the kernel responds within the system calls
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket =
+        socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(SOCK_DIAG)).ok()?;
+    let mut found = Vec::new();
+    for family in [AF_INET, AF_INET6] {
+        send(&socket, &request(family), SendFlags::empty()).ok()?;
+        read_dump(&socket, &mut found)?;
+    }
+    Some(found)
+}
+
+fn request(family: u8) -> [u8; REQUEST_BYTES as usize] {
+    let mut request = [0; REQUEST_BYTES as usize];
+    request[..4].copy_from_slice(&u32::from(REQUEST_BYTES).to_ne_bytes());
+    request[4..6].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
+    request[6..8].copy_from_slice(&DUMP_REQUEST.to_ne_bytes());
+    request[16..18].copy_from_slice(&[family, IPPROTO_TCP]);
+    request[20..24].copy_from_slice(&(1_u32 << TCP_LISTEN).to_ne_bytes());
+    request
+}
+
+fn read_dump(socket: &OwnedFd, found: &mut Vec<SocketAddr>) -> Option<()> {
+    let mut buffer = [0; RESPONSE_BYTES];
+    loop {
+        let (received, _) = recv(socket, &mut buffer, RecvFlags::empty()).ok()?;
+        let mut rest = buffer.get(..received).filter(|rest| !rest.is_empty())?;
+        while !rest.is_empty() {
+            let length = usize::try_from(u32::from_ne_bytes(field(rest, 0)?)).ok()?;
+            let body = rest.get(HEADER_BYTES..length)?;
+            match u16::from_ne_bytes(field(rest, 4)?) {
+                SOCK_DIAG_BY_FAMILY => found.push(local_addr(body)?),
+                // its body is an error number
+                NLMSG_DONE => return (field(body, 0)? == [0; 4]).then_some(()),
+                _ => return None,
+            }
+            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+        }
+    }
+}
+
+/// Reads the local address from an `inet_diag_msg`.
+fn local_addr(message: &[u8]) -> Option<SocketAddr> {
+    let ip = match *message.first()? {
+        AF_INET => IpAddr::from(field::<4>(message, 8)?),
+        _ => IpAddr::from(field::<16>(message, 8)?),
+    };
+    Some(SocketAddr::new(ip, u16::from_be_bytes(field(message, 4)?)))
+}
+
+fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+    bytes.get(at..)?.first_chunk().copied()
+}
