@@ -6,6 +6,7 @@ use causeway_wire::control::{ToGateway, ToSidecar};
 use causeway_wire::data::DataMessage;
 use causeway_wire::link::LinkMessage;
 use causeway_wire::peer::PeerMessage;
+use causeway_wire::telemetry::links::LinkQuery;
 use causeway_wire::{CodecError, Frame, FrameDecoder, Message};
 use libfuzzer_sys::fuzz_target;
 use std::fmt::Debug;
@@ -20,6 +21,7 @@ fuzz_target!(|stream: &[u8]| {
         check::<ToSidecar>(frame);
         check::<DataMessage>(frame);
         check::<LinkMessage>(frame);
+        check::<LinkQuery>(frame);
         check::<PeerMessage>(frame);
     }
 });
