@@ -55,11 +55,10 @@ class Build:
     workdir: Path
     receiver: Optional[Receiver]  # noqa: UP045 (Python 3.9)
 
-    def configure(self, mesh: Mesh, sidecars: list[str]) -> None:
+    def configure(self, mesh: Mesh, sidecars: list[str], interval: str = "30s") -> None:
         if self.receiver:
             otlp = f'otlp-endpoint = "http://127.0.0.1:{self.receiver.server_port}"\n'
-            # more often than by default, so that each run includes a push
-            otlp += 'otlp-interval = "5s"\n'
+            otlp += f'otlp-interval = "{interval}"\n'
             mesh.settings = dict.fromkeys(sidecars, otlp + 'metrics-naming = "istio"\n')
             mesh.settings["gateway-iad"] = otlp
 
@@ -106,7 +105,8 @@ def _run(builds: list[Build], log: str, seconds: int) -> list[dict[str, float]]:
             mesh = setup(build.workdir, build.binary, 1452)
             stack.callback(shutil.rmtree, mesh.workdir)
             mesh.log = log
-            build.configure(mesh, list(SAME_CLUSTER))
+            # more often than by default, so that each run includes a push of the metrics
+            build.configure(mesh, list(SAME_CLUSTER), interval="5s")
             meshes.append(stack.enter_context(mesh).up())
         samples = [
             {"cpu": cpu} | {name: mesh[name].memory()["rss"] / 1024 for name in SAME_CLUSTER}
