@@ -1,8 +1,10 @@
 """The measurements of `overhead`: CPU time per request, and memory of sidecars and a gateway."""
 
 import json
+import os
 import shutil
 import sys
+import tempfile
 import threading
 import time
 from contextlib import ExitStack
@@ -55,6 +57,14 @@ class Build:
     workdir: Path
     receiver: Optional[Receiver]  # noqa: UP045 (Python 3.9)
 
+    def __post_init__(self) -> None:
+        # How a binary got into the page cache changes the RSS of its processes by several MiB. So
+        # both are copied, and then read from the disk, as after a reboot.
+        self.binary = Path(shutil.copy(self.binary, tempfile.mkdtemp(dir=self.workdir)))
+        with self.binary.open("rb") as file:
+            os.fsync(file.fileno())
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
     def configure(self, mesh: Mesh, sidecars: list[str], interval: str = "30s") -> None:
         if self.receiver:
             otlp = f'otlp-endpoint = "http://127.0.0.1:{self.receiver.server_port}"\n'
@@ -90,7 +100,9 @@ def compare_requests(builds: tuple[Build, Build], log: str, runs: int, seconds: 
     before, after = ({key: median(s[key] for s in of) for key in of[0]} for of in samples)
     logged = "with the access log" if log == "info" else "without it"
     change = f"{after['cpu'] / before['cpu'] - 1:+.1%}"
-    _row(f"CPU time per request, {logged}, µs", before["cpu"], after["cpu"], change, "< 5%")
+    # the goal is for everything enabled
+    goal = "< 5%" if log == "info" else ""
+    _row(f"CPU time per request, {logged}, µs", before["cpu"], after["cpu"], change, goal)
     for name, side in zip(SAME_CLUSTER, ("Client", "Server")) if log == "info" else ():
         change = f"{after[name] - before[name]:+.1f}"
         _row(f"{side} sidecar, RSS, MiB", before[name], after[name], change, "< 3")
