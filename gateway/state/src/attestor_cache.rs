@@ -187,9 +187,9 @@ impl AttestorCache {
         failing.collect()
     }
 
-    /// Refetches the keys of `issuer` as soon as the rate limit allows. Returns whether they may
-    /// have changed.
-    pub async fn refresh_keys(&self, issuer: &str) -> bool {
+    /// Refetches the keys of `issuer` as soon as the rate limit allows. Verify again afterwards in
+    /// any case: new keys may have arrived just before this call, which then fetches nothing.
+    pub async fn refresh_keys(&self, issuer: &str) {
         let renewals: Vec<_> = lock(&self.attestors)
             .values()
             .filter(|cached| {
@@ -200,7 +200,7 @@ impl AttestorCache {
                 AttestorKeys::Inline(_) | AttestorKeys::Certificates(_) => None,
             })
             .collect();
-        join_all(renewals).await.contains(&true)
+        join_all(renewals).await;
     }
 
     fn lock_synced(&self, catalog: &Catalog) -> MutexGuard<'_, BTreeMap<Label, CachedAttestor>> {

@@ -2,17 +2,15 @@
 
 use crate::config::OtlpConfig;
 use crate::error::OtlpError;
+use crate::roots;
 use causeway_runtime::Secret;
 use http::{HeaderName, HeaderValue, Request, Response};
 use opentelemetry_http::{Bytes, HttpClient, HttpError};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use ureq::Agent;
-use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
+use ureq::tls::{TlsConfig, TlsProvider};
 
 /// The limit for one request, and for the retries of a batch of spans.
 pub(crate) const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +44,7 @@ impl CollectorClient {
             let tls = TlsConfig::builder()
                 .provider(TlsProvider::Rustls)
                 .unversioned_rustls_crypto_provider(provider)
-                .root_certs(roots(config.ca_file.as_deref())?);
+                .root_certs(roots::load(config.ca_file.as_deref())?);
             agent = agent.tls_config(tls.build());
         }
         let headers = config.headers.clone();
@@ -93,21 +91,4 @@ impl HttpClient for CollectorClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         Ok(self.send(request)?)
     }
-}
-
-pub(crate) fn roots(ca_file: Option<&Path>) -> Result<RootCerts, OtlpError> {
-    let failure = |problem: String| OtlpError::Roots {
-        from: ca_file.map_or("the system's store".to_owned(), |path| path.display().to_string()),
-        problem,
-    };
-    let roots: Vec<CertificateDer<'_>> = match ca_file {
-        Some(path) => CertificateDer::pem_file_iter(path)
-            .and_then(Iterator::collect)
-            .map_err(|error| failure(error.to_string()))?,
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    if roots.is_empty() {
-        return Err(failure("it contains no certificate".to_owned()));
-    }
-    Ok(roots.iter().map(|root| Certificate::from_der(root).to_owned()).into())
 }

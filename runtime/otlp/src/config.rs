@@ -1,7 +1,7 @@
 //! The settings for OTLP export and trace sampling, from flags and a file with the same keys.
 
-use crate::client::roots;
 use crate::error::OtlpError;
+use crate::roots;
 use crate::sampler::Sampler;
 use causeway_runtime::{ConfigDuration, ConfigError, ConfigSection, Secret};
 use http::{HeaderName, HeaderValue, Uri};
@@ -109,7 +109,7 @@ impl OtlpConfig {
     /// The entry for the list of configuration errors.
     pub fn check_ca_file(&self) -> Result<(), ConfigError> {
         let Some(path) = &self.ca_file else { return Ok(()) };
-        let Err(OtlpError::Roots { problem, .. }) = roots(Some(path)) else { return Ok(()) };
+        let Err(OtlpError::Roots { problem, .. }) = roots::load(Some(path)) else { return Ok(()) };
         Err(ConfigError {
             key: "otlp-ca-file".to_owned(),
             value: Some(format!("{:?}", path.display().to_string())),

@@ -12,6 +12,7 @@ mod conversion;
 mod error;
 mod exporter;
 mod metrics_push;
+mod roots;
 mod sampler;
 mod span_export;
 mod span_queue;

@@ -67,9 +67,8 @@ impl AttestationMethod for CloudAttestation<'_> {
             )
         };
         let mut result = evaluate();
-        if let Err(CloudRejection { refresh_issuer: Some(issuer), .. }) = &result
-            && state.attestors.refresh_keys(issuer).await
-        {
+        if let Err(CloudRejection { refresh_issuer: Some(issuer), .. }) = &result {
+            state.attestors.refresh_keys(issuer).await;
             result = evaluate();
         }
         let allowed = result

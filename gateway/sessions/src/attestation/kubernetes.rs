@@ -41,8 +41,8 @@ impl AttestationMethod for KubernetesAttestation<'_> {
         let mut result = evaluate();
         if let Err(refused) = &result
             && let Some(issuer) = refused.issuer_to_refresh(&catalog)
-            && state.attestors.refresh_keys(issuer).await
         {
+            state.attestors.refresh_keys(issuer).await;
             result = evaluate();
         }
         let allowed = result
