@@ -162,13 +162,16 @@ def compare_gateways(builds: tuple[Build, Build], seconds: int) -> None:
     """Prints the memory of a gateway with 100 sidecars and services, and of those sidecars."""
     # The baseline keeps no history, so a minute is enough for it.
     before, after = _gateway(builds[0], min(seconds, 60)), _gateway(builds[1], seconds)
-    gateway = f"Gateway with {SIDECARS} sidecars and services after {seconds} s, RSS, MiB"
-    rows = ((gateway, "< 10"), ("The median of its sidecars, RSS, MiB", "< 3"))
+    rows = (
+        (f"Gateway with {SIDECARS} sidecars and services after {seconds} s, RSS, MiB", "< 10"),
+        ("The same without pages of files, which the kernel may have evicted", "< 10"),
+        ("The median of its sidecars, RSS, MiB", "< 3"),
+    )
     for (what, goal), old, new in zip(rows, before, after):
         _row(what, old, new, f"{new - old:+.1f}", goal)
 
 
-def _gateway(build: Build, seconds: int) -> tuple[float, float]:
+def _gateway(build: Build, seconds: int) -> tuple[float, float, float]:
     with ServiceRing(build.workdir, build.binary, 1452) as mesh:
         build.configure(mesh, [sidecar_name(IAD, number) for number in range(SIDECARS)])
         mesh.up()
@@ -185,8 +188,10 @@ def _gateway(build: Build, seconds: int) -> tuple[float, float]:
             edges = json.loads(mesh.run_cli("edges", "--context", IAD.name, "-o", "json"))["edges"]
             if len(edges) != SIDECARS * CALLEES:
                 raise BenchError(f"the gateway has {len(edges)} of {SIDECARS * CALLEES} edges")
-        rss = {name: memory["rss"] / 1024 for name, memory in mesh.memory().items()}
-        return rss.pop("gateway-iad"), median(rss.values())
+        sidecars = mesh.memory()
+        gateway = sidecars.pop("gateway-iad")
+        typical = median(memory["rss"] for memory in sidecars.values())
+        return gateway["rss"] / 1024, gateway["anon"] / 1024, typical / 1024
 
 
 def _row(what: str, before: float, after: float, change: str, goal: str) -> None:
