@@ -120,7 +120,12 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
 
 async fn serve(state: GatewayState, peers: ClusterPeers, incoming: Incoming) {
     let remote = incoming.remote_address();
-    let connection = match tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming).await {
+    let handshake = tokio::select! {
+        handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming) => handshake,
+        // Dropping the handshake closes the connection, and the other gateway dials again.
+        () = state.forwarder.wait_identified(remote) => return,
+    };
+    let connection = match handshake {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => {
             let cause = close_reason_text(&error);
@@ -171,6 +176,7 @@ async fn dispatch(
         ),
         _ => None,
     };
+    let remote = connection.remote_address();
     let serving = async {
         match (protocol, client) {
             (ControlProtocol::Link, ClientRole::Gateway(id)) => {
@@ -194,6 +200,12 @@ async fn dispatch(
     tokio::select! {
         () = serving => Ok(()),
         refused = wait_until_untrusted(state.node.bundles(), connection) => Err(refused),
+        // The other gateway would only dial again after the idle timeout. An anonymous client may
+        // still be waiting for the reply to its token.
+        () = state.forwarder.wait_identified(remote), if identity.is_some() => {
+            close(connection, CloseCode::GoingAway, "reconnect: the TCP fallback is now verified");
+            Ok(())
+        }
     }
 }
 

@@ -145,6 +145,16 @@ impl Forwarder {
         gateways.filter_map(used).collect()
     }
 
+    /// Waits until `remote` is a tunnel that probes have identified as another gateway's. Its
+    /// packets then have that gateway's address, so a connection with `remote` receives no more.
+    pub async fn wait_identified(&self, remote: SocketAddr) {
+        if !is_tunnel_addr(remote) {
+            return std::future::pending().await;
+        }
+        let tunnel = SocketAddr::new(remote.ip().to_canonical(), remote.port());
+        self.shared.tunnels.wait_alias(tunnel).await;
+    }
+
     /// The lowest round-trip time to a responsive gateway of `cluster`, in microseconds.
     pub fn link_rtt_us(&self, cluster: ClusterId) -> Option<u32> {
         let tables = self.shared.tables.load();

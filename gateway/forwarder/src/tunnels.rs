@@ -12,7 +12,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, PoisonError, RwLock};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 /// Batches that may wait for the thread. Tunnels stop reading while the queue is full.
 const INBOX_BATCHES: usize = 64;
@@ -31,6 +31,7 @@ pub(super) struct TunnelAliases {
 pub(super) struct TunnelTable {
     open: RwLock<FxHashMap<SocketAddr, Arc<Tunnel>>>,
     pub(super) aliases: ArcSwap<TunnelAliases>,
+    aliases_changed: Notify,
     pub(super) inbox: mpsc::Sender<TunnelBatch>,
     /// Readable while the queue may have batches.
     pub(super) ready: OwnedFd,
@@ -44,11 +45,30 @@ impl TunnelTable {
         let table = Self {
             open: RwLock::default(),
             aliases: ArcSwap::default(),
+            aliases_changed: Notify::new(),
             inbox,
             ready,
             metrics: TunnelMetrics::default(),
         };
         Ok((table, received))
+    }
+
+    pub(super) fn set_aliases(&self, aliases: TunnelAliases) {
+        if **self.aliases.load() != aliases {
+            self.aliases.store(Arc::new(aliases));
+            self.aliases_changed.notify_waiters();
+        }
+    }
+
+    /// Waits until the packets of the tunnel at `addr` appear to come from another address.
+    pub(super) async fn wait_alias(&self, addr: SocketAddr) {
+        loop {
+            let changed = self.aliases_changed.notified();
+            if self.aliases.load().sources.contains_key(&addr) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     pub(super) fn insert(&self, tunnel: &Arc<Tunnel>) {

@@ -133,9 +133,7 @@ pub(super) async fn run(fallback: Arc<TcpFallback>, sources: Vec<IpAddr>) -> Inf
             fallback.review(gateway, targets, &dialer, &mut aliases, now);
         }
         drop((before, tables));
-        if **shared.tunnels.aliases.load() != aliases {
-            shared.tunnels.aliases.store(Arc::new(aliases));
-        }
+        shared.tunnels.set_aliases(aliases);
         let _ = timeout(CHECK_INTERVAL, shared.tunnels_changed.notified()).await;
     }
 }

@@ -111,7 +111,10 @@ impl LinkCloseReason {
             | Self::DirectAvailable
             | Self::Stopping
             | Self::Finished => false,
-            Self::Lost(error) => error.reason() != CloseCode::GoingAway.reason(),
+            // During the handshake, QUIC replaces the peer's close code with a generic one.
+            Self::Lost(error) => {
+                ![CloseCode::GoingAway.reason(), "closed-by-peer"].contains(&error.reason())
+            }
             _ => true,
         }
     }

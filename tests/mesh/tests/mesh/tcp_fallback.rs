@@ -195,6 +195,10 @@ fn a_mesh_forms_where_udp_never_works() {
         assert_eq!((response.status, response.body.len()), (200, 3_000_000));
     }
     wait_transport(&mesh, SOON, "tcp");
+    // connections that began before their tunnel was verified must not wait for a timeout
+    for gateway in iad.gateways.iter().chain(&phx.gateways) {
+        assert!(!gateway.process.log().contains("did not answer in time"));
+    }
 }
 
 #[test]
