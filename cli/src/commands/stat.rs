@@ -13,8 +13,9 @@ const AFTER_HELP: &str = "Shows the services of this cluster and those that link
     to it. RATE counts requests, and connections that carry no HTTP. Latency is the time until the \
     response starts. A service is failing if less than 99% succeed, and slow if the median is \
     500 ms or more, or if at least two requests, and 1 in 500, take that long and five times the \
-    median. FAILURE is the most frequent \
-    reason.\n\nExamples:\n  causeway stat\n  causeway stat -n shop --sort p99 --window 10m\n  \
+    median. It is unreachable while the link to its cluster is down or paused. FAILURE is the most \
+    frequent reason.\n\nExamples:\n  causeway stat\n  \
+    causeway stat -n shop --sort p99 --window 10m\n  \
     causeway stat payments.shop      with callers, endpoints and failures";
 
 #[derive(Debug, clap::Args)]

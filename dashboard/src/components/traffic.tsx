@@ -17,7 +17,10 @@ export function Success({ ratio }: { ratio: number | null }) {
 export const ENDPOINTS_COLUMN: Column<ServiceStats> = {
   title: "Endpoints",
   kind: "number",
-  cell: (row) => `${row.unreachable ? "?" : row.healthy_endpoints} of ${row.endpoints}`,
+  cell: (row) => {
+    if (!row.unreachable) return `${row.healthy_endpoints} of ${row.endpoints}`;
+    return row.endpoints === 0 ? "?" : `? of ${row.endpoints}`;
+  },
 };
 
 export function trafficColumns<Row extends { traffic?: TrafficSummary }>(): Column<Row>[] {

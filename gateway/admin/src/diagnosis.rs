@@ -117,8 +117,14 @@ async fn check(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Vec<CheckResult>
             (pluralize(reported.services, "service"), pluralize(reported.sidecars, "sidecar"));
         checks.push(ok("traffic", format!("no problem reported for {services} and {sidecars}")));
     }
+    let mut causes = health_checks::check_quickly(state).causes;
+    causes.retain(ranking::is_blocked_link);
+    causes.extend(reported.causes);
+    let mut causes = ranking::rank(causes, &reported.edges);
+    // A link has its own check, so it is only repeated in place of the services that it stops.
+    causes.retain(|cause| !ranking::is_blocked_link(cause) || !cause.affected.is_empty());
     // They are only warnings: scripts rely on the exit code being about this gateway and its peers.
-    checks.extend(ranking::rank(reported.causes, &reported.edges).into_iter().map(|cause| {
+    checks.extend(causes.into_iter().map(|cause| {
         let name = format!("{}, {}", cause.reason, describe(&cause.location));
         warning(name, cause.summary, cause.detail, cause.remedy)
     }));

@@ -29,6 +29,7 @@ pub(in crate::commands) fn services(services: &[ServiceStats]) -> TextTable {
     let mut table = with_columns(&["SERVICE", "CLUSTER", "HEALTHY"]);
     for stats in services {
         let healthy = match stats.unreachable {
+            true if stats.endpoints == 0 => "?".to_owned(),
             true => format!("?/{}", stats.endpoints),
             false => format!("{}/{}", stats.healthy_endpoints, stats.endpoints),
         };

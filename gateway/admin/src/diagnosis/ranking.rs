@@ -82,7 +82,8 @@ fn fold_into_links(causes: Vec<DiagnosedCause>) -> Vec<DiagnosedCause> {
     links.into_iter().chain(others).collect()
 }
 
-fn is_blocked_link(cause: &DiagnosedCause) -> bool {
+/// Whether `cause` is a link that passes no traffic.
+pub(super) fn is_blocked_link(cause: &DiagnosedCause) -> bool {
     match Reason::from_name(&cause.reason) {
         // it is only a warning while packets get through
         Some(Reason::LinkDown) => cause.severity == CRITICAL,
@@ -92,16 +93,18 @@ fn is_blocked_link(cause: &DiagnosedCause) -> bool {
 
 /// Whether `cause` follows from a blocked link to `peer`.
 fn is_symptom(cause: &DiagnosedCause, peer: &str) -> bool {
-    let reason = Reason::from_name(&cause.reason);
-    matches!(reason, Some(Reason::NoEndpoints | Reason::UnreachableService))
-        && cause.location.cluster == peer
+    // calls that time out are also slow
+    let follows = |reason| is_delivery_failure(reason) || reason == Reason::SlowService;
+    Reason::from_name(&cause.reason).is_some_and(follows) && cause.location.cluster == peer
 }
 
 /// Whether some calls did not reach an application although nothing forbids them.
 fn is_undelivered(edge: &EdgeStats) -> bool {
-    edge.traffic.failures.iter().map(classify).any(|reason| {
-        matches!(reason, Reason::UnknownService | Reason::NoEndpoints | Reason::UnreachableService)
-    })
+    edge.traffic.failures.iter().map(classify).any(is_delivery_failure)
+}
+
+fn is_delivery_failure(reason: Reason) -> bool {
+    matches!(reason, Reason::UnknownService | Reason::NoEndpoints | Reason::UnreachableService)
 }
 
 /// Whether `reason` explains undelivered calls at its location.

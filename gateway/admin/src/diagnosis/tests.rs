@@ -162,6 +162,6 @@ fn a_blocked_link_replaces_the_failures_that_it_causes() {
             |cause: DiagnosedCause| format!("{} {}", cause.location.name, cause.affected.len());
         ranked.map(describe).collect::<Vec<_>>()
     };
-    assert_eq!(rank("no-endpoint"), ["phx 1", "fra 0"]);
+    assert_eq!(rank("unknown-service"), ["phx 1", "fra 0"]);
     assert_eq!(rank("http-500"), ["pay.shop 0", "fra 0", "phx 0"]);
 }

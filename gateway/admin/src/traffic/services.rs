@@ -9,6 +9,7 @@ use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::telemetry::EdgeSums;
 use causeway_gateway_state::telemetry::link_queries::LinkQueryError;
 use causeway_model::{ClusterFacts, ClusterId, ServiceName};
+use causeway_stats::MAX_WINDOW;
 use causeway_wire::telemetry::TrafficCounts;
 use causeway_wire::telemetry::links::ExportStats;
 use std::collections::BTreeMap;
@@ -21,18 +22,41 @@ const DIAGNOSIS_PATIENCE: Duration = Duration::from_millis(400);
 type PartsByService<'a> =
     BTreeMap<(&'a ServiceName, Option<ClusterId>), Vec<(&'a TrafficCounts, u32)>>;
 
+type LinkedAnswers = BTreeMap<ClusterId, Result<Arc<ExportStats>, LinkQueryError>>;
+
 /// The counts of this cluster and the answers of the linked ones.
 pub(crate) struct ServiceTotals {
     own: ClusterId,
     clusters: ClusterDirectory,
     local: Arc<EdgeSums>,
-    linked: BTreeMap<ClusterId, Result<Arc<ExportStats>, LinkQueryError>>,
+    /// The paused cluster that served each of these services in the last hour.
+    withdrawn: BTreeMap<ServiceName, ClusterId>,
+    linked: LinkedAnswers,
 }
 
 /// The services with traffic in the last `window_seconds`.
 pub(crate) async fn service_stats(state: &GatewayState, window_seconds: u32) -> Vec<ServiceStats> {
     let totals = ServiceTotals::gather(state, window_seconds, DIAGNOSIS_PATIENCE).await;
     totals.services(state, &mut OfferIndex::default(), |_| true)
+}
+
+/// A pause removes the imported services, so only past calls show where they ran.
+fn withdrawn_services(
+    state: &GatewayState,
+    linked: &LinkedAnswers,
+) -> BTreeMap<ServiceName, ClusterId> {
+    let is_paused = |cluster: &ClusterId| {
+        matches!(linked.get(cluster), Some(Err(LinkQueryError::LinkNotUp("paused"))))
+    };
+    if !linked.keys().any(is_paused) {
+        return BTreeMap::new();
+    }
+    let last_hour = state.telemetry.edges(MAX_WINDOW);
+    let served = last_hour.edges.iter().filter_map(|(key, ..)| {
+        let cluster = key.cluster.filter(is_paused)?;
+        Some((key.service.clone(), cluster))
+    });
+    served.collect()
 }
 
 impl ServiceTotals {
@@ -49,7 +73,8 @@ impl ServiceTotals {
         let answers: Vec<_> = answers.collect();
         let linked = futures_util::future::join_all(answers).await.into_iter().collect();
         let (own, local) = (state.node.cluster().id, state.telemetry.edges(seconds));
-        Self { own, clusters: ClusterDirectory::new(state), local, linked }
+        let withdrawn = withdrawn_services(state, &linked);
+        Self { own, clusters: ClusterDirectory::new(state), local, withdrawn, linked }
     }
 
     /// The time that this cluster's counts cover.
@@ -127,7 +152,10 @@ impl ServiceTotals {
             }
         }
         for (key, _, counts) in &self.local.edges {
-            let cluster = key.cluster.or(offers.only_cluster(&key.service));
+            let cluster = key.cluster.or_else(|| match offers.of(&key.service) {
+                [] => self.withdrawn.get(&key.service).copied(),
+                _ => offers.only_cluster(&key.service),
+            });
             parts.entry((&key.service, cluster)).or_default().push((counts, self.local.seconds));
         }
         parts

@@ -215,11 +215,8 @@ fn paths_links_and_log_filters_are_examined_and_changed() {
     assert!(denied.code == Some(1) && denied.stdout.contains("hop 4 fails: "), "{denied:?}");
 }
 
-#[test]
-fn a_cluster_without_gateways_is_one_cause_and_its_services_are_unreachable() {
-    let mut shop = ShopMesh::start("commands-link-down");
-    assert_eq!(shop.call("/"), 200);
-    shop.phx.gateways[0].process.kill();
+/// Asserts that calls to payments.shop fail with `reason` as their only cause.
+fn assert_link_is_the_cause(shop: &ShopMesh, reason: &str, healthy: &str) {
     let (critical, _) = wait_for(SOON, "the link is the reason for failing calls", || {
         let _ = get(shop.orders.addr(PAYMENTS), "/");
         let diagnosis: Value = serde_json::from_str(&shop.run("diagnose -o json").stdout).unwrap();
@@ -228,10 +225,28 @@ fn a_cluster_without_gateways_is_one_cause_and_its_services_are_unreachable() {
         let detail = causes.first()?["detail"].as_str()?;
         detail.ends_with("calls to payments.shop fail").then(|| causes.clone())
     });
-    assert!(critical.len() == 1 && critical[0]["reason"] == "link-down", "{critical:#?}");
-    let stat = shop.run("stat").stdout;
+    assert!(critical.len() == 1 && critical[0]["reason"] == reason, "{critical:#?}");
+    let (stat, check) = (shop.run("stat").stdout, shop.run("check").stdout);
     let payments = row(&stat, "payments.shop");
-    assert!(payments[2] == "?/1" && payments.contains(&"unreachable"), "{stat}");
+    assert!(payments[1..3] == ["phx", healthy] && payments.contains(&"unreachable"), "{stat}");
+    assert_eq!(stat.matches("payments.shop").count(), 1, "{stat}");
+    assert!(check.contains(reason) && !check.contains("payments.shop in phx"), "{check}");
+}
+
+#[test]
+fn a_cluster_without_gateways_is_one_cause_and_its_services_are_unreachable() {
+    let mut shop = ShopMesh::start("commands-link-down");
+    assert_eq!(shop.call("/"), 200);
+    shop.phx.gateways[0].process.kill();
+    assert_link_is_the_cause(&shop, "link-down", "?/1");
+}
+
+#[test]
+fn a_paused_link_is_one_cause_and_its_services_are_unreachable() {
+    let shop = ShopMesh::start("commands-link-paused");
+    assert_eq!(shop.call("/"), 200);
+    assert_eq!(shop.run("link pause phx").code, Some(0));
+    assert_link_is_the_cause(&shop, "link-paused", "?");
 }
 
 #[test]
