@@ -79,8 +79,14 @@ fn fails(ten: &mut TenEndpoints, at: usize, mood: Behavior) -> Vec<String> {
         tried <= TRIALS,
         "{name} got {tried} connections in {WATCHED:?} after {OUT:?} of {mood:?}"
     );
-    assert_eq!(who.len(), 1, "only {name} is to blame");
-    assert!(ejections >= 1.0, "nobody was ejected");
+    if matches!(mood, Behavior::Refuses) && retries < 1.0 {
+        // The endpoint's sidecar noticed the closed port before a connection was refused.
+        ten.endpoints[at].sidecar.process.wait_log("the application is unhealthy");
+        assert!(who.is_empty(), "no connection failed");
+    } else {
+        assert_eq!(who.len(), 1, "only {name} is to blame");
+        assert!(ejections >= 1.0, "nobody was ejected");
+    }
     let late = between(&calls, failing + OUT, recovered);
     let mut others = counts(late.iter().copied());
     // A successful trial connection may have started before the recovery.
