@@ -3,6 +3,7 @@
 mod direct_paths;
 mod half_closed;
 pub(crate) mod hello;
+mod identity_header;
 mod liveness;
 mod membership;
 mod stalled_readers;
@@ -26,6 +27,7 @@ use causeway_wire::data::{DataHello, HTTP_SIGNALS, STRIPES};
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use half_closed::HalfClosedStreams;
+use identity_header::IdentityHeader;
 use liveness::ConnectionLiveness;
 use std::convert::Infallible;
 use std::fmt;
@@ -65,6 +67,8 @@ pub(crate) struct PeerConnection {
     pub(crate) locality: OnceLock<Arc<Locality>>,
     /// The identity in the form that policies use.
     pub(crate) caller: Caller,
+    /// The identity in the form that the application gets.
+    pub(crate) identity_header: IdentityHeader,
     /// The highest version of `causeway-data/1` that the peer supports.
     pub(crate) protocol: u16,
     /// Requests whose clients have half-closed.
@@ -114,6 +118,7 @@ impl PeerConnection {
             instance: hello.instance,
             caller: Caller::new(identity.clone()),
             identity,
+            identity_header: IdentityHeader::default(),
             locality: OnceLock::new(),
             protocol: hello.version.protocol,
             half_closed: HalfClosedStreams::default(),

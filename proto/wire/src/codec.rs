@@ -78,8 +78,17 @@ fn short_name<T>() -> &'static str {
 
 /// Encodes `value` in at most [`MAX_FRAME`] bytes.
 pub fn to_vec<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let bytes =
-        bincode::serde::encode_to_vec(value, LIMIT).map_err(|error| malformed::<T>(&error))?;
+    encode_into(Vec::new(), value)
+}
+
+/// Like [`to_vec`], for a buffer that is freed at once. Most messages fit without growing it.
+pub(crate) fn encode_body<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
+    encode_into(Vec::with_capacity(128), value)
+}
+
+fn encode_into<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Result<Vec<u8>, CodecError> {
+    bincode::serde::encode_into_std_write(value, &mut bytes, LIMIT)
+        .map_err(|error| malformed::<T>(&error))?;
     if bytes.len() > MAX_FRAME {
         return Err(CodecError::TooLarge { what: short_name::<T>(), size: bytes.len() });
     }
@@ -242,7 +251,7 @@ macro_rules! messages {
             }
 
             fn body(&self) -> Result<Vec<u8>, $crate::codec::CodecError> {
-                match self { $(Self::$variant(body) => $crate::codec::to_vec(body)),* }
+                match self { $(Self::$variant(body) => $crate::codec::encode_body(body)),* }
             }
 
             fn from_frame(

@@ -24,6 +24,8 @@ const MAX_PAYLOAD: usize = (1 << 24) - 1;
 pub(crate) const MAX_HEAD: usize = 64 << 10;
 /// Maximum number of body bytes per frame.
 const MAX_DATA_FRAME: usize = 1 << 20;
+/// The headers that the server's sidecar usually adds: identity, host and trace context.
+const ADDED_REQUEST_HEADERS: usize = 3;
 /// Holds the raw path and query. Older releases drop it, and the application gets them
 /// percent-encoded.
 const TARGET: HeaderName = HeaderName::from_static("causeway-target");
@@ -334,7 +336,7 @@ impl HeadCodec for RequestHead {
             Method::from_bytes(&read_text(&mut bytes)?).map_err(|_| HeadError("invalid method"))?;
         let authority = parse_authority(read_text(&mut bytes)?)?;
         let path = parse_path(read_text(&mut bytes)?, &method)?;
-        let (upgrade, mut headers) = read_headers(&mut bytes, flags)?;
+        let (upgrade, mut headers) = read_headers(&mut bytes, flags, ADDED_REQUEST_HEADERS)?;
         let raw_target =
             headers.remove(TARGET).map(|raw_target| Bytes::copy_from_slice(raw_target.as_bytes()));
         if raw_target.as_ref().is_some_and(|raw_target| normalize_target(raw_target) != path) {
@@ -377,7 +379,7 @@ impl HeadCodec for ResponseHead {
         let flags = read_u8(&mut bytes)?;
         let status = StatusCode::from_u16(read_u16(&mut bytes)?)
             .map_err(|_| HeadError("invalid status code"))?;
-        let (upgrade, mut headers) = read_headers(&mut bytes, flags)?;
+        let (upgrade, mut headers) = read_headers(&mut bytes, flags, 0)?;
         strip_hop_by_hop(&mut headers);
         let phrase = headers.remove(PHRASE);
         Ok(Self { status, phrase, headers, upgrade, empty: flags & EMPTY != 0 })
@@ -408,7 +410,7 @@ fn parse_authority(text: Bytes) -> Result<Option<Authority>, HeadError> {
 /// Decodes the output of [`trailers`]. Some applications merge trailers into the headers, so
 /// they are sanitized in the same way.
 pub(crate) fn read_trailers(mut bytes: Bytes) -> Result<HeaderMap, HeadError> {
-    let mut headers = read_headers(&mut bytes, 0)?.1;
+    let mut headers = read_headers(&mut bytes, 0, 0)?.1;
     sanitize_from_peer(&mut headers);
     Ok(headers)
 }
@@ -435,12 +437,24 @@ fn write_headers(
     Ok(())
 }
 
+/// The number of encoded headers in `bytes`, up to the limit.
+fn count_headers(mut bytes: &[u8]) -> usize {
+    let texts = std::iter::from_fn(|| {
+        let (length, rest) = bytes.split_first_chunk()?;
+        bytes = rest.get(usize::from(u16::from_be_bytes(*length))..)?;
+        Some(())
+    });
+    texts.take(2 * MAX_HEADER_COUNT).count() / 2
+}
+
+/// Decodes headers into a map with room for `spare` more.
 fn read_headers(
     bytes: &mut Bytes,
     flags: u8,
+    spare: usize,
 ) -> Result<(Option<HeaderValue>, HeaderMap), HeadError> {
     let upgrade = if flags & TUNNEL == 0 { None } else { Some(read_value(bytes)?) };
-    let mut headers = HeaderMap::with_capacity(16);
+    let mut headers = HeaderMap::with_capacity(count_headers(bytes) + spare);
     for count in 0.. {
         if bytes.is_empty() {
             break;

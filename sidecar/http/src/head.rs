@@ -2,7 +2,7 @@
 //! without hop-by-hop headers (RFC 9110 section 7.6.1) and those reserved for the mesh.
 
 use crate::headers::{
-    IDENTITY, has_token, has_userinfo, hides_requests, is_coding, is_valid_length, tokens,
+    IDENTITY_NAME, has_token, has_userinfo, hides_requests, is_coding, is_valid_length, tokens,
 };
 use crate::request_target::{RawTarget, forwarded_target, with_path};
 use crate::stream_error::HeadError;
@@ -19,9 +19,6 @@ use hyper::body::Body;
 pub(crate) const MAX_HEADER_COUNT: usize = 256;
 /// The prefix of the mesh's own headers.
 const MESH_PREFIX: &str = "causeway-";
-const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
-const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
-const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
 const TRAILERS: HeaderValue = HeaderValue::from_static("trailers");
 const INVALID_HOST: &str = "invalid Host header";
 pub(crate) const INVALID_PATH: HeadError = HeadError("missing or invalid path");
@@ -284,31 +281,37 @@ pub(crate) fn sanitize_from_app(headers: &mut HeaderMap) -> Option<HeaderValue> 
         .collect();
     named.iter().for_each(|name| drop(headers.remove(name)));
     strip_chunked(headers);
-    for name in [CONNECTION, KEEP_ALIVE, PROXY_CONNECTION, HTTP2_SETTINGS, UPGRADE, TE, IDENTITY] {
-        headers.remove(name);
-    }
+    remove_headers(headers, |name| {
+        is_hop_by_hop(name) || matches!(name, "http2-settings" | "te") || is_mesh_header(name)
+    });
     if trailers {
         headers.insert(TE, TRAILERS);
     }
-    strip_mesh_headers(headers);
     upgrade
 }
 
 /// Removes hop-by-hop headers and those that only this sidecar may set from a peer's message.
 pub fn sanitize_from_peer(headers: &mut HeaderMap) {
-    strip_hop_by_hop(headers);
-    for name in [HOST, IDENTITY] {
-        headers.remove(name);
-    }
-    strip_mesh_headers(headers);
+    strip_chunked(headers);
+    remove_headers(headers, |name| is_hop_by_hop(name) || name == "host" || is_mesh_header(name));
 }
 
 /// Removes hop-by-hop headers from a peer's message.
 pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     strip_chunked(headers);
-    for name in [CONNECTION, KEEP_ALIVE, PROXY_CONNECTION, UPGRADE] {
-        headers.remove(name);
-    }
+    remove_headers(headers, is_hop_by_hop);
+}
+
+/// Removes the headers with unwanted names. One pass is cheaper than a lookup of each such name.
+fn remove_headers(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let mut unwanted = headers.keys().filter(|name| is_unwanted(name.as_str())).cloned();
+    // most messages have at most one, which needs no allocation
+    let (first, rest): (_, Vec<_>) = (unwanted.next(), unwanted.collect());
+    first.into_iter().chain(rest).for_each(|name| drop(headers.remove(name)));
+}
+
+fn is_hop_by_hop(name: &str) -> bool {
+    matches!(name, "connection" | "keep-alive" | "proxy-connection" | "upgrade")
 }
 
 /// Keeps only the forwarded codings in `Transfer-Encoding`. Each connection has its own framing.
@@ -326,21 +329,15 @@ fn strip_chunked(headers: &mut HeaderMap) {
     headers.extend(codings.map(|codings| (TRANSFER_ENCODING, codings)));
 }
 
-/// Removes the mesh's own headers. Treats `_` as `-`, as CGI and many applications do (RFC 3875
-/// section 4.1.18).
-fn strip_mesh_headers(headers: &mut HeaderMap) {
-    let begins = |name: &str, with: &str| {
+/// Whether `name` is one of the mesh's own headers. Treats `_` as `-`, as CGI and many applications
+/// do (RFC 3875 section 4.1.18).
+fn is_mesh_header(name: &str) -> bool {
+    let begins = |with: &str| {
         let mut pairs = name.bytes().zip(with.bytes());
         name.len() >= with.len()
             && pairs.all(|(has, wanted)| has == wanted || (has == b'_' && wanted == b'-'))
     };
-    let identity = IDENTITY;
-    let is_identity =
-        |name: &str| name.len() == identity.as_str().len() && begins(name, identity.as_str());
-    let is_own = |name: &str| begins(name, MESH_PREFIX) || is_identity(name);
-    let own: Vec<HeaderName> =
-        headers.keys().filter(|name| is_own(name.as_str())).cloned().collect();
-    own.iter().for_each(|name| drop(headers.remove(name)));
+    begins(MESH_PREFIX) || (name.len() == IDENTITY_NAME.len() && begins(IDENTITY_NAME))
 }
 
 /// Joins cookie headers into one, as HTTP/1.1 requires (RFC 9113 section 8.2.3).

@@ -10,7 +10,8 @@ pub const REASON: HeaderName = HeaderName::from_static("causeway-reason");
 pub const HOP: HeaderName = HeaderName::from_static("causeway-hop");
 /// The client's identity for the application, in Envoy's format: `By=SPIFFE-ID;URI=SPIFFE-ID`.
 /// Values sent by clients are dropped.
-pub const IDENTITY: HeaderName = HeaderName::from_static("x-forwarded-client-cert");
+pub const IDENTITY: HeaderName = HeaderName::from_static(IDENTITY_NAME);
+pub(crate) const IDENTITY_NAME: &str = "x-forwarded-client-cert";
 /// Transfer codings allowed besides chunked (RFC 9112 section 7). They are not decoded, so they are
 /// forwarded with the body.
 const CODINGS: [&str; 5] = ["gzip", "x-gzip", "deflate", "compress", "x-compress"];

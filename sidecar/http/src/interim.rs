@@ -1,27 +1,23 @@
 //! Collects and forwards interim (1xx) responses (RFC 9110 section 15.2).
 
+mod channel;
+
+pub use channel::InterimSender;
+pub(crate) use channel::{InterimReceiver, interim_channel};
+
 use crate::frame::frame;
 use crate::head::{ResponseHead, sanitize_from_app, sanitize_from_peer};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::{HeaderMap, Response, StatusCode};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 
 /// Maximum number of interim responses per request. The client's sidecar treats more as a protocol
 /// violation.
 pub const MAX_INTERIM: usize = 15;
 /// Maximum total size of their frames, the same as for one head.
 const MAX_BYTES: usize = 64 << 10;
-
-/// Sends interim responses to a client. They are boxed, because every request has a channel, which
-/// allocates 32 slots.
-pub type InterimSender = mpsc::Sender<Box<ResponseHead>>;
-pub(crate) type InterimReceiver = mpsc::Receiver<Box<ResponseHead>>;
-
-pub(crate) fn interim_channel() -> (InterimSender, InterimReceiver) {
-    mpsc::channel(MAX_INTERIM)
-}
 
 #[derive(Debug, Default)]
 struct InterimQueue {

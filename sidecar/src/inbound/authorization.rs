@@ -10,15 +10,14 @@ use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::PeerConnection;
 use crate::routing::{ClientLimitError, RateLimitExceeded};
 use causeway_http::{IDENTITY, MessageReader, RequestHead};
-use causeway_model::{PortKey, ServiceName, SpiffeId};
+use causeway_model::{PortKey, ServiceName};
 use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
 use causeway_policy::{AccessOutcome, AccessRequest, Claims, InboundPolicy, Operation};
 use causeway_runtime::clock::{since_epoch, unix_now};
 use causeway_transport::DataRecvStream;
 use causeway_wire::CloseCode;
 use causeway_wire::data::StreamHeader;
-use http::{HeaderValue, Uri};
-use std::fmt::Write;
+use http::Uri;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -198,8 +197,8 @@ pub(super) async fn authorize_request(
     let caller_timeout = time_left(&head.headers, now);
     // do not rely on the peer's header filtering; strip before any rule is evaluated
     causeway_http::sanitize_from_peer(&mut head.headers);
-    if let Some(identity) = identity_header(inbound.membership.svid.current().id(), &peer.identity)
-    {
+    let identity = peer.identity_header.get(inbound.membership.svid.current().id(), &peer.identity);
+    if let Some(identity) = identity {
         head.headers.insert(IDENTITY, identity);
     }
     let deadline = caller_timeout.and_then(|left| propagate_deadline(&mut head, left, now));
@@ -221,14 +220,6 @@ pub(super) async fn authorize_request(
     }
     apply_client_limit(inbound, peer, header, &mut admitted.head, access)?;
     Ok(admitted)
-}
-
-/// The header value that tells the application who calls it.
-fn identity_header(own: &SpiffeId, caller: &SpiffeId) -> Option<HeaderValue> {
-    // enough for most, so that it is allocated once
-    let mut text = String::with_capacity(192);
-    write!(text, "By={own};URI={caller}").ok()?;
-    HeaderValue::from_str(&text).ok()
 }
 
 /// Sets the deadline headers from the time `left` at `now`. Returns when this side ends the request

@@ -239,11 +239,12 @@ impl OutboundProxy {
         if let Some(missing) = self.unroutable(route) {
             return Err(LocalResponse::new(missing.reason(), &missing));
         }
+        let now = Instant::now().into_std();
         let deadline = match routed {
             Some(routed) => routed.deadline,
-            None => Deadline::new(None, caller_timeout, Instant::now().into_std()),
+            None => Deadline::new(None, caller_timeout, now),
         };
-        if deadline.remaining(Instant::now().into_std()).is_some_and(|left| left.is_zero()) {
+        if deadline.remaining(now).is_some_and(|left| left.is_zero()) {
             let text = "the client's deadline expired before the request was sent";
             return Err(LocalResponse::new("request-timeout", &text));
         }

@@ -17,6 +17,7 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use socket2::SockRef;
 use std::any::Any;
+use std::borrow::Cow;
 use std::io::{self, ErrorKind};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
@@ -209,12 +210,22 @@ impl Http1Connection {
             head.headers.append(CONNECTION, HeaderValue::from_static("te"));
         }
         let version = if head.version == Version::HTTP_10 { b" HTTP/1.0" } else { b" HTTP/1.1" };
-        let target = head.extensions.get::<RawTarget>().map(|written| written.0.clone());
-        let target = target.unwrap_or_else(|| head.uri.to_string().into());
+        let target = request_target(&head);
         let mut text = BytesMut::with_capacity(512);
         let first = [head.method.as_str().as_bytes(), b" ", &target, version];
         writer::write_head(&mut text, &first, &head.headers, framing);
         Http1Writer::new(Arc::clone(&self.tcp), text.freeze(), body, framing)
+    }
+}
+
+/// The target for the request line.
+fn request_target(head: &request::Parts) -> Cow<'_, [u8]> {
+    match (head.extensions.get::<RawTarget>(), head.uri.authority(), head.uri.path_and_query()) {
+        (Some(RawTarget(written)), ..) => Cow::Borrowed(written),
+        (None, None, Some(path)) if path.as_str().starts_with('/') => {
+            Cow::Borrowed(path.as_str().as_bytes())
+        }
+        _ => Cow::Owned(head.uri.to_string().into_bytes()),
     }
 }
 

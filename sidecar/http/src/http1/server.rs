@@ -182,7 +182,7 @@ async fn await_response<B>(
     let response = loop {
         tokio::select! {
             biased;
-            Some(head) = interim_rx.recv() => write_interim(tcp, *head, exchange).await?,
+            head = interim_rx.recv() => write_interim(tcp, head, exchange).await?,
             response = &mut handler => break response,
             // Only for tunnels. Other requests are still delivered, because only the server can
             // interpret the close.
@@ -190,8 +190,8 @@ async fn await_response<B>(
             () = stop.wait() => {}
         }
     };
-    while let Ok(head) = interim_rx.try_recv() {
-        write_interim(tcp, *head, exchange).await?;
+    while let Some(head) = interim_rx.try_recv() {
+        write_interim(tcp, head, exchange).await?;
     }
     Some(response)
 }

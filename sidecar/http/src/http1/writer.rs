@@ -44,7 +44,7 @@ pub(super) fn write_head(
     let codings = headers.get(TRANSFER_ENCODING).map(|codings| codings.as_bytes());
     match (framing, codings) {
         (BodyFraming::Length(length), _) => {
-            write_header(out, &CONTENT_LENGTH, length.to_string().as_bytes())
+            write_header(out, &CONTENT_LENGTH, itoa::Buffer::new().format(length).as_bytes())
         }
         (BodyFraming::Chunked, Some(codings)) => {
             write_header(out, &TRANSFER_ENCODING, &[codings, b", chunked"].concat());
@@ -85,7 +85,10 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
         framing: BodyFraming,
     ) -> Self {
         let body_done = framing == BodyFraming::Empty || framing == BodyFraming::Length(0);
-        Self { tcp, body, framing, parts: vec![encoded_head], body_done, written: 0 }
+        // room for a chunk of the body with its framing
+        let mut parts = Vec::with_capacity(4);
+        parts.push(encoded_head);
+        Self { tcp, body, framing, parts, body_done, written: 0 }
     }
 
     /// Writes the rest. Cancel safe.

@@ -91,13 +91,13 @@ async fn respond<B>(
     let response = loop {
         tokio::select! {
             biased;
-            Some(head) = interim.recv() => send_interim(&mut stream, *head),
+            head = interim.recv() => send_interim(&mut stream, head),
             response = &mut handler => break response,
             _ = poll_fn(|cx| stream.poll_reset(cx)) => return,
         }
     };
-    while let Ok(head) = interim.try_recv() {
-        send_interim(&mut stream, *head);
+    while let Some(head) = interim.try_recv() {
+        send_interim(&mut stream, head);
     }
     if let Some(ResetStream(code)) = response.extensions().get() {
         return stream.send_reset((*code).into());

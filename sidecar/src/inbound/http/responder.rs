@@ -145,5 +145,8 @@ impl PeerResponder {
 }
 
 fn reply_frames(answer: StreamAnswer) -> Vec<Bytes> {
-    DataMessage::from(answer).to_frame().into_iter().collect()
+    // room for the response head and one frame of the body
+    let mut frames = Vec::with_capacity(4);
+    frames.extend(DataMessage::from(answer).to_frame());
+    frames
 }

@@ -32,7 +32,7 @@ impl InterimForwarder {
     pub(super) fn forward(&self, head: ResponseHead) {
         let allowed = !self.only_continue || head.status == StatusCode::CONTINUE;
         if let Some(interim) = self.interim.as_ref().filter(|_| allowed) {
-            let _ = interim.try_send(Box::new(head));
+            interim.send(head);
         }
     }
 }

@@ -18,7 +18,7 @@ async fn client() -> TcpStream {
         let path = request.uri().path().to_owned();
         if path == "/read" {
             let (status, fields) = (StatusCode::CONTINUE, http::HeaderMap::new());
-            client.interim.send(ResponseHead::new(status, fields, false).into()).await.unwrap();
+            client.interim.send(ResponseHead::new(status, fields, false));
             request.into_body().collect().await.unwrap();
         }
         Response::new(Full::new(Bytes::from(path)))
