@@ -30,7 +30,6 @@ const HARDENING: &[(&str, &str)] = &[
     ("ProtectProc", "invisible"),
     ("ProtectSystem", "strict"),
     ("RemoveIPC", "yes"),
-    ("RestrictAddressFamilies", "AF_INET AF_INET6 AF_UNIX"),
     ("RestrictNamespaces", "yes"),
     ("RestrictRealtime", "yes"),
     ("RestrictSUIDSGID", "yes"),
@@ -76,6 +75,9 @@ fn units_are_hardened() {
         for (key, value) in HARDENING {
             assert_eq!(unit.values("Service", key), [*value], "{key} of {name}");
         }
+        let netlink = if name.contains("sidecar") { " AF_NETLINK" } else { "" };
+        let families = unit.values("Service", "RestrictAddressFamilies");
+        assert_eq!(families, [format!("AF_INET AF_INET6 AF_UNIX{netlink}")], "{name}");
         let calls = unit.values("Service", "SystemCallFilter");
         assert_eq!(calls.first().map(String::as_str), Some("@system-service"), "{name}");
         for key in
