@@ -48,7 +48,11 @@ impl ClientMetrics {
     pub fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("control");
         for (name, help, gauge) in [
-            ("connections", "Established control connections", &self.connections),
+            (
+                "connections",
+                "Open control connections between sidecars and gateways",
+                &self.connections,
+            ),
             ("svid_expires_at", "Expiry time of the SVID, in Unix seconds", &self.svid_expires_at),
             ("subscriptions", "Services in use", &self.subscriptions),
             ("vips", "Cached virtual addresses", &self.vips),

@@ -47,14 +47,31 @@ fn parse(answer: &[u8]) -> Option<Response> {
     let head = std::str::from_utf8(&answer[..end]).ok()?;
     let body = &answer[end + 4..];
     let status = head.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
+    if head.lines().any(|line| line.eq_ignore_ascii_case("transfer-encoding: chunked")) {
+        return Some(Response { status, body: join_chunks(body)? });
+    }
     let length = head.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
         name.eq_ignore_ascii_case("content-length")
             .then(|| value.trim().parse::<usize>().ok())
             .flatten()
     });
-    // Chunked bodies are not supported. Every server here sends a Content-Length.
     (length? == body.len()).then(|| Response { status, body: body.to_vec() })
+}
+
+/// Decodes a complete chunked body without extensions.
+fn join_chunks(mut rest: &[u8]) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    loop {
+        let end = rest.windows(2).position(|window| window == b"\r\n")?;
+        let length = usize::from_str_radix(std::str::from_utf8(&rest[..end]).ok()?, 16).ok()?;
+        let (chunk, after) = rest[end + 2..].split_at_checked(length)?;
+        body.extend_from_slice(chunk);
+        rest = after.strip_prefix(b"\r\n")?;
+        if length == 0 {
+            return Some(body);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -67,6 +84,7 @@ mod tests {
         assert_eq!((answer.status, answer.text()), (503, "no".to_owned()));
         for cut in [
             "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nno",
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nno\r\n",
             "HTTP/1.1 200 OK\r\n",
             "",
             "HTTP/1.1 200 OK\r\n\r\n",

@@ -29,7 +29,7 @@ impl SessionMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "control_connections",
-            "Open control connections from sidecars",
+            "Open control connections between sidecars and gateways",
             self.control.clone(),
         );
         registry.register(
