@@ -130,6 +130,13 @@ fn share_a_link(inviting: &Release, accepting: &Release) {
         if inviting.name == "new" { (inviting, "iad") } else { (accepting, "phx") };
     let stats = cli_json(&new.mesh, context, "stat");
     assert_eq!(stats["clusters"][1]["incomplete"], "its gateways run an older release");
+    let (caller, called) =
+        if context == "iad" { (&in_iad[0], &in_phx[0]) } else { (&in_phx[0], &in_iad[0]) };
+    let command = format!("trace-path {} {}", caller.service, called.service);
+    let path = &cli_json(&new.mesh, context, &command)["paths"][0];
+    assert!(path["works"] == true && path["verified"] == false, "{path}");
+    let text = cli(&new.mesh, context, &command);
+    assert!(text.contains("works up to the last hop, which is unknown"), "{text}");
 
     // with one process of a cluster down, all packets pass through the other
     for cluster in [&mut iad, &mut phx] {

@@ -163,8 +163,28 @@ fn a_starved_sidecar_is_named() {
     let web = mesh.sidecar(&iad, "web").listen("pay.shop:80").start();
     let _callers = Callers::start(web.addr("pay.shop:80"));
 
-    shell(&mesh, &format!("renice -n 19 -p $(ls /proc/{}/task)", pay.process.pid())).unwrap();
-    let spin = "exec taskset -c 0 sh -c 'while :; do :; done'";
-    let _load = ["a", "b"].map(|name| Process::shell(mesh.dir(), name, spin));
+    let _load = starve(&mesh, &pay.process);
     wait_cause(&mesh, "iad", &format!("cpu-starvation sidecar {id} iad"));
+}
+
+#[test]
+fn a_starved_forwarder_is_named_by_a_gateway() {
+    if !is_measured() {
+        let why = "it occupies a CPU: set CAUSEWAY_SLOW=1";
+        return skip("diagnosis::hosts::a_starved_forwarder_is_named_by_a_gateway", why);
+    }
+    let mesh = Mesh::new("diagnose-forwarder-cpu");
+    let mut iad = mesh.cluster("iad").start();
+    iad.set_binary(&wrapper(&mesh, "forwarder", "taskset -c 0"));
+    let forwarder = iad.add_forwarder();
+
+    let _load = starve(&mesh, &forwarder.process);
+    wait_cause(&mesh, "iad", &format!("cpu-starvation gateway {} iad", forwarder.node()));
+}
+
+/// Lowers the priority of `process`, which must run on CPU 0, and keeps that CPU busy.
+fn starve(mesh: &Mesh, process: &Process) -> [Process; 2] {
+    shell(mesh, &format!("renice -n 19 -p $(ls /proc/{}/task)", process.pid())).unwrap();
+    let spin = "exec taskset -c 0 sh -c 'while :; do :; done'";
+    ["a", "b"].map(|name| Process::shell(mesh.dir(), name, spin))
 }
