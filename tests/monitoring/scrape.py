@@ -132,6 +132,27 @@ def dashboard_queries() -> list[str]:
     return [query.replace("$__rate_interval", "1m").replace("$service", ".+") for query in queries]
 
 
+def check_gateway_panels() -> None:
+    """Gateways and sidecars share some metric names, so a query may select both by mistake."""
+    gateways = instances("causeway_gateway_info")
+    row, queries = "", list[str]()
+    for panel in json.loads(Path("deploy/grafana/mesh.json").read_text())["panels"]:
+        if panel["type"] == "row":
+            row = panel["title"]
+        elif row == "Gateways":
+            queries.extend(target["expr"] for target in panel["targets"])
+    assert queries
+    for query in queries:
+        others = instances(query.replace("$__rate_interval", "1m")) - gateways
+        assert not others, f"{query} also shows the sidecars {others}"
+    print("ok: the panels about gateways show no sidecars")
+
+
+def instances(query: str) -> set[str]:
+    labels = (series["metric"] for series in api("query", query=query)["result"])
+    return {of["instance"] for of in labels if "instance" in of}
+
+
 def check(targets: list[str]) -> None:
     wait_for_data("every process is scraped", [f"sum(up) == {len(targets)}"])
     wait_for_data(
@@ -147,6 +168,7 @@ def check(targets: list[str]) -> None:
     check_formats(targets)
     check_rules()
     wait_for_data("every dashboard query has data", dashboard_queries())
+    check_gateway_panels()
 
 
 def main() -> None:
