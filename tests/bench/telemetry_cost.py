@@ -100,9 +100,7 @@ def compare_requests(builds: tuple[Build, Build], log: str, runs: int, seconds: 
     before, after = ({key: median(s[key] for s in of) for key in of[0]} for of in samples)
     logged = "with the access log" if log == "info" else "without it"
     change = f"{after['cpu'] / before['cpu'] - 1:+.1%}"
-    # the goal is for everything enabled
-    goal = "< 5%" if log == "info" else ""
-    _row(f"CPU time per request, {logged}, µs", before["cpu"], after["cpu"], change, goal)
+    _row(f"CPU time per request, {logged}, µs", before["cpu"], after["cpu"], change, "< 5%")
     for name, side in zip(SAME_CLUSTER, ("Client", "Server")) if log == "info" else ():
         change = f"{after[name] - before[name]:+.1f}"
         _row(f"{side} sidecar, RSS, MiB", before[name], after[name], change, "< 3")
