@@ -325,9 +325,12 @@ async fn accept_loop(
     mut on_accept: impl FnMut(TcpStream, SocketAddr) -> ControlFlow<()>,
 ) -> io::Result<()> {
     let listener = with_tcp_options(listener)?;
+    // Otherwise the drain could end just before a new connection takes its guard, and reset it.
+    let _accepting = drain.guard();
     let mut draining = pin!(drain.started());
     loop {
         let accepted = tokio::select! {
+            biased;
             () = &mut draining => return Ok(()),
             accepted = listener.accept() => accepted,
         };
@@ -479,5 +482,21 @@ mod tests {
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (accepted, _) = listener.accept().await.unwrap();
         assert!(accepted.nodelay().unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_drain_waits_for_the_connection_being_accepted_and_no_other_is_accepted() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let addr = listener.local_addr().unwrap();
+        let _clients = [(); 2].map(|()| std::net::TcpStream::connect(addr).unwrap());
+        let ((trigger, drain), mut guards_when_accepting) = (Drain::new(), Vec::new());
+        let on_accept = |_, _| {
+            trigger.begin();
+            guards_when_accepting.push(drain.live());
+            ControlFlow::Continue(())
+        };
+        accept_loop(listener, &drain, None, on_accept).await.unwrap();
+        assert_eq!((guards_when_accepting, drain.live()), (vec![1], 0));
     }
 }
