@@ -11,14 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
 #[derive(Debug, Default)]
-struct UnsentHeads {
+struct InterimChannelState {
     heads: VecDeque<ResponseHead>,
     receiver: Option<Waker>,
 }
 
 /// Sends interim responses to a client. Clones share the channel.
 #[derive(Clone, Debug, Default)]
-pub struct InterimSender(Arc<Mutex<UnsentHeads>>);
+pub struct InterimSender(Arc<Mutex<InterimChannelState>>);
 
 #[derive(Debug)]
 pub(crate) struct InterimReceiver(InterimSender);
@@ -42,7 +42,7 @@ impl InterimSender {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, UnsentHeads> {
+    fn lock(&self) -> MutexGuard<'_, InterimChannelState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

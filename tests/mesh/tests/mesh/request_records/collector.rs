@@ -14,14 +14,14 @@ const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";
 
 /// A collector that writes spans to a file, and serves metrics to Prometheus.
-struct Collector {
+struct OtelCollector {
     process: Process,
     url: String,
     prometheus: SocketAddr,
     spans: PathBuf,
 }
 
-impl Collector {
+impl OtelCollector {
     fn start(mesh: &Mesh, binary: &str) -> Self {
         let (ip, spans) = (loopback(), mesh.path("spans.json"));
         let [otlp, prometheus] = [4318, 8889].map(|port| SocketAddr::from((ip, port)));
@@ -76,7 +76,7 @@ fn the_collector_gets_a_nested_trace_and_every_metric_under_its_name() {
         return skip("request_records::collector", why);
     };
     let (mesh, app) = (Mesh::new("collector"), Web::start("phx"));
-    let collector = Collector::start(&mesh, &binary);
+    let collector = OtelCollector::start(&mesh, &binary);
     let cluster = |name| {
         let cluster = mesh.cluster(name).flag("--otlp-endpoint", &collector.url);
         cluster.flag("--otlp-interval", "1s").start()
