@@ -7,7 +7,7 @@ gateway:
     annotations:
       # Only network load balancers forward UDP.
       oci.oraclecloud.com/load-balancer-type: nlb
-      # Opens the ports in the subnets' security lists. Use None if you manage the rules yourself.
-      oci-network-load-balancer.oraclecloud.com/security-list-management-mode: All
+      # OKE refuses other modes for UDP, so open the ports yourself.
+      oci-network-load-balancer.oraclecloud.com/security-list-management-mode: None
       # For private addresses:
       # oci-network-load-balancer.oraclecloud.com/internal: "true"

@@ -1,4 +1,4 @@
-# OKE adds and removes the rules for each Service of type LoadBalancer.
+# OKE adds and removes the rules for TCP load balancers. Rules for UDP are added by hand.
 resource "oci_core_security_list" "load_balancers" {
   count = var.vcn.load_balancer_cidr == null ? 0 : 1
 
@@ -9,6 +9,17 @@ resource "oci_core_security_list" "load_balancers" {
   egress_security_rules {
     destination = "0.0.0.0/0"
     protocol    = "all"
+  }
+
+  ingress_security_rules {
+    description = "Path MTU discovery"
+    source      = "0.0.0.0/0"
+    protocol    = "1"
+
+    icmp_options {
+      type = 3
+      code = 4
+    }
   }
 
   lifecycle {
