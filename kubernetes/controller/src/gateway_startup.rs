@@ -92,7 +92,7 @@ pub enum GatewayPrepareError {
 }
 
 /// The ports for the overlay and for metrics and readiness.
-const OVERLAY_PORT: u16 = 7443;
+pub(crate) const OVERLAY_PORT: u16 = 7443;
 const TELEMETRY_PORT: u16 = 7445;
 
 /// How the gateway starts.

@@ -218,7 +218,11 @@ async fn start(
     );
     spawn_until_stopped(&tasks, "events", sending);
     spawn_until_stopped(&tasks, "certificate", manager.run());
-    spawn_until_stopped(&tasks, "pin", server::watch_pin(admin.clone(), pin, pinned));
+    spawn_until_stopped(
+        &tasks,
+        "pin",
+        server::watch_pin(admin.clone(), install.clone(), pin, pinned),
+    );
     spawn_until_stopped(&tasks, "votes", quorum::wait(admin.clone(), settled));
     let (declared, services) = watch::channel(None);
     let (exports, exported) = watch::channel(clusterset::ExportedSnapshot::default());

@@ -4,6 +4,7 @@ use crate::admin::GatewayAdminApi;
 use crate::admission_cache::AdmissionCache;
 use crate::events::EventRecorder;
 use crate::gateway_join::{self, AUDIENCE, JoinRateLimit};
+use crate::gateway_startup::OVERLAY_PORT;
 use crate::injection_webhook::{self, AdmissionReview};
 use crate::install_scope::InstallScope;
 use crate::validating_webhook;
@@ -15,6 +16,7 @@ use axum::{Json, Router};
 use causeway_api::CaInfo;
 use causeway_inject::{AGENT_PORT, CaptureInstaller, InjectionSettings, PinSource};
 use causeway_runtime::ReadyGuard;
+use causeway_wire::join_token::ClusterPin;
 use kube::Client;
 use serde_json::Value;
 use std::sync::Arc;
@@ -110,13 +112,17 @@ async fn join(
 /// Polls the pin and drops `ready` once there is one.
 pub(crate) async fn watch_pin(
     admin: GatewayAdminApi,
+    install: InstallScope,
     pin: watch::Sender<Option<String>>,
     ready: ReadyGuard,
 ) {
     let mut ready = Some(ready);
+    let all =
+        format!("{}.{}.svc:{OVERLAY_PORT}", install.object_name("gateway"), install.namespace);
     loop {
         match admin.get::<CaInfo>("/v1/ca").await {
             Ok(CaInfo { pin: Some(now), .. }) => {
+                let now = with_gateway(&now, &all).unwrap_or(now);
                 pin.send_if_modified(|known| known.replace(now.clone()).as_ref() != Some(&now));
                 drop(ready.take());
             }
@@ -126,4 +132,12 @@ pub(crate) async fn watch_pin(
         tokio::time::sleep(if ready.is_some() { PIN_RETRY_DELAY } else { PIN_REFRESH_INTERVAL })
             .await;
     }
+}
+
+/// Adds `address` to `pin`. A pod keeps its pin for life, and the name of the gateways' Service
+/// also leads to those that join later.
+fn with_gateway(pin: &str, address: &str) -> Option<String> {
+    let mut pin: ClusterPin = pin.parse().ok()?;
+    pin.gateways.push(address.parse().ok()?);
+    Some(pin.to_string()).filter(|longer| longer.parse::<ClusterPin>().is_ok())
 }
