@@ -20,6 +20,7 @@ mod plaintext;
 mod quiescence;
 mod running;
 mod sockets;
+mod udp_ports;
 
 pub use error::SidecarError;
 pub use file_check::check_files;
@@ -129,6 +130,7 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     let capture = capture.begin(&config, &admission, &runtime, &metrics)?;
     let plaintext = plaintext::start(&config, &mut sockets, &admission, &drain, &runtime)?;
     let closed = addresses::closed(&config);
+    let udp_ports = udp_ports::resume(&config);
     let overlay = overlay(&config, &data, sockets.is_successor()).await?;
     metrics.registry(|registry| overlay.metrics().register(registry));
     let credential = credential(&config)?;
@@ -174,6 +176,7 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     );
 
     let data_path = DataPathBuilder {
+        udp_ports,
         config: &config,
         overlay: &overlay,
         endpoint: &endpoint,

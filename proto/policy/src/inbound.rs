@@ -12,6 +12,7 @@ use causeway_model::{
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// Why a stream was refused. The messages are for the server's operator; the peer gets only the
 /// [`RefuseReason::reason`] code.
@@ -190,6 +191,19 @@ impl InboundPolicy {
     pub fn knows(&self, scope: PortScope<'_>) -> bool {
         (self.application.is_complete || matches!(scope, PortScope::SharedWith(..)))
             && self.bindings(scope).all(|binding| self.access.contains_key(&binding.service))
+    }
+
+    /// The application's UDP ports on which some unauthenticated caller would be refused.
+    pub fn restricted_udp_ports(&self) -> BTreeSet<u16> {
+        let anyone = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
+            .map(Caller::unauthenticated);
+        let is_restricted = |binding: &&PortBinding| {
+            let operation = Operation::Opaque { port: binding.port.key() };
+            let allows = |caller| self.decide(caller, &binding.service, &operation).is_allowed();
+            binding.port.protocol == Protocol::Udp && !anyone.iter().all(allows)
+        };
+        let restricted = self.application.bindings.iter().filter(is_restricted);
+        restricted.map(|binding| binding.application.port()).collect()
     }
 
     /// Whether `service` has an enforced access policy.
@@ -503,6 +517,36 @@ mod tests {
             let reason = refused(&policy, web, name, PortKey::tcp(port)).unwrap();
             assert_eq!(reason.reason(), expected);
             assert!(reason.to_string().contains(name), "{reason}");
+        }
+    }
+
+    #[test]
+    fn a_udp_port_is_restricted_unless_every_address_is_allowed() {
+        use serde_json::json;
+        let rule = |action, cidr| json!({ "action": action, "from": [{ "cidr": cidr }] });
+        let (v4, v6) = (rule("allow", "0.0.0.0/0"), rule("allow", "::/0"));
+        let name = service("pay.shop");
+        let bindings = [("53/udp", 5353), ("80", 8080)].map(|(port, target)| PortBinding {
+            service: name.clone(),
+            port: port.parse().unwrap(),
+            application: (Ipv4Addr::LOCALHOST, target).into(),
+        });
+        let mut policy = policy()
+            .with_application(PortBindings { bindings: bindings.into(), ..Default::default() });
+        assert!(policy.restricted_udp_ports().is_empty());
+        for (rules, expected) in [
+            (json!([v4, v6]), None),
+            (json!([v4]), Some(5353)),
+            (json!([rule("allow", "0.0.0.0/1"), v6]), Some(5353)),
+            (json!([v4, v6, rule("deny", "10.0.0.0/8")]), Some(5353)),
+        ] {
+            let document = json!({ "service": name, "rules": rules });
+            let document = Arc::new(serde_json::from_value(document).unwrap());
+            let all = [(&"udp.shop".parse().unwrap(), &document)];
+            policy
+                .access
+                .insert(name.clone(), AccessRules::for_service(&name, all, Arc::default()));
+            assert_eq!(policy.restricted_udp_ports(), expected.into_iter().collect(), "{rules}");
         }
     }
 

@@ -13,7 +13,7 @@
 //! - `listen` installs nothing. The application must use a local address for each service.
 //!
 //! With [`InboundMode::Redirect`], the rules also let the sidecar connect from a client's address
-//! ([`SourceSelector`]) and have connections refused ([`ClosedAddresses`]).
+//! ([`SourceSelector`]) and have traffic refused ([`ClosedSet`]).
 //!
 //! The sidecar routes captured connections, and `causeway-dns` resolves names.
 
@@ -22,7 +22,7 @@ pub mod config;
 pub mod install;
 pub mod plan;
 
-mod closed_addresses;
+mod closed_set;
 mod error;
 mod hash;
 mod original_dst;
@@ -31,7 +31,7 @@ mod socket;
 mod source_selector;
 mod transparent;
 
-pub use closed_addresses::ClosedAddresses;
+pub use closed_set::{Closable, ClosedAddresses, ClosedSet, ClosedUdpPorts};
 pub use config::{
     CaptureConfig, CaptureMode, CaptureOptions, DNS_PORT, HostInfo, INBOUND_PORT, InboundMode,
     LocalHost, OUTBOUND_PORT,

@@ -4,6 +4,7 @@ use super::ServedPorts;
 use super::bindings::binding;
 use crate::config::{PlaintextMode, ServeSpec, SharedPortsMode, SidecarConfig};
 use crate::host_ports::has_external_listener;
+use causeway_capture::ClosedUdpPorts;
 use causeway_capture::plan::INBOUND_CHECK;
 use causeway_control::{ControlClient, ServedPolicies};
 use causeway_model::{AccessMode, PolicyName, ServiceName, Transport};
@@ -79,6 +80,11 @@ async fn takes_plaintext(config: &SidecarConfig, serve: &ServeSpec) -> bool {
         // rules may close the port, which cannot be tested without sending to the application
         (Transport::Udp, PlaintextMode::Ignore) => false,
         (Transport::Udp, PlaintextMode::Refuse) if config.serve.contains(serve) => false,
+        (Transport::Udp, PlaintextMode::Enforce | PlaintextMode::Refuse)
+            if config.state_dir.is_some() && ClosedUdpPorts::is_supported() =>
+        {
+            false
+        }
         (Transport::Udp, _) | (_, PlaintextMode::DryRun) => {
             has_external_listener(serve.upstream.port(), transport)
         }
@@ -111,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn udp_is_exposed_although_plaintext_is_enforced() {
+    async fn udp_is_exposed_without_capture_rules() {
         let text = "state-dir = \"s\"\ninbound.plaintext = \"enforce\"";
         let config = SidecarConfig::from_toml("x".as_ref(), text, Default::default()).unwrap();
         for (bound, exposed) in [("0.0.0.0:0", true), ("127.0.0.1:0", false)] {

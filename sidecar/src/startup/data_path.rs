@@ -40,6 +40,7 @@ pub(super) struct DataPathBuilder<'a> {
     pub(super) admission: &'a OutboundAdmission,
     /// The drain for inbound traffic.
     pub(super) drain: &'a Drain,
+    pub(super) udp_ports: Option<causeway_capture::ClosedUdpPorts>,
     pub(super) plaintext: &'a PlaintextProxy,
     /// Ports that refused connections at startup.
     pub(super) refusing: &'a RefusingPorts,
@@ -54,7 +55,7 @@ pub(super) struct DataPathBuilder<'a> {
 impl DataPathBuilder<'_> {
     /// Starts both directions on the data thread. Returns the detector for inbound quiescence.
     pub(super) fn start(
-        self,
+        mut self,
         runtime: &ListenerTasks,
         listeners: ConfiguredListeners,
         capture: CaptureServices,
@@ -69,6 +70,7 @@ impl DataPathBuilder<'_> {
         all.registry(|registry| spare.bulk.register(registry));
         let inbound = self.inbound(&membership, app.clone(), &spare);
         self.plaintext.attach(&inbound);
+        super::udp_ports::keep_closed(self.udp_ports.take(), inbound.policy.clone(), self.tasks);
         let ahead = Arc::clone(&inbound);
         self.tasks.spawn("end users", async move {
             ahead.end_users.prefetch_keys(ahead.policy.clone()).await

@@ -19,6 +19,7 @@ def access(test: Trial) -> None:
     shut = ns.pod("shut", 2, annotations={"causeway.mesh/inbound": "refuse"})
     ns.wait_ready()
     refusing_pod(test, ns, shut, friend, web)
+    datagrams(test, ns, db, [web, other])
 
     test.eventually("unmeshed caller, no policy", lambda: other.outcomes("db"), ANONYMOUS)
     test.equal("its source address", other.call("db")[0].source, other.address)
@@ -61,3 +62,18 @@ def refusing_pod(test: Trial, ns: Namespace, shut: Pod, friend: Pod, web: Pod) -
     for node in NODES.values():
         url = authority(node.address, port)
         test.equal(f"refusing pod is reached through {node.name}", outside.reaches(url), False)
+
+
+def datagrams(test: Trial, ns: Namespace, db: Pod, clients: list[Pod]) -> None:
+    ns.service("db-udp", ports=[{"port": 70, "targetPort": 8080, "protocol": "UDP"}])
+
+    def answered() -> set[bool]:
+        urls = ("udp://db-udp:70", f"udp://{db.at()}")
+        return {not client.call(url, seconds=1)[0].error for client in clients for url in urls}
+
+    test.eventually("UDP without a policy", answered, {True})
+    ns.allow("db-udp", "friend")
+    test.eventually("UDP of denied callers", answered, {False})
+    everyone = [{"action": "allow", "from": [{"cidr": "0.0.0.0/0"}, {"cidr": "::/0"}]}]
+    ns.patch("AccessPolicy", "db-udp", spec={"rules": everyone})
+    test.eventually("UDP that a rule allows from all addresses", answered, {True})

@@ -20,7 +20,8 @@ const (
 	loadTimeout  = 5 * time.Second
 )
 
-// batch is a series of calls, each on a new connection. A tcp:// URL only connects.
+// batch is a series of calls, each on a new connection. A tcp:// URL only connects, and a udp://
+// URL waits for an echo.
 type batch struct {
 	URL     string
 	Count   int
@@ -83,6 +84,9 @@ func (r *result) exchange(client *http.Client, headers map[string]string) error 
 		}
 		return connection.Close()
 	}
+	if address, found := strings.CutPrefix(r.URL, "udp://"); found {
+		return awaitEcho(address, client.Timeout)
+	}
 	request, err := http.NewRequest(http.MethodGet, r.URL, nil)
 	check(err)
 	for name, value := range headers {
@@ -98,6 +102,19 @@ func (r *result) exchange(client *http.Client, headers map[string]string) error 
 	body, err := io.ReadAll(response.Body)
 	if json.Unmarshal(body, &r.reply) != nil || r.Pod == "" {
 		r.Body = string(body)
+	}
+	return err
+}
+
+func awaitEcho(address string, timeout time.Duration) error {
+	socket, err := net.Dial("udp", address)
+	if err != nil {
+		return err
+	}
+	defer socket.Close()
+	check(socket.SetDeadline(time.Now().Add(timeout)))
+	if _, err = socket.Write([]byte{1}); err == nil {
+		_, err = socket.Read(make([]byte, 1))
 	}
 	return err
 }

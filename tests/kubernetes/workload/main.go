@@ -21,7 +21,7 @@ func main() {
 	name := flag.String("name", hostname, "the name in responses, and of the files")
 	directory := flag.String("directory", "/shared", "where to create the socket and the logs")
 	probes := flag.Bool("probes", false, "also listen for TCP and HTTPS probes")
-	flag.Func("listen", "an `ADDRESS` to serve HTTP and gRPC on", appendTo(&addresses))
+	flag.Func("listen", "an `ADDRESS` to serve HTTP, gRPC and UDP on", appendTo(&addresses))
 	flag.Func("load", "a `URL` to call continuously", appendTo(&urls))
 	flag.Parse()
 	check(os.Chdir(*directory))
@@ -33,6 +33,7 @@ func main() {
 	for _, address := range addresses {
 		listener := listen("tcp", address)
 		running.Go(func() { app.serve(stopping, listener) })
+		go echoDatagrams(address)
 	}
 	if *probes {
 		app.listenForProbes()

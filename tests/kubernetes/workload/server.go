@@ -37,6 +37,18 @@ func (s *server) serve(stopping context.Context, listener net.Listener) {
 	check(one.Shutdown(context.Background()))
 }
 
+// echoDatagrams returns each datagram to its sender.
+func echoDatagrams(address string) {
+	socket, err := net.ListenPacket("udp", address)
+	check(err)
+	buffer := make([]byte, 64)
+	for {
+		if length, from, err := socket.ReadFrom(buffer); err == nil {
+			_, _ = socket.WriteTo(buffer[:length], from)
+		}
+	}
+}
+
 func (s *server) listenForProbes() {
 	s.tcpProbes = listen("tcp", ":8001")
 	go http.Serve(s.tcpProbes, s)

@@ -23,6 +23,11 @@ impl CallerNetwork {
         self.0.contains(&ip.to_canonical())
     }
 
+    /// Whether it has every address of its family.
+    pub fn is_everything(&self) -> bool {
+        self.0.prefix_len() == 0
+    }
+
     pub(super) fn to_id(self) -> SpiffeId {
         encode(&self.to_string())
     }

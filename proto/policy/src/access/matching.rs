@@ -38,10 +38,15 @@ fn any_of<T>(entries: Option<&[T]>, holds: impl Fn(&T) -> Tristate) -> Tristate 
     entries.map_or(Tristate::Yes, |entries| Tristate::any(entries.iter().map(holds)))
 }
 
-/// Whether the callers of `rule` include the one at `ip`, whose identity is unknown.
+/// Whether the callers of `rule` include the one at `ip`, whose identity is unknown. An
+/// unspecified `ip` could be any address of its family.
 fn match_unauthenticated(rule: &AccessRule, ip: IpAddr) -> bool {
     let denies = rule.action == AccessAction::Deny;
-    let is_match = |entry: &CallerMatch| entry.cidr().map_or(denies, |cidr| cidr.contains(ip));
+    let is_match = |entry: &CallerMatch| match entry.cidr() {
+        Some(cidr) if ip.is_unspecified() => denies || cidr.is_everything() && cidr.contains(ip),
+        Some(cidr) => cidr.contains(ip),
+        None => denies,
+    };
     rule.from.as_deref().map_or(denies, |entries| entries.iter().any(is_match))
 }
 

@@ -4,8 +4,8 @@ use crate::hosts::{Hosts, said};
 use crate::programs::{DEADLINE, OpenConnection, ask, ask_udp, serve, serve_captured, serve_udp};
 use crate::{APP, SIDECAR, as_user, hosts};
 use causeway_capture::{
-    CaptureConfig, CaptureMode, CaptureOptions, ClosedAddresses, InboundMode, LocalHost,
-    SourceSelector, inspect, install, install_once, remove,
+    CaptureConfig, CaptureMode, CaptureOptions, ClosedAddresses, ClosedUdpPorts, InboundMode,
+    LocalHost, SourceSelector, inspect, install, install_once, remove,
 };
 use causeway_model::VipRange;
 use socket2::{Domain, Socket, Type};
@@ -187,6 +187,24 @@ fn closed_addresses_refuse_connections_until_a_restart() {
         remove().unwrap();
         as_user(SIDECAR, || successor.set(&few)).unwrap_err();
     });
+}
+
+#[test]
+fn closed_udp_ports_refuse_other_hosts_also_after_a_reboot() {
+    let Some(hosts) = pod("closed ports") else { return };
+    serve_udp("[::]:5353", "application");
+    let dir = as_user(SIDECAR, || tempfile::tempdir().unwrap());
+    let resume = || as_user(SIDECAR, || ClosedUdpPorts::resume(dir.path())).unwrap();
+    let call = || PAIRS.map(|(own, _)| ask_udp(&at(own, 5353).to_string()).is_ok());
+    let mut ports = resume();
+    as_user(SIDECAR, || ports.set(&[5353].into())).unwrap();
+    assert_eq!((hosts.at_peer(call), call()), ([false; 2], [true; 2]));
+    remove().unwrap();
+    install(&build(options())).unwrap();
+    let mut ports = resume();
+    assert_eq!(hosts.at_peer(call), [false; 2]);
+    as_user(SIDECAR, || ports.set(&[53].into())).unwrap();
+    assert_eq!(hosts.at_peer(call), [true; 2]);
 }
 
 #[test]

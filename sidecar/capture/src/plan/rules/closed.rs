@@ -1,7 +1,8 @@
-//! The rules behind [`crate::ClosedAddresses`].
+//! The rules behind [`crate::ClosedSet`].
 
+use super::inbound::exempt_sources;
 use super::{NftChain, NftFeature, SYN_ONLY, not_sidecar};
-use crate::closed_addresses::{ADD_PORT, DELETE_PORT, MARKER_TTL};
+use crate::closed_set::{ADD_ADDRESS, ADD_PORT, DELETE_ADDRESS, DELETE_PORT, MARKER_TTL};
 use crate::config::RedirectConfig;
 
 /// Elements never expire, but the kernel frees deleted ones only in sets with `timeout`.
@@ -20,6 +21,14 @@ pub(super) fn feature(redirect: &RedirectConfig) -> NftFeature {
         );
     }
     chain.rule("markers are the sidecar's", format!("{others} return"));
+    chain.sets.push(format!("closed_udp {{ type inet_service; {SET_OPTIONS} }}"));
+    for (action, to) in [("add", ADD_ADDRESS), ("delete", DELETE_ADDRESS)] {
+        chain.rule(
+            format!("{action} a closed UDP port"),
+            format!("ip daddr {to} ip ttl {MARKER_TTL} {action} @closed_udp {{ udp dport }}"),
+        );
+        chain.rule(format!("markers to {to}"), format!("ip daddr {to} ip ttl {MARKER_TTL} drop"));
+    }
     for (family, ip, ttl) in families {
         let marker = format!("{ip} {ttl} {MARKER_TTL} udp dport");
         for (action, port) in [("add", ADD_PORT), ("delete", DELETE_PORT)] {
@@ -35,7 +44,19 @@ pub(super) fn feature(redirect: &RedirectConfig) -> NftFeature {
         );
     }
     NftFeature {
-        chains: vec![chain],
-        warning: "cannot use dynamic sets: the ports of services without endpoints will look open",
+        chains: vec![chain, udp_ports(redirect)],
+        warning: "cannot use dynamic sets: the ports of services without endpoints will look \
+                  open, and access policies will not close UDP ports",
     }
+}
+
+/// Refuses every datagram of a flow that another host began, also if it began earlier.
+fn udp_ports(redirect: &RedirectConfig) -> NftChain {
+    let mut chain = NftChain::new("closed_ports", "filter hook input priority 0");
+    exempt_sources(&mut chain, &redirect.inbound_from, "not closed: ");
+    chain.rule(
+        "closed UDP ports",
+        "iif != \"lo\" udp dport @closed_udp ct direction original reject",
+    );
+    chain
 }

@@ -62,7 +62,7 @@ pub(super) fn refusal(redirect: &RedirectConfig) -> NftChain {
     chain
 }
 
-fn exempt_sources(chain: &mut NftChain, sources: &IpNetworks, comment_prefix: &str) {
+pub(super) fn exempt_sources(chain: &mut NftChain, sources: &IpNetworks, comment_prefix: &str) {
     let IpNetworks { v4, v6 } = sources;
     let comment = |family| format!("{comment_prefix}from {family} networks that may");
     if !v4.is_empty() {
