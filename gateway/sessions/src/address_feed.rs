@@ -76,7 +76,8 @@ impl AddressFeed {
             }
         }
         // After the answers, so that an address that joins the mesh has no outdated one.
-        let summary = match std::mem::replace(&mut self.has_summary, true) {
+        let had_summary = std::mem::replace(&mut self.has_summary, true);
+        let summary = match had_summary && !change.has_service_networks {
             true => view.summary().changes(change.blocks.iter().copied(), change.has_node_ports),
             false => view.summary().snapshot(),
         };

@@ -391,6 +391,9 @@ impl SidecarSession<'_> {
     }
 
     async fn send_service(&mut self, name: &ServiceName) -> Result<(), SidecarSessionError> {
+        if self.awaits_egress_rules() {
+            return Ok(());
+        }
         // Routes go first, because the sidecar may connect as soon as it has endpoints.
         self.send_routes(name).await?;
         let requester = ViewRequester {

@@ -1,6 +1,6 @@
 //! Caches what injection needs besides the pod, so that admission does not wait for the API server.
 
-use crate::api_client::watch_config;
+use crate::api_client::{watch_backoff, watch_config};
 use crate::error_chain::with_causes;
 use crate::list_tracker::ListTracker;
 use crate::object_key::ObjectKey;
@@ -115,7 +115,7 @@ where
 {
     let mut unlisted = Some(ready.block("the objects that injection needs"));
     let mut events =
-        watcher(Api::<K>::all(client.clone()), watch_config()).default_backoff().boxed();
+        watcher(Api::<K>::all(client.clone()), watch_config()).backoff(watch_backoff()).boxed();
     let mut list = ListTracker::default();
     async move {
         while let Some(event) = events.next().await {

@@ -3,6 +3,8 @@
 //! A watch may be silent for minutes, like a connection to a server that has lost power. Watches
 //! therefore ask the server to end them early, and resume without listing again.
 
+use causeway_runtime::Backoff;
+use kube::runtime::utils::{self, ResetTimerBackoff};
 use kube::runtime::watcher;
 use kube::{Client, Config};
 use std::time::Duration;
@@ -12,6 +14,8 @@ const WATCH_SECS: u32 = 20;
 /// The longest silence in any request. It also closes the idle connections of the pool.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The least and the greatest delay after a watch has failed.
+const WATCH_RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(3));
 
 /// A client from the in-cluster configuration or the kubeconfig.
 pub(crate) async fn connect() -> kube::Result<Client> {
@@ -29,6 +33,29 @@ fn with_timeouts(mut config: Config) -> Config {
 /// The settings for every watch. With kube's defaults, a quiet watch would hit the read timeout.
 pub(crate) fn watch_config() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_SECS)
+}
+
+/// The delays before a failed watch starts again. New pods cannot start until it has, and kube's
+/// default reaches a minute during an outage of the API server.
+pub(crate) fn watch_backoff() -> impl utils::Backoff {
+    let (min, max) = WATCH_RETRY;
+    ResetTimerBackoff::new(WatchBackoff(Backoff::new(min, max)), READ_TIMEOUT)
+}
+
+struct WatchBackoff(Backoff);
+
+impl Iterator for WatchBackoff {
+    type Item = Duration;
+
+    fn next(&mut self) -> Option<Duration> {
+        Some(self.0.next_delay(rand::random()))
+    }
+}
+
+impl utils::Backoff for WatchBackoff {
+    fn reset(&mut self) {
+        self.0.reset();
+    }
 }
 
 #[cfg(test)]

@@ -52,7 +52,8 @@ pub(crate) async fn run(
     let mut nodes = KindWatch::<NodeObject>::all(&client, None);
     let mut namespaces = KindWatch::<PartialObjectMeta<Namespace>>::all(&client, None);
     let mut policies = KindWatch::<NetworkPolicy>::all(&client, None);
-    // Nothing waits for these lists, because their CRDs may be missing.
+    // Nothing waits for these lists, because their kinds may be missing.
+    let mut networks = watched::service_networks(&client);
     let mut exports = KindWatch::new(ExportObject::<false>::watch(client.clone()));
     let mut service_exports = KindWatch::new(ExportObject::<true>::watch(client));
     let mut gateway =
@@ -74,6 +75,7 @@ pub(crate) async fn run(
             event = nodes.events.next() => nodes.apply(event, &mut cache),
             event = namespaces.events.next() => namespaces.apply(event, &mut cache),
             event = policies.events.next() => policies.apply(event, &mut cache),
+            event = networks.events.next() => networks.apply(event, &mut cache),
             event = exports.events.next() => exports.apply(event, &mut cache),
             event = service_exports.events.next() => service_exports.apply(event, &mut cache),
             () = sleep_until(next), if is_complete => {

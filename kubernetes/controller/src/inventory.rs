@@ -9,11 +9,12 @@ pub(crate) use objects::{NodeObject, PodObject};
 
 use crate::object_key::ObjectKey;
 use causeway_model::inventory::{
-    InventoryUpdate, NetworkSettings, PlatformInstance, PlatformNamespace, PlatformNode,
-    PlatformService,
+    InventoryUpdate, MAX_ADDRESSES, NetworkSettings, PlatformInstance, PlatformNamespace,
+    PlatformNode, PlatformService,
 };
 use causeway_model::network_policy::{LabelSet, NetworkRules};
 use causeway_model::{AccessMode, Label, ServiceName};
+use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,6 +66,7 @@ pub(crate) struct ClusterInventory {
     pub(crate) services: TrackedMap<ServiceName, PlatformService>,
     pub(crate) instances: TrackedMap<String, PlatformInstance>,
     pub(crate) nodes: TrackedMap<String, PlatformNode>,
+    pub(crate) service_networks: TrackedMap<String, Vec<IpNet>>,
     namespaces: TrackedMap<Label, PlatformNamespace>,
     namespace_labels: BTreeMap<String, LabelSet>,
     policies: BTreeMap<ObjectKey, NetworkRules>,
@@ -113,6 +115,7 @@ impl ClusterInventory {
         self.services.mark_all_changed();
         self.instances.mark_all_changed();
         self.nodes.mark_all_changed();
+        self.service_networks.mark_all_changed();
         self.namespaces.mark_all_changed();
         InventoryUpdate { network: self.network.clone(), ..self.take_changes() }
     }
@@ -130,12 +133,15 @@ impl ClusterInventory {
                 self.namespaces.set(name, exists.then_some(namespace));
             }
         }
+        let has_new_networks = !self.service_networks.take_changes().is_empty();
+        let networks = self.service_networks.entries.values().flatten().take(MAX_ADDRESSES);
         InventoryUpdate {
             services: self.services.take_changes(),
             instances: self.instances.take_changes(),
             nodes: self.nodes.take_changes(),
             namespaces: self.namespaces.take_changes(),
             network: None,
+            service_networks: has_new_networks.then(|| networks.copied().collect()),
         }
     }
 }

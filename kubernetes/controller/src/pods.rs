@@ -50,6 +50,8 @@ pub(crate) struct PodServices {
     by_service: HashMap<ObjectKey, BTreeSet<ObjectKey>>,
     /// The pods that have a sidecar.
     sidecars: HashSet<PodUid>,
+    /// Deleted ones that an EndpointSlice still lists, and that must not count as pods without.
+    deleted: HashSet<PodUid>,
     manual: ManualSlices,
     /// New pods, until every Service that selects them lists them. Their sidecars cannot tell yet
     /// which policies protect a port.
@@ -180,6 +182,7 @@ impl PodServices {
         if label.is_some_and(|label| label == PROXY) && self.proxies.insert(uid.clone()) {
             self.touch_proxies();
         }
+        self.deleted.remove(&uid);
         if self.sidecars.insert(uid.clone()) {
             self.touch_pod(&uid);
         }
@@ -225,6 +228,7 @@ impl PodServices {
     /// Records that a pod is gone.
     pub(crate) fn remove_sidecar(&mut self, uid: &str) {
         if let Some(uid) = self.sidecars.take(uid) {
+            self.deleted.insert(uid.clone());
             if self.proxies.remove(&uid) {
                 self.touch_proxies();
             }
@@ -313,6 +317,7 @@ impl PodServices {
     pub(crate) fn take_changes(&mut self) -> Option<AssignmentsRequest> {
         let mut assignments =
             AssignmentsRequest { revision: self.revision, ..AssignmentsRequest::default() };
+        self.deleted.retain(|pod| self.by_pod.contains_key(pod));
         let changed = std::mem::take(&mut self.changed);
         let has_proxies = changed.iter().any(|pod| self.proxies.contains(pod));
         let shares = if has_proxies { self.shares() } else { ProxyShares::default() };
@@ -398,13 +403,16 @@ impl PodServices {
     /// A Service joins the mesh once all its ready pods have sidecars; earlier, the few that do
     /// would get all the load. It leaves the mesh when its last sidecar is replaced.
     fn is_meshed(&self, key: &ObjectKey) -> bool {
-        let pods: Vec<_> = self.slices_of(key).flat_map(|slice| &slice.pods).collect();
+        let listed = self.slices_of(key).flat_map(|slice| &slice.pods);
+        let pods: Vec<_> = listed.filter(|(pod, _)| !self.deleted.contains(pod)).collect();
         let has_others =
             self.slices_of(key).any(|slice| slice.others.contains(&EndpointReadiness::Ready));
         let mut with = pods.iter().filter(|(pod, _)| self.sidecars.contains(pod)).peekable();
         if with.peek().is_none() {
             // A Service scaled to zero keeps its state, because its pods will come back unchanged.
-            return pods.is_empty() && !has_others && self.meshed.contains(key);
+            // A slice may list a new pod before its sidecar is known.
+            let is_served = pods.iter().any(|(_, is)| *is <= EndpointReadiness::Serving);
+            return !is_served && !has_others && self.meshed.contains(key);
         }
         let without = |(pod, readiness): &&(PodUid, EndpointReadiness)| {
             *readiness == EndpointReadiness::Ready && !self.sidecars.contains(pod)

@@ -2,6 +2,7 @@
 
 use crate::network_policy::{LabelSet, NetworkRules};
 use crate::{AccessMode, Label, PortKey, ServiceName};
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,6 +24,8 @@ pub struct InventoryUpdate {
     pub namespaces: BTreeMap<Label, Option<PlatformNamespace>>,
     /// Replaces the settings for network policies.
     pub network: Option<NetworkSettings>,
+    /// Replaces the networks from which services get their addresses.
+    pub service_networks: Option<Vec<IpNet>>,
 }
 
 /// A service of the platform.
@@ -76,9 +79,24 @@ pub struct PlatformInstance {
     /// Its ports that have names.
     #[serde(default)]
     pub named_ports: Vec<(String, PortKey)>,
+    /// The TCP ports of its node that lead to it.
+    #[serde(default)]
+    pub host_ports: Vec<HostPortMapping>,
     /// Whether its sidecar accepts [`ServiceName::workload_ports`].
     #[serde(default)]
     pub accepts_any_port: bool,
+}
+
+/// A port of a node that leads to an instance on that node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HostPortMapping {
+    /// The port of the node.
+    pub port: u16,
+    /// Limits it to one address of the node.
+    pub address: Option<IpAddr>,
+    /// The port of the instance.
+    pub target: u16,
 }
 
 /// A machine of the platform.

@@ -5,7 +5,7 @@
 
 mod summary;
 
-pub use summary::{AddressBlock, AddressFlags, AddressSummary, SummaryUpdate};
+pub use summary::{AddressBlock, AddressFlags, AddressListing, AddressSummary, SummaryUpdate};
 
 use crate::codec::at_most;
 use crate::view::EndpointView;
@@ -116,6 +116,9 @@ pub struct Placement {
     pub network_policies: Option<AccessMode>,
     /// The application ports that they allow other clusters to call.
     pub remote_callers: AllowedPorts,
+    /// Whether they limit what it may call. Only a gateway that has sent a placement applies those
+    /// limits to services.
+    pub restricts_egress: bool,
 }
 
 /// How the receiving workload must balance a service. Sent before the service.

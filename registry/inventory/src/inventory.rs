@@ -2,11 +2,11 @@
 
 use crate::index::OwnerIndex;
 use causeway_model::inventory::{
-    InventoryUpdate, NetworkSettings, PlatformInstance, PlatformNamespace, PlatformNode,
-    PlatformService,
+    HostPortMapping, InventoryUpdate, NetworkSettings, PlatformInstance, PlatformNamespace,
+    PlatformNode, PlatformService,
 };
-use causeway_model::{Label, ServiceName, SpiffeId, TrustDomain};
-use causeway_wire::addresses::{AddressFlags, AddressSummary};
+use causeway_model::{AccessMode, Label, ServiceName, SpiffeId, SpiffeRole, TrustDomain};
+use causeway_wire::addresses::{AddressFlags, AddressListing, AddressSummary};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -38,8 +38,8 @@ pub struct NamedInstance {
 pub enum AddressOwners<'a> {
     /// This port of a service in the mesh.
     Service(&'a ServiceName, u16),
-    /// The instances with this address, oldest first. None if it is outside the mesh.
-    Instances(Vec<&'a NamedInstance>),
+    /// These ports of instances, oldest first. None if it is outside the mesh.
+    Instances(Vec<(&'a NamedInstance, u16)>),
 }
 
 /// What a change may have affected.
@@ -49,6 +49,8 @@ pub struct InventoryChange {
     pub blocks: BTreeSet<IpAddr>,
     /// Whether the summary's node ports changed.
     pub has_node_ports: bool,
+    /// Whether the summary's service networks changed.
+    pub has_service_networks: bool,
     /// Answers about these addresses.
     pub addresses: BTreeSet<IpAddr>,
     /// Answers about these ports of nodes.
@@ -74,6 +76,14 @@ impl ListedService {
     fn is_closed(&self) -> bool {
         !(self.platform.has_endpoints || self.offers.may_be_served || self.offers.elsewhere)
     }
+
+    fn listing(&self) -> AddressListing {
+        match (self.is_meshed(), self.is_closed()) {
+            (true, _) => AddressListing::Meshed,
+            (false, true) => AddressListing::Closed,
+            (false, false) => AddressListing::Outside,
+        }
+    }
 }
 
 /// All addresses and node ports of a service.
@@ -81,6 +91,10 @@ fn frontends(service: Option<&ListedService>) -> (Vec<IpAddr>, Vec<u16>) {
     let Some(ListedService { platform, .. }) = service else { return Default::default() };
     let addresses = platform.addresses.iter().chain(&platform.shared_addresses);
     (addresses.copied().collect(), platform.ports.values().flatten().copied().collect())
+}
+
+fn host_ports(instance: Option<&PlatformInstance>) -> Vec<u16> {
+    instance.iter().flat_map(|one| &one.host_ports).map(|mapping| mapping.port).collect()
 }
 
 /// Sets or removes an entry, and returns the previous one.
@@ -107,6 +121,7 @@ pub struct Inventory {
     service_addresses: OwnerIndex<IpAddr, ServiceName>,
     node_ports: OwnerIndex<u16, ServiceName>,
     instance_addresses: OwnerIndex<IpAddr, Arc<str>>,
+    host_ports: OwnerIndex<u16, Arc<str>>,
     node_addresses: OwnerIndex<IpAddr, String>,
     summary: AddressSummary,
 }
@@ -126,6 +141,7 @@ impl Inventory {
             service_addresses: OwnerIndex::default(),
             node_ports: OwnerIndex::default(),
             instance_addresses: OwnerIndex::default(),
+            host_ports: OwnerIndex::default(),
             node_addresses: OwnerIndex::default(),
             summary: AddressSummary::default(),
         }
@@ -153,6 +169,9 @@ impl Inventory {
         }
         if let Some(network) = update.network {
             change.is_global |= self.network.replace(network) != self.network;
+        }
+        if let Some(networks) = update.service_networks {
+            change.has_service_networks = self.summary.set_service_networks(networks);
         }
         self.summarize(change)
     }
@@ -198,7 +217,14 @@ impl Inventory {
     ) {
         let key = Arc::<str>::from(name.as_str());
         let (mut before, mut after) = (Vec::new(), Vec::new());
+        let old_ports = host_ports(self.instances.get(&key).map(|old| &old.platform));
+        let ports = host_ports(instance.as_ref());
+        let is_unused = |index: &OwnerIndex<_, _>, port| index.get(port).is_empty();
+        change.ports.extend(ports.iter().filter(|port| is_unused(&self.host_ports, **port)));
+        self.host_ports.update(&key, &old_ports, &ports);
+        change.ports.extend(old_ports.iter().filter(|port| is_unused(&self.host_ports, **port)));
         if let Some(old) = self.instances.remove(&key) {
+            change.addresses.extend(self.addresses_of(&old));
             let others = self.identities.get(&old.identity).map(|count| count - 1);
             replace(&mut self.identities, old.identity, others.filter(|count| *count > 0));
             before = old.platform.addresses;
@@ -209,10 +235,10 @@ impl Inventory {
             *self.identities.entry(identity.clone()).or_default() += 1;
             after.clone_from(&platform.addresses);
             let named = NamedInstance { name: Arc::clone(&key), identity, platform };
+            change.addresses.extend(self.addresses_of(&named));
             self.instances.insert(Arc::clone(&key), named);
         }
         self.instance_addresses.update(&key, &before, &after);
-        change.addresses.extend(before.into_iter().chain(after));
         change.instances.insert(name);
     }
 
@@ -254,14 +280,17 @@ impl Inventory {
                 closed: services().any(|one| one.platform.addresses.contains(&ip))
                     && services().all(ListedService::is_closed),
                 node: !self.node_addresses.get(ip).is_empty(),
+                service: services().next().is_some(),
             };
             change.blocks.extend(self.summary.set(ip, flags));
         }
         if !change.ports.is_empty() {
-            let is_meshed = |port: &u16| {
-                self.listed(self.node_ports.get(*port)).any(|(_, one)| one.is_meshed())
+            let of_service = |port| {
+                let services = self.listed(self.node_ports.get(port));
+                Some((port, services.map(|(_, one)| one.listing()).max()?))
             };
-            let ports = self.node_ports.keys().filter(is_meshed).collect();
+            let mut ports: BTreeMap<_, _> = self.node_ports.keys().filter_map(of_service).collect();
+            ports.extend(self.host_ports.keys().map(|port| (port, AddressListing::Meshed)));
             change.has_node_ports = self.summary.set_node_ports(ports);
         }
         change
@@ -278,7 +307,7 @@ impl Inventory {
     /// service or of an instance by listing it as shared.
     pub fn owners(&self, addr: SocketAddr) -> AddressOwners<'_> {
         let (ip, port) = (addr.ip(), addr.port());
-        let instances: Vec<_> = self.instances_at(ip).collect();
+        let instances: Vec<_> = self.instances_at(ip).map(|one| (one, port)).collect();
         let services = || self.listed(self.service_addresses.get(ip));
         let own = services().filter(|(_, one)| one.platform.addresses.contains(&ip)).last();
         let has_port = |(_, one): &(_, &ListedService)| one.platform.ports.contains_key(&port);
@@ -291,6 +320,7 @@ impl Inventory {
             Some(((name, service), port)) if service.is_meshed() => {
                 AddressOwners::Service(name, port)
             }
+            None if instances.is_empty() => AddressOwners::Instances(self.at_host_port(addr)),
             _ => AddressOwners::Instances(instances),
         }
     }
@@ -301,6 +331,24 @@ impl Inventory {
         let mut ports = service.platform.ports.iter();
         let (port, _) = ports.find(|(_, node_port)| **node_port == Some(addr.port()))?;
         Some(((name, service), *port))
+    }
+
+    fn at_host_port(&self, addr: SocketAddr) -> Vec<(&NamedInstance, u16)> {
+        let nodes = self.node_addresses.get(addr.ip());
+        let leads_there = |mapping: &&HostPortMapping| {
+            mapping.port == addr.port() && mapping.address.is_none_or(|ip| ip == addr.ip())
+        };
+        let all = self.host_ports.get(addr.port()).iter().filter_map(|name| self.instance(name));
+        all.filter(|one| nodes.contains(&one.platform.node))
+            .filter_map(|one| Some((one, one.platform.host_ports.iter().find(leads_there)?.target)))
+            .collect()
+    }
+
+    /// The addresses that lead to `instance`: its own, and with a host port those of its node.
+    pub fn addresses_of<'a>(&'a self, instance: &'a NamedInstance) -> impl Iterator<Item = IpAddr> {
+        let own = &instance.platform;
+        let node = self.nodes.get(&own.node).filter(|_| !own.host_ports.is_empty());
+        own.addresses.iter().chain(node.into_iter().flat_map(|node| &node.addresses)).copied()
     }
 
     /// The instances that have `ip`, oldest first.
@@ -331,6 +379,17 @@ impl Inventory {
     /// The platform's service called `name`.
     pub fn service(&self, name: &ServiceName) -> Option<&PlatformService> {
         self.services.get(name).map(|service| &service.platform)
+    }
+
+    /// Whether calls that network policies deny are refused.
+    pub fn enforces_network_policies(&self) -> bool {
+        self.network.as_ref().is_some_and(|network| network.mode == AccessMode::Enforce)
+    }
+
+    /// Whether a network policy may restrict the calls of an instance with `identity`.
+    pub fn has_egress_rules(&self, identity: &SpiffeId) -> bool {
+        let SpiffeRole::Workload { namespace, .. } = identity.role() else { return false };
+        self.restricting_egress.contains(&namespace)
     }
 
     /// The names of all services.

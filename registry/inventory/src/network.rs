@@ -60,7 +60,7 @@ impl<'a> NetworkAccess<'a> {
 
     /// Whether an enforced policy restricts what it may call.
     pub fn is_egress_enforced(self) -> bool {
-        self.inventory.network.as_ref().is_some_and(|network| network.mode == AccessMode::Enforce)
+        self.inventory.enforces_network_policies()
             && self.rules(RuleDirection::Egress).next().is_some()
     }
 
@@ -72,12 +72,7 @@ impl<'a> NetworkAccess<'a> {
             return CallerAccess { addresses, is_pending: false, ports };
         }
         // The first instance with its identity may not be listed yet, and must not pass as a host.
-        let has_egress_rules = match identity.role() {
-            SpiffeRole::Workload { namespace, .. } => {
-                self.inventory.restricting_egress.contains(&namespace)
-            }
-            _ => false,
-        };
+        let has_egress_rules = self.inventory.has_egress_rules(identity);
         let is_pending = has_egress_rules || self.inventory.identities.contains_key(identity);
         let ports = match identity.role() {
             // It could be any instance of its namespace.

@@ -16,13 +16,18 @@ fn inventory(value: Value) -> Inventory {
 }
 
 fn pod(account: &str, node: &str, ip: &str) -> Value {
-    json!({ "namespace": "shop", "account": account, "node": node, "addresses": [ip] })
+    json!({
+        "namespace": "shop", "account": account, "node": node, "addresses": [ip],
+        "host_ports": [{ "port": 81, "target": 8081 }],
+    })
 }
 
 fn owner(inventory: &Inventory, addr: &str) -> String {
     match inventory.owners(addr.parse().unwrap()) {
         AddressOwners::Service(name, port) => format!("{name}:{port}"),
-        AddressOwners::Instances(all) => all.iter().map(|one| &*one.name).collect(),
+        AddressOwners::Instances(all) => {
+            all.iter().map(|(one, port)| format!("{}:{port}", one.name)).collect()
+        }
     }
 }
 
@@ -38,13 +43,15 @@ fn every_address_of_a_service_leads_to_it_but_none_can_be_taken_over() {
             "plain.shop": { "addresses": ["10.96.0.2"], "ports": { "80": 30081 } },
         },
         "instances": { "pod": pod("db", "n1", "10.1.0.1") },
-        "nodes": { "n1": { "addresses": ["10.0.0.1"] } },
+        "nodes": { "n1": { "addresses": ["10.0.0.1"] }, "n3": { "addresses": ["10.0.0.3"] } },
     }));
     for (addr, expected) in [
         ("10.96.0.1:80", "db.shop:80"),
         ("10.0.0.1:30080", "db.shop:80"),
         ("192.0.2.1:80", "a.shop:80"),
-        ("10.1.0.1:80", "pod"),
+        ("10.1.0.1:80", "pod:80"),
+        ("10.0.0.1:81", "pod:8081"),
+        ("10.0.0.3:81", ""),
         ("10.96.0.1:81", ""),
         ("10.96.0.2:80", ""),
         ("10.0.0.1:30081", ""),
@@ -53,6 +60,30 @@ fn every_address_of_a_service_leads_to_it_but_none_can_be_taken_over() {
         assert_eq!(owner(&inventory, addr), expected, "{addr}");
     }
     assert!(!inventory.summary().is_meshed("10.0.0.1:22".parse().unwrap()));
+}
+
+#[test]
+fn an_address_that_a_new_service_could_have_is_not_outside() {
+    use causeway_wire::addresses::AddressListing::{Closed, Outside, Unassigned};
+    let inventory = inventory(json!({
+        "service_networks": ["10.96.0.0/16"],
+        "services": {
+            "a.shop": {
+                "addresses": ["10.96.0.1"], "ports": { "1": 30001 }, "has_endpoints": true,
+            },
+            "b.shop": { "addresses": ["10.96.0.2"], "ports": { "1": 30002 } },
+        },
+        "nodes": { "n1": { "addresses": ["10.0.0.1"] } },
+    }));
+    for (addresses, expected) in [
+        (["10.96.0.1:1", "10.0.0.1:30001"], Outside),
+        (["10.96.0.2:1", "10.0.0.1:30002"], Closed),
+        (["10.96.0.3:1", "10.0.0.1:30003"], Unassigned),
+        (["10.97.0.1:30003", "10.0.0.1:22"], Outside),
+    ] {
+        let listings = addresses.map(|addr| inventory.summary().listing(addr.parse().unwrap()));
+        assert_eq!(listings, [expected; 2], "{addresses:?}");
+    }
 }
 
 #[test]
@@ -125,7 +156,7 @@ fn any_update() -> impl Strategy<Value = Value> {
         let service = |ip| json!({ "addresses": [ip], "ports": { "80": 81 }, "meshed": meshed });
         match kind {
             0 => json!({ "services": { format!("s{n}.shop"): ip.map(service) } }),
-            1 => json!({ "instances": { format!("p{n}"): ip.map(|ip| pod("a", "n", &ip)) } }),
+            1 => json!({ "instances": { format!("p{n}"): ip.map(|ip| pod("a", "n1", &ip)) } }),
             _ => json!({ "nodes": { format!("n{n}"): ip.map(|ip| json!({ "addresses": [ip] })) } }),
         }
     })

@@ -129,13 +129,16 @@ impl Interceptor {
 
     async fn proxy_to_platform(&self, original: SocketAddr, mut accepted: AcceptedConnection) {
         // boxed, so that the state of the lookup is freed afterwards
-        let find = || Box::pin(self.find_destination(original));
-        let found = match find().await.transpose() {
+        let find = |is_open| Box::pin(self.find_destination(original, is_open));
+        let found = match find(false).await.transpose() {
             Some(found) => found,
             None => {
                 let connected = self.outside.connect(&self.admission, original).await;
                 // Connecting to a new Service waits for kube-proxy. It may be meshed by now.
-                let again = if self.registry.is_some() { find().await.transpose() } else { None };
+                let again = match self.registry {
+                    Some(_) => find(connected.is_ok()).await.transpose(),
+                    None => None,
+                };
                 match (again, connected) {
                     (Some(found), _) => found,
                     (None, Ok(outside)) => return outside.relay(&self.admission, accepted).await,
@@ -157,22 +160,28 @@ impl Interceptor {
         }
     }
 
-    /// `None` if `addr` is outside the mesh.
+    /// `None` if `addr` is outside the mesh. `is_open` tells that it has accepted a connection.
     async fn find_destination(
         &self,
         addr: SocketAddr,
+        is_open: bool,
     ) -> Result<Option<PlatformDestination>, OutboundError> {
         let deadline = Instant::now() + self.admission.limits.connect_timeout.get();
         let Some(registry) = &self.registry else { return self.find_by_dns(addr, deadline).await };
         let answer = match registry.status(addr, deadline).await? {
-            AddressStatus::Outside => return Ok(None),
+            AddressStatus::Vacant if is_open => {
+                registry.wait_listed(addr, deadline).await;
+                registry.look_up(addr, deadline).await?
+            }
+            AddressStatus::Outside | AddressStatus::Vacant => return Ok(None),
             AddressStatus::Unsupported => return self.find_by_dns(addr, deadline).await,
             AddressStatus::Meshed => registry.look_up(addr, deadline).await?,
         };
-        let Some(resolved) = AddressRoute::new(answer, &self.mesh.wait().await.control) else {
+        let control = &self.mesh.wait().await.control;
+        let Some(resolved) = AddressRoute::new(answer, control) else {
             return Ok(None);
         };
-        resolved.wait_for_service(deadline).await;
+        resolved.wait_for_service(control, deadline).await;
         Ok(Some(PlatformDestination::Resolved(Box::new(resolved))))
     }
 

@@ -28,6 +28,7 @@ CONCURRENT: list[Test] = [
     applications.redis,
     network_policies.network_policy,
     access.access,
+    outages.late_service,
     pods.probes,
     pods.settings,
     pods.identity,

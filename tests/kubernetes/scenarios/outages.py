@@ -5,6 +5,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
+from functools import partial
 
 from harness.cluster import NODES, api, authority, packet_filter, port_blocked
 from harness.gateways import (
@@ -38,6 +39,25 @@ def expect_new_pod(test: Trial, ns: Namespace, node: int) -> Pod:
     test.eventually("calls of a new pod", lambda: pod.outcomes("api"), MESH)
     test.note(f"a new pod worked after {time.monotonic() - began:.0f} s")
     return pod
+
+
+def late_service(test: Trial) -> None:
+    """A Service that kube-proxy knows before the sidecar does is never called in plaintext."""
+    ns = test.namespace()
+    db, web, plain = ns.pod("db", 2), ns.pod("web", 1), ns.pod("plain", 1, labels=UNMESHED)
+    ns.wait_ready()
+    with port_blocked([web.address], OVERLAY_PORT):
+        service = ns.service("db", type="NodePort")
+        urls = [
+            authority(service["clusterIP"], 80),
+            authority(NODES[1].address, service["ports"][0]["nodePort"]),
+        ]
+        wait_for("kube-proxy serves the Service", lambda: all(map(plain.reaches, urls)))
+        reasons = {web.call(f"{url}/early", seconds=20)[0].reason for url in urls}
+        test.equal("calls without gateways", reasons, {"address-unresolved"})
+    test.equal("they reached the server", "/early" in db.requests(), False)
+    for url in urls:
+        test.eventually(f"{url} with gateways", partial(web.outcomes, url, 1), MESH)
 
 
 def gateways_lost(test: Trial) -> None:

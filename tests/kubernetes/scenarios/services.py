@@ -204,6 +204,8 @@ def external_ips(side: Side) -> None:
     # Unused addresses in the nodes' network.
     address = str(ipaddress.ip_address(NODES[1].address) + 100 + side.meshed)
     side.ns.service("api-external", externalIPs=[address])
+    # Nothing tells a sidecar to wait for an arbitrary address.
+    side.routes("ClusterIP beside externalIPs", ["api-external"], ALL)
     side.routes("externalIPs", service_ports(address), ALL)
 
 
@@ -212,6 +214,14 @@ def node_port(side: Side) -> None:
     ports = side.ns.service("api-nodes", type="NodePort")["ports"]
     urls = [authority(NODES[node].address, port["nodePort"]) for node, port in zip(NODES, ports)]
     side.routes("NodePort", urls, ALL)
+
+
+@case
+def host_port(side: Side) -> None:
+    port = 7100 + side.meshed
+    ports = [{"containerPort": 8080, "hostPort": port}]
+    side.ns.pod("agent", 2, container={"ports": ports}).wait_ready()
+    side.routes("hostPort", [authority(NODES[2].address, port)], {"agent"})
 
 
 @case

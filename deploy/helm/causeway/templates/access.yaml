@@ -16,7 +16,9 @@ metadata:
 rules:
   - { apiGroups: [""], resources: [services, pods, namespaces, nodes], verbs: [get, list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch] }
-  - { apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch] }
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies, servicecidrs]
+    verbs: [list, watch]
   - { apiGroups: [multicluster.x-k8s.io], resources: [serviceexports], verbs: [get, list, watch] }
   - { apiGroups: [multicluster.x-k8s.io], resources: [serviceexports/status], verbs: [patch] }
   # Imported services for pods without sidecars.

@@ -78,6 +78,8 @@ fn take_inventory(
     let InventoryUpdate { services, instances, nodes, namespaces, .. } = &update;
     let added = services.len() + instances.len() + nodes.len() + namespaces.len();
     check(&"the platform", stored + added, "objects", MAX_OBJECTS)?;
+    let networks = update.service_networks.as_ref().map_or(0, Vec::len);
+    check(&"the platform", networks, "service networks", MAX_ADDRESSES)?;
     for (name, service) in services {
         let all = service.iter().flat_map(|one| one.addresses.iter().chain(&one.shared_addresses));
         check(name, all.count(), "addresses", MAX_ADDRESSES)?;

@@ -13,6 +13,18 @@ impl SidecarSession<'_> {
         self.send_addresses(&InventoryChange { is_global: true, ..Default::default() }).await
     }
 
+    /// Whether the sidecar's services must wait until the platform has reported its instance.
+    pub(super) fn awaits_egress_rules(&self) -> bool {
+        let identity = &self.sidecar.identity;
+        let may_restrict = |instance| {
+            PlatformView::read(self.state, instance, identity, |view| {
+                view.may_restrict_egress(identity)
+            })
+        };
+        self.addresses.placement().is_none()
+            && self.assignment.instance.as_deref().and_then(may_restrict) == Some(true)
+    }
+
     /// Sends what `change` affects, and the answers to new queries.
     pub(super) async fn send_addresses(
         &mut self,
@@ -20,6 +32,7 @@ impl SidecarSession<'_> {
     ) -> Result<(), SidecarSessionError> {
         let Some(instance) = &self.assignment.instance else { return Ok(()) };
         let checks_all = change.is_global || change.instances.contains(&**instance);
+        let was_placed = self.addresses.placement().is_some();
         let messages = PlatformView::read(self.state, instance, &self.sidecar.identity, |view| {
             self.addresses.updates(view, change, checks_all)
         });
@@ -28,6 +41,10 @@ impl SidecarSession<'_> {
             for message in messages {
                 self.out.send(message).await?;
             }
+        }
+        if !was_placed && self.addresses.placement().is_some() {
+            // A sidecar with egress rules has ignored them.
+            self.sent_services.clear();
         }
         if checks_all {
             self.send_services(self.subscribed.clone()).await?;

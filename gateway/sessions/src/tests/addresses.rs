@@ -4,7 +4,7 @@ use super::*;
 use causeway_gateway_state::platform;
 use causeway_model::inventory::InventoryUpdate;
 use causeway_wire::addresses::{AddressAnswer, AddressQuery, WatchAddresses};
-use causeway_wire::control::{RunsAs, own_version};
+use causeway_wire::control::{RunsAs, Subscribe, own_version};
 use serde_json::{Value, json};
 
 fn inventory(pod: &Value) -> InventoryUpdate {
@@ -76,4 +76,26 @@ async fn a_pod_learns_the_zone_of_its_node_even_if_it_registered_first() {
         _ => None,
     };
     assert_eq!(sidecar.receive(locality).await.zone, "z2");
+}
+
+#[tokio::test]
+async fn a_pod_gets_no_endpoints_before_its_egress_rules_are_known() {
+    let gateway = start_gateway().await;
+    let restricted = json!({
+        "namespaces": { "shop": { "policies": [{ "instances": [], "egress": [] }] } },
+        "network": { "mode": "enforce", "remote_namespace": "mesh", "remote_labels": {} },
+    });
+    platform::replace(&gateway.state, Some(serde_json::from_value(restricted).unwrap()));
+    let (mut sidecar, _) = Sidecar::in_pod(&gateway, "server", "10.1.0.7:7000").await;
+    sidecar.send(Subscribe { services: vec!["web.shop".parse().unwrap()] }).await;
+    let query = AddressQuery::Destination("192.0.2.1:80".parse().unwrap());
+    sidecar.send(WatchAddresses { remove: Vec::new(), add: vec![(1, query)] }).await;
+    let is_service = |message| match message {
+        ToSidecar::Service(_) => Some(true),
+        ToSidecar::AddressIs(_) => Some(false),
+        _ => None,
+    };
+    assert!(!sidecar.receive(is_service).await);
+    platform::update(&gateway.state, inventory(&pod("payments")), &[]);
+    assert!(sidecar.receive(is_service).await);
 }

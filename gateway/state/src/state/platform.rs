@@ -54,7 +54,7 @@ pub fn update(state: &GatewayState, changes: InventoryUpdate, reassigned: &[Stri
         services.extend(assigned.map(|service| service.name.clone()));
         let mut change = inventory.apply(changes, |name| offers(&catalog, soft, name));
         let reassigned = reassigned.iter().filter_map(|name| inventory.instance(name));
-        change.addresses.extend(reassigned.flat_map(|instance| &instance.platform.addresses));
+        change.addresses.extend(reassigned.flat_map(|one| inventory.addresses_of(one)));
         change
     });
     if !services.is_empty() {
@@ -77,7 +77,7 @@ pub(super) fn apply_presence_events(
             let claimed = present.iter().flat_map(|present| present.row.addresses());
             let affected = workloads.set(workload, claimed.collect()).into_iter();
             let instances = affected.flat_map(|ip| inventory.instances_at(ip));
-            addresses.extend(instances.flat_map(|instance| &instance.platform.addresses));
+            addresses.extend(instances.flat_map(|one| inventory.addresses_of(one)));
         }
         InventoryChange { addresses, ..InventoryChange::default() }
     });

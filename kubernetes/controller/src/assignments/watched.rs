@@ -1,6 +1,6 @@
 //! The kinds of object that assignments and the inventory come from.
 
-use crate::api_client::watch_config;
+use crate::api_client::{watch_backoff, watch_config};
 use crate::clusterset::ExportMetadata;
 use crate::inventory::{ClusterInventory, NodeObject, PodObject};
 use crate::kinds::{EXPORT, SERVICE_EXPORT, SourceKind};
@@ -11,7 +11,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::networking::v1::{NetworkPolicy, ServiceCIDR};
 use kube::core::{DynamicObject, PartialObjectMeta};
 use kube::runtime::watcher::Event;
 use kube::runtime::{WatchStreamExt, watcher};
@@ -47,7 +47,7 @@ impl<T: WatchedObject> KindWatch<T> {
     {
         let mut config = watch_config();
         config.label_selector = label.map(str::to_owned);
-        Self::new(watcher(Api::all(client.clone()), config).default_backoff())
+        Self::new(watcher(Api::all(client.clone()), config).backoff(watch_backoff()))
     }
 
     /// Applies one of its events to `cache`.
@@ -256,5 +256,33 @@ impl WatchedObject for NetworkPolicy {
 
     fn keys(cache: &ClusterCache) -> Vec<ObjectKey> {
         cache.inventory.policy_keys()
+    }
+}
+
+/// Watches the networks of Services. Before Kubernetes 1.33 they are unknown, which is no error.
+pub(super) fn service_networks(client: &Client) -> KindWatch<ServiceCIDR> {
+    let events = watcher(Api::all(client.clone()), watch_config()).default_backoff();
+    KindWatch::new(events.filter(|event| std::future::ready(event.is_ok())))
+}
+
+impl WatchedObject for ServiceCIDR {
+    type Key = String;
+
+    fn key(&self) -> String {
+        self.name_any()
+    }
+
+    fn set(&self, cache: &mut ClusterCache) {
+        let all = self.spec.iter().flat_map(|spec| spec.cidrs.iter().flatten());
+        let networks = all.filter_map(|cidr| cidr.parse().ok()).collect();
+        cache.inventory.service_networks.set(self.key(), Some(networks));
+    }
+
+    fn remove(key: &String, cache: &mut ClusterCache) {
+        cache.inventory.service_networks.set(key.clone(), None);
+    }
+
+    fn keys(cache: &ClusterCache) -> Vec<String> {
+        cache.inventory.service_networks.keys()
     }
 }

@@ -1,13 +1,14 @@
 //! The fields of pods and nodes that the inventory needs. Decoding only these saves memory.
 
 use super::network_policies::transport;
-use causeway_model::PortKey;
 use causeway_model::account::label_of;
-use causeway_model::inventory::{MAX_ADDRESSES, PlatformInstance, PlatformNode};
+use causeway_model::inventory::{HostPortMapping, MAX_ADDRESSES, PlatformInstance, PlatformNode};
+use causeway_model::{PortKey, Transport};
 use k8s_openapi::api::core::v1::{ContainerPort, Node, NodeAddress, Pod, PodIP};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, Resource};
 use serde::Deserialize;
+use std::net::IpAddr;
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// Sidecars with this flag accept calls to every port of their pod.
@@ -98,9 +99,25 @@ impl PodObject {
             addresses: status.pod_ips.iter().filter_map(|pod| pod.ip.parse().ok()).collect(),
             labels: metadata.labels.clone().unwrap_or_default(),
             named_ports: containers.flat_map(|one| &one.ports).filter_map(named).collect(),
+            host_ports: spec
+                .containers
+                .iter()
+                .flat_map(|one| &one.ports)
+                .filter_map(host_port)
+                .collect(),
             accepts_any_port: args.any(|arg| arg == REGISTRY_FLAG),
         })
     }
+}
+
+fn host_port(port: &ContainerPort) -> Option<HostPortMapping> {
+    transport(port.protocol.as_deref()).filter(|transport| *transport == Transport::Tcp)?;
+    let address = port.host_ip.as_ref().and_then(|ip| ip.parse::<IpAddr>().ok());
+    Some(HostPortMapping {
+        port: port.host_port?.try_into().ok()?,
+        address: address.filter(|ip| !ip.is_unspecified()),
+        target: port.container_port.try_into().ok()?,
+    })
 }
 
 /// A node.

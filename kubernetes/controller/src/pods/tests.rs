@@ -121,6 +121,21 @@ fn a_service_joins_the_mesh_when_all_ready_pods_have_sidecars() {
     assert_eq!(lines(other.take_changes()), [served("new-1")]);
 }
 
+#[test]
+fn a_service_stays_in_the_mesh_whichever_watch_reports_a_replaced_pod_first() {
+    let mut pods = PodServices::default();
+    let is_meshed = |pods: &mut PodServices| pods.take_rerouted()[0].1.as_ref().unwrap().meshed;
+    pods.set_service(&service("web", 1, &json!([{ "name": "http", "port": 80 }])));
+    sidecar(&mut pods, "old");
+    pods.set_slice(&slice("web-1", "web", WEB, &[("old", ready(true))]));
+    pods.remove_sidecar("old");
+    assert!(is_meshed(&mut pods), "the slice still lists the deleted pod");
+    pods.set_slice(&slice("web-1", "web", WEB, &[("new", ready(false))]));
+    assert!(is_meshed(&mut pods), "the new pod is not known yet");
+    pods.set_slice(&slice("web-1", "web", WEB, &[("new", ready(true))]));
+    assert!(!is_meshed(&mut pods), "it has no sidecar");
+}
+
 /// `service` with `changes` in its spec.
 fn changed(service: &Service, changes: &Value) -> Service {
     let mut service = serde_json::to_value(service).unwrap();
@@ -185,6 +200,7 @@ fn a_proxy_serves_exported_services_without_sidecars() {
     pods.end_handover();
     assert_eq!(lines(pods.take_changes()), ["proxy"]);
     pods.remove_sidecar("a");
+    pods.set_slice(&slice("web-1", "web", WEB, &[("plain", ready(true))]));
     assert_eq!(lines(pods.take_changes()), ["a", "proxy web.shop 80/http=10.0.0.1:80 healthy"]);
     pods.remove_exported(&web, "ServiceExport");
     assert_eq!(lines(pods.take_changes()), ["proxy"]);

@@ -1,10 +1,13 @@
-//! An exact, compact record of which addresses are in the mesh: three bits per address, in blocks
+//! An exact, compact record of which addresses are in the mesh: four bits per address, in blocks
 //! of 64 neighbors.
 
 use crate::codec::at_most;
+use causeway_model::inventory::MAX_ADDRESSES;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
 
 /// Maximum number of blocks in a summary.
 const MAX_BLOCKS: usize = 1 << 20;
@@ -12,6 +15,21 @@ const MAX_BLOCKS: usize = 1 << 20;
 const MAX_UPDATE_BLOCKS: usize = 8192;
 /// The bits of an address that are its position in a block.
 const POSITION: u8 = 63;
+/// The ports of nodes that Kubernetes gives to services by default.
+const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
+
+/// What a summary says about a destination. If summaries differ, the greatest applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum AddressListing {
+    /// It is reserved for services, but no known service has it.
+    Unassigned,
+    /// It belongs to a service outside the mesh that has no endpoints.
+    Closed,
+    /// It is outside the mesh.
+    Outside,
+    /// It must be looked up.
+    Meshed,
+}
 
 /// What the summary says about one address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,6 +40,8 @@ pub struct AddressFlags {
     pub closed: bool,
     /// It belongs to a node, so connections to node ports must be looked up.
     pub node: bool,
+    /// It belongs to a service, in the mesh or not.
+    pub service: bool,
 }
 
 /// The [`AddressFlags`] of 64 consecutive addresses.
@@ -30,6 +50,7 @@ pub struct AddressBlock {
     meshed: u64,
     closed: u64,
     node: u64,
+    service: u64,
 }
 
 /// Changes to a gateway's summary.
@@ -42,15 +63,19 @@ pub struct SummaryUpdate {
     /// Replaces blocks, by their first address.
     #[serde(deserialize_with = "at_most::<_, _, MAX_UPDATE_BLOCKS>")]
     pub blocks: Vec<(IpAddr, AddressBlock)>,
-    /// Replaces the node ports that lead into the mesh.
-    pub node_ports: Option<Vec<u16>>,
+    /// Replaces the ports of nodes that lead to services or instances.
+    pub node_ports: Option<BTreeMap<u16, AddressListing>>,
+    /// In the first message, the networks from which services get their addresses.
+    #[serde(deserialize_with = "at_most::<_, _, MAX_ADDRESSES>")]
+    pub service_networks: Vec<IpNet>,
 }
 
 /// The flags of all addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressSummary {
     blocks: BTreeMap<IpAddr, AddressBlock>,
-    node_ports: Vec<u16>,
+    node_ports: BTreeMap<u16, AddressListing>,
+    service_networks: Vec<IpNet>,
 }
 
 /// The first address of the block of `ip`, and its bit there.
@@ -77,14 +102,30 @@ impl AddressSummary {
     /// The flags of `ip`.
     pub fn flags(&self, ip: IpAddr) -> AddressFlags {
         let (first, bit) = locate(ip);
-        let AddressBlock { meshed, closed, node } = self.block(first);
-        AddressFlags { meshed: meshed & bit != 0, closed: closed & bit != 0, node: node & bit != 0 }
+        let AddressBlock { meshed, closed, node, service } = self.block(first);
+        let [meshed, closed, node, service] =
+            [meshed, closed, node, service].map(|bits| bits & bit != 0);
+        AddressFlags { meshed, closed, node, service }
+    }
+
+    /// Where a TCP connection to `addr` belongs.
+    pub fn listing(&self, addr: SocketAddr) -> AddressListing {
+        let is_reserved = match self.flags(addr.ip()) {
+            AddressFlags { meshed: true, .. } => return AddressListing::Meshed,
+            AddressFlags { node: true, .. } => match self.node_ports.get(&addr.port()) {
+                Some(listing) => return *listing,
+                None => NODE_PORTS.contains(&addr.port()),
+            },
+            AddressFlags { closed: true, .. } => return AddressListing::Closed,
+            AddressFlags { service: true, .. } => false,
+            _ => self.service_networks.iter().any(|network| network.contains(&addr.ip())),
+        };
+        if is_reserved { AddressListing::Unassigned } else { AddressListing::Outside }
     }
 
     /// Whether a TCP connection to `addr` may belong in the mesh.
     pub fn is_meshed(&self, addr: SocketAddr) -> bool {
-        let flags = self.flags(addr.ip());
-        flags.meshed || flags.node && self.node_ports.contains(&addr.port())
+        self.listing(addr) == AddressListing::Meshed
     }
 
     /// The addresses that refuse connections.
@@ -104,14 +145,21 @@ impl AddressSummary {
             meshed: with(before.meshed, flags.meshed),
             closed: with(before.closed, flags.closed),
             node: with(before.node, flags.node),
+            service: with(before.service, flags.service),
         };
         self.set_block(first, block);
         (block != before).then_some(first)
     }
 
     /// Replaces the node ports. Returns whether they changed.
-    pub fn set_node_ports(&mut self, ports: Vec<u16>) -> bool {
+    pub fn set_node_ports(&mut self, ports: BTreeMap<u16, AddressListing>) -> bool {
         std::mem::replace(&mut self.node_ports, ports) != self.node_ports
+    }
+
+    /// Replaces the networks of services, which only a snapshot carries. Returns whether they
+    /// changed.
+    pub fn set_service_networks(&mut self, networks: Vec<IpNet>) -> bool {
+        std::mem::replace(&mut self.service_networks, networks) != self.service_networks
     }
 
     /// The messages that carry the whole summary.
@@ -119,6 +167,7 @@ impl AddressSummary {
         let mut updates = self.changes(self.blocks.keys().copied(), true);
         if let Some(first) = updates.first_mut() {
             first.is_first = true;
+            first.service_networks.clone_from(&self.service_networks);
         }
         updates
     }
@@ -151,6 +200,9 @@ impl AddressSummary {
             return false;
         }
         update.blocks.into_iter().for_each(|(first, block)| self.set_block(first, block));
+        if update.is_first {
+            self.service_networks = update.service_networks;
+        }
         if let Some(ports) = update.node_ports {
             self.node_ports = ports;
         }
@@ -187,12 +239,12 @@ mod tests {
     proptest! {
         #[test]
         fn a_copy_that_follows_the_changes_equals_a_plain_map(
-            writes in prop::collection::vec((0..300_u16, any::<[bool; 3]>()), 0..200),
+            writes in prop::collection::vec((0..300_u16, any::<[bool; 4]>()), 0..200),
         ) {
             let (mut source, mut copy) = (AddressSummary::default(), AddressSummary::default());
             let mut plain = BTreeMap::new();
-            for (n, [meshed, closed, node]) in writes {
-                let flags = AddressFlags { meshed, closed, node };
+            for (n, [meshed, closed, node, service]) in writes {
+                let flags = AddressFlags { meshed, closed, node, service };
                 plain.insert(address(n), flags);
                 let changed = source.set(address(n), flags);
                 for update in source.changes(changed.into_iter(), false) {
@@ -210,11 +262,12 @@ mod tests {
     #[test]
     fn scattered_addresses_are_split_into_frames() {
         let (mut source, mut copy) = (AddressSummary::default(), AddressSummary::default());
-        let flags = AddressFlags { meshed: true, closed: true, node: true };
+        let flags = AddressFlags { meshed: true, closed: true, node: true, service: true };
         for n in 0..50_000_u128 {
             source.set(Ipv6Addr::from(u128::MAX - (n << 6)).into(), flags);
         }
-        source.set_node_ports((0..=u16::MAX).collect());
+        source.set_node_ports((0..=u16::MAX).map(|port| (port, AddressListing::Meshed)).collect());
+        source.set_service_networks(vec!["fd00::/108".parse().unwrap(); MAX_ADDRESSES]);
         for update in source.snapshot() {
             ToSidecar::from(update.clone()).to_frame().unwrap();
             assert!(copy.apply(update));

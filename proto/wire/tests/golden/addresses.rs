@@ -18,11 +18,15 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
     let mut summary = AddressSummary::default();
     summary.set(
         "10.96.0.7".parse().unwrap(),
-        AddressFlags { meshed: true, closed: true, node: false },
+        AddressFlags { meshed: true, closed: true, node: false, service: true },
     );
-    summary
-        .set("fd00::3f".parse().unwrap(), AddressFlags { meshed: true, closed: false, node: true });
-    let summary = SummaryUpdate { node_ports: Some(vec![30_080]), ..summary.snapshot().remove(0) };
+    summary.set(
+        "fd00::3f".parse().unwrap(),
+        AddressFlags { meshed: true, closed: false, node: true, service: false },
+    );
+    summary.set_service_networks(vec!["10.96.0.0/12".parse().unwrap()]);
+    let node_ports = Some([(30_080, AddressListing::Meshed)].into());
+    let summary = SummaryUpdate { node_ports, ..summary.snapshot().remove(0) };
     let is = |answer| AddressIs { query: 2, revision: 70_000, answer };
     let target = InstanceTarget {
         identity: identity(),
@@ -37,6 +41,7 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
         locality: Some(facts("iad", 1).locality),
         network_policies: Some(AccessMode::DryRun),
         remote_callers: AllowedPorts::default(),
+        restricts_egress: true,
     };
     let rules = BalancingRules { ignores_zones: true, affinity_seconds: 600, is_restricted: false };
     Examples::of("ctl.to-sidecar")

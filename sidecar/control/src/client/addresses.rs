@@ -87,6 +87,17 @@ impl AddressCache {
         }
     }
 
+    /// Waits until the status of `addr` is not [`AddressStatus::Vacant`]. Returns at once if a
+    /// gateway has already answered a query about it.
+    pub async fn wait_listed(&self, addr: SocketAddr) {
+        let known = lock(&self.queries).find(&AddressQuery::Destination(addr), Instant::now());
+        if known.is_none_or(|answer| answer.borrow().is_none()) {
+            let is_listed =
+                |all: &GatewaySummaries| all.status(addr) != Some(AddressStatus::Vacant);
+            drop(self.summaries.subscribe().wait_for(is_listed).await);
+        }
+    }
+
     /// Follows the answer to `query`. `None` if too many queries are in use.
     pub fn watch(&self, query: AddressQuery) -> Option<AddressWatch> {
         let (mut queries, now) = (lock(&self.queries), Instant::now());
@@ -113,7 +124,7 @@ impl AddressCache {
         let is_outside = answer.borrow().as_deref().map(|known| *known == AddressAnswer::Outside);
         is_outside.is_some_and(|is_outside| {
             !is_outside || {
-                let listing = self.summaries.borrow().listing(addr);
+                let listing = self.summaries.borrow().gateways_with(addr);
                 lock(&self.queries).is_answered_by(&AddressQuery::Destination(addr), &listing)
             }
         })
@@ -140,6 +151,14 @@ impl AddressCache {
             PlacementStatus::Known(placement) => Some(placement.clone()),
             PlacementStatus::Pending | PlacementStatus::Unsupported => None,
         }
+    }
+
+    /// Whether the services that `node` sends follow this workload's egress rules. A gateway that
+    /// has restarted does not know them until its controller reports.
+    pub(super) fn applies_egress_rules(&self, node: NodeId) -> bool {
+        let placements = lock(&self.placements);
+        !placements.is_orphaned() && placements.entries().iter().any(|(from, _)| *from == node)
+            || !self.known_placement().is_some_and(|placement| placement.restricts_egress)
     }
 
     pub(super) fn queries_changed(&self) -> watch::Receiver<()> {

@@ -51,8 +51,15 @@ impl AddressRoute {
 
     /// Waits for the service and its routes. One that has just joined the mesh has its address
     /// before its ports. After `deadline`, the proxy reports what is missing.
-    pub(super) async fn wait_for_service(&self, deadline: Instant) {
+    pub(super) async fn wait_for_service(&self, control: &ControlClient, deadline: Instant) {
         let Some(subscription) = &self.subscription else { return };
+        let balancing = control.addresses().balancing();
+        let is_restricted =
+            || balancing.borrow().get(&self.route.service).is_some_and(|rules| rules.is_restricted);
+        if subscription.receiver().borrow().is_some() && is_restricted() {
+            // Egress rules may have removed the port.
+            return;
+        }
         let has_port = |view: &Option<Arc<ServiceView>>| {
             let mut offers = view.iter().flat_map(|view| &view.offers);
             offers.any(|offer| offer.ports.protocol(self.route.port).is_some())

@@ -4,12 +4,12 @@
 use super::kubernetes_ips::ServiceRanges;
 use crate::outbound::error::OutboundError;
 use causeway_control::{AddressStatus, AddressWatch, ControlClient};
-use causeway_wire::addresses::AddressSummary;
+use causeway_wire::addresses::{AddressListing, AddressSummary};
 use ipnet::IpNet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::sync::SetOnce;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 const NO_SUMMARY: &str = "no gateway has listed the cluster's addresses since the sidecar started";
 pub(super) const NO_ANSWER: &str = "no gateway responded in time";
@@ -55,6 +55,13 @@ impl RegistryAddresses {
         })
     }
 
+    /// Gives the gateways time to list `addr`, which is vacant but has accepted a connection. It
+    /// may also be a host whose network overlaps that of services, so half the time is left to ask.
+    pub(super) async fn wait_listed(&self, addr: SocketAddr, deadline: Instant) {
+        let limit = deadline.saturating_duration_since(Instant::now()) / 2;
+        let _ = timeout(limit, self.control.wait().await.addresses().wait_listed(addr)).await;
+    }
+
     /// Follows the answer about `addr`, once there is one.
     pub(super) async fn look_up(
         &self,
@@ -74,7 +81,9 @@ impl RegistryAddresses {
             return Some(Instant::now());
         }
         let is_outside = match &self.saved {
-            Some(saved) => !saved.is_meshed(addr),
+            Some(saved) => {
+                matches!(saved.listing(addr), AddressListing::Outside | AddressListing::Closed)
+            }
             None => {
                 is_public(ip)
                     && services.is_some_and(|services| !services.contains(ip))

@@ -8,11 +8,12 @@ use causeway_inventory::{AddressOwners, NamedInstance, NetworkAccess};
 use causeway_model::{Health, Locality, Protocol, ServiceName, ServicePort, SpiffeId, Transport};
 use causeway_presence::WorkloadRow;
 use causeway_wire::addresses::{
-    AddressAnswer, AddressQuery, AddressSummary, InstanceTarget, Placement,
+    AddressAnswer, AddressListing, AddressQuery, AddressSummary, InstanceTarget, Placement,
 };
 use causeway_wire::control::AssignedPort;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The platform as one sidecar sees it.
 pub struct PlatformView<'a> {
@@ -63,12 +64,26 @@ impl PlatformView<'_> {
             locality: own.inventory.zone(own.instance).map(locality),
             network_policies: own.inbound_mode(),
             remote_callers: own.remote_callers(),
+            restricts_egress: own.is_egress_enforced(),
         })
+    }
+
+    /// Whether enforced egress rules may apply to an instance with `identity`.
+    pub fn may_restrict_egress(&self, identity: &SpiffeId) -> bool {
+        let inventory = &self.platform.inventory;
+        inventory.enforces_network_policies() && inventory.has_egress_rules(identity)
     }
 
     /// The answer to `query`; `None` while there is none.
     pub fn answer(&self, query: &AddressQuery) -> Option<AddressAnswer> {
         match query {
+            // Without the controller, a new service could have the address unnoticed.
+            AddressQuery::Destination(addr)
+                if self.summary().listing(*addr) == AddressListing::Unassigned
+                    && !self.soft.assignments.is_fresh(Instant::now()) =>
+            {
+                None
+            }
             AddressQuery::Destination(addr) => Some(self.destination(*addr)),
             AddressQuery::Caller { identity, ip } => {
                 Some(AddressAnswer::Caller(self.own?.caller(identity, *ip)))
@@ -83,12 +98,13 @@ impl PlatformView<'_> {
             }
             AddressOwners::Instances(instances) => instances,
         };
-        let running = instances.into_iter().map(|instance| (instance, self.sidecar_of(instance)));
-        let Some((instance, row)) = running.max_by_key(|(_, row)| row.map(|row| row.attached))
+        let running = instances.into_iter().map(|(one, port)| (one, port, self.sidecar_of(one)));
+        let Some((instance, port, row)) =
+            running.max_by_key(|(.., row)| row.map(|row| row.attached))
         else {
             return AddressAnswer::Outside;
         };
-        let Some(target) = self.target(instance, row, addr.port()) else {
+        let Some(target) = self.target(instance, row, port) else {
             return AddressAnswer::Outside;
         };
         // A client that dials an instance ignores its readiness.

@@ -2,7 +2,7 @@
 
 use super::gateway_values::GatewayValues;
 use causeway_model::NodeId;
-use causeway_wire::addresses::{AddressSummary, SummaryUpdate};
+use causeway_wire::addresses::{AddressListing, AddressSummary, SummaryUpdate};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,6 +13,8 @@ pub enum AddressStatus {
     Meshed,
     /// It is outside the mesh.
     Outside,
+    /// Nothing is known to accept connections there. If something does, it may be a new service.
+    Vacant,
     /// The gateways are from a release that does not resolve addresses.
     Unsupported,
 }
@@ -60,12 +62,17 @@ impl GatewaySummaries {
         if self.is_unsupported() {
             return Some(AddressStatus::Unsupported);
         }
-        let is_meshed = self.complete.values().map(|summary| summary.is_meshed(addr)).max()?;
-        Some(if is_meshed { AddressStatus::Meshed } else { AddressStatus::Outside })
+        Some(match self.complete.values().map(|summary| summary.listing(addr)).max()? {
+            AddressListing::Meshed => AddressStatus::Meshed,
+            AddressListing::Outside => AddressStatus::Outside,
+            // A service outside the mesh must be able to recover without gateways.
+            AddressListing::Closed if self.complete.is_orphaned() => AddressStatus::Outside,
+            AddressListing::Closed | AddressListing::Unassigned => AddressStatus::Vacant,
+        })
     }
 
     /// The connected gateways whose summary has `addr`.
-    pub(super) fn listing(&self, addr: SocketAddr) -> Vec<NodeId> {
+    pub(super) fn gateways_with(&self, addr: SocketAddr) -> Vec<NodeId> {
         let live = self.complete.entries().iter().filter(|_| !self.complete.is_orphaned());
         live.filter(|(_, summary)| summary.is_meshed(addr)).map(|(node, _)| *node).collect()
     }

@@ -106,3 +106,46 @@ fn only_a_gateway_that_lists_an_address_can_declare_it_outside() {
         assert_eq!(cache.is_reliable(addr(80), &answer), is_reliable);
     }
 }
+
+#[tokio::test]
+async fn a_new_service_is_vacant_until_it_has_endpoints() {
+    let cache = cache();
+    let is_listed = async || {
+        tokio::select! {
+            biased;
+            () = cache.wait_listed(addr(80)) => true,
+            () = std::future::ready(()) => false,
+        }
+    };
+    let mut empty = AddressSummary::default();
+    empty.set_service_networks(vec!["10.96.0.0/16".parse().unwrap()]);
+    send(&cache, A, empty.snapshot());
+    send(&cache, B, empty.snapshot());
+    assert!(!is_listed().await);
+    let service = AddressFlags { service: true, ..Default::default() };
+    send(&cache, A, summary(AddressFlags { closed: true, ..service }));
+    assert!(!is_listed().await);
+    send(&cache, A, summary(service));
+    assert!(is_listed().await);
+}
+
+#[test]
+fn only_a_gateway_that_knows_the_workload_applies_its_egress_rules() {
+    let cache = cache();
+    let trusted = || [A, B].map(|node| cache.applies_egress_rules(node));
+    for restricts_egress in [false, true] {
+        let remote_callers = Default::default();
+        let placement = Placement {
+            revision: 1,
+            locality: None,
+            network_policies: None,
+            remote_callers,
+            restricts_egress,
+        };
+        cache.update_placement(A, placement);
+        assert_eq!(trusted(), [true, !restricts_egress]);
+    }
+    cache.on_session_closed(A);
+    cache.on_session_opened(A, ADDRESSES);
+    assert_eq!(trusted(), [false, false]);
+}

@@ -162,6 +162,7 @@ impl SessionReader {
     fn apply_update(&self, message: ToSidecar) {
         let (shared, node) = (&self.shared, self.context.node);
         let valid = match message {
+            ToSidecar::Service(_) if !shared.addresses.applies_egress_rules(node) => true,
             ToSidecar::Service(view) => self.update_service(view),
             ToSidecar::ServiceRoutes(received) => shared.update_routes(node, received),
             ToSidecar::Gateways(received) => shared.update_gateways(received.gateways),
