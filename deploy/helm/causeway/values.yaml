@@ -76,6 +76,8 @@ gateway:
   logFormat: text
   # Additional flags for `causeway gateway`. They can name files of Secrets, like sidecar.config.
   extraArgs: []
+  # Additional environment variables for `causeway gateway`, as in a pod: HTTPS_PROXY, for example.
+  extraEnv: []
   # Annotations of the StatefulSet.
   annotations: {}
   # Annotations and labels of the pods.

@@ -5,6 +5,7 @@ use causeway_gateway_state::REGISTRY_NOT_RECEIVED;
 use causeway_identity::IdentityError;
 use causeway_model::ClusterName;
 use causeway_store::ProposeError;
+use causeway_transport::tunnel::ProxyFailure;
 use causeway_wire::CloseCode;
 use causeway_wire::InviteError;
 
@@ -45,6 +46,19 @@ pub enum LinkError {
         cluster: ClusterName,
         /// Each address and its error.
         tried: String,
+    },
+    /// None of the token's gateways responded, and the HTTP proxy failed too.
+    #[error(
+        "no gateway of cluster {cluster} responds directly ({tried}), and {failure}. If these \
+         addresses need no proxy, check the firewalls on the way to them"
+    )]
+    Proxy {
+        /// The issuing cluster.
+        cluster: ClusterName,
+        /// Each address and its error.
+        tried: String,
+        /// The proxy's failure for the first address.
+        failure: Box<ProxyFailure>,
     },
     /// The token is unknown or its proof is invalid. Both share a message so that a client cannot
     /// distinguish them.
@@ -108,7 +122,7 @@ impl LinkError {
             Self::NoAddress => "link-no-address",
             Self::Forwarder => CloseCode::WrongRole.reason(),
             Self::Invite(error) => error.reason(),
-            Self::Unreachable { .. } => "link-unreachable",
+            Self::Unreachable { .. } | Self::Proxy { .. } => "link-unreachable",
             Self::TokenRefused => CloseCode::TokenRefused.reason(),
             Self::Introduction { .. } => "link-introduction",
             Self::PeerRefused { reason, .. } => reason,

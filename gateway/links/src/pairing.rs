@@ -10,8 +10,9 @@ use causeway_identity::{ServerRule, client_config, fingerprint};
 use causeway_model::{ClusterName, GatewayRole, HostPort, NodeId};
 use causeway_runtime::clock::unix_now;
 use causeway_transport::gateway::transit_addr;
+use causeway_transport::tunnel::{proxy_failure, resolve_gateway};
 use causeway_transport::{
-    Connection, FrameError, FrameReader, FrameWriter, close, close_reason_text, exporter, resolve,
+    Connection, FrameError, FrameReader, FrameWriter, close, close_reason_text, exporter,
 };
 use causeway_wire::join_token::{
     EXPORTER_LABEL, LinkToken, PairSide, TokenCore, pair_proof, verify_pair_proof,
@@ -138,9 +139,9 @@ async fn connect_to_inviter(
         trust_domain: core.trust_domain.clone(),
     };
     let tls = client_config(rule, state.node.bundles(), None, alpn::LINK)?;
-    let mut tried = Vec::new();
+    let (mut tried, mut silent) = (Vec::new(), Vec::new());
     for gateway in core.gateways.iter().take(MAX_TOKEN_ADDRESSES) {
-        let addrs = match timeout(CONNECT_TIMEOUT, resolve(gateway)).await {
+        let addrs = match timeout(CONNECT_TIMEOUT, resolve_gateway(gateway)).await {
             Ok(Ok(addrs)) if !addrs.is_empty() => addrs,
             Ok(Ok(_)) | Err(_) => {
                 tried.push(format!("{gateway}: the name does not resolve"));
@@ -154,7 +155,10 @@ async fn connect_to_inviter(
         for addr in addrs.into_iter().take(MAX_RESOLVED) {
             match connect(state, core, addr, tls.clone()).await {
                 Ok(connection) => return Ok(connection),
-                Err(cause) => tried.push(format!("{addr}: {cause}")),
+                Err(cause) => {
+                    silent.extend(matches!(cause, InviterDialError::NoResponse).then_some(addr));
+                    tried.push(format!("{addr}: {cause}"));
+                }
             }
         }
     }
@@ -169,7 +173,21 @@ async fn connect_to_inviter(
                 .to_owned(),
         );
     }
-    Err(LinkError::Unreachable { cluster: core.cluster.clone(), tried: tried.join("; ") })
+    let (cluster, tried) = (core.cluster.clone(), tried.join("; "));
+    for addr in silent {
+        if let Some(failure) = proxy_failure(addr).await {
+            return Err(LinkError::Proxy { cluster, tried, failure: Box::new(failure) });
+        }
+    }
+    Err(LinkError::Unreachable { cluster, tried })
+}
+
+#[derive(Debug, thiserror::Error)]
+enum InviterDialError {
+    #[error("no response within {} s", CONNECT_TIMEOUT.as_secs())]
+    NoResponse,
+    #[error("{0}")]
+    Failed(String),
 }
 
 async fn connect(
@@ -177,15 +195,15 @@ async fn connect(
     core: &TokenCore,
     addr: SocketAddr,
     tls: Arc<rustls::ClientConfig>,
-) -> Result<Connection, String> {
+) -> Result<Connection, InviterDialError> {
     let connecting = state
         .endpoint
         .connect(addr, core.cluster_id, NodeId::ANY, tls, SERVER_NAME)
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| InviterDialError::Failed(error.to_string()))?;
     match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(close_reason_text(&error)),
-        Err(_) => Err(format!("no response within {} s", CONNECT_TIMEOUT.as_secs())),
+        Ok(Err(error)) => Err(InviterDialError::Failed(close_reason_text(&error))),
+        Err(_) => Err(InviterDialError::NoResponse),
     }
 }
 

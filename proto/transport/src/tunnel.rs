@@ -10,10 +10,12 @@
 mod connect;
 mod first_contact;
 mod metrics;
+mod proxy;
 
 pub use connect::{TunnelAcceptor, TunnelDialer};
 pub(crate) use first_contact::FirstContactSocket;
 pub use metrics::TunnelMetrics;
+pub use proxy::{ProxyFailure, proxy_failure, resolve_gateway};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use causeway_wire::packet::DatagramKind;

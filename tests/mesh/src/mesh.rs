@@ -71,6 +71,7 @@ pub struct Mesh {
     names: Option<Arc<HostsFile>>,
     /// Replaces the binary under test.
     binary: Option<PathBuf>,
+    env: Vec<(String, String)>,
 }
 
 impl Mesh {
@@ -80,7 +81,13 @@ impl Mesh {
             .prefix(&format!("causeway-{name}-"))
             .tempdir()
             .expect("a temporary folder");
-        Self { dir: Arc::new(dir), commands: Arc::default(), names: None, binary: None }
+        Self {
+            dir: Arc::new(dir),
+            commands: Arc::default(),
+            names: None,
+            binary: None,
+            env: Vec::new(),
+        }
     }
 
     /// Like `new`, but gateways advertise host names instead of addresses.
@@ -98,6 +105,15 @@ impl Mesh {
     pub fn with_binary(&self, binary: &Path) -> Self {
         assert!(self.names.is_none(), "a mesh with host names runs only the binary under test");
         Self { binary: Some(binary.to_owned()), ..self.clone() }
+    }
+
+    /// A handle to the same mesh whose gateways and sidecars get this environment variable.
+    #[must_use]
+    pub fn with_env(&self, name: &str, value: &str) -> Self {
+        assert!(self.names.is_none(), "a mesh with host names has a fixed environment");
+        let mut mesh = self.clone();
+        mesh.env.push((name.to_owned(), value.to_owned()));
+        mesh
     }
 
     fn binary(&self) -> &Path {
@@ -261,7 +277,11 @@ impl Mesh {
     pub fn process(&self, name: &str, args: &[String]) -> Process {
         match &self.names {
             Some(names) => Process::start_with_names(self.dir(), name, names.file(), args),
-            None => Process::spawn(self.dir(), name, command(self.binary(), self.dir(), args)),
+            None => {
+                let mut command = command(self.binary(), self.dir(), args);
+                command.envs(self.env.iter().cloned());
+                Process::spawn(self.dir(), name, command)
+            }
         }
     }
 }

@@ -104,6 +104,7 @@ spec:
           env:
             - { name: CAUSEWAY_CONTEXT_DIR, value: /run/causeway/contexts }
             - { name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
+            {{- with .Values.gateway.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - name: overlay
               containerPort: 7443

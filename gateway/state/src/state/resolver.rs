@@ -6,6 +6,7 @@
 use crate::state::GatewayState;
 use crate::sync::lock;
 use causeway_model::{GatewayFacts, HostPort};
+use causeway_transport::tunnel::resolve_gateway;
 use rustc_hash::FxHashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -129,7 +130,7 @@ impl GatewayNameCache {
 
 /// Resolves `addr` and sorts the result, so that round-robin DNS does not look like a change.
 async fn resolve(addr: &HostPort) -> Result<Vec<SocketAddr>, String> {
-    match tokio::time::timeout(RESOLVE_TIMEOUT, causeway_transport::resolve(addr)).await {
+    match tokio::time::timeout(RESOLVE_TIMEOUT, resolve_gateway(addr)).await {
         Ok(Ok(addrs)) if addrs.is_empty() => Err("the name has no address".to_owned()),
         Ok(Ok(mut addrs)) => {
             addrs.sort_unstable();

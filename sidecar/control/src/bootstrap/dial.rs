@@ -2,7 +2,8 @@
 
 use causeway_identity::{BundleStore, IdentityError, ServerRule, SvidSource, client_config};
 use causeway_model::{ClusterId, GatewayFacts, GatewayRole, HostPort, NodeId};
-use causeway_transport::{BootstrapEndpoint, Connection, race_targets, resolve};
+use causeway_transport::tunnel::resolve_gateway;
+use causeway_transport::{BootstrapEndpoint, Connection, race_targets};
 use causeway_wire::alpn;
 use causeway_wire::join_token::ClusterPin;
 use std::net::SocketAddr;
@@ -142,7 +143,7 @@ async fn resolve_all(
     for host in hosts {
         let resolved = match host.socket_addr() {
             Some(addr) => Ok(vec![addr]),
-            None => match tokio::time::timeout(RESOLVE_TIMEOUT, resolve(host)).await {
+            None => match tokio::time::timeout(RESOLVE_TIMEOUT, resolve_gateway(host)).await {
                 Ok(resolved) => resolved.map_err(|error| error.to_string()),
                 Err(_) => Err(format!("cannot resolve {host} within {RESOLVE_TIMEOUT:?}")),
             },

@@ -1,5 +1,7 @@
 //! Traffic uses TCP while a firewall drops UDP. Needs root and `nft`.
 
+mod http_proxy;
+
 use causeway_test_mesh::{
     Cluster, Hosts, Mesh, SOON, Scrape, Service, Sidecar, get, loopback, skip, wait_until, within,
 };
@@ -19,7 +21,7 @@ const TUNNELS: &str = "causeway_tcp_fallback_connections";
 
 /// A network namespace that this thread has entered, with a filter for incoming packets.
 struct Firewall {
-    _hosts: Hosts,
+    hosts: Hosts,
 }
 
 impl Firewall {
@@ -29,7 +31,7 @@ impl Firewall {
             let hosts = Hosts::new(&["host"])?;
             hosts.enter("host");
             nft("add table ip test; add chain ip test in { type filter hook input priority 0; }")?;
-            Ok(Self { _hosts: hosts })
+            Ok(Self { hosts })
         };
         start().map_err(|why| skip(&format!("tcp_fallback::{test}"), &why)).ok()
     }

@@ -5,7 +5,7 @@
 
 use causeway_model::HostPort;
 use causeway_runtime::Backoff;
-use causeway_transport::resolve;
+use causeway_transport::tunnel::resolve_gateway;
 use causeway_wire::view::Refusal;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -104,7 +104,7 @@ async fn try_each<T>(
 ) -> Result<T, JoinAttemptError> {
     let (mut causes, mut reached) = (Vec::new(), false);
     for host in gateways {
-        let addrs = match resolve(host).await {
+        let addrs = match resolve_gateway(host).await {
             Ok(addrs) => addrs,
             Err(error) => {
                 causes.push(format!("{host}: {error}"));
