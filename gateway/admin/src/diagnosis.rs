@@ -13,7 +13,7 @@ mod sidecars;
 mod tests;
 
 use crate::health_checks::findings::{CheckFindings, describe};
-use crate::health_checks::{self, Reason, gateway_names, own_gateway, scans};
+use crate::health_checks::{self, Reason, gateway_names, scans};
 use crate::traffic;
 use axum::extract::State;
 use axum::routing::get;
@@ -25,6 +25,7 @@ use causeway_api::stats::{EdgeStats, ServiceStats};
 use causeway_api::text::pluralize;
 use causeway_catalog::{CommandBody, RemoveLink};
 use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_model::NodeId;
 use causeway_runtime::clock::unix_now;
 use failures::RemovedLink;
 use onset::FirstNoticed;
@@ -63,6 +64,9 @@ struct DiagnosisCache {
 
 /// What sidecars and other gateways report.
 struct ReportedCauses {
+    /// What each gateway observes.
+    views: BTreeMap<NodeId, Vec<DiagnosedCause>>,
+    /// What follows from the reports of sidecars.
     causes: Vec<DiagnosedCause>,
     edges: Vec<EdgeStats>,
     /// The number of services with traffic.
@@ -79,11 +83,6 @@ pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<Gatewa
         .with_state(Arc::new(diagnoser))
 }
 
-/// The causes that only this gateway can know about itself, for the other gateways of its cluster.
-pub fn local_causes(state: &GatewayState) -> Vec<DiagnosedCause> {
-    own_gateway::check(state).causes
-}
-
 async fn diagnose(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Diagnosis> {
     let Diagnoser { state, peers, cache } = &*diagnoser;
     let mut cache = cache.lock().await;
@@ -91,13 +90,15 @@ async fn diagnose(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Diagnosis> {
         return Json(diagnosis);
     }
     let scanned = cache.scan(state).await;
-    let reported = gather_reports(state, peers).await;
+    let mut reported = gather_reports(state, peers).await;
     // Last, so that a gateway that died in the meantime is included.
     let mut found = health_checks::check_quickly(state);
     found.append(scanned);
     let (at, checks) = (unix_now(), found.checks.len() + reported.services + reported.sidecars);
-    found.causes.extend(reported.causes);
-    let mut causes = ranking::rank(found.causes, &reported.edges);
+    // In the order of the nodes, so that every gateway picks the same text for a shared cause.
+    reported.views.insert(state.node.id(), found.causes);
+    let causes = reported.views.into_values().flatten().chain(reported.causes).collect();
+    let mut causes = ranking::rank(causes, &reported.edges);
     cache.first_noticed.apply(&mut causes, at);
     for text in causes.iter_mut().flat_map(|cause| [&mut cause.summary, &mut cause.detail]) {
         *text = gateway_names::with_gateway_names(state, std::mem::take(text));
@@ -110,14 +111,18 @@ async fn diagnose(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Diagnosis> {
 
 async fn check(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Vec<CheckResult>> {
     let Diagnoser { state, peers, .. } = &*diagnoser;
-    let (mut checks, reported) =
+    let (mut checks, mut reported) =
         tokio::join!(health_checks::check_all(state), gather_reports(state, peers));
+    let mut causes = health_checks::check_quickly(state).causes;
+    let is_new = |cause: &DiagnosedCause| {
+        !causes.iter().any(|own| own.reason == cause.reason && own.location == cause.location)
+    };
+    reported.causes.extend(reported.views.into_values().flatten().filter(is_new));
     if reported.causes.is_empty() {
         let (services, sidecars) =
             (pluralize(reported.services, "service"), pluralize(reported.sidecars, "sidecar"));
         checks.push(ok("traffic", format!("no problem reported for {services} and {sidecars}")));
     }
-    let mut causes = health_checks::check_quickly(state).causes;
     causes.retain(ranking::is_blocked_link);
     causes.extend(reported.causes);
     let mut causes = ranking::rank(causes, &reported.edges);
@@ -150,15 +155,16 @@ fn reusable<T: Clone>(kept: Option<&(T, Instant)>) -> Option<T> {
 }
 
 async fn gather_reports(state: &GatewayState, peers: &ClusterPeers) -> ReportedCauses {
-    let (mut causes, services) = tokio::join!(
+    let (views, services) = tokio::join!(
         traffic::sibling_causes(state, peers),
         traffic::service_stats(state, WINDOW_SECS)
     );
     let (edges, statuses) = (traffic::edges(state, WINDOW_SECS), traffic::sidecars(state));
     let (cluster, now) = (state.node.cluster().name.as_str(), unix_now());
-    causes.extend(statuses.iter().flat_map(|status| sidecars::causes(status, cluster, now)));
+    let mut causes: Vec<_> =
+        statuses.iter().flat_map(|status| sidecars::causes(status, cluster, now)).collect();
     causes.extend(traffic_causes(state, &services, &edges, now));
-    ReportedCauses { causes, edges, services: services.len(), sidecars: statuses.len() }
+    ReportedCauses { views, causes, edges, services: services.len(), sidecars: statuses.len() }
 }
 
 fn traffic_causes(

@@ -1,18 +1,20 @@
 //! Checks of the mesh itself, each with a likely cause and a fix, for `check` and `diagnose`.
 //!
-//! This file, `own_gateway` and `scans` gather the data. Each check is a pure function from that
-//! data to a [`CheckResult`], in one file per topic. What a gateway cannot determine is reported as
-//! unknown, not as fine.
+//! This file, `link_view`, `own_gateway` and `scans` gather the data. Each check is a pure function
+//! from that data to a [`CheckResult`], in one file per topic. What a gateway cannot determine is
+//! reported as unknown, not as fine.
 
 mod advertised_address;
 mod attestors;
 mod certificates;
+mod dial_advice;
 mod disk;
 pub(crate) mod findings;
 pub(crate) mod gateway_names;
 pub(crate) mod host;
 mod imports;
 mod link_paths;
+mod link_view;
 mod lost_sidecars;
 pub(crate) mod own_gateway;
 mod packet_drops;
@@ -30,12 +32,11 @@ mod unknown_names;
 pub(crate) use reason::Reason;
 
 use causeway_api::CheckResult;
+use causeway_api::diagnosis::DiagnosedCause;
 use causeway_catalog::{Catalog, DrainGateway, LinkRecord};
-use causeway_federation::path_health::PairConnectivity;
-use causeway_gateway_links as links;
 use causeway_gateway_state::{GatewayState, ca_rotation};
 use causeway_identity::{CertificateDer, not_after};
-use causeway_model::{AccessMode, ClusterId, GatewayRole, NodeId, ServiceName};
+use causeway_model::{AccessMode, GatewayRole, NodeId, ServiceName};
 use causeway_runtime::clock::unix_secs;
 use causeway_store::{ProposeError, RegistryStatus};
 use causeway_wire::view::VersionInfo;
@@ -77,8 +78,7 @@ fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> Chec
     found.append(own_gateway::check(state));
     check_trust(state, now, &mut found);
     check_clocks(state, now, &mut found);
-    check_siblings(state, now, &mut found);
-    check_links(state, &mut found);
+    found.append(check_network(state, now));
     found.checks.extend(tcp_fallback::check_sidecars(state.forwarder.tunneled_workloads()));
     check_services(state, &mut found);
     found.add(Reason::PolicyBypass, &cluster, check_policy_bypass(state));
@@ -90,6 +90,33 @@ fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> Chec
     check_lost_sidecars(state, now, &mut found);
     // These count since startup, so they are no current cause.
     found.checks.extend(packet_drops::check(&state.forwarder.totals()));
+    found
+}
+
+/// The causes that only this gateway can know, about itself and its paths, for the other gateways
+/// of its cluster.
+pub fn local_causes(state: &GatewayState) -> Vec<DiagnosedCause> {
+    let mut causes = check_network(state, Instant::now()).causes;
+    // A sibling that is silent here is not dead if the asking gateway hears it.
+    causes.retain(|cause| {
+        cause.reason != Reason::DeadGateway.name()
+            || cause.location.cluster != state.node.cluster().name.as_str()
+    });
+    causes.extend(own_gateway::check(state).causes);
+    causes
+}
+
+/// Checks the paths from this gateway. The causes name it, because any gateway may show them.
+fn check_network(state: &GatewayState, now: Instant) -> CheckFindings {
+    let mut found = CheckFindings::default();
+    // Forwarders hold no links and leave the monitoring to gateways.
+    if state.node.role() == GatewayRole::Gateway {
+        check_siblings(state, now, &mut found);
+        link_view::check(state, now, &mut found);
+    }
+    for cause in &mut found.causes {
+        cause.detail = format!("{}; seen from gateway {}", cause.detail, state.node.id());
+    }
     found
 }
 
@@ -247,42 +274,6 @@ fn drained_at(catalog: &Catalog, node: NodeId) -> Option<u64> {
     drains.filter(|entry| entry.subject == subject).map(|entry| entry.at).max()
 }
 
-fn check_links(gateway_state: &GatewayState, found: &mut CheckFindings) {
-    let (catalog, paths) = (gateway_state.catalog(), gateway_state.forwarder.paths());
-    let own = gateway_state.node.cluster().id;
-    for link in catalog.links() {
-        let (state, stale_for) = links::link_state(gateway_state, link);
-        let known = gateway_state.with_peer(link.peer.id, |peer| {
-            let sessions = peer.sessions.values().filter(|count| **count > 0).count();
-            (sessions, peer.imports.retained(None).count())
-        });
-        let (sessions, services) = known.unwrap_or_default();
-        let of_link: Vec<_> =
-            paths.iter().filter(|path| path.cluster == Some(link.peer.id)).collect();
-        let observed = link_paths::LinkObservation {
-            cluster: &link.peer.name,
-            state,
-            stale_for,
-            policy: link.stale,
-            services,
-            paused: (link.paused, link.peer_paused),
-            paths: &of_link,
-            sessions,
-            pairs: &pair_statuses(gateway_state, link.peer.id),
-            via: &links::via(gateway_state, link.peer.id),
-            heard: &gateway_state.forwarder.heard_from(link.peer.id, link_paths::HEARD_WITHIN),
-        };
-        let (reason, check) = link_paths::link(&observed, own);
-        let of_link = local(gateway_state, "link", &link.peer.name);
-        let dead = observed.dead_path().filter(|_| reason == Reason::DeadGateway);
-        let of_gateway = dead.map(|path| location("gateway", path.node, &link.peer.name));
-        set_age(found.add(reason, of_gateway.as_ref().unwrap_or(&of_link), check), stale_for);
-        if let Some(check) = link_paths::stale_imports(&observed) {
-            set_age(found.add(Reason::StaleImport, &of_link, check), stale_for);
-        }
-    }
-}
-
 fn check_attestors(state: &GatewayState) -> Vec<CheckResult> {
     let catalog = state.catalog();
     attestors::check(catalog.attestors_after(None).count(), &state.attestors.failing(&catalog))
@@ -349,13 +340,6 @@ fn check_import_limits(state: &GatewayState, found: &mut CheckFindings) {
             found.add(Reason::ImportLimit, &local(state, "link", &link.peer.name), check);
         }
     }
-}
-
-/// Returns the path status between this gateway and each gateway of `cluster`.
-fn pair_statuses(state: &GatewayState, cluster: ClusterId) -> Vec<PairConnectivity> {
-    let pairs =
-        state.with_peer(cluster, |peer| peer.health.pairs(Instant::now())).unwrap_or_default();
-    pairs.into_iter().filter_map(|(_, pair)| pair.verdict).collect()
 }
 
 fn check_lost_sidecars(state: &GatewayState, now: Instant, found: &mut CheckFindings) {

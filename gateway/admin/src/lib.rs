@@ -39,7 +39,7 @@ use extract::MAX_BODY_BYTES;
 use name_check::NameChecker;
 
 pub use authorize::shared_credential;
-pub use diagnosis::local_causes;
+pub use health_checks::local_causes;
 
 /// Builds the admin API router. `peers` is used to query other gateways. `credential` is the
 /// initial shared credential, which gateways write into contexts until it is replaced.

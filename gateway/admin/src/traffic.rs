@@ -14,11 +14,12 @@ use causeway_api::sidecars::{SidecarInfo, SidecarPathInfo, SidecarProblemInfo};
 use causeway_api::stats::{EdgeStats, EndpointTraffic, TrafficPoint};
 use causeway_gateway_state::telemetry::ReportedStatus;
 use causeway_gateway_state::{ClusterPeers, GatewayState};
-use causeway_model::{ServiceName, WorkloadId};
+use causeway_model::{NodeId, ServiceName, WorkloadId};
 use causeway_stats::{EdgeKey, MAX_WINDOW};
 use causeway_wire::peer::PeerMessage;
 use causeway_wire::telemetry::siblings::AskCauses;
 use causeway_wire::telemetry::{ObservedBy, PeerPathStatus, SidecarProblem};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use summary::{point, summarize};
 
@@ -151,11 +152,11 @@ pub(crate) fn path_to_api(path: &PeerPathStatus, names: &ClusterDirectory) -> Si
     }
 }
 
-/// The problems that the responsive siblings know about themselves.
+/// The problems that the responsive siblings know about themselves and their paths.
 pub(crate) async fn sibling_causes(
     state: &GatewayState,
     peers: &ClusterPeers,
-) -> Vec<DiagnosedCause> {
+) -> BTreeMap<NodeId, Vec<DiagnosedCause>> {
     let (mut nodes, paths) = (peers.connected(), state.forwarder.paths());
     nodes.retain(|node| {
         let mut own = paths.iter().filter(|path| path.cluster.is_none() && path.node == *node);
@@ -164,9 +165,11 @@ pub(crate) async fn sibling_causes(
     });
     let requests = nodes.into_iter().map(|node| async move {
         match peers.request(node, AskCauses {}.into(), SIBLING_TIMEOUT).await {
-            Ok(PeerMessage::Causes(causes)) => serde_json::from_str(&causes.json).ok(),
-            _ => None::<Vec<DiagnosedCause>>,
+            Ok(PeerMessage::Causes(causes)) => {
+                Some((node, serde_json::from_str(&causes.json).ok()?))
+            }
+            _ => None::<(NodeId, Vec<DiagnosedCause>)>,
         }
     });
-    futures_util::future::join_all(requests).await.into_iter().flatten().flatten().collect()
+    futures_util::future::join_all(requests).await.into_iter().flatten().collect()
 }

@@ -11,7 +11,7 @@ use crate::introduction::is_reachable;
 use crate::session::{self, LinkedGateway};
 use crate::timeouts::CONNECT_TIMEOUT;
 use causeway_catalog::LinkRecord;
-use causeway_gateway_state::link_health::TARGET_CONNECTIONS;
+use causeway_gateway_state::link_health::{LinkDialFailure, LinkDialFault, TARGET_CONNECTIONS};
 use causeway_gateway_state::transit_router::DirectStatus;
 use causeway_gateway_state::{GatewayState, StateChange, link_addrs};
 use causeway_identity::{ServerRule, client_config};
@@ -23,6 +23,7 @@ use causeway_wire::alpn;
 use gateway_selection::{DialCandidate, DialStatus, select_gateways};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
@@ -46,6 +47,8 @@ const PREFER_TRANSIT_AFTER: Duration = Duration::from_secs(1);
 /// After a gateway responds directly for this long, a direct connection replaces the one through
 /// transit. The cluster with the higher id waits twice as long.
 const REDIAL_DIRECT_AFTER: Duration = Duration::from_secs(10);
+/// After a dial is unanswered for this long, the addresses are checked for another cluster.
+const IDENTIFY_AFTER: Duration = Duration::from_millis(1500);
 /// Maximum number of addresses tried per gateway.
 const MAX_ADDRESSES: usize = 8;
 /// Capacity of the channel for dial outcomes.
@@ -254,7 +257,17 @@ async fn dial(
     should_warn: bool,
 ) -> Option<Duration> {
     let (cluster, node) = (peer.cluster.name.clone(), peer.node);
-    let connection = match connect(state, &peer, gateway, mode).await {
+    let mut connecting = pin!(connect(state, &peer, gateway, mode));
+    let connected = tokio::select! {
+        connected = &mut connecting => connected,
+        Some(found) = find_foreign_cluster(state, &peer, gateway) => {
+            connecting.await.or(Err(found))
+        }
+    };
+    if let Err(tried) = &connected {
+        peer.record_dial_failure(state, tried.clone());
+    }
+    let connection = match connected {
         Ok(connection) => connection,
         Err(tried) if should_warn => {
             tracing::warn!(
@@ -276,6 +289,7 @@ async fn dial(
     let (send, recv) = match connection.open_bi().await {
         Ok(streams) => streams,
         Err(error) => {
+            peer.record_dial_failure(state, close_reason_text(&error));
             tracing::debug!(
                 target: LOG_TARGET,
                 %cluster, %node, cause = close_reason_text(&error),
@@ -285,7 +299,27 @@ async fn dial(
         }
     };
     let started = Instant::now();
-    session::run(state, &connection, peer, send, recv).await.then(|| started.elapsed())
+    session::run(state, &connection, peer.clone(), send, recv).await.then(|| started.elapsed())
+}
+
+/// Returns the handshake error if another cluster responds at the addresses of `gateway`.
+///
+/// A cluster rebuilt with the same trust domain has the same ID, and drops packets for its former
+/// gateways. So this asks for any gateway. No certificate has that name: the handshake always
+/// fails, and its error tells whether the root is known.
+async fn find_foreign_cluster(
+    state: &GatewayState,
+    peer: &LinkedGateway,
+    gateway: &GatewayFacts,
+) -> Option<String> {
+    tokio::time::sleep(IDENTIFY_AFTER).await;
+    if !state.with_peer(peer.cluster.id, |linked| linked.sessions.is_empty())? {
+        return None;
+    }
+    let any = LinkedGateway { node: NodeId::ANY, ..peer.clone() };
+    let error = connect(state, &any, gateway, DialMode::Direct).await.err()?;
+    let failure = LinkDialFailure::new(error);
+    (failure.fault == LinkDialFault::ForeignCluster).then_some(failure.error)
 }
 
 /// Whether to directly dial a gateway that is connected through transit.

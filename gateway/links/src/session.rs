@@ -79,6 +79,13 @@ impl LinkedGateway {
     pub(crate) fn dialed(link: &LinkRecord, node: NodeId) -> Self {
         Self { dialled: true, ..Self::accepted(link, node) }
     }
+
+    /// Keeps the `error` of a failed dial for the diagnosis.
+    pub(crate) fn record_dial_failure(&self, state: &GatewayState, error: String) {
+        if let Some(linked) = state.soft().peers.get_mut(&self.cluster.id) {
+            linked.health.handle_dial_failure(Instant::now(), self.node, error);
+        }
+    }
 }
 
 /// Runs the session with `peer` until it ends, then closes the connection. Returns whether the
@@ -111,6 +118,9 @@ pub(crate) async fn run(
     }
     if matches!(end, LinkCloseReason::RemovedByPeer) {
         registry_updates::remove_link(state, &peer);
+    }
+    if dialled && !hello_done {
+        peer.record_dial_failure(state, format!("{remote}: {end}"));
     }
     let (code, message) = end.close_frame();
     close(connection, code, &message);

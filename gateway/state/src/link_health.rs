@@ -5,6 +5,9 @@
 //! [`HealthFeed`], and `cluster_peers` sends from the [`PairReportBus`] to siblings.
 
 mod convert;
+mod dial_failure;
+
+pub use dial_failure::{LinkDialFailure, LinkDialFault};
 
 use causeway_federation::path_health::{
     DirectionReport, GatewayId, HEARTBEAT_INTERVAL, LinkHealth, OutgoingReports, PairConnectivity,
@@ -26,6 +29,8 @@ const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_PAIRS: usize = 64;
 /// How long a disconnected pair is still evaluated while enough other pairs are connected.
 const IDLE_PAIR_RETENTION: Duration = Duration::from_secs(60);
+/// How long a failed dial counts as evidence. A gateway that is needed is redialed sooner.
+const DIAL_FAILURE_RETENTION: Duration = Duration::from_secs(30);
 /// Reports queued per sibling: two each for a hundred links.
 const REPORT_QUEUE: usize = 256;
 
@@ -103,6 +108,8 @@ pub struct LinkMonitor {
     /// The names of this cluster and of the peer.
     names: (ClusterName, ClusterName),
     pairs: BTreeMap<NodeId, MonitoredPair>,
+    /// The last failed dial of each gateway since it was connected.
+    dial_failures: BTreeMap<NodeId, (LinkDialFailure, Instant)>,
     reports: watch::Sender<Arc<PairReports>>,
     /// Whether input arrived since the last poll.
     dirty: bool,
@@ -123,6 +130,7 @@ impl LinkMonitor {
             own: own.id,
             names: (own.name.clone(), peer.name.clone()),
             pairs: BTreeMap::new(),
+            dial_failures: BTreeMap::new(),
             reports: watch::Sender::new(Arc::new(PairReports { reports: Vec::new() })),
             dirty: false,
             last_poll: None,
@@ -134,6 +142,7 @@ impl LinkMonitor {
     pub fn handle_open(&mut self, now: Instant, node: NodeId) -> HealthFeed {
         self.dirty = true;
         self.core.handle_open(now, node);
+        self.dial_failures.remove(&node);
         let full = self.pairs.len() >= MAX_PAIRS && !self.pairs.contains_key(&node);
         let heartbeats = if full {
             watch::Sender::new(None).subscribe()
@@ -157,6 +166,22 @@ impl LinkMonitor {
             pair.connections = pair.connections.saturating_sub(1);
             pair.ended = now;
         }
+    }
+
+    /// Records that dialing `node` failed with `error`.
+    pub fn handle_dial_failure(&mut self, now: Instant, node: NodeId, error: String) {
+        self.dial_failures.insert(node, (LinkDialFailure::new(error), now));
+    }
+
+    /// The most conclusive of the recent failed dials.
+    pub fn dial_failure(&self) -> Option<&LinkDialFailure> {
+        self.dial_failures.values().map(|(failure, _)| failure).min_by_key(|failure| failure.fault)
+    }
+
+    /// The peer's gateways with which heartbeats keep getting lost, and the loss in percent.
+    pub fn recurring_loss(&self, now: Instant) -> BTreeMap<NodeId, u8> {
+        let loss = |node: &NodeId| Some((*node, self.core.pair(*node)?.recurring_loss(now)?));
+        self.pairs.keys().filter_map(loss).collect()
     }
 
     /// Handles a heartbeat from `node`.
@@ -222,6 +247,7 @@ impl LinkMonitor {
 
     /// Forgets disconnected gateways that the peer no longer `has` or that are not needed.
     pub fn sweep(&mut self, now: Instant, has: impl Fn(NodeId) -> bool) {
+        self.dial_failures.retain(|node, (_, at)| has(*node) && now < *at + DIAL_FAILURE_RETENTION);
         let connected = self.pairs.values().filter(|pair| pair.connections > 0).count();
         let gone = |node: &NodeId, pair: &MonitoredPair| {
             let unwanted =

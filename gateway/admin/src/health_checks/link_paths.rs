@@ -1,11 +1,12 @@
 //! Checks links to other clusters and the paths to their gateways.
 
-use super::Reason;
+use super::{MAX_LISTED, Reason, dial_advice, tcp_fallback};
 use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
-use causeway_api::text::{format_rough_duration, pluralize};
+use causeway_api::text::{format_rough_duration, join_limited, pluralize};
 use causeway_federation::path_health::{GatewayId, PairConnectivity};
 use causeway_forwarder::PathStatus;
+use causeway_gateway_state::link_health::LinkDialFailure;
 use causeway_model::{ClusterId, ClusterName, NodeId, StalePolicy};
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ pub(super) const PARTIAL_PORTS_CAUSE: &str = "some of this gateway's source port
 pub(super) const PARTIAL_PORTS_FIX: &str = "allow UDP from every source port of this host";
 /// A gateway that can reach this one sends a probe or another packet within this time.
 pub(super) const HEARD_WITHIN: Duration = Duration::from_millis(1500);
+/// Heartbeat loss is reported from here on. The 40 heartbeats of 20 s cannot measure much less.
+pub(super) const HEAVY_LOSS_PERCENT: u8 = 10;
 
 /// The state of a link as observed by this gateway.
 pub(super) struct LinkObservation<'a> {
@@ -37,6 +40,13 @@ pub(super) struct LinkObservation<'a> {
     pub(super) via: &'a [String],
     /// The peer's gateways from which packets arrived within [`HEARD_WITHIN`].
     pub(super) heard: &'a [NodeId],
+    /// The peer's gateways with heavy, recurring heartbeat loss, and that loss in percent.
+    pub(super) lossy: &'a [(NodeId, u8)],
+    /// Whether a live sibling has a path to the peer, and so can forward this gateway's packets.
+    pub(super) sibling_reaches: bool,
+    /// Whether a sibling exchanges heartbeats with the peer.
+    pub(super) sibling_connected: bool,
+    pub(super) dial_failure: Option<&'a LinkDialFailure>,
 }
 
 impl LinkObservation<'_> {
@@ -98,6 +108,15 @@ impl LinkObservation<'_> {
         self.paths.iter().copied().find(|path| path.ports_alive == 0 && path.ports_draining == 0)
     }
 
+    /// Whether the peer responds, and all faulty paths are lossy. Such paths look dead, blocked or
+    /// one-way for moments.
+    fn is_only_lossy(&self) -> bool {
+        let is_lossy = |path: &PathStatus| self.lossy.iter().any(|(node, _)| *node == path.node);
+        let works =
+            |path: &PathStatus| !path.over_tcp && path.ports_alive + path.ports_draining > 0;
+        self.stale_for.is_none() && self.paths.iter().all(|path| works(path) || is_lossy(path))
+    }
+
     /// Returns the failed direction of each pair that works one way only.
     fn lost_directions(&self) -> Vec<(GatewayId, GatewayId)> {
         let lost = self.pairs.iter().filter_map(|status| match *status {
@@ -117,10 +136,35 @@ impl LinkObservation<'_> {
 /// Checks the link with a peer. `own` is the local cluster. The reason applies if the check does
 /// not pass.
 pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, CheckResult) {
+    let (reason, mut check) = classify(observed, own);
+    if check.state == "failed" && observed.sibling_reaches {
+        check.state = "warning".to_owned();
+    }
+    if matches!(reason, Reason::LinkDown | Reason::CutOffGateway)
+        && observed.state != "up"
+        && let Some(failure) = observed.dial_failure
+    {
+        dial_advice::apply(&mut check, observed.cluster, failure);
+    }
+    (reason, check)
+}
+
+/// Finds the most important fault of this gateway's paths and connections.
+fn classify(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, CheckResult) {
     let (cluster, name) = (observed.cluster, format!("link {}", observed.cluster));
     let description = observed.describe();
     if observed.paused != (false, false) {
         return (Reason::LinkPaused, paused(name, description, observed));
+    }
+    if let Some(check) = heavy_loss(observed).filter(|_| observed.is_only_lossy()) {
+        return (Reason::PacketLoss, check);
+    }
+    if let Some(path) = observed.paths.iter().find(|path| path.drops_large_packets) {
+        let mut check = tcp_fallback::mtu_warning(name, description, path);
+        if observed.state == "down" {
+            check.state = "failed".to_owned();
+        }
+        return (Reason::MtuTooSmall, check);
     }
     if let Some(check) = one_way(&name, &description, observed, own) {
         return (Reason::OneWayLink, check);
@@ -135,6 +179,9 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, C
         return (Reason::OneWayLink, check);
     }
     if observed.state == "down" || observed.paths.iter().all(|path| path.ports_alive == 0) {
+        if observed.sibling_reaches && observed.via.is_empty() {
+            return (Reason::CutOffGateway, cut_off(name, description, observed));
+        }
         return (Reason::LinkDown, unreachable_link(name, description, observed));
     }
     if observed.sessions == 0 || observed.state != "up" {
@@ -146,7 +193,9 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, C
             "check the logs on both sides for the close reason; run the clock and certificate \
              checks in {cluster}"
         );
-        return (Reason::LinkDown, warning(name, description, cause, fix));
+        let reason =
+            if observed.sibling_connected { Reason::CutOffGateway } else { Reason::LinkDown };
+        return (reason, warning(name, description, cause, fix));
     }
     if let Some(dead) = observed.dead_path() {
         let cause = format!(
@@ -159,7 +208,7 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, C
         return (Reason::DeadGateway, warning(name, description, cause, fix));
     }
     if let Some(path) = observed.paths.iter().find(|path| path.over_tcp) {
-        return (Reason::UdpBlocked, super::tcp_fallback::gateway_warning(name, description, path));
+        return (Reason::UdpBlocked, tcp_fallback::gateway_warning(name, description, path));
     }
     if observed.paths.iter().any(|path| path.ports_alive + path.ports_draining < path.ports) {
         return (
@@ -168,6 +217,42 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, C
         );
     }
     (Reason::LinkDown, ok(name, description))
+}
+
+/// Reports the pair of gateways with the worst loss, if it is heavy.
+pub(super) fn heavy_loss(observed: &LinkObservation<'_>) -> Option<CheckResult> {
+    let (node, percent) = observed.lossy.iter().max_by_key(|(_, percent)| percent)?;
+    let cluster = observed.cluster;
+    let cause = format!(
+        "{percent} % of the heartbeats to or from gateway {node} ({cluster}) were lost in the last \
+         20 s: the path is congested, rate-limited or faulty"
+    );
+    let fix = format!(
+        "`causeway link show {cluster}` shows the direction, and `mtr --udp` between the gateways \
+         the hop; look for a saturated line or a rate limit on UDP"
+    );
+    Some(warning(format!("link {cluster}"), observed.describe(), cause, fix))
+}
+
+/// Reports a peer that only the siblings reach.
+fn cut_off(name: String, description: String, observed: &LinkObservation<'_>) -> CheckResult {
+    let cause = format!(
+        "no gateway of {} responds to this gateway, but other gateways of this cluster reach it \
+         and carry the traffic",
+        observed.cluster
+    );
+    let fix = format!(
+        "check this gateway's uplink and routes, and that firewalls let it reach {}",
+        addresses(observed)
+    );
+    warning(name, description, cause, fix)
+}
+
+fn addresses(observed: &LinkObservation<'_>) -> String {
+    match observed.paths {
+        [] => observed.cluster.to_string(),
+        paths => join_limited(paths.iter().map(|path| path.addr.to_string()), MAX_LISTED, ", "),
+    }
 }
 
 /// Reports imports that the peer no longer updates, if there are any.
@@ -279,8 +364,9 @@ fn unreachable_link(
 ) -> CheckResult {
     let cluster = observed.cluster;
     let fix = format!(
-        "allow UDP between the gateways in both directions, and check `causeway link list` in \
-         {cluster}"
+        "run `causeway link list` in {cluster}; if its gateways are running and have the link, \
+         check the routes and firewalls between here and {}",
+        addresses(observed)
     );
     let cause = if observed.sessions > 0 {
         format!(
@@ -330,6 +416,7 @@ pub(super) mod tests {
             node: NodeId(node),
             addr: "192.0.2.1:7443".parse().unwrap(),
             over_tcp: false,
+            drops_large_packets: false,
             ports_alive,
             ports_draining: 0,
             ports: 2,
@@ -370,6 +457,10 @@ pub(super) mod tests {
             pairs,
             via: &[],
             heard: &[],
+            lossy: &[],
+            sibling_reaches: false,
+            sibling_connected: false,
+            dial_failure: None,
         };
         change(&mut observed);
         link(&observed, own())
@@ -505,5 +596,54 @@ pub(super) mod tests {
         );
         let none = [PairConnectivity::Up, PairConnectivity::Silent];
         assert_eq!(check_with_pairs([2, 2], &none, |_| {}).state, "ok");
+    }
+
+    #[test]
+    fn a_fault_is_a_warning_while_a_sibling_carries_the_link() {
+        let check = check_link([0, 0], |observed| observed.sibling_reaches = true);
+        assert!(check.state == "warning" && check.fix.unwrap().contains("uplink"));
+        let lost = [PairConnectivity::OneWay { from: gateway(2, 1), to: gateway(1, 7) }];
+        let check = check_with_pairs([0, 0], &lost, |observed| observed.sibling_reaches = true);
+        assert!(check.state == "warning" && check.cause.unwrap().starts_with("one-way"));
+    }
+
+    #[test]
+    fn heavy_loss_is_named_whatever_the_last_probes_did() {
+        for alive in [[2, 2], [2, 1], [2, 0], [0, 0]] {
+            let check = check_link(alive, |seen| seen.lossy = &[(NodeId(1), 25), (NodeId(2), 33)]);
+            assert!(check.state == "warning" && check.cause.unwrap().starts_with("33 % of"));
+        }
+        let other = check_link([2, 0], |observed| observed.lossy = &[(NodeId(1), 25)]);
+        assert!(other.cause.unwrap().contains("does not respond"));
+    }
+
+    #[test]
+    fn dropped_large_packets_fail_the_link_unless_tcp_takes_over() {
+        for (over_tcp, state, result) in [(true, "up", "warning"), (false, "down", "failed")] {
+            let path =
+                PathStatus { over_tcp, drops_large_packets: true, ..path(1, over_tcp.into()) };
+            let paths: &'static [&PathStatus] = vec![&*Box::leak(Box::new(path))].leak();
+            let check = check_link([0, 0], |seen| (seen.paths, seen.state) = (paths, state));
+            assert!(check.state == result && check.fix.unwrap().starts_with("raise the MTU"));
+        }
+    }
+
+    #[test]
+    fn the_last_dial_explains_a_link_only_while_it_is_broken() {
+        for (error, cause) in [
+            ("no answer; the TLS handshake failed: bad-signature: x", "another cluster"),
+            ("the peer refused the TLS handshake: unknown-trust-domain: x", "has no link"),
+            ("the peer refused the TLS handshake: bad-signature: x", "handshake fails"),
+            ("the TLS handshake failed: certificate-expired: x", "has expired"),
+            ("none of its addresses resolves", "does not resolve"),
+            ("no answer within 3 s", "no response"),
+        ] {
+            let failure = Some(&*Box::leak(Box::new(LinkDialFailure::new(error.to_owned()))));
+            let down =
+                check_link([0, 0], |seen| (seen.state, seen.dial_failure) = ("down", failure));
+            assert!(down.seen.ends_with(error) && down.cause.unwrap().contains(cause), "{error}");
+            // A peer behind NAT cannot be dialed.
+            assert_eq!(check_link([2, 2], |seen| seen.dial_failure = failure).cause, None);
+        }
     }
 }

@@ -36,11 +36,12 @@ reasons! {
     UnreachableGateway = "unreachable-gateway", "is running but cannot be reached";
     OneWayLink = "one-way-link", "loses the packets of one direction";
     LinkDown = "link-down", "is down";
+    CutOffGateway = "cut-off-gateway", "cannot reach a linked cluster";
     LinkPaused = "link-paused", "is paused";
     StaleImport = "stale-import", "delivers no updates, so its services are out of date";
     UnlinkedCluster = "unlinked-cluster", "is not linked";
     UdpBlocked = "udp-blocked", "uses TCP because UDP is blocked";
-    PacketLoss = "packet-loss", "loses packets on some ports";
+    PacketLoss = "packet-loss", "loses packets";
     CannotSign = "cannot-sign", "cannot sign certificates";
     CertificateExpiring = "certificate-expiring", "has a certificate that expires soon";
     AttestorUnavailable = "attestor-unavailable", "cannot fetch the keys of an attestor";

@@ -97,6 +97,13 @@ pub(super) fn sibling(
         return (Reason::UnreachableGateway, no_usable_address(name, facts));
     };
     let seen = describe_path(path);
+    if path.drops_large_packets {
+        let mut check = super::tcp_fallback::mtu_warning(name, seen, path);
+        if !answers {
+            check.state = "failed".to_owned();
+        }
+        return (Reason::MtuTooSmall, check);
+    }
     if path.ports_alive == 0 {
         let fix =
             format!("allow UDP to and from {}, for every source port of this host", path.addr);

@@ -8,15 +8,19 @@ use std::time::{Duration, Instant};
 const WINDOW: Duration = Duration::from_secs(20);
 /// More than a peer sends within the window.
 const MAX_SAMPLES: usize = 64;
+/// Loss recurs from this many separate gaps in the window. An outage leaves only one.
+const RECURRING_GAPS: usize = 3;
 
 /// Samples of (time, highest sequence number, received count).
 #[derive(Clone, Debug, Default)]
 pub(super) struct LossWindow(VecDeque<(Instant, u64, u64)>);
 
 impl LossWindow {
-    /// Adds a sample. Counters that go backward reset the window.
+    /// Adds a sample. Counters that go backward reset the window. So does the first arrival,
+    /// because a restarted receiver has not lost what was sent before its start.
     pub(super) fn push(&mut self, now: Instant, highest_seq: u64, arrived: u64) {
-        if self.0.back().is_some_and(|&(_, n, a)| highest_seq < n || arrived < a) {
+        let starts_over = |n, a| highest_seq < n || arrived < a || (a == 0 && arrived > 0);
+        if self.0.back().is_some_and(|&(_, n, a)| starts_over(n, a)) {
             self.0.clear();
         }
         let old = |at: &Instant| now.saturating_duration_since(*at) > WINDOW;
@@ -24,6 +28,14 @@ impl LossWindow {
             self.0.pop_front();
         }
         self.0.push_back((now, highest_seq, arrived));
+    }
+
+    /// Whether heartbeats were lost on several separate occasions.
+    pub(super) fn is_recurring(&self, now: Instant) -> bool {
+        let recent = self.0.iter().filter(|(at, ..)| now.saturating_duration_since(*at) <= WINDOW);
+        let lost = recent.map(|(_, sent, arrived)| sent.saturating_sub(*arrived));
+        let gaps = lost.clone().zip(lost.skip(1)).filter(|(before, after)| after > before);
+        gaps.count() >= RECURRING_GAPS
     }
 
     /// The loss in percent, given that nothing has arrived for `idle`; `None` without enough
@@ -67,5 +79,14 @@ mod tests {
         assert_eq!(window.loss(end, Duration::ZERO), Some(50), "the speaker began anew");
         window.push(end, u64::MAX, 4);
         assert_eq!(window.loss(end, Duration::ZERO), Some(99));
+    }
+
+    #[test]
+    fn a_restarted_receiver_has_lost_nothing() {
+        let (now, mut window) = (Instant::now(), LossWindow::default());
+        for (highest_seq, arrived) in [(500, 500), (0, 0), (502, 1), (503, 2)] {
+            window.push(now, highest_seq, arrived);
+        }
+        assert_eq!(window.loss(now, Duration::ZERO), Some(0));
     }
 }

@@ -142,6 +142,12 @@ impl PairHealth {
     pub fn loss_out(&self, now: Instant) -> Option<u8> {
         self.outbound.loss(now, self.peer_idle?)
     }
+
+    /// The loss of the worse direction in percent, unless an outage or two account for it.
+    pub fn recurring_loss(&self, now: Instant) -> Option<u8> {
+        let inbound = self.loss_in(now).filter(|_| self.inbound.is_recurring(now));
+        inbound.max(self.loss_out(now).filter(|_| self.outbound.is_recurring(now)))
+    }
 }
 
 pub(super) fn millis(duration: Duration) -> u32 {
@@ -244,5 +250,15 @@ mod tests {
         };
         pair.handle_heartbeat(start + Duration::from_secs(1), &lie);
         assert_eq!(pair.rtt(), None);
+    }
+
+    #[test]
+    fn an_outage_is_not_recurring_loss() {
+        let (a, b, now) = run(30, |_, seq| !(35..50).contains(&seq));
+        assert!(a.loss_in(now) > Some(30));
+        assert_eq!((a.recurring_loss(now), b.recurring_loss(now)), (None, None));
+        let (a, b, now) = run(30, |to_b, seq| !to_b || seq % 4 != 0);
+        assert!(a.recurring_loss(now) >= Some(20) && b.recurring_loss(now) >= Some(20));
+        assert_eq!(a.recurring_loss(now + Duration::from_secs(20)), None);
     }
 }

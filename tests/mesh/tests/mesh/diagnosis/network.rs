@@ -1,6 +1,8 @@
 //! Faults of the network between gateways. Needs root, `ip` and `nft`.
 
-use super::{checked_state, wait_cause, wait_healthy};
+use super::{
+    CLEARED, OF_THIS_MACHINE, checked_state, diagnose, is, wait_cause, wait_causes, wait_healthy,
+};
 use causeway_test_mesh::{Hosts, Mesh, skip};
 use std::process::Command;
 
@@ -71,4 +73,81 @@ fn a_one_way_failure_of_the_only_gateway_pair_is_named() {
     wait_cause(&mesh, "phx", "link-down link iad phx");
     let cause = wait_cause(&mesh, "iad", "one-way-link link phx iad");
     assert_eq!(checked_state(&mesh, "iad", &cause), "failed");
+}
+
+#[test]
+fn every_gateway_warns_about_the_one_that_is_cut_off() {
+    let Some(_hosts) = isolate("every_gateway_warns_about_the_one_that_is_cut_off") else { return };
+    let mesh = Mesh::new("diagnose-cut-off");
+    let (mut iad, phx) = (mesh.cluster("iad").gateways(2).start(), mesh.cluster("phx").start());
+    iad.add_forwarder();
+    mesh.link(&iad, &phx);
+    wait_healthy(&mesh, "iad");
+
+    let (here, there) = (iad.gateways[0].ip, phx.gateways[0].ip);
+    let both = format!("{{ {here} . {there}, {there} . {here} }}");
+    nft(&format!("add rule ip test in ip saddr . ip daddr {both} drop")).unwrap();
+    let wanted = format!("cut-off-gateway gateway {} iad", iad.gateways[0].node());
+    for gateway in &iad.gateways[..2] {
+        wait_causes(&mesh, &gateway.context, CLEARED, &wanted, |causes| {
+            let mut causes = causes.to_vec();
+            causes.retain(|cause| !OF_THIS_MACHINE.contains(&cause["reason"].as_str().unwrap()));
+            matches!(&causes[..], [only] if is(only, &wanted) && only["severity"] == "warning")
+        });
+    }
+}
+
+#[test]
+fn every_gateway_names_the_loss_of_one_pair() {
+    let Some(_hosts) = isolate("every_gateway_names_the_loss_of_one_pair") else { return };
+    let mesh = Mesh::new("diagnose-loss");
+    let (iad, phx) = (mesh.cluster("iad").gateways(2).start(), mesh.cluster("phx").start());
+    mesh.link(&iad, &phx);
+    wait_healthy(&mesh, "iad");
+
+    let (from, to) = (phx.gateways[0].ip, iad.gateways[1].ip);
+    let rule = format!("add rule ip test in ip saddr {from} ip daddr {to}");
+    nft(&format!("{rule} meta l4proto tcp drop; {rule} numgen random mod 3 0 drop")).unwrap();
+    let names_loss = |causes: &[serde_json::Value]| {
+        let mut losses = causes.iter().filter(|cause| is(cause, "packet-loss link phx iad"));
+        losses.any(|cause| cause["detail"].as_str().unwrap().contains("% of the heartbeats"))
+    };
+    wait_causes(&mesh, "iad", 2 * CLEARED, "both gateways name the loss", |causes| {
+        names_loss(causes) && names_loss(&diagnose(&mesh, &iad.gateways[1].context))
+    });
+}
+
+#[test]
+fn a_rebuilt_cluster_is_named_whatever_its_trust_domain() {
+    for domain in ["phx.test", "new.test"] {
+        let mesh = Mesh::new("diagnose-rebuilt");
+        let iad = mesh.cluster("iad").start();
+        let mut phx = mesh.cluster("phx").flag("--trust-domain", "phx.test").start();
+        mesh.link(&iad, &phx);
+        phx.gateways[0].process.kill();
+
+        let empty = Mesh::new("diagnose-rebuilt-peer");
+        let _new =
+            empty.cluster("phx").at(&[phx.gateways[0].ip]).flag("--trust-domain", domain).start();
+        wait_link_down(&mesh, "another cluster answers");
+    }
+}
+
+#[test]
+fn a_link_that_the_peer_removed_unnoticed_is_named() {
+    let mesh = Mesh::new("diagnose-not-linked");
+    let (mut iad, _phx) = mesh.pair(1);
+    iad.gateways[0].process.kill();
+    mesh.ok(&["link", "remove", "iad", "--context", "phx"]);
+    iad.gateways[0].restart();
+    iad.gateways[0].wait_ready();
+    wait_link_down(&mesh, "has no link to this cluster");
+}
+
+#[track_caller]
+fn wait_link_down(mesh: &Mesh, why: &str) {
+    wait_causes(mesh, "iad", CLEARED, why, |causes| {
+        let mut down = causes.iter().filter(|cause| is(cause, "link-down link phx iad"));
+        down.any(|cause| cause["detail"].as_str().unwrap().contains(why))
+    });
 }
