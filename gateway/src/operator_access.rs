@@ -14,13 +14,14 @@ use causeway_gateway_state::config::GatewayConfig;
 use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_identity::{KeyPair, certificate_pem, web_server_config};
 use causeway_model::{GatewayRole, HostPort, Revision};
+use causeway_runtime::clock::is_recent;
 use causeway_runtime::{bind_tcp, serve_https};
 use rustls::ServerConfig;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
 const LOG_TARGET: &str = "causeway_gateway::operator";
@@ -91,7 +92,7 @@ async fn run(
     mut context: ContextWriter,
 ) {
     let stop = state.tasks.token();
-    let mut signed = Instant::now();
+    let mut signed = SystemTime::now();
     loop {
         context.write_if_changed(&state);
         tokio::select! {
@@ -99,13 +100,13 @@ async fn run(
             () = stop.cancelled() => return,
         }
         let signs = signer_revision(&state.catalog());
-        if signs == signed_by && signed.elapsed() < CERT_RENEW_AFTER {
+        if signs == signed_by && is_recent(signed, CERT_RENEW_AFTER) {
             continue;
         }
         match issue_tls_config(&state, &names) {
             Ok(config) => {
                 tls.send_replace(config);
-                (signed_by, signed) = (signs, Instant::now());
+                (signed_by, signed) = (signs, SystemTime::now());
                 tracing::info!(target: LOG_TARGET, "the admin API has a new certificate");
             }
             Err(error) => {

@@ -3,8 +3,9 @@
 use causeway_catalog::Catalog;
 use causeway_gateway_state::ca_rotation::renewal_root;
 use causeway_gateway_state::{ClusterPeers, GatewayState, root_id};
-use causeway_identity::KeyPair;
+use causeway_identity::{KeyPair, MAX_CLOCK_SKEW};
 use causeway_model::{GatewayRole, Revision};
+use causeway_runtime::clock::ClockWatch;
 use causeway_wire::peer::{PeerMessage, RenewGateway};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -12,52 +13,64 @@ use std::time::{Duration, SystemTime};
 const LOG_TARGET: &str = "causeway_gateway::renew";
 
 /// Delay before retrying a failed renewal of an expired SVID.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// Delay before retrying any other renewal.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Renews until shutdown.
 pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
     let (mut registry, stop) = (state.registry.watch(), state.tasks.token());
+    let mut clock = ClockWatch::start();
     loop {
         // Read before checking the root, so that no change is missed.
         let signs_since = signer_revision(&state.catalog());
-        let svid = state.node.svid().current();
-        let mut wait = svid.renewal_due().duration_since(SystemTime::now()).unwrap_or_default();
-        if renewal_root(&state.catalog(), root_id(&state.node.own_root())).is_some() {
-            wait = Duration::ZERO;
-        }
+        let mut wait = time_until_due(&state);
         if wait.is_zero() {
-            let old = || renewal_root(&state.catalog(), root_id(&state.node.own_root())).is_some();
             wait = match renew(&state, &peers).await {
-                // Signed by a gateway whose replica lags.
-                Ok(()) if old() => Duration::from_secs(5),
+                // Signed by a gateway whose replica lags, or whose clock differs.
+                Ok(()) if time_until_due(&state).is_zero() => RETRY_INTERVAL,
                 Ok(()) => {
                     tracing::info!(target: LOG_TARGET, "this gateway's SVID was renewed");
                     continue;
                 }
-                Err(cause) => {
-                    let left = svid.expires_in(SystemTime::now()).as_secs();
-                    tracing::warn!(
-                        target: LOG_TARGET,
-                        expires_in_seconds = left,
-                        "cannot renew this gateway's SVID: {cause}"
-                    );
-                    if left == 0 {
-                        RETRY_INTERVAL
-                    } else {
-                        RETRY_INTERVAL.min(Duration::from_secs(5))
-                    }
-                }
+                Err(cause) => report_failure(&state, &cause),
             };
         }
         let has_new_signer = |catalog: &Arc<Catalog>| signer_revision(catalog) != signs_since;
         tokio::select! {
-            // Recheck periodically, because the wall clock may change.
-            () = tokio::time::sleep(wait.min(Duration::from_secs(300))) => {}
+            () = clock.sleep(wait) => {}
             // The active root can change without the trust bundles changing.
             changed = registry.wait_for(has_new_signer) => if changed.is_err() { return },
             () = stop.cancelled() => return,
         }
     }
+}
+
+/// Zero if the SVID is due, from an old root, or not valid yet because the clock was set back.
+fn time_until_due(state: &GatewayState) -> Duration {
+    let (svid, now) = (state.node.svid().current(), SystemTime::now());
+    let has_old_root = renewal_root(&state.catalog(), root_id(&state.node.own_root())).is_some();
+    if has_old_root || now + MAX_CLOCK_SKEW < svid.not_before() {
+        return Duration::ZERO;
+    }
+    svid.renewal_due().duration_since(now).unwrap_or_default()
+}
+
+/// Logs a failed renewal and returns the delay before the next attempt.
+fn report_failure(state: &GatewayState, cause: &str) -> Duration {
+    let left = state.node.svid().current().expires_in(SystemTime::now()).as_secs();
+    let advice = match (left, state.node.role()) {
+        (0, GatewayRole::Forwarder) => {
+            "; it has expired: if the clock is right, this forwarder must join again with a new \
+             --data-dir and a new token"
+        }
+        _ => "",
+    };
+    tracing::warn!(
+        target: LOG_TARGET, expires_in_seconds = left,
+        "cannot renew this gateway's SVID: {cause}{advice}"
+    );
+    if left == 0 { EXPIRED_RETRY_INTERVAL } else { RETRY_INTERVAL }
 }
 
 /// The revision that activated the current root.

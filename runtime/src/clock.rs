@@ -1,7 +1,12 @@
 //! Wall clock time, for certificates, audit records and tokens. Use `Instant` to measure elapsed
 //! time.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// How often a [`ClockWatch`] reads the clocks.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Smaller steps of the wall clock, such as leap seconds, are ignored until they add up to this.
+const MIN_JUMP: Duration = Duration::from_secs(5);
 
 /// Time since the Unix epoch, or zero if the clock is set earlier.
 pub fn since_epoch() -> Duration {
@@ -23,9 +28,63 @@ pub fn unix_secs(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
+/// Whether `time` is less than `max_age` ago. False after the clock was set back to before `time`.
+pub fn is_recent(time: SystemTime, max_age: Duration) -> bool {
+    time.elapsed().map_or_else(|ahead| ahead.duration() < MIN_JUMP, |age| age < max_age)
+}
+
+/// Detects jumps of the wall clock. Timers stand still while a machine is suspended, so a task that
+/// waits for a wall clock time must also wait for [`ClockWatch::jumped`].
+#[derive(Debug)]
+pub struct ClockWatch {
+    wall: Duration,
+    monotonic: Instant,
+}
+
+impl ClockWatch {
+    /// Starts watching. Call it before computing a wait, so that no jump is missed.
+    pub fn start() -> Self {
+        Self { wall: since_epoch(), monotonic: Instant::now() }
+    }
+
+    /// Waits for a jump in either direction since the start or the last jump. Cancel safe.
+    pub async fn jumped(&mut self) {
+        while since_epoch().abs_diff(self.wall + self.monotonic.elapsed()) < MIN_JUMP {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        *self = Self::start();
+    }
+
+    /// Sleeps for `duration`, or until the wall clock jumps.
+    pub async fn sleep(&mut self, duration: Duration) {
+        let _ = tokio::time::timeout(duration, self.jumped()).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_jump_in_either_direction_ends_one_sleep() {
+        for wall in [since_epoch() - MINUTE, since_epoch() + MINUTE] {
+            let mut clock = ClockWatch { wall, ..ClockWatch::start() };
+            let began = tokio::time::Instant::now();
+            clock.sleep(MINUTE).await;
+            assert!(began.elapsed() <= POLL_INTERVAL);
+            clock.sleep(MINUTE).await;
+            assert!(began.elapsed() >= MINUTE);
+        }
+    }
+
+    #[test]
+    fn neither_old_nor_future_times_are_recent() {
+        let now = SystemTime::now();
+        assert!(is_recent(now, MINUTE) && is_recent(now + Duration::from_secs(1), MINUTE));
+        assert!(!is_recent(now - 2 * MINUTE, MINUTE) && !is_recent(now + MINUTE, 2 * MINUTE));
+    }
 
     #[test]
     fn seconds_and_milliseconds_agree() {

@@ -5,6 +5,7 @@ use crate::attestation::{AttestationMethod, CloudAttestation, KubernetesAttestat
 use crate::join_token::check_csr;
 use crate::rate_limits::SidecarRateLimits;
 use crate::registration::check_service_count;
+use crate::renewal_deadline::RenewalDeadline;
 use crate::stream::{MeteredReader, SidecarSessionError, SidecarWriter, read_message};
 use causeway_catalog::{Catalog, RevocationRecord};
 use causeway_gateway_state::{GatewayState, RequestError, refusal};
@@ -105,6 +106,7 @@ pub(crate) async fn attach(
     reader: &mut MeteredReader,
 ) -> Result<(), SidecarSessionError> {
     let mut limits = SidecarRateLimits::new();
+    let deadline = RenewalDeadline::new(connection);
     while let Some(message) = read_message(&mut reader.input).await? {
         let now = Instant::now();
         if limits.charge(now, &message, 0) {
@@ -112,7 +114,7 @@ pub(crate) async fn attach(
         }
         match message {
             ToGateway::Renew(request) => {
-                let issued = renew(state, connection, identity, &request).await;
+                let issued = renew(state, connection, &deadline, identity, &request).await;
                 out.reply(request.request, issued).await?;
             }
             ToGateway::Attach(attach) => {
@@ -175,14 +177,18 @@ const EXPIRY_WINDOW_DIVISOR: u32 = 6;
 pub(crate) async fn renew(
     state: &GatewayState,
     connection: &Connection,
+    deadline: &RenewalDeadline,
     identity: &SpiffeId,
     renew: &Renew,
 ) -> Result<Issued, RequestError> {
     check_csr(&renew.csr)?;
+    deadline.enforce()?;
     let chain = causeway_transport::peer_chain(connection).unwrap_or_default();
     check_not_revoked(state, &chain).await?;
     let ca = state.ca()?;
-    sign(state, &ca, renew.request, &renew.csr, identity)
+    let issued = sign(state, &ca, renew.request, &renew.csr, identity)?;
+    deadline.extend(&issued.chain);
+    Ok(issued)
 }
 
 /// Refuses a revoked SVID, since renewing it would escape the revocation. Also checks with the

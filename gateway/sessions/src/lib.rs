@@ -12,11 +12,13 @@ mod issuance;
 mod join_token;
 mod rate_limits;
 mod registration;
+mod renewal_deadline;
 mod serve;
 mod session;
 mod stream;
 
 pub use join_token::{PresentedToken, redeem_token, verify_token_proof};
+pub use renewal_deadline::RenewalDeadline;
 pub use serve::serve;
 
 #[cfg(test)]

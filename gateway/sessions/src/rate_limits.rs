@@ -2,7 +2,7 @@
 //!
 //! The limits are far above what any release sends, so only a broken or hostile sidecar reaches
 //! them. A sidecar sends lists at most every 10 ms, retries a registration after 250 ms a few times
-//! and then every second, and renews at most once a minute.
+//! and then every second, and retries a renewal after a minute, or 10 s without a valid SVID.
 
 use causeway_gateway_state::token_bucket::{DebtBucket, latest_debt, units};
 use causeway_wire::control::ToGateway;

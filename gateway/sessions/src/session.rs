@@ -12,6 +12,7 @@ use crate::attached_sidecar::AttachedSidecar;
 use crate::issuance;
 use crate::rate_limits::SidecarRateLimits;
 use crate::registration::{self, PortSource};
+use crate::renewal_deadline::RenewalDeadline;
 use crate::stream::{MeteredReader, SidecarSessionError, SidecarWriter};
 use assignments::SessionAssignment;
 use causeway_gateway_state::instance_watch::WatchedInstances;
@@ -62,6 +63,7 @@ struct SidecarSession<'h> {
     /// The root that its SVID chains to, as last reported.
     root: Option<RootId>,
     renewal_requested_for: Option<RootId>,
+    renewal_deadline: RenewalDeadline,
     connection: Connection,
     attachment: AttachmentGuard,
     /// Instances of linked clusters that it is connected to.
@@ -98,6 +100,7 @@ pub(crate) async fn run(
         local_instances: WatchedInstances::with_uptime(Instant::now(), state.uptime()),
         root: None,
         renewal_requested_for: None,
+        renewal_deadline: RenewalDeadline::new(connection),
         connection: connection.clone(),
         attachment,
         remote_instances: BTreeSet::new(),
@@ -181,8 +184,9 @@ impl SidecarSession<'_> {
                 self.out.reply(attach.request, attached).await
             }
             ToGateway::Renew(renew) => {
-                let identity = &self.sidecar.identity;
-                let issued = issuance::renew(self.state, &self.connection, identity, &renew).await;
+                let (deadline, identity) = (&self.renewal_deadline, &self.sidecar.identity);
+                let issued =
+                    issuance::renew(self.state, &self.connection, deadline, identity, &renew).await;
                 let issued = issued.inspect(|issued| self.record_renewal(issued));
                 self.out.reply(renew.request, issued).await
             }

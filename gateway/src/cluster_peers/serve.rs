@@ -2,7 +2,9 @@
 
 use causeway_catalog::{AddGateway, TokenKind, TokenUser, UpdateGateway};
 use causeway_gateway_links as links;
-use causeway_gateway_sessions::{PresentedToken, redeem_token, verify_token_proof};
+use causeway_gateway_sessions::{
+    PresentedToken, RenewalDeadline, redeem_token, verify_token_proof,
+};
 use causeway_gateway_state::{ClusterPeers, GatewayState, RequestError, StateChange, refusal};
 use causeway_identity::{ClusterCa, GATEWAY_SVID_TTL, csr_key_id};
 use causeway_model::{GatewayFacts, GatewayName, GatewayRole, NodeId, SpiffeId};
@@ -45,12 +47,13 @@ pub(crate) async fn serve(
     let _admitted = state.forwarder.admit_control(connection.remote_address());
     state.record_remote_addr((None, caller.node), connection.remote_address());
     peers.handle_accepted(caller.node);
-    let stop = state.tasks.token();
+    let (stop, deadline) = (state.tasks.token(), RenewalDeadline::new(connection));
     loop {
         tokio::select! {
             stream = connection.accept_bi() => match stream {
                 Ok((send, receive)) => {
-                    state.tasks.spawn("gateway call", reply(state.clone(), caller, send, receive));
+                    let replying = reply(state.clone(), caller, deadline.clone(), send, receive);
+                    state.tasks.spawn("gateway call", replying);
                 }
                 Err(_) => return,
             },
@@ -193,13 +196,15 @@ async fn renew(
     state: &GatewayState,
     csr: &[u8],
     caller: SiblingIdentity,
+    deadline: &RenewalDeadline,
 ) -> Result<Vec<Vec<u8>>, RequestError> {
+    deadline.enforce()?;
     let SiblingIdentity { node, role } = caller;
     // Check with the leader. This replica may not know of a removal, which a new SVID would escape.
     let current = state.registry.current().await?;
     if current.gateway(node).map(|gateway| gateway.role) == Some(role) {
         let ca = state.ca()?;
-        return sign(state, &ca, csr, caller);
+        return sign(state, &ca, csr, caller).inspect(|chain| deadline.extend(chain));
     }
     let message = format!(
         "the registry has no {role} {node}: if this persists, use a new --data-dir and a new token \
@@ -212,6 +217,7 @@ async fn renew(
 async fn reply(
     state: GatewayState,
     caller: SiblingIdentity,
+    deadline: RenewalDeadline,
     send: SendStream,
     receive: RecvStream,
 ) {
@@ -241,10 +247,12 @@ async fn reply(
                 Err(error) => refusal(0, error.reason(), error.to_string()).into(),
             }
         }
-        PeerMessage::Renew(RenewGateway { csr }) => match renew(&state, &csr, caller).await {
-            Ok(chain) => GatewayRenewed { chain }.into(),
-            Err(error) => error.into_refusal(0).into(),
-        },
+        PeerMessage::Renew(RenewGateway { csr }) => {
+            match renew(&state, &csr, caller, &deadline).await {
+                Ok(chain) => GatewayRenewed { chain }.into(),
+                Err(error) => error.into_refusal(0).into(),
+            }
+        }
         // Forwarders take no part in access policies and serve no operators.
         PeerMessage::AskDryRuns(_) if role == GatewayRole::Gateway => {
             state.soft().dry_runs.counts(Instant::now()).into()

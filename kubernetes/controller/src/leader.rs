@@ -17,6 +17,7 @@ use crate::reconcile::{LeaderContext, Reconcile};
 use crate::retry::RetrySchedule;
 use crate::{imports, resources};
 use causeway_api::StatusResponse;
+use causeway_runtime::clock::ClockWatch;
 use lease::LeaderLease;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -124,7 +125,7 @@ async fn lead(leader: &LeaderContext) {
     );
 }
 
-/// Runs `reconciler` periodically. Retries failures with backoff.
+/// Runs `reconciler` periodically and when the clock jumps. Retries failures with backoff.
 async fn reconcile_every(
     leader: &LeaderContext,
     interval: Duration,
@@ -132,13 +133,14 @@ async fn reconcile_every(
     mut reconciler: impl Reconcile,
 ) {
     let mut failures: Option<RetrySchedule> = None;
+    let mut clock = ClockWatch::start();
     loop {
         match reconciler.reconcile(leader).await {
             Ok(()) => {
                 if failures.take().is_some() {
                     tracing::info!("updating {what} succeeded after earlier failures");
                 }
-                tokio::time::sleep(interval).await;
+                clock.sleep(interval).await;
             }
             Err(error) => {
                 let (failures, cause) = (failures.get_or_insert_default(), with_causes(&error));

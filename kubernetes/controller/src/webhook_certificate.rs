@@ -6,6 +6,7 @@ use crate::install_scope::InstallScope;
 use crate::secrets::{SecretData, SecretStore};
 use causeway_identity::{ClusterCa, IdentityError, KeyPair, web_server_config};
 use causeway_model::{ParseError, TrustDomain};
+use causeway_runtime::clock::{ClockWatch, is_recent};
 use k8s_openapi::ClusterResourceScope;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration, WebhookClientConfig,
@@ -173,8 +174,9 @@ impl CertificateManager {
         ))
     }
 
-    /// Reconciles periodically, forever.
+    /// Reconciles periodically and when the clock jumps, forever.
     pub(crate) async fn run(mut self) {
+        let mut clock = ClockWatch::start();
         loop {
             if let Err(error) = self.reconcile().await {
                 tracing::warn!(
@@ -182,14 +184,14 @@ impl CertificateManager {
                     "cannot check the webhook's certificate, retrying: {}", with_causes(&error)
                 );
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            clock.sleep(CHECK_INTERVAL).await;
         }
     }
 
     async fn reconcile(&mut self) -> Result<(), WebhookCertificateError> {
         let authority = authority(&self.secrets).await?;
         let is_new = authority.trusted != self.authority.trusted;
-        if is_new || self.signed_at.elapsed().is_ok_and(|age| age > TTL - RENEW_BEFORE) {
+        if is_new || !is_recent(self.signed_at, TTL - RENEW_BEFORE) {
             self.tls.send_replace(authority.server_config(&self.names)?);
             (self.authority, self.signed_at) = (authority, SystemTime::now());
         }

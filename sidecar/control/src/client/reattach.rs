@@ -4,7 +4,7 @@
 //! ignore its probes, so it cannot connect over the overlay. A direct connection with its SVID
 //! still works and fetches the current keys.
 //!
-//! Also rejoins with the credential when the SVID is revoked.
+//! Also rejoins with the credential when the SVID is revoked or has expired.
 
 use super::shared_state::{ClientState, ControlStatus};
 use super::svid_status::RevokedSvid;
@@ -182,6 +182,13 @@ async fn attach(shared: &ClientState, enroller: &mut Enroller) {
         }
         Err(AttemptError::Fatal(BootstrapError::Revoked { cause })) => {
             shared.on_svid_revoked(&svid, cause)
+        }
+        Err(AttemptError::Fatal(error)) if enroller.needs_to_join() => {
+            tracing::error!(
+                target: LOG_TARGET, %error, reason = error.reason(),
+                "this sidecar's SVID has expired and it cannot join again, so new calls fail: \
+                 check the clock, then restart it with a valid credential"
+            );
         }
         Err(AttemptError::Fatal(error)) => {
             tracing::error!(

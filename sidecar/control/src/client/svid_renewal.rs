@@ -1,12 +1,14 @@
 //! Renews the SVID through any gateway before it expires.
+//!
+//! Gateways close the session of a sidecar that asks too late, and `reattach` then joins again.
 
 use super::session_request::SessionRequest;
 use super::shared_state::ClientState;
 use super::svid_status::RequestedRenewal;
 use crate::bootstrap::verify_issued;
 use crate::timestamp::format_timestamp;
-use causeway_identity::{KeyPair, Svid};
-use causeway_runtime::clock::unix_secs;
+use causeway_identity::{KeyPair, MAX_CLOCK_SKEW, Svid};
+use causeway_runtime::clock::{ClockWatch, unix_secs};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
@@ -15,10 +17,12 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_client::control::renewal";
 
-/// Maximum sleep: the wall clock may jump, or another task may replace the SVID.
+/// Maximum sleep: another task may replace the SVID.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 /// Delay after a failed renewal.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// Delay after a failed renewal while the SVID is not valid. Gateways throttle faster requests.
+const URGENT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum delay before retrying when there was no session.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Timeout for one gateway's response.
@@ -28,6 +32,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
     let (mut state, mut requested) = (shared.status.subscribe(), shared.svid_status.requested());
     // earliest retry after a failure
     let mut retry_at: Option<Instant> = None;
+    let mut clock = ClockWatch::start();
     loop {
         let svid = shared.svid.current();
         let expires = i64::try_from(unix_secs(svid.not_after())).unwrap_or(i64::MAX);
@@ -55,6 +60,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
         tokio::select! {
             () = token.cancelled() => return,
             () = tokio::time::sleep(wait) => {}
+            () = clock.jumped() => retry_at = None,
             // cannot fail: the shared state owns the sender
             _ = requested.changed() => {}
             () = connected, if disconnected && left.is_none() => retry_at = None,
@@ -68,11 +74,16 @@ fn time_left(
     requested: Option<RequestedRenewal>,
     now: SystemTime,
 ) -> Option<Duration> {
-    let life = svid.renewal_due().duration_since(now).ok();
+    let life = svid.renewal_due().duration_since(now).ok().filter(|_| is_valid(svid, now));
     let requested =
         requested.map(|requested| requested.at.saturating_duration_since(Instant::now()));
     let left = requested.map_or(life, |requested| life.map(|life| life.min(requested)));
     left.filter(|left| !left.is_zero())
+}
+
+/// False once `svid` has expired, or if the clock was set back so far that peers reject it.
+fn is_valid(svid: &Svid, now: SystemTime) -> bool {
+    svid.not_before() <= now + MAX_CLOCK_SKEW && now < svid.not_after()
 }
 
 /// Attempts one renewal. Returns the retry delay on failure.
@@ -89,14 +100,19 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
         }
         Err(cause) => {
             shared.metrics.renewals_failed.inc();
-            let expires_at = format_timestamp(unix_secs(shared.svid.current().not_after()));
+            let svid = shared.svid.current();
+            let expires_at = format_timestamp(unix_secs(svid.not_after()));
+            let delay = match is_valid(&svid, SystemTime::now()) {
+                true => RETRY_INTERVAL,
+                false => URGENT_RETRY_INTERVAL,
+            };
             tracing::warn!(
                 target: LOG_TARGET,
                 cause,
                 expires_at,
-                "cannot renew the SVID, retrying in one minute"
+                "cannot renew the SVID, retrying in {delay:?}"
             );
-            Some(RETRY_INTERVAL)
+            Some(delay)
         }
     }
 }
@@ -165,6 +181,7 @@ mod tests {
         assert!(left(Duration::ZERO).is_some_and(|left| left > 14 * HOUR && left < 18 * HOUR));
         assert_eq!(left(18 * HOUR), None);
         assert_eq!(left(48 * HOUR), None, "an expired one is due");
+        assert_eq!(time_left(&svid, None, now - HOUR), None, "the clock was set back");
         let asked = |wait| Some(RequestedRenewal { root: [1; 8], at: Instant::now() + wait });
         assert!(time_left(&svid, asked(HOUR), now).is_some_and(|left| left <= HOUR));
         assert_eq!(time_left(&svid, asked(Duration::ZERO), now), None);

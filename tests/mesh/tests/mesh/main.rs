@@ -14,6 +14,7 @@ mod attestation;
 mod backups;
 mod ca_rotation;
 mod checks;
+mod clock_jumps;
 mod cloud_attestation;
 #[path = "../../../../gateway/sessions/src/tests/clouds.rs"]
 mod clouds;
