@@ -39,12 +39,12 @@ pub(crate) fn watch_config() -> watcher::Config {
 /// default reaches a minute during an outage of the API server.
 pub(crate) fn watch_backoff() -> impl utils::Backoff {
     let (min, max) = WATCH_RETRY;
-    ResetTimerBackoff::new(WatchBackoff(Backoff::new(min, max)), READ_TIMEOUT)
+    ResetTimerBackoff::new(ApiWatchBackoff(Backoff::new(min, max)), READ_TIMEOUT)
 }
 
-struct WatchBackoff(Backoff);
+struct ApiWatchBackoff(Backoff);
 
-impl Iterator for WatchBackoff {
+impl Iterator for ApiWatchBackoff {
     type Item = Duration;
 
     fn next(&mut self) -> Option<Duration> {
@@ -52,7 +52,7 @@ impl Iterator for WatchBackoff {
     }
 }
 
-impl utils::Backoff for WatchBackoff {
+impl utils::Backoff for ApiWatchBackoff {
     fn reset(&mut self) {
         self.0.reset();
     }

@@ -12,7 +12,7 @@ use causeway_model::{
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Why a stream was refused. The messages are for the server's operator; the peer gets only the
 /// [`RefuseReason::reason`] code.
@@ -193,8 +193,8 @@ impl InboundPolicy {
             && self.bindings(scope).all(|binding| self.access.contains_key(&binding.service))
     }
 
-    /// The application's UDP ports on which some unauthenticated caller would be refused.
-    pub fn restricted_udp_ports(&self) -> BTreeSet<u16> {
+    /// The application's UDP sockets at which some unauthenticated caller would be refused.
+    pub fn restricted_udp(&self) -> BTreeSet<SocketAddr> {
         let anyone = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
             .map(Caller::unauthenticated);
         let is_restricted = |binding: &&PortBinding| {
@@ -203,7 +203,7 @@ impl InboundPolicy {
             binding.port.protocol == Protocol::Udp && !anyone.iter().all(allows)
         };
         let restricted = self.application.bindings.iter().filter(is_restricted);
-        restricted.map(|binding| binding.application.port()).collect()
+        restricted.map(|binding| binding.application).collect()
     }
 
     /// Whether `service` has an enforced access policy.
@@ -533,7 +533,7 @@ mod tests {
         });
         let mut policy = policy()
             .with_application(PortBindings { bindings: bindings.into(), ..Default::default() });
-        assert!(policy.restricted_udp_ports().is_empty());
+        assert!(policy.restricted_udp().is_empty());
         for (rules, expected) in [
             (json!([v4, v6]), None),
             (json!([v4]), Some(5353)),
@@ -546,7 +546,7 @@ mod tests {
             policy
                 .access
                 .insert(name.clone(), AccessRules::for_service(&name, all, Arc::default()));
-            assert_eq!(policy.restricted_udp_ports(), expected.into_iter().collect(), "{rules}");
+            assert!(policy.restricted_udp().iter().map(SocketAddr::port).eq(expected), "{rules}");
         }
     }
 

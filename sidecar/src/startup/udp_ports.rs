@@ -6,7 +6,9 @@ use causeway_capture::ClosedUdpPorts;
 use causeway_model::PortKey;
 use causeway_policy::{InboundPolicy, PortScope};
 use causeway_runtime::Tasks;
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -39,7 +41,8 @@ pub(super) fn keep_closed(
         while let Some(Ok(())) = stop.run_until_cancelled(policy.changed()).await {
             let policy = Arc::clone(&policy.borrow_and_update());
             let is_known = |port: &u16| policy.knows(PortScope::Application(PortKey::udp(*port)));
-            let mut wanted = policy.restricted_udp_ports();
+            let local = policy.restricted_udp().into_iter().filter(is_on_this_host);
+            let mut wanted: BTreeSet<u16> = local.map(|socket| socket.port()).collect();
             wanted.extend(ports.closed().iter().filter(|port| !is_known(port)));
             ports.set(&wanted).unwrap_or_else(|error| warn_open(&error));
             let denied: Vec<u16> = ports.closed().iter().copied().filter(is_known).collect();
@@ -53,6 +56,11 @@ pub(super) fn keep_closed(
             reported = denied;
         }
     });
+}
+
+fn is_on_this_host(socket: &SocketAddr) -> bool {
+    !UdpSocket::bind((socket.ip(), 0))
+        .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
 fn warn_open(error: &io::Error) {

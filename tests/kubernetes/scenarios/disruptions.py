@@ -77,6 +77,11 @@ def inject(test: Trial, fault: Fault, meshed: Namespace, plain: Namespace) -> No
             expect_new_pod(test, meshed, fault.node % len(NODES) + 1).delete()
             test.equal("pods without a sidecar during the fault", without_sidecar(meshed), [])
     if fault.kind == "API outage":
+        # A kubelet can take a minute to watch its pods again.
+        name = f"new-{time.monotonic_ns()}"
+        first = wait_for("the API server is back", lambda: plain.pod(name, fault.node))
+        first.wait_ready()
+        first.delete()
         expect_new_pod(test, meshed, fault.node).delete()
     wait_for_mesh()
     wait_for("each node has a gateway", lambda: len(gateway_nodes()) == len(NODES))

@@ -88,10 +88,9 @@ impl AddressCache {
     }
 
     /// Waits until the status of `addr` is not [`AddressStatus::Vacant`]. Returns at once if a
-    /// gateway has already answered a query about it.
+    /// gateway has confirmed that it is a host outside the mesh.
     pub async fn wait_listed(&self, addr: SocketAddr) {
-        let known = lock(&self.queries).find(&AddressQuery::Destination(addr), Instant::now());
-        if known.is_none_or(|answer| answer.borrow().is_none()) {
+        if !lock(&self.queries).keep_if_host(&AddressQuery::Destination(addr)) {
             let is_listed =
                 |all: &GatewaySummaries| all.status(addr) != Some(AddressStatus::Vacant);
             drop(self.summaries.subscribe().wait_for(is_listed).await);
@@ -115,6 +114,10 @@ impl AddressCache {
         while !self.is_reliable(addr, &answer) {
             // `self` owns the sender
             let _ = changes.changed().await;
+        }
+        let is_vacant = self.summaries.borrow().status(addr) == Some(AddressStatus::Vacant);
+        if is_vacant {
+            lock(&self.queries).mark_host(&AddressQuery::Destination(addr));
         }
         Some(answer)
     }

@@ -27,6 +27,8 @@ struct CachedQuery {
     /// Keeps the service that it leads to up to date between connections.
     subscription: Option<ServiceSubscription>,
     used_at: Instant,
+    /// Its address accepted a connection but stayed vacant, so it belongs to no service.
+    is_host: bool,
 }
 
 impl CachedQuery {
@@ -37,6 +39,7 @@ impl CachedQuery {
         });
         let best = best.map(|(_, answer)| Arc::clone(answer));
         self.subscription = best.as_deref().and_then(service).map(|name| services.subscribe(name));
+        self.is_host &= best.as_deref() == Some(&AddressAnswer::Outside);
         send_if_changed(&self.best, best);
     }
 
@@ -73,6 +76,25 @@ impl AddressQueries {
         Some(cached.best.subscribe())
     }
 
+    /// Records that the vacant address of `query` is outside the mesh.
+    pub(super) fn mark_host(&mut self, query: &AddressQuery) {
+        if let Some(cached) = self.ids.get(query).and_then(|id| self.by_id.get_mut(id)) {
+            cached.is_host = cached.is_unowned();
+        }
+    }
+
+    /// Whether `query` is about a host. Any other answer about a vacant address is about a deleted
+    /// service, so the next use asks again.
+    pub(super) fn keep_if_host(&mut self, query: &AddressQuery) -> bool {
+        let Some(cached) = self.ids.get(query).and_then(|id| self.by_id.get(id)) else {
+            return false;
+        };
+        if !cached.is_host && cached.best.borrow().is_some() {
+            self.ids.remove(query);
+        }
+        cached.is_host
+    }
+
     /// Whether all `gateways` have answered `query`.
     pub(super) fn is_answered_by(&self, query: &AddressQuery, gateways: &[NodeId]) -> bool {
         let cached = self.ids.get(query).and_then(|id| self.by_id.get(id));
@@ -93,7 +115,8 @@ impl AddressQueries {
         self.last_id += 1;
         self.ids.insert(query.clone(), self.last_id);
         let answers = GatewayValues::default();
-        let cached = CachedQuery { query, answers, best, subscription: None, used_at: now };
+        let cached =
+            CachedQuery { query, answers, best, subscription: None, used_at: now, is_host: false };
         self.by_id.insert(self.last_id, cached);
         Some(watch)
     }

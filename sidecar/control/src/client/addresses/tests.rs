@@ -127,6 +127,18 @@ async fn a_new_service_is_vacant_until_it_has_endpoints() {
     assert!(!is_listed().await);
     send(&cache, A, summary(service));
     assert!(is_listed().await);
+
+    let answer_outside = || {
+        assert_eq!(*cache.watch(AddressQuery::Destination(addr(80))).unwrap().borrow(), None);
+        let query = cache.query_changes(&mut BTreeSet::new())[0].add.last().unwrap().0;
+        cache.update_answer(A, AddressIs { query, revision: 1, answer: AddressAnswer::Outside });
+    };
+    answer_outside();
+    send(&cache, A, empty.snapshot());
+    assert!(!is_listed().await, "the answer was about a deleted service");
+    answer_outside();
+    cache.destination(addr(80)).await;
+    assert!(is_listed().await, "a host waits only once");
 }
 
 #[test]
