@@ -3,7 +3,7 @@
 
 use super::config::{MAX_LISTENERS, MAX_THREADS};
 use super::sharded_map::ShardedMap;
-use super::source::{AdmittedSource, SourceClass, SourceLimits};
+use super::source::{AdmittedSource, ProbeArrival, SourceClass, SourceLimits};
 use causeway_model::WorkloadId;
 use causeway_transport::tunnel::is_tunnel_addr;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -73,11 +73,18 @@ impl SourceTable {
         if is_tunnel_addr(addr) { &mut self.tunneled } else { &mut self.workloads }
     }
 
+    /// The UDP addresses from which a gateway probes.
+    pub(super) fn ports_of(
+        &self,
+        class: SourceClass,
+    ) -> impl Iterator<Item = &Arc<AdmittedSource>> {
+        let addrs = self.ports.get(&class).into_iter().flatten();
+        addrs.filter(|addr| !is_tunnel_addr(**addr)).filter_map(|addr| self.by_addr.get(addr))
+    }
+
     /// Whether a gateway has probed over UDP since `since_ms`, and receives the replies.
     pub(super) fn has_udp_probe(&self, class: SourceClass, since_ms: u64) -> bool {
-        let addrs =
-            self.ports.get(&class).into_iter().flatten().filter(|addr| !is_tunnel_addr(**addr));
-        addrs.filter_map(|addr| self.by_addr.get(addr)).any(|source| {
+        self.ports_of(class).any(|source| {
             source.last_seen_ms.load(Relaxed) >= since_ms && !source.suspect.load(Relaxed)
         })
     }
@@ -88,7 +95,7 @@ impl SourceTable {
         &mut self,
         addr: SocketAddr,
         class: SourceClass,
-        listener: usize,
+        arrival: ProbeArrival,
         now_ms: u64,
     ) {
         let known = self.probed_class(addr).is_some();
@@ -104,7 +111,7 @@ impl SourceTable {
         if self.ports.get(&class).is_some_and(|ports| ports.len() >= MAX_PORTS) {
             self.remove_oldest(class);
         }
-        let source = Arc::new(AdmittedSource::new(addr, class, listener, now_ms, &self.limits));
+        let source = Arc::new(AdmittedSource::new(addr, class, arrival, now_ms, &self.limits));
         match class {
             SourceClass::Workload(workload) => {
                 // a sidecar opens a tunnel because UDP has failed; its next UDP probe clears this
@@ -159,7 +166,13 @@ impl SourceTable {
         let wanted = self.control.contains_key(&addr) || self.listening.contains(&addr);
         match self.by_addr.get(&addr).map(|source| source.class) {
             None if wanted => {
-                let source = AdmittedSource::new(addr, SourceClass::Control, 0, 0, &self.limits);
+                let source = AdmittedSource::new(
+                    addr,
+                    SourceClass::Control,
+                    Default::default(),
+                    0,
+                    &self.limits,
+                );
                 self.by_addr.insert(addr, Arc::new(source));
             }
             Some(SourceClass::Control) if !wanted => self.by_addr.remove(&addr),
@@ -249,7 +262,8 @@ mod tests {
         let mut sources = SourceTable::new(SourceLimits::default());
         let class = SourceClass::Sibling(NodeId(2));
         let port = |port: usize| SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).unwrap()));
-        (1..=MAX_PORTS + 3).for_each(|i| sources.admit(port(i), class, 0, i as u64));
+        (1..=MAX_PORTS + 3)
+            .for_each(|i| sources.admit(port(i), class, Default::default(), i as u64));
         assert_eq!((sources.by_addr().len(), sources.ports[&class].len()), (MAX_PORTS, MAX_PORTS));
         assert!(
             !sources.by_addr().contains_key(&port(3)) && sources.by_addr().contains_key(&port(4))
@@ -262,8 +276,8 @@ mod tests {
     fn an_idle_sidecar_is_suspect() {
         let mut sources = SourceTable::new(SourceLimits::default());
         let (expired, heard) = (WorkloadId(1), WorkloadId(2));
-        sources.admit(addr(1), SourceClass::Workload(expired), 0, 100);
-        sources.admit(addr(2), SourceClass::Workload(heard), 0, 101);
+        sources.admit(addr(1), SourceClass::Workload(expired), Default::default(), 100);
+        sources.admit(addr(2), SourceClass::Workload(heard), Default::default(), 101);
         sources.mark_suspect(100);
         let doubtful = |workload| {
             sources.workloads().get(&workload).map(|source| source.suspect.load(Relaxed))
@@ -362,7 +376,9 @@ mod tests {
             for (now, step) in (1u64..).zip(steps) {
                 model.take(now, &step);
                 match step {
-                    Step::Admit(at, class) => sources.admit(addr(at), class, 0, now),
+                    Step::Admit(at, class) => {
+                        sources.admit(addr(at), class, Default::default(), now);
+                    }
                     Step::Forget(id) => sources.remove_workload(WorkloadId(id)),
                     Step::Expire(ago) => _ = sources.expire(now.saturating_sub(ago)),
                     Step::Hold(at) => sources.add_control(addr(at)),

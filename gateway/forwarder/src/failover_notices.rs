@@ -2,6 +2,7 @@
 //! each is sent again with the new count of failovers.
 
 use super::probing::RECENT_USE_MS;
+use super::source::ProbeArrival;
 use causeway_wire::probe::{PROBE_LEN, ProbeReply};
 use rustc_hash::FxHashMap;
 use std::net::SocketAddr;
@@ -13,7 +14,7 @@ const MAX_SIDECARS: usize = 1024;
 pub(super) struct SentProbeReply {
     pub(super) reply: ProbeReply,
     pub(super) key: [u8; 32],
-    pub(super) listener: usize,
+    pub(super) arrival: ProbeArrival,
     pub(super) at_ms: u64,
 }
 
@@ -43,14 +44,14 @@ impl FailoverNotices {
         &mut self,
         failovers: u8,
         now_ms: u64,
-        mut send: impl FnMut(&[u8; PROBE_LEN], SocketAddr, usize),
+        mut send: impl FnMut(&[u8; PROBE_LEN], SocketAddr, ProbeArrival),
     ) {
         if std::mem::replace(&mut self.failovers, failovers) == failovers {
             return;
         }
-        for (to, SentProbeReply { reply, key, listener, at_ms }) in self.replies.drain() {
+        for (to, SentProbeReply { reply, key, arrival, at_ms }) in self.replies.drain() {
             if reply.failovers != failovers && at_ms + RECENT_USE_MS > now_ms {
-                send(&ProbeReply { failovers, ..reply }.encode(&key), to, listener);
+                send(&ProbeReply { failovers, ..reply }.encode(&key), to, arrival);
             }
         }
     }
@@ -72,10 +73,11 @@ mod tests {
             seq: 7,
             cookie: [1; 16],
             failovers: 0,
+            accepts_padding: false,
         };
         notices.record(
             ([127, 0, 0, 1], port).into(),
-            SentProbeReply { reply, key: KEY, listener: 0, at_ms },
+            SentProbeReply { reply, key: KEY, arrival: ProbeArrival::default(), at_ms },
         );
     }
 

@@ -1,7 +1,8 @@
 //! The paths to other gateways: their addresses, their liveness and the sockets to send from.
 
 use super::counters::DropReason;
-use super::source::SourceClass;
+use super::size_check::SizeCheck;
+use super::source::{ArrivalPath, ProbeArrival, SourceClass};
 use super::tunnels::TunnelTable;
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::forward::ForwardSocket;
@@ -33,6 +34,8 @@ pub(super) struct PortPath {
     /// Whether the gateway has missed probes only briefly. A growing queue on the path has the same
     /// effect, so it is used if nothing else responds.
     pub overdue: AtomicBool,
+    /// Whether it answers probes, but no padded ones. The path is then only a last resort.
+    pub too_small: AtomicBool,
     /// Whether the replies have just stopped.
     interrupted: AtomicBool,
     /// Smoothed round-trip time in microseconds; 0 before the first reply.
@@ -50,6 +53,8 @@ pub(super) struct ForwardTarget {
     pub class: SourceClass,
     /// Its address.
     pub addr: SocketAddr,
+    /// If that is one of its source ports: where its packets arrive, and so must leave from.
+    pub return_path: Option<ProbeArrival>,
     /// The key for probes to it.
     pub(super) key: [u8; 32],
     /// The low bits of that key's epoch.
@@ -74,6 +79,7 @@ impl ForwardTarget {
         Self {
             class,
             addr,
+            return_path: None,
             key,
             epoch_bits,
             ports: (0..ports).map(|_| PortPath { over_tcp, ..PortPath::default() }).collect(),
@@ -82,13 +88,21 @@ impl ForwardTarget {
     }
 
     /// Copies the liveness of the path from `port`. Returns whether an interruption has begun.
-    pub(super) fn update(&self, port: usize, state: &PathState, now: Instant) -> bool {
+    pub(super) fn update(
+        &self,
+        port: usize,
+        state: &PathState,
+        size: &SizeCheck,
+        now: Instant,
+    ) -> bool {
         let Some(path) = self.ports.get(port) else { return false };
         let silence =
             state.last_answer().map_or(Duration::MAX, |at| now.saturating_duration_since(at));
-        path.overdue.store(state.is_unanswered() && silence < OVERDUE_TIMEOUT, Relaxed);
-        path.alive.store(state.is_alive(), Relaxed);
-        path.draining.store(state.is_draining(), Relaxed);
+        let fits = !size.has_failed();
+        path.too_small.store(!fits && !state.is_unanswered(), Relaxed);
+        path.overdue.store(fits && state.is_unanswered() && silence < OVERDUE_TIMEOUT, Relaxed);
+        path.alive.store(fits && state.is_alive(), Relaxed);
+        path.draining.store(fits && state.is_draining(), Relaxed);
         let is_late = state.interrupted_at().is_some_and(|at| at <= now);
         self.set_interrupted(path, is_late && silence < INTERRUPTION_TIMEOUT)
     }
@@ -127,6 +141,21 @@ impl ForwardTarget {
         }
     }
 
+    /// Whether the gateway listens at this address, which is neither a return path nor a tunnel.
+    pub(super) fn is_listener(&self) -> bool {
+        self.return_path.is_none() && !is_tunnel_addr(self.addr)
+    }
+
+    /// Whether thread `port` receives its replies.
+    pub(super) fn is_probed_by(&self, port: usize) -> bool {
+        self.return_path.is_none_or(|at| at.path == ArrivalPath::WithReturn { thread: port })
+    }
+
+    /// Whether any path to it passes only small packets.
+    pub(super) fn drops_large_packets(&self) -> bool {
+        self.ports.iter().any(|port| port.too_small.load(Relaxed))
+    }
+
     /// Whether any path to it is alive.
     pub(super) fn is_alive(&self) -> bool {
         self.ports.iter().any(|port| port.alive.load(Relaxed))
@@ -156,19 +185,24 @@ impl PartialEq for GatewayPath<'_> {
 pub(super) struct LinkSockets {
     /// `[thread][listening address]`
     pub(super) sockets: Vec<Vec<Arc<ForwardSocket>>>,
+    /// One per listen address, for return paths.
+    pub(super) listeners: Vec<ForwardSocket>,
 }
 
 impl LinkSockets {
-    /// Sends one datagram from the source port of thread `port`, or through the tunnel at `to`.
+    /// Sends one datagram on the path of thread `port` to `target`.
     pub(super) fn send_one(
         &self,
         tunnels: &TunnelTable,
         port: usize,
         datagram: &[u8],
-        to: SocketAddr,
+        target: &ForwardTarget,
     ) -> Result<(), DropReason> {
+        let to = target.addr;
         let is_sent = if is_tunnel_addr(to) {
             tunnels.send(to, datagram, datagram.len())
+        } else if let Some(arrival) = target.return_path {
+            self.listeners[arrival.listener].send_to(datagram, arrival.reply_to(to)).is_ok()
         } else {
             let socket = self.family(to).and_then(|family| self.sockets.get(port)?.get(family));
             socket.ok_or(DropReason::NoPath)?.send_to(datagram, to).is_ok()

@@ -3,7 +3,7 @@
 use super::counters::ForwarderTotals;
 use super::gateway_paths::ForwardTarget;
 use super::shared::{ForwarderShared, ForwarderSocketInfo};
-use super::source::SourceClass;
+use super::source::{ArrivalPath, SourceClass};
 use super::tables::{ForwarderInputs, SiblingReachability};
 use causeway_model::{ClusterId, NodeId, WorkloadId};
 use causeway_runtime::Tasks;
@@ -15,6 +15,9 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+
+/// A new link may use a return path briefly, until the first probes of the other side succeed.
+const LASTING_RETURN_MS: u64 = 2_000;
 
 /// A running forwarder.
 #[derive(Clone)]
@@ -136,7 +139,13 @@ impl Forwarder {
             let responding = targets.iter().find(|target| target.is_alive());
             let responding =
                 responding.or_else(|| targets.iter().find(|target| target.is_draining()));
-            let mut status = PathStatus::from_target(responding.or(targets.first())?);
+            let target = responding.or(targets.first())?;
+            let mut status = PathStatus::from_target(target);
+            status.drops_large_packets = (status.over_tcp || responding.is_none())
+                && targets.iter().any(|target| target.drops_large_packets());
+            if status.is_return_path {
+                (status.addr, status.ports) = (targets[0].addr, 1);
+            }
             if status.over_tcp {
                 status.addr = aliases.sources.get(&status.addr).copied().unwrap_or(targets[0].addr);
             }
@@ -171,6 +180,14 @@ impl Forwarder {
             (of == cluster && Duration::from_millis(ago) <= within).then_some(node)
         });
         heard.collect()
+    }
+
+    /// Whether a linked gateway reaches this one only by return paths, and so cannot dial it.
+    pub fn is_hidden_from(&self, cluster: ClusterId, node: NodeId) -> bool {
+        self.shared.inputs().sources.ports_of(SourceClass::Link(cluster, node)).any(|source| {
+            source.arrival.path == ArrivalPath::Return
+                && source.last_seen_ms.load(Relaxed) >= source.admitted_ms + LASTING_RETURN_MS
+        })
     }
 
     /// Whether any gateway of `cluster` responds; `None` if the cluster is not linked.
@@ -227,6 +244,10 @@ pub struct PathStatus {
     pub addr: SocketAddr,
     /// Whether a tunnel replaces that address. It then counts as the only port.
     pub over_tcp: bool,
+    /// Whether it responds only on a return path, and not at that address.
+    pub is_return_path: bool,
+    /// Whether UDP is out of use because only small packets pass.
+    pub drops_large_packets: bool,
     /// Source ports on which it responds.
     pub ports_alive: usize,
     /// Source ports on which it reports that it accepts no new traffic: it is drained, starting or
@@ -249,6 +270,8 @@ impl PathStatus {
             node: target.node(),
             addr: target.addr,
             over_tcp: is_tunnel_addr(target.addr),
+            is_return_path: target.return_path.is_some(),
+            drops_large_packets: false,
             ports_alive: alive.count(),
             ports_draining: draining.count(),
             ports: target.ports.len(),

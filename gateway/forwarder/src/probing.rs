@@ -5,13 +5,16 @@
 
 use super::counters::{BatchCounters, DropReason};
 use super::gateway_paths::{ForwardTarget, IN_USE_MS};
+use super::size_check::{SizeCheck, SmallProbes};
 use super::source::SourceClass;
 use super::tables::ForwardingTables;
 use causeway_model::{NodeId, WorkloadId};
 use causeway_transport::path_liveness::{PathState, PathTransition, ProbeTiming};
 use causeway_transport::tunnel::is_tunnel_addr;
 use causeway_wire::mac_tag;
-use causeway_wire::probe::{self, PROBE_LEN, Probe, ProbeReply, ProbeScope, ResponderState};
+use causeway_wire::probe::{
+    self, PADDED_PROBE_LEN, PROBE_LEN, Probe, ProbeReply, ProbeScope, ResponderState,
+};
 use rustc_hash::FxHashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -71,6 +74,7 @@ pub(super) fn verify_probe(
         responder: tables.node.0,
         seq: probe.seq,
         cookie,
+        accepts_padding: true,
     };
     Some(VerifiedProbe {
         reply: answer,
@@ -168,12 +172,28 @@ impl ProbeThrottle {
     }
 }
 
+/// One thread's path to a target.
+struct ProbedPath {
+    target: Arc<ForwardTarget>,
+    state: PathState,
+    size: SizeCheck,
+    /// Whether the path is UDP, and the gateway answers padded probes.
+    checks_size: bool,
+}
+
+/// Pads a probe or a reply to full size.
+pub(super) fn padded(probe: &[u8; PROBE_LEN]) -> [u8; PADDED_PROBE_LEN] {
+    let mut datagram = [0; PADDED_PROBE_LEN];
+    datagram[..PROBE_LEN].copy_from_slice(probe);
+    datagram
+}
+
 /// Probes other gateways for one thread.
 pub(super) struct GatewayProber {
     port: usize,
     /// Counts the changes that move traffic to another path.
     failovers: Arc<AtomicU8>,
-    states: FxHashMap<(SourceClass, SocketAddr), (Arc<ForwardTarget>, PathState)>,
+    states: FxHashMap<(SourceClass, SocketAddr), ProbedPath>,
 }
 
 impl GatewayProber {
@@ -185,19 +205,26 @@ impl GatewayProber {
     pub(super) fn sync_targets(&mut self, tables: &ForwardingTables) {
         let is_gone =
             |target: &Arc<ForwardTarget>| !tables.targets.iter().any(|t| Arc::ptr_eq(t, target));
-        for (_, (target, state)) in self.states.extract_if(|_, (target, _)| is_gone(target)) {
+        for (_, ProbedPath { target, state, .. }) in
+            self.states.extract_if(|_, path| is_gone(&path.target))
+        {
             // a tunnel that closes is removed before it can miss a probe
             if is_tunnel_addr(target.addr) && state.is_alive() {
                 self.failovers.fetch_add(1, Relaxed);
             }
         }
-        for target in &tables.targets {
+        for target in tables.targets.iter().filter(|target| target.is_probed_by(self.port)) {
             let timing = if is_tunnel_addr(target.addr) {
                 ProbeTiming::over_tcp()
             } else {
                 ProbeTiming::between_gateways()
             };
-            let fresh = || (target.clone(), PathState::new(timing));
+            let fresh = || ProbedPath {
+                target: target.clone(),
+                state: PathState::new(timing),
+                size: SizeCheck::default(),
+                checks_size: false,
+            };
             self.states.entry((target.class, target.addr)).or_insert_with(fresh);
         }
     }
@@ -206,25 +233,37 @@ impl GatewayProber {
     pub(super) fn run(
         &mut self,
         tables: &ForwardingTables,
-        send: impl Fn(&[u8; PROBE_LEN], SocketAddr),
+        send: impl Fn(&[u8], &ForwardTarget),
         now: Instant,
         now_ms: u64,
         counts: &mut BatchCounters,
     ) -> Duration {
         let mut wait = Duration::from_millis(50);
-        for (target, state) in self.states.values_mut() {
+        for ProbedPath { target, state, size, checks_size } in self.states.values_mut() {
             let Some(path) = target.ports.get(self.port) else { continue };
             let idle_ms = now_ms.saturating_sub(path.last_sent_ms.load(Relaxed));
             let in_use = idle_ms < IN_USE_MS;
             let has_failed = state.on_timeout(now).is_some();
-            let is_interrupted = target.update(self.port, state, now);
-            if (has_failed || is_interrupted) && idle_ms < RECENT_USE_MS {
+            let fitted = !size.has_failed();
+            let small = state
+                .srtt()
+                .zip(state.last_answer())
+                .filter(|_| *checks_size && (state.is_alive() || state.is_draining()));
+            let small = small.map(|(rtt, last_answer)| SmallProbes { rtt, last_answer, in_use });
+            if let Some(seq) = size.poll(now, small) {
+                counts.probes_sent += 1;
+                send(&padded(&encode_probe(tables, target, seq, state, in_use)), target);
+            }
+            let is_interrupted = target.update(self.port, state, size, now);
+            if (has_failed || is_interrupted || fitted && size.has_failed())
+                && idle_ms < RECENT_USE_MS
+            {
                 self.failovers.fetch_add(1, Relaxed);
             }
             path.missed.store(state.missed(), Relaxed);
             if let Some(seq) = state.poll_probe(now, in_use) {
                 counts.probes_sent += 1;
-                send(&encode_probe(tables, target, seq, state, in_use), target.addr);
+                send(&encode_probe(tables, target, seq, state, in_use), target);
             }
             let interrupted_at = state.interrupted_at().filter(|at| *at > now);
             let due = [state.next_due(in_use), state.next_timeout(), interrupted_at];
@@ -235,25 +274,34 @@ impl GatewayProber {
         wait
     }
 
-    /// Handles a probe reply received on this thread's source port.
+    /// Handles a probe reply that arrived on this thread, in a datagram of `length` bytes.
     pub(super) fn on_reply(
         &mut self,
         now: Instant,
         from: SocketAddr,
         datagram: &[u8; PROBE_LEN],
+        length: usize,
     ) -> Result<(), DropReason> {
         let answer = ProbeReply::decode(datagram).ok_or(DropReason::BadProbe)?;
-        let from_target = |(target, _): &&mut (Arc<ForwardTarget>, PathState)| {
+        let from_target = |ProbedPath { target, .. }: &&mut ProbedPath| {
             target.addr == from
                 && target.node().0 == answer.responder
                 && probe::verify(datagram, &target.key)
         };
-        let (target, state) =
+        let ProbedPath { target, state, size, checks_size } =
             self.states.values_mut().find(from_target).ok_or(DropReason::BadProbe)?;
+        if length == PADDED_PROBE_LEN {
+            size.on_answer(answer.seq);
+            return Ok(());
+        }
+        *checks_size = answer.accepts_padding && !is_tunnel_addr(from);
+        if !*checks_size {
+            *size = SizeCheck::default();
+        }
         let change =
             state.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
         if let Some(path) = target.ports.get(self.port) {
-            target.update(self.port, state, now);
+            target.update(self.port, state, size, now);
             if change == Some(PathTransition::Alive) {
                 self.failovers.fetch_add(1, Relaxed);
             }
@@ -281,6 +329,7 @@ fn encode_probe(
         cookie: state.cookie(),
         in_use,
         replies_lost: state.is_unanswered(),
+        offers_return_path: target.cluster().is_some() && target.is_listener(),
     };
     probe.encode(&target.key)
 }
@@ -318,6 +367,7 @@ mod tests {
                 cookie,
                 in_use: true,
                 replies_lost: false,
+                offers_return_path: false,
             };
             probe.encode(&probe::link_key(&[5; 32], peer, NodeId(node)))
         };

@@ -275,7 +275,8 @@ pub(super) fn select_path(
         .or_else(|| select_path_where(targets, key, ports, |_, path| path.alive.load(Relaxed)))
 }
 
-/// Like [`select_path`], among draining gateways and then overdue ones. Used as a last resort.
+/// Like [`select_path`], among draining gateways, then overdue ones, then paths that drop large
+/// packets. Used as a last resort.
 fn select_draining_path(
     targets: &[Arc<ForwardTarget>],
     key: u64,
@@ -283,6 +284,7 @@ fn select_draining_path(
 ) -> Option<GatewayPath<'_>> {
     select_path_where(targets, key, ports, |_, path| path.draining.load(Relaxed))
         .or_else(|| select_path_where(targets, key, ports, |_, path| path.overdue.load(Relaxed)))
+        .or_else(|| select_path_where(targets, key, ports, |_, path| path.too_small.load(Relaxed)))
 }
 
 fn select_path_where(

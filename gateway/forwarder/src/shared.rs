@@ -1,7 +1,7 @@
 //! The state that the forwarder's threads, its table task and its handle share.
 
 use super::counters::SharedCounters;
-use super::source::{SourceClass, UnknownSourceLimiter};
+use super::source::{ProbeArrival, SourceClass, UnknownSourceLimiter};
 use super::tables::{ForwarderInputs, ForwarderParams, ForwardingTables};
 use super::tunnels::TunnelTable;
 use std::io;
@@ -17,7 +17,7 @@ const LOG_TARGET: &str = "causeway_gateway::forwarder";
 pub(super) struct SourceAdmission {
     pub(super) addr: SocketAddr,
     pub(super) class: SourceClass,
-    pub(super) listener: usize,
+    pub(super) arrival: ProbeArrival,
 }
 
 /// Addresses and buffer sizes of the forwarder's sockets.

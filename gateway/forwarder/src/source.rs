@@ -1,7 +1,8 @@
 //! Packet sources and their rate limits.
 
 use causeway_model::{ClusterId, NodeId, WorkloadId};
-use std::net::SocketAddr;
+use causeway_transport::forward::SendAddress;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// The owner of a source address.
@@ -19,6 +20,9 @@ pub enum SourceClass {
 
 /// Per-source probe limit: twice what the shortest probe interval needs.
 const MAX_PROBES_PER_SECOND: u64 = 200;
+
+/// The same for a listener, which probes up to eight return paths from one address.
+const MAX_RETURN_PROBES_PER_SECOND: u64 = 8 * MAX_PROBES_PER_SECOND;
 
 /// Per-source packet and handshake rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +85,36 @@ impl AtomicRateLimiter {
     }
 }
 
+/// Where a source's probes arrive. Packets for it leave from there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ProbeArrival {
+    /// The index of the listen address.
+    pub listener: usize,
+    /// The address that was called, if the listener has a wildcard.
+    pub local_ip: Option<IpAddr>,
+    pub path: ArrivalPath,
+}
+
+impl ProbeArrival {
+    /// How to address a packet for the source at `addr`.
+    pub(super) fn reply_to(self, addr: SocketAddr) -> SendAddress {
+        SendAddress { addr, source: self.local_ip }
+    }
+}
+
+/// The kind of path on which a probe arrives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ArrivalPath {
+    /// To a listener, or through a tunnel.
+    #[default]
+    Plain,
+    /// To a listener, from a port that can be a return path. The kernel gives its packets to one
+    /// thread.
+    WithReturn { thread: usize },
+    /// To one of this gateway's source ports, as the sender's return path.
+    Return,
+}
+
 /// An admitted source address.
 #[derive(Debug)]
 pub(super) struct AdmittedSource {
@@ -88,8 +122,11 @@ pub(super) struct AdmittedSource {
     pub addr: SocketAddr,
     /// The owner of the address.
     pub class: SourceClass,
-    /// Index of the listen address that the source uses. Replies are sent from it.
-    pub listener: usize,
+    pub arrival: ProbeArrival,
+    /// When a probe last showed that `arrival` works. A source may probe several addresses.
+    pub confirmed_ms: AtomicU64,
+    /// When it was admitted.
+    pub admitted_ms: u64,
     /// When the source was last seen, in milliseconds since the forwarder started.
     pub last_seen_ms: AtomicU64,
     /// Whether packets to the source are probably lost: it is idle or reports that it receives no
@@ -104,7 +141,7 @@ impl AdmittedSource {
     pub(super) fn new(
         addr: SocketAddr,
         class: SourceClass,
-        listener: usize,
+        arrival: ProbeArrival,
         now_ms: u64,
         limits: &SourceLimits,
     ) -> Self {
@@ -118,12 +155,17 @@ impl AdmittedSource {
         Self {
             addr,
             class,
-            listener,
+            arrival,
+            confirmed_ms: AtomicU64::new(now_ms),
+            admitted_ms: now_ms,
             last_seen_ms: AtomicU64::new(now_ms),
             suspect: AtomicBool::new(false),
             packets: AtomicRateLimiter::new(packets),
             handshakes: AtomicRateLimiter::new(handshakes),
-            probes: AtomicRateLimiter::new(MAX_PROBES_PER_SECOND),
+            probes: AtomicRateLimiter::new(match arrival.path {
+                ArrivalPath::Return => MAX_RETURN_PROBES_PER_SECOND,
+                _ => MAX_PROBES_PER_SECOND,
+            }),
         }
     }
 }
@@ -153,9 +195,9 @@ impl UnknownSourceLimiter {
     pub(super) fn limiters(&self, addr: SocketAddr) -> &(AtomicRateLimiter, AtomicRateLimiter) {
         let ip = addr.ip().to_canonical();
         let key = match ip {
-            std::net::IpAddr::V4(v4) => u64::from(v4.to_bits()),
+            IpAddr::V4(v4) => u64::from(v4.to_bits()),
             // use the prefix, because one host can own a whole /64
-            std::net::IpAddr::V6(v6) => u64::try_from(v6.to_bits() >> 64).unwrap_or(0),
+            IpAddr::V6(v6) => u64::try_from(v6.to_bits() >> 64).unwrap_or(0),
         };
         let hash = causeway_wire::cid::rendezvous(self.seed, key);
         let index = usize::try_from(hash % self.cells.len() as u64).unwrap_or(0);

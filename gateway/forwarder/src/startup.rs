@@ -36,6 +36,7 @@ impl BoundForwarder {
             if config.threads == 0 { cores } else { config.threads }.clamp(1, MAX_THREADS);
         let mut listeners: Vec<Vec<ForwardSocket>> = (0..threads).map(|_| Vec::new()).collect();
         let mut links: Vec<Vec<Arc<ForwardSocket>>> = (0..threads).map(|_| Vec::new()).collect();
+        let mut returns = Vec::new();
         for &addr in config.listen.iter().take(MAX_LISTENERS) {
             let failed = |error| bind_error("overlay port (UDP)", "--listen", addr, error);
             for (sockets, socket) in
@@ -43,11 +44,12 @@ impl BoundForwarder {
             {
                 sockets.push(socket);
             }
+            returns.push(listeners[0][returns.len()].try_clone().map_err(failed)?);
             for sockets in &mut links {
                 sockets.push(Arc::new(ForwardSocket::bind_any_port(addr.ip()).map_err(failed)?));
             }
         }
-        let links = LinkSockets { sockets: links };
+        let links = LinkSockets { sockets: links, listeners: returns };
         Ok(Self { listeners, links, local_queue: LocalPacketQueue::new(), limits: config.limits })
     }
 
@@ -158,7 +160,7 @@ mod tests {
         forwarder.shared.admit(SourceAdmission {
             addr,
             class: SourceClass::Workload(WorkloadId(5)),
-            listener: 0,
+            arrival: Default::default(),
         });
         let admitted_at = Instant::now();
         let deadline = admitted_at + Duration::from_secs(20);

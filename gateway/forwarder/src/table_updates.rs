@@ -1,5 +1,6 @@
 //! The task that admits sources, expires idle ones and publishes new forwarding tables.
 
+use super::return_paths;
 use super::shared::{ForwarderShared, SourceAdmission};
 use super::tables::ForwardingTables;
 use causeway_transport::tunnel::is_tunnel_addr;
@@ -13,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 const SOURCE_EXPIRY_MS: u64 = 3_000;
 /// Idle time (two missed probes) after which a source is suspect. Its packets then take another
 /// path if there is one, in time for the retransmission that follows 1.6 s without a response.
-const SOURCE_SUSPECT_MS: u64 = 1_200;
+pub(super) const SOURCE_SUSPECT_MS: u64 = 1_200;
 /// How often to check for idle sources.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// Table changes within this interval are published together.
@@ -43,18 +44,21 @@ impl ForwarderShared {
                     self.publish();
                     tokio::time::sleep(PUBLISH_INTERVAL).await;
                 }
-                _ = sweep.tick() => self.sweep(),
+                _ = sweep.tick() => {
+                    self.sweep();
+                    self.update_return_paths();
+                }
                 () = stop.cancelled() => return,
             }
         }
     }
 
-    pub(super) fn admit(&self, SourceAdmission { addr, class, listener }: SourceAdmission) {
+    pub(super) fn admit(&self, SourceAdmission { addr, class, arrival }: SourceAdmission) {
         let now_ms = self.millis(Instant::now());
         let mut inputs = self.inputs();
         // under the lock, so that a tunnel that has just closed leaves nothing behind
         if !is_tunnel_addr(addr) || self.tunnels.contains(addr) {
-            inputs.admit(addr, class, listener, now_ms);
+            inputs.admit(addr, class, arrival, now_ms);
         }
         let replaced = inputs.excess_tunnel(class);
         drop(inputs);
@@ -68,6 +72,14 @@ impl ForwarderShared {
         self.inputs().sources.mark_suspect(since_ms);
         let Some(since_ms) = now_ms.checked_sub(SOURCE_EXPIRY_MS) else { return };
         if self.inputs().sources.expire(since_ms) {
+            self.dirty.notify_one();
+        }
+    }
+
+    fn update_return_paths(&self) {
+        let mut inputs = self.inputs();
+        let needed = return_paths::needed(&self.tables.load(), &inputs);
+        if std::mem::replace(&mut inputs.return_paths, needed) != inputs.return_paths {
             self.dirty.notify_one();
         }
     }

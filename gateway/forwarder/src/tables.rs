@@ -3,7 +3,7 @@
 use super::admission::SourceTable;
 use super::gateway_paths::ForwardTarget;
 use super::sharded_map::ShardedMap;
-use super::source::{AdmittedSource, SourceClass, SourceLimits};
+use super::source::{AdmittedSource, ProbeArrival, SourceClass, SourceLimits};
 use causeway_model::{ClusterId, Epoch, NodeId, ServiceHandle, WorkloadId};
 use causeway_transport::tunnel::is_tunnel_addr;
 use causeway_wire::CidKeys;
@@ -83,6 +83,8 @@ pub struct ForwarderInputs {
     pub(super) sources: SourceTable,
     /// The tunnels to other gateways, oldest first.
     tunnels: Vec<(SourceClass, SocketAddr)>,
+    /// The source ports of linked gateways that respond at none of their addresses.
+    pub(super) return_paths: Vec<(SourceClass, SocketAddr, ProbeArrival)>,
 }
 
 impl ForwarderInputs {
@@ -102,6 +104,7 @@ impl ForwarderInputs {
             via_siblings: Arc::default(),
             sources: SourceTable::new(params.limits),
             tunnels: Vec::new(),
+            return_paths: Vec::new(),
         }
     }
 
@@ -204,11 +207,11 @@ impl ForwarderInputs {
         &mut self,
         addr: SocketAddr,
         class: SourceClass,
-        listener: usize,
+        arrival: ProbeArrival,
         now_ms: u64,
     ) {
         if is_admissible(&self.links, &self.siblings, class) {
-            self.sources.admit(addr, class, listener, now_ms);
+            self.sources.admit(addr, class, arrival, now_ms);
             if is_tunnel_addr(addr)
                 && matches!(class, SourceClass::Link(..) | SourceClass::Sibling(_))
             {
@@ -384,33 +387,40 @@ impl ForwardingTables {
         inputs: &ForwarderInputs,
         old: Option<&Self>,
     ) {
-        let mut target = |class: SourceClass, addr: SocketAddr, key: [u8; 32], epoch_bits: u8| {
-            let same = |t: &&Arc<ForwardTarget>| {
-                t.class == class && t.addr == addr && t.key == key && t.epoch_bits == epoch_bits
+        let mut target =
+            |class: SourceClass, addr: SocketAddr, return_path, key: [u8; 32], epoch_bits: u8| {
+                let same = |t: &&Arc<ForwardTarget>| {
+                    (t.class, t.addr, t.return_path) == (class, addr, return_path)
+                        && (t.key, t.epoch_bits) == (key, epoch_bits)
+                };
+                let known = old.and_then(|old| old.targets.iter().find(same)).cloned();
+                let target = known.unwrap_or_else(|| {
+                    let mut new = ForwardTarget::new(class, addr, key, epoch_bits, params.ports);
+                    new.return_path = return_path;
+                    Arc::new(new)
+                });
+                self.targets.push(target.clone());
+                target
             };
-            let known = old.and_then(|old| old.targets.iter().find(same)).cloned();
-            let target = known.unwrap_or_else(|| {
-                Arc::new(ForwardTarget::new(class, addr, key, epoch_bits, params.ports))
-            });
-            self.targets.push(target.clone());
-            target
-        };
         // another gateway must not be able to advertise one of this gateway's tunnels
         let is_udp = |addr: &SocketAddr| !is_tunnel_addr(*addr);
         for (&cluster, link) in &inputs.links {
             let key = probe::link_key(&link.key, params.cluster, params.node);
-            let mut addrs: Vec<_> =
-                link.gateways.iter().copied().filter(|(_, addr)| is_udp(addr)).collect();
-            for &node in link.nodes.iter().filter(|_| !inputs.tunnels.is_empty()) {
-                addrs.extend(
-                    inputs.tunnels_to(SourceClass::Link(cluster, node)).map(|addr| (node, addr)),
-                );
+            let advertised = link.gateways.iter().filter(|(_, addr)| is_udp(addr));
+            let mut addrs: Vec<_> = advertised.map(|&(node, addr)| (node, addr, None)).collect();
+            for &node in &link.nodes {
+                let class = SourceClass::Link(cluster, node);
+                let returns = inputs.return_paths.iter().filter(|(to, ..)| *to == class);
+                addrs.extend(returns.map(|&(_, addr, arrival)| (node, addr, Some(arrival))));
+                addrs.extend(inputs.tunnels_to(class).map(|addr| (node, addr, None)));
             }
             // keeps each gateway's addresses together, with its tunnels last
-            addrs.sort_by_key(|(node, _)| *node);
+            addrs.sort_by_key(|(node, ..)| *node);
             let targets = addrs
                 .into_iter()
-                .map(|(node, addr)| target(SourceClass::Link(cluster, node), addr, key, 0))
+                .map(|(node, addr, back)| {
+                    target(SourceClass::Link(cluster, node), addr, back, key, 0)
+                })
                 .collect();
             self.links.insert(cluster, targets);
         }
@@ -422,7 +432,7 @@ impl ForwardingTables {
         for (&node, addrs) in &inputs.siblings {
             let class = SourceClass::Sibling(node);
             let addrs = addrs.iter().copied().filter(is_udp).chain(inputs.tunnels_to(class));
-            let targets = addrs.map(|addr| target(class, addr, key, epoch.low_bits()));
+            let targets = addrs.map(|addr| target(class, addr, None, key, epoch.low_bits()));
             self.siblings.insert(node, targets.collect());
         }
     }
@@ -472,8 +482,8 @@ mod tests {
         let mut inputs = ForwarderInputs::new(params);
         inputs.probe_keys = vec![(Epoch(1), [9; 32])];
         inputs.set_gateways(links(), siblings());
-        inputs.admit(addr(20), SourceClass::Link(cluster(2), NodeId(7)), 0, 0);
-        inputs.admit(addr(21), SourceClass::Sibling(NodeId(2)), 0, 0);
+        inputs.admit(addr(20), SourceClass::Link(cluster(2), NodeId(7)), Default::default(), 0);
+        inputs.admit(addr(21), SourceClass::Sibling(NodeId(2)), Default::default(), 0);
         inputs
     }
 
@@ -495,7 +505,7 @@ mod tests {
         assert!(Arc::ptr_eq(&before.siblings[&NodeId(2)][0], &after.siblings[&NodeId(2)][0]));
 
         inputs.set_gateways(LinkRouteMap::default(), SiblingAddrs::default());
-        inputs.admit(addr(20), SourceClass::Link(cluster(2), NodeId(7)), 0, 0);
+        inputs.admit(addr(20), SourceClass::Link(cluster(2), NodeId(7)), Default::default(), 0);
         let last = ForwardingTables::build(&fixed, &inputs, Some(&after));
         assert!(last.sources.len() == 0 && last.targets.is_empty());
     }

@@ -38,7 +38,7 @@ impl TransitSender {
         let path = next_hop(&tables, cluster, &header.dcid).ok_or(DropReason::NoPath)?;
         let envelope = Envelope { hops: MAX_HOPS, origin: tables.cluster };
         let wrapped = [&envelope.encode()[..], datagram].concat();
-        self.links.send_one(&self.shared.tunnels, path.port, &wrapped, path.target.addr)?;
+        self.links.send_one(&self.shared.tunnels, path.port, &wrapped, path.target)?;
         if let Some(port) = path.target.ports.get(path.port) {
             port.last_sent_ms.store(self.shared.millis(Instant::now()), Relaxed);
         }

@@ -6,7 +6,7 @@ use super::config::{MAX_LISTENERS, MAX_THREADS};
 use super::counters::{BatchCounters, DropReason, SharedCounters};
 use super::envelope_arena::{ArenaCursor, EnvelopeArena};
 use super::failover_notices::FailoverNotices;
-use super::gateway_paths::{GatewayPath, LinkSockets};
+use super::gateway_paths::{ForwardTarget, GatewayPath, LinkSockets};
 use super::probing::{GatewayProber, ProbeThrottle};
 use super::route::{PacketAction, route};
 use super::shared::ForwarderShared;
@@ -14,7 +14,7 @@ use super::source::{AdmittedSource, SourceClass};
 use super::tables::ForwardingTables;
 use super::transit::{EnvelopeAction, decide_envelope};
 use causeway_transport::forward::{
-    ForwardSocket, ReceiveBatch, ReceivedMessage, SendBatch, SendQueue,
+    ForwardSocket, ReceiveBatch, ReceivedMessage, SendAddress, SendBatch, SendQueue,
 };
 use causeway_transport::gateway::{LocalPacketQueue, transit_addr, transit_cluster};
 use causeway_transport::tunnel::{TunnelBatch, is_tunnel_addr};
@@ -22,7 +22,6 @@ use causeway_wire::Envelope;
 use causeway_wire::cid::CID_LEN;
 use causeway_wire::envelope::{ENVELOPE_LEN, MAX_HOPS};
 use causeway_wire::packet::{DatagramKind, PacketHeader, PacketType, dcid};
-use causeway_wire::probe::PROBE_LEN;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
@@ -112,14 +111,14 @@ impl ForwarderWorker {
             let now = Instant::now();
             let now_ms = self.shared.millis(now);
             // a failed send shows up as a missed probe
-            let send = |probe: &[u8; PROBE_LEN], to| {
+            let send = |probe: &[u8], to: &ForwardTarget| {
                 _ = self.links.send_one(&self.shared.tunnels, self.index, probe, to)
             };
             let wait = state.prober.run(&tables, send, now, now_ms, &mut state.counts);
             let failovers = self.shared.failovers.load(Relaxed);
             // without the notice, the sidecar learns from its next probe
-            state.notices.send_due(failovers, now_ms, |notice, to, listener| {
-                _ = self.listeners[listener].send_to(notice, to)
+            state.notices.send_due(failovers, now_ms, |notice, to, arrival| {
+                _ = self.listeners[arrival.listener].send_to(notice, arrival.reply_to(to))
             });
             state.counts.flush_to(&self.counters);
             for ingress in self.wait(wait) {
@@ -169,6 +168,7 @@ impl ForwarderWorker {
         }
         let messages = batches.iter().map(|TunnelBatch { from, stride, data }| ReceivedMessage {
             from: *from,
+            to: None,
             ecn: None,
             stride: *stride,
             data,
@@ -354,7 +354,15 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
     ) {
         let count = || data.len().div_ceil(stride) as u64;
         match action {
-            PacketAction::Deliver(to) => _ = self.push(to.listener, to.addr, data, stride, message),
+            PacketAction::Deliver(to) => {
+                _ = self.push(
+                    to.arrival.listener,
+                    to.arrival.reply_to(to.addr),
+                    data,
+                    stride,
+                    message,
+                )
+            }
             PacketAction::Send(path) => _ = self.send(path, data, stride, message),
             PacketAction::Wrap(path) => {
                 let envelope = Envelope { hops: MAX_HOPS, origin: self.tables.cluster };
@@ -369,7 +377,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             PacketAction::Own => {
                 self.record_own_packet(message.from, data);
                 let from = self.alias(message.from);
-                self.deliver_locally(from, self.local_ip(), data, stride, message);
+                self.deliver_locally(from, message.to, data, stride, message);
             }
             PacketAction::Drop(reason) => self.counts.record_drop(reason, count()),
         }
@@ -421,21 +429,24 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         if let Some(port) = path.target.ports.get(path.port) {
             port.last_sent_ms.store(self.now_ns / 1_000_000, Relaxed);
         }
+        if let Some(arrival) = path.target.return_path {
+            return self.push(arrival.listener, arrival.reply_to(to), data, stride, message);
+        }
         let listeners = self.worker.listeners.len();
-        self.push(listeners * (1 + path.port) + family, to, data, stride, message)
+        self.push(listeners * (1 + path.port) + family, to.into(), data, stride, message)
     }
 
     fn push(
         &mut self,
         socket_index: usize,
-        to: SocketAddr,
+        to: SendAddress,
         data: &'d [u8],
         stride: usize,
         message: &ReceivedMessage<'d>,
     ) -> bool {
-        if is_tunnel_addr(to) {
+        if is_tunnel_addr(to.addr) {
             let count = data.len().div_ceil(stride) as u64;
-            let is_sent = self.worker.shared.tunnels.send(to, data, stride);
+            let is_sent = self.worker.shared.tunnels.send(to.addr, data, stride);
             if is_sent {
                 self.counts.packets_out += count;
             } else {
@@ -503,15 +514,6 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                 );
             }
             EnvelopeAction::Open(action) => self.dispatch(action, packet, packet.len(), message),
-        }
-    }
-
-    /// The local address on which the batch arrived, unless the socket is bound to a wildcard.
-    fn local_ip(&self) -> Option<IpAddr> {
-        match self.ingress {
-            IngressSocket::Listener(index) => Some(self.worker.listeners[index].local_addr().ip())
-                .filter(|ip| !ip.is_unspecified()),
-            IngressSocket::Link(_) | IngressSocket::Tunnel => None,
         }
     }
 

@@ -149,7 +149,8 @@ impl LinkDialer {
             connected: sessions.contains(&node),
             status: self.status((cluster, node, DialMode::Any)),
         };
-        let candidates: Vec<DialCandidate> = reachable.map(candidate).collect();
+        let mut candidates: Vec<DialCandidate> = reachable.map(candidate).collect();
+        self.dial_for_peer(now, link, &mut candidates);
         if sessions.len() >= TARGET_CONNECTIONS.min(candidates.len()) {
             self.missing_since.remove(&cluster);
             return now + POLL_INTERVAL;
@@ -175,6 +176,18 @@ impl LinkDialer {
             DialStatus::Idle | DialStatus::Busy => None,
         });
         waits.filter(|until| *until > now).min().unwrap_or(now + POLL_INTERVAL)
+    }
+
+    /// Dials the gateways that cannot dial this one. Each needs a connection to get the exports.
+    fn dial_for_peer(&mut self, now: Instant, link: &LinkRecord, candidates: &mut [DialCandidate]) {
+        for candidate in candidates.iter_mut().filter(|candidate| candidate.may_dial(now)) {
+            if self.state.forwarder.is_hidden_from(link.peer.id, candidate.node)
+                && let Some(gateway) = link.gateways.get(&candidate.node)
+            {
+                self.spawn_dial(link, gateway, DialMode::Any);
+                candidate.status = DialStatus::Busy;
+            }
+        }
     }
 
     /// Directly dials gateways that respond directly but are only connected through transit.

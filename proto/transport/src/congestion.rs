@@ -3,6 +3,7 @@
 mod known_paths;
 mod loss_filter;
 mod model;
+mod outage;
 
 pub(crate) use known_paths::{KnownPath, KnownPaths};
 
@@ -11,6 +12,7 @@ use crate::redundancy::{
     mark_next, resend_period,
 };
 use model::{CongestionModel, INITIAL_WINDOW};
+use outage::OutageAllowance;
 use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory};
 use quinn_proto::RttEstimator;
@@ -32,6 +34,7 @@ impl ControllerFactory for CongestionFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         Box::new(CongestionController {
             model: CongestionModel::new(now, mtu),
+            outage: OutageAllowance::new(now),
             shared: Arc::default(),
             sent: 0,
             in_flight: 0,
@@ -85,6 +88,7 @@ impl CongestionHandle {
 #[derive(Clone)]
 struct CongestionController {
     model: CongestionModel,
+    outage: OutageAllowance,
     shared: Arc<CongestionHandle>,
     /// The bytes sent so far.
     sent: u64,
@@ -116,6 +120,8 @@ impl CongestionController {
 
 impl Controller for CongestionController {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
+        let room = self.model.window().saturating_sub(self.in_flight);
+        self.outage.on_sent(now, bytes, room, self.model.mtu());
         self.in_flight += bytes;
         let is_small = bytes < self.model.mtu() || self.in_flight <= MAX_REDUNDANT_IN_FLIGHT;
         let duplication = if is_small && self.shared.is_redundant.load(Relaxed) {
@@ -144,6 +150,7 @@ impl Controller for CongestionController {
         _: &RttEstimator,
     ) {
         self.acked += bytes;
+        self.outage.on_ack(now, bytes);
         self.model.on_ack(now, sent, bytes, app_limited);
     }
 
@@ -160,6 +167,7 @@ impl Controller for CongestionController {
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, _: bool, lost_bytes: u64) {
+        self.in_flight = self.in_flight.saturating_sub(lost_bytes);
         self.model.on_loss(now, sent, lost_bytes);
     }
 
@@ -173,7 +181,7 @@ impl Controller for CongestionController {
         if self.in_flight + 2 * self.model.mtu() < window {
             return window;
         }
-        window + self.model.outage_allowance(Instant::now())
+        window + self.outage.bytes(Instant::now(), self.model.mtu())
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {

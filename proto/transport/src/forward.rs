@@ -7,7 +7,7 @@ mod receive;
 mod send;
 
 pub use crate::udp::SOCKET_BUFFER;
-pub use mmsg::SendStats;
+pub use mmsg::{SendAddress, SendStats};
 pub use quinn_udp::EcnCodepoint;
 pub use receive::{ReceiveBatch, ReceivedMessage};
 pub use send::{SendBatch, SendQueue};
@@ -79,8 +79,26 @@ impl ForwardSocket {
     }
 
     /// Sends one datagram. Fails with `WouldBlock` if the socket buffer is full.
-    pub fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
-        self.socket.send_to(datagram, self.wire_addr(to)).map(drop)
+    pub fn send_to(&self, datagram: &[u8], to: impl Into<SendAddress>) -> io::Result<()> {
+        let SendAddress { addr: destination, source: src_ip } = to.into();
+        if src_ip.is_none() {
+            return self.socket.send_to(datagram, self.wire_addr(destination)).map(drop);
+        }
+        self.transmit(&Transmit {
+            destination,
+            ecn: None,
+            contents: datagram,
+            segment_size: None,
+            src_ip,
+        })
+    }
+
+    /// The source to name in a reply to a datagram that was sent to `local`. A wildcard socket
+    /// would otherwise reply from whichever address the route prefers (RFC 1122 section 4.1.3.5).
+    pub fn reply_source(&self, local: Option<IpAddr>) -> Option<IpAddr> {
+        let needs_interface =
+            |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        local.filter(|ip| self.local.ip().is_unspecified() && !needs_interface(ip))
     }
 
     /// Whether this socket can send to `to`: it has the same address family or is dual-stack.
@@ -98,7 +116,11 @@ impl ForwardSocket {
         let destination = self.wire_addr(transmit.destination);
         self.state.try_send(
             (&self.socket).into(),
-            &Transmit { destination, src_ip: None, ..transmit.clone() },
+            &Transmit {
+                destination,
+                src_ip: self.reply_source(transmit.src_ip),
+                ..transmit.clone()
+            },
         )
     }
 
@@ -196,6 +218,32 @@ mod tests {
         while total < data.len() {
             assert!(receive_some(&b, &mut buffers) > 0, "{total} of {} bytes arrived", data.len());
             total += buffers.iter().map(|message| message.data.len()).sum::<usize>();
+        }
+    }
+
+    #[test]
+    fn a_wildcard_socket_replies_from_the_address_that_was_called() {
+        for wildcard in ["0.0.0.0", "::"] {
+            let Ok(server) = ForwardSocket::bind_any_port(wildcard.parse().unwrap()) else {
+                continue;
+            };
+            let client = ForwardSocket::bind_any_port(local(0).ip()).unwrap();
+            let called = SocketAddr::from(([127, 0, 0, 9], server.local_addr().port()));
+            client.send_to(b"ping", called).unwrap();
+            let (mut buffers, mut queue) = (ReceiveBatch::new(), SendQueue::new());
+            receive_some(&server, &mut buffers);
+            let ReceivedMessage { from, to, .. } = buffers.iter().next().unwrap();
+            let back = SendAddress { addr: from, source: server.reply_source(to) };
+            let mut source = || {
+                receive_some(&client, &mut buffers);
+                buffers.iter().next().unwrap().from
+            };
+            server.send_to(b"pong", back).unwrap();
+            assert_eq!(source(), called, "{wildcard}");
+            let mut batch = queue.begin();
+            batch.push(back, Some(EcnCodepoint::Ect0), &[7; 200], 100);
+            assert_eq!(batch.flush(&server).messages, 1);
+            assert_eq!(source(), called, "{wildcard}");
         }
     }
 

@@ -243,6 +243,12 @@ impl Overlay {
         self.inner.route_datagram.store(sizes.fold(STANDARD_DATAGRAM, u16::max), Ordering::Relaxed);
     }
 
+    /// Sets the gateways in this sidecar's zone. Traffic uses them while they respond: outgoing
+    /// packets at once, and incoming ones with each new connection ID.
+    pub fn set_near_gateways(&self, near: Vec<NodeId>) {
+        self.inner.edit(|table| table.with_near(near));
+    }
+
     /// The status of every gateway address, in the configured order.
     pub fn gateways(&self) -> Vec<GatewayPathStatus> {
         self.inner
@@ -337,9 +343,7 @@ impl Overlay {
 
     /// Generates a WORKLOAD id. Returns `None` before there is a key.
     pub(crate) fn mint(&self) -> Option<causeway_wire::Cid> {
-        let table = self.inner.table.load();
-        let attachment = &table.attached.as_ref()?.attachment;
-        attachment.cid_keys.encode(attachment.workload, rand::random())
+        self.inner.table.load().new_own_id(rand::random)
     }
 
     pub(crate) fn socket(&self) -> Arc<dyn quinn::AsyncUdpSocket> {

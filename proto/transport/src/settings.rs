@@ -1,14 +1,13 @@
 //! QUIC settings and the quinn configurations derived from them.
 
 use crate::congestion::CongestionFactory;
+use crate::udp::MIN_DATAGRAM;
 use quinn::{Connection, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The datagram size that every path must support (RFC 9000 section 14), in bytes.
-pub(crate) const MIN_DATAGRAM: u16 = 1200;
 /// The datagram size for an MTU of 1500, in bytes. Also the limit of control connections.
 pub const STANDARD_DATAGRAM: u16 = 1452;
 /// The maximum configurable datagram size, which fits a 9,000-byte Ethernet frame. Above 12,000

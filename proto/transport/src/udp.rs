@@ -9,6 +9,8 @@ use std::net::SocketAddr;
 /// Requested socket buffer size, in bytes. The usual default of 208 KiB drops bursts. The kernel
 /// may grant less (`net.core.rmem_max`, `net.core.wmem_max`).
 pub const SOCKET_BUFFER: usize = 4 << 20;
+/// The datagram size that every path must support (RFC 9000 section 14), in bytes.
+pub(crate) const MIN_DATAGRAM: u16 = 1200;
 /// The size of the headers with IPv6. With IPv4, the difference leaves room for an envelope.
 const IP_AND_UDP_HEADERS: u32 = 48;
 

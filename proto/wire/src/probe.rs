@@ -8,12 +8,17 @@
 //! probe  0x01  version  scope  epoch  cluster id   sender     sequence  cookie  flags  tag
 //! reply  0x02  version  scope  state  interval ms  responder  sequence  cookie  count  tag
 //! ```
+//!
+//! Between gateways, a probe may be padded with zeros to [`PADDED_PROBE_LEN`]. So is its reply.
 
+use crate::envelope::ENVELOPE_LEN;
 use crate::mac::{derive_key, mac_tag, verify_tag};
 use causeway_model::{ClusterId, NodeId, WorkloadId};
 
 /// The length of a probe or reply, in bytes.
 pub const PROBE_LEN: usize = 64;
+/// The length of a padded one: that of the smallest full-size QUIC packet in an envelope.
+pub const PADDED_PROBE_LEN: usize = 1200 + ENVELOPE_LEN;
 const TAG_OFFSET: usize = 48;
 const PROBE: u8 = 0x01;
 const REPLY: u8 = 0x02;
@@ -89,6 +94,8 @@ pub struct Probe {
     /// Whether the sender has stopped receiving replies, so that packets sent to it on this path
     /// are probably lost too.
     pub replies_lost: bool,
+    /// Whether the sender also accepts probes and packets at the address that this one came from.
+    pub offers_return_path: bool,
 }
 
 /// Whether the responder accepts packets.
@@ -119,6 +126,8 @@ pub struct ProbeReply {
     /// How often a gateway has moved traffic to another path, modulo 256. Always 0 from the first
     /// release.
     pub failovers: u8,
+    /// Whether the responder answers padded probes.
+    pub accepts_padding: bool,
 }
 
 fn u64_at(bytes: &[u8; PROBE_LEN], at: usize) -> u64 {
@@ -156,7 +165,9 @@ impl Probe {
         b[8..16].copy_from_slice(&self.sender.to_be_bytes());
         b[16..24].copy_from_slice(&self.seq.to_be_bytes());
         b[24..40].copy_from_slice(&self.cookie);
-        b[47] = u8::from(self.in_use) | u8::from(self.replies_lost) << 1;
+        b[47] = u8::from(self.in_use)
+            | u8::from(self.replies_lost) << 1
+            | u8::from(self.offers_return_path) << 2;
         sign(&mut b, key);
         b
     }
@@ -176,6 +187,7 @@ impl Probe {
             cookie: cookie_at(bytes),
             in_use: bytes[47] & 1 != 0,
             replies_lost: bytes[47] & 2 != 0,
+            offers_return_path: bytes[47] & 4 != 0,
         })
     }
 }
@@ -193,6 +205,7 @@ impl ProbeReply {
         b[8..16].copy_from_slice(&self.responder.to_be_bytes());
         b[16..24].copy_from_slice(&self.seq.to_be_bytes());
         b[24..40].copy_from_slice(&self.cookie);
+        b[46] = self.accepts_padding.into();
         b[47] = self.failovers;
         sign(&mut b, key);
         b
@@ -212,6 +225,7 @@ impl ProbeReply {
             seq: u64_at(bytes, 16),
             cookie: cookie_at(bytes),
             failovers: bytes[47],
+            accepts_padding: bytes[46] & 1 != 0,
         })
     }
 }
@@ -221,7 +235,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn probe(seq: u64, [in_use, replies_lost]: [bool; 2]) -> Probe {
+    fn probe(seq: u64, [in_use, replies_lost, offers_return_path]: [bool; 3]) -> Probe {
         Probe {
             scope: ProbeScope::Workload,
             epoch_bits: 3,
@@ -231,13 +245,14 @@ mod tests {
             cookie: [9; 16],
             in_use,
             replies_lost,
+            offers_return_path,
         }
     }
 
     proptest! {
         #[test]
         fn a_probe_round_trips_and_any_change_breaks_its_tag(
-            seq: u64, flags: [bool; 2], at in 0usize..PROBE_LEN, bit in 0u8..8
+            seq: u64, flags: [bool; 3], at in 0usize..PROBE_LEN, bit in 0u8..8
         ) {
             let key = workload_key(&[1; 32], WorkloadId(5));
             let mut bytes = probe(seq, flags).encode(&key);
@@ -269,6 +284,7 @@ mod tests {
             seq: 1,
             cookie: [4; 16],
             failovers: 0,
+            accepts_padding: true,
         };
         let bytes = answer.encode(&[3; 32]);
         assert_eq!(ProbeReply::decode(&bytes), Some(answer));

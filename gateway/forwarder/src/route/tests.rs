@@ -39,8 +39,8 @@ fn tables(ready: bool) -> ForwardingTables {
     inputs.ready = ready;
     assert!(inputs.set_keys(keys(1)));
     inputs.probe_keys = vec![(Epoch(1), [9; 32])];
-    inputs.admit(addr(10), SourceClass::Workload(ATTACHED), 0, 0);
-    inputs.admit(addr(11), SourceClass::Workload(CLIENT), 0, 0);
+    inputs.admit(addr(10), SourceClass::Workload(ATTACHED), Default::default(), 0);
+    inputs.admit(addr(11), SourceClass::Workload(CLIENT), Default::default(), 0);
     inputs.remote_workloads.insert(ELSEWHERE, SIBLING);
     inputs.endpoints.insert(0x7a6, ATTACHED);
     let exported_to: FxHashSet<ClusterId> = [cluster(2)].into_iter().collect();

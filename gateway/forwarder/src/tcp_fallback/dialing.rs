@@ -152,8 +152,11 @@ impl TcpFallback {
         let (udp, tunnels) =
             targets.split_at(targets.partition_point(|target| !is_tunnel_addr(target.addr)));
         let responds = |target: &&Arc<ForwardTarget>| target.is_alive() || target.is_draining();
-        let responding = udp.iter().find(responds).map(|target| target.addr);
-        gateway.responded_at = responding.or(gateway.responded_at);
+        let responding = udp.iter().find(responds);
+        // a return path leads to a source port, which accepts no tunnel
+        let udp = &udp[..udp.partition_point(|target| target.is_listener())];
+        let listener = responding.filter(|target| target.is_listener());
+        gateway.responded_at = listener.map(|target| target.addr).or(gateway.responded_at);
         let since_ms = self.shared.millis(now).saturating_sub(PROBE_TIMEOUT_MS);
         let works =
             responding.is_some() && self.shared.inputs().sources.has_udp_probe(class, since_ms);

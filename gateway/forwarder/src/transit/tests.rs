@@ -117,7 +117,7 @@ fn tables() -> ForwardingTables {
     );
     build(OWN, &[NEIGHBOR, BEHIND, PLAIN, OTHER], transit, |inputs| {
         assert!(inputs.set_keys(keys(OWN)));
-        inputs.admit(addr(10), SourceClass::Workload(ATTACHED), 0, 0);
+        inputs.admit(addr(10), SourceClass::Workload(ATTACHED), Default::default(), 0);
         inputs.remote_workloads.insert(ELSEWHERE, SIBLING);
         inputs.endpoints.insert(0x7a6, ATTACHED);
         let both: FxHashSet<ClusterId> = [cluster(NEIGHBOR), cluster(BEHIND)].into_iter().collect();
@@ -347,7 +347,7 @@ fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid)
         ..SourceLimits::default()
     };
     let neighbor = SourceClass::Link(cluster(NEIGHBOR), NodeId(20));
-    let source = Arc::new(AdmittedSource::new(addr(20), neighbor, 0, 0, &limits));
+    let source = Arc::new(AdmittedSource::new(addr(20), neighbor, Default::default(), 0, &limits));
     let unknown_sources = UnknownSourceLimiter::new(7, &limits);
     let passed = |at: &usize| {
         let origin = cluster(origin(*at));
@@ -419,7 +419,7 @@ fn without_a_path_packets_go_to_one_sibling_that_has_one() {
     let beside = |inputs: &mut ForwarderInputs| {
         let of = |id| (cluster(id), vec![SIBLING, NodeId(99)]);
         inputs.via_siblings = Arc::new([BEHIND, PLAIN, FAR].map(of).into_iter().collect());
-        inputs.admit(addr(10), SourceClass::Workload(ATTACHED), 0, 0);
+        inputs.admit(addr(10), SourceClass::Workload(ATTACHED), Default::default(), 0);
     };
     let ways = transit(
         &[Hop { to: BEHIND, via: NEIGHBOR, nodes: &[20] }],

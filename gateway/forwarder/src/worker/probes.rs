@@ -3,12 +3,13 @@
 use super::{BatchProcessor, IngressSocket};
 use crate::counters::DropReason;
 use crate::failover_notices::SentProbeReply;
-use crate::probing::{ResponderStatus, VerifiedProbe, verify_probe};
+use crate::probing::{ResponderStatus, VerifiedProbe, padded, verify_probe};
 use crate::shared::SourceAdmission;
-use crate::source::SourceClass;
+use crate::source::{AdmittedSource, ArrivalPath, ProbeArrival, SourceClass};
+use crate::table_updates::SOURCE_SUSPECT_MS;
 use causeway_transport::forward::ReceivedMessage;
 use causeway_transport::tunnel::is_tunnel_addr;
-use causeway_wire::probe::{PROBE_LEN, Probe};
+use causeway_wire::probe::{PADDED_PROBE_LEN, PROBE_LEN, Probe, ProbeScope};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -17,32 +18,49 @@ mod tests;
 
 impl BatchProcessor<'_, '_, '_> {
     pub(super) fn handle_probe(&mut self, datagram: &[u8], message: &ReceivedMessage<'_>) {
-        let Ok(bytes) = <&[u8; PROBE_LEN]>::try_from(datagram) else {
-            return self.counts.record_drop(DropReason::BadProbe, 1);
-        };
-        let outcome = match self.ingress {
-            IngressSocket::Listener(listener) => self.reply_to_probe(bytes, message, listener),
-            IngressSocket::Tunnel if Probe::decode(bytes).is_some() => {
-                self.reply_to_probe(bytes, message, 0)
-            }
-            IngressSocket::Link(_) | IngressSocket::Tunnel => {
-                self.prober.on_reply(self.now, message.from, bytes)
-            }
-        };
+        let length = datagram.len();
+        let bytes =
+            datagram.first_chunk().filter(|_| matches!(length, PROBE_LEN | PADDED_PROBE_LEN));
+        let outcome =
+            bytes.ok_or(DropReason::BadProbe).and_then(|bytes| match Probe::decode(bytes) {
+                Some(probe) => {
+                    let arrival = self.arrival(&probe, message).ok_or(DropReason::BadProbe)?;
+                    self.reply_to_probe(bytes, length, message.from, arrival)
+                }
+                None => self.prober.on_reply(self.now, message.from, bytes, length),
+            });
         if let Err(reason) = outcome {
             self.counts.record_drop(reason, 1);
         }
     }
 
+    /// `None` if its sender may not probe this socket.
+    fn arrival(&self, probe: &Probe, message: &ReceivedMessage<'_>) -> Option<ProbeArrival> {
+        let (listener, path) = match self.ingress {
+            IngressSocket::Listener(index) if probe.offers_return_path => {
+                (index, ArrivalPath::WithReturn { thread: self.worker.index })
+            }
+            IngressSocket::Listener(index) => (index, ArrivalPath::Plain),
+            IngressSocket::Link(index) if probe.scope == ProbeScope::Link => {
+                (index, ArrivalPath::Return)
+            }
+            IngressSocket::Link(_) => return None,
+            IngressSocket::Tunnel => (0, ArrivalPath::Plain),
+        };
+        let local_ip = self.worker.listeners[listener].reply_source(message.to);
+        Some(ProbeArrival { listener, local_ip, path })
+    }
+
     fn reply_to_probe(
         &mut self,
         bytes: &[u8; PROBE_LEN],
-        message: &ReceivedMessage<'_>,
-        listener: usize,
+        length: usize,
+        from: SocketAddr,
+        arrival: ProbeArrival,
     ) -> Result<(), DropReason> {
         let shared = &self.worker.shared;
         let now_ms = self.now_ns / 1_000_000;
-        let known = self.tables.sources.get(&message.from);
+        let known = self.tables.sources.get(&from);
         if known.is_some_and(|source| !source.probes.try_acquire(self.now_ns, 1)) {
             return Err(DropReason::RateLimit);
         }
@@ -50,36 +68,27 @@ impl BatchProcessor<'_, '_, '_> {
             interval_ms: self.throttle.interval(),
             failovers: shared.failovers.load(Relaxed),
         };
-        let verified =
-            verify_probe(self.tables, &shared.cookie_secret, bytes, message.from, status)
-                .ok_or(DropReason::BadProbe)?;
-        if verified.cookie_echoed {
+        let verified = verify_probe(self.tables, &shared.cookie_secret, bytes, from, status)
+            .ok_or(DropReason::BadProbe)?;
+        let VerifiedProbe { reply, key, class, cookie_echoed, in_use, .. } = verified;
+        if cookie_echoed {
             self.throttle.record_reply(now_ms);
-            let known = known.filter(|source| source.class == verified.class);
-            if let Some(source) = known {
-                source.last_seen_ms.store(now_ms, Relaxed);
-                source.suspect.store(verified.misses_replies, Relaxed);
-            }
-            if known.is_none() || self.has_moved(verified.class, message.from) {
+            let is_current =
+                known.is_some_and(|source| refresh(source, &verified, arrival, now_ms));
+            if !is_current || self.has_moved(class, from) {
                 // if the queue is full, the next probe retries
-                let _ = shared.admissions.try_send(SourceAdmission {
-                    addr: message.from,
-                    class: verified.class,
-                    listener,
-                });
+                let _ = shared.admissions.try_send(SourceAdmission { addr: from, class, arrival });
             }
         }
-        let VerifiedProbe { reply, key, class, cookie_echoed, in_use, .. } = verified;
         let is_active_sidecar = in_use && matches!(class, SourceClass::Workload(_));
         if is_active_sidecar && cookie_echoed && self.ingress != IngressSocket::Tunnel {
-            self.notices
-                .record(message.from, SentProbeReply { reply, key, listener, at_ms: now_ms });
+            self.notices.record(from, SentProbeReply { reply, key, arrival, at_ms: now_ms });
         }
-        let reply = reply.encode(&key);
+        let reply = &padded(&reply.encode(&key))[..length];
         // the sender treats an unsent reply as a missed probe
-        let is_sent = match self.ingress {
-            IngressSocket::Tunnel => shared.tunnels.send(message.from, &reply, PROBE_LEN),
-            _ => self.worker.listeners[listener].send_to(&reply, message.from).is_ok(),
+        let is_sent = match self.worker.socket(self.ingress) {
+            Some(socket) => socket.send_to(reply, arrival.reply_to(from)).is_ok(),
+            None => shared.tunnels.send(from, reply, length),
         };
         self.counts.probes_answered += u64::from(is_sent);
         Ok(())
@@ -99,4 +108,30 @@ impl BatchProcessor<'_, '_, '_> {
             _ => false,
         }
     }
+}
+
+/// Records a probe from an admitted address. Returns false if it must be admitted again, because
+/// it has a new owner or now only reaches another address of this gateway.
+fn refresh(
+    source: &AdmittedSource,
+    probe: &VerifiedProbe,
+    arrival: ProbeArrival,
+    now_ms: u64,
+) -> bool {
+    let is_same_owner = match (source.class, probe.class, arrival.path) {
+        // the gateways behind a load balancer share its address
+        (SourceClass::Link(known, _), SourceClass::Link(new, _), ArrivalPath::Return) => {
+            known == new
+        }
+        (known, new, _) => known == new,
+    };
+    if !is_same_owner {
+        return false;
+    }
+    source.last_seen_ms.store(now_ms, Relaxed);
+    source.suspect.store(probe.misses_replies, Relaxed);
+    if !probe.misses_replies && (source.class, source.arrival) == (probe.class, arrival) {
+        source.confirmed_ms.store(now_ms, Relaxed);
+    }
+    probe.misses_replies || now_ms < source.confirmed_ms.load(Relaxed) + SOURCE_SUSPECT_MS
 }

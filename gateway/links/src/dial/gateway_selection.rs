@@ -24,6 +24,17 @@ pub(super) struct DialCandidate {
     pub(super) status: DialStatus,
 }
 
+impl DialCandidate {
+    /// Whether it has no connection, and can be dialed at `now`.
+    pub(super) fn may_dial(&self, now: Instant) -> bool {
+        match self.status {
+            DialStatus::Idle => !self.connected,
+            DialStatus::BackingOff(until) => !self.connected && until <= now,
+            DialStatus::Busy => false,
+        }
+    }
+}
+
 /// The gateways that `own` should dial to get from `connected` to `wanted` connections.
 ///
 /// Each gateway has its own preference order, which spreads connections across the peer's gateways.
@@ -38,12 +49,8 @@ pub(super) fn select_gateways(
     let dialing =
         candidates.iter().filter(|c| c.status == DialStatus::Busy && !c.connected).count();
     let lacking = wanted.min(candidates.len()).saturating_sub(connected + dialing);
-    let may_dial = |c: &&DialCandidate| match c.status {
-        DialStatus::Idle => !c.connected,
-        DialStatus::BackingOff(until) => !c.connected && until <= now,
-        DialStatus::Busy => false,
-    };
-    let mut nodes: Vec<NodeId> = candidates.iter().filter(may_dial).map(|c| c.node).collect();
+    let mut nodes: Vec<NodeId> =
+        candidates.iter().filter(|c| c.may_dial(now)).map(|c| c.node).collect();
     nodes.sort_by_key(|node| std::cmp::Reverse((rendezvous(own.0, node.0), *node)));
     nodes.truncate(lacking);
     nodes

@@ -137,7 +137,11 @@ fn gateway_routes(
     resolver: &GatewayNameCache,
 ) -> (LinkRouteMap, SiblingAddrs) {
     let (mut links, mut siblings) = (LinkRouteMap::default(), SiblingAddrs::default());
-    let paths = state.forwarder.paths().into_iter().filter(|path| path.ports_alive > 0);
+    let paths = state
+        .forwarder
+        .paths()
+        .into_iter()
+        .filter(|path| path.ports_alive > 0 && !path.is_return_path);
     let responsive: ResponsiveGateways =
         paths.map(|path| ((path.cluster, path.node), path.addr)).collect();
     let addrs_of = |gateway, advertised: &[HostPort]| {

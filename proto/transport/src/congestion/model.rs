@@ -26,8 +26,6 @@ const MIN_RTT_TTL: Duration = Duration::from_secs(10);
 const BANDWIDTH_PERIOD: u32 = 8;
 /// Rounds between draining and the next probe.
 const CRUISE_ROUNDS: u8 = 5;
-/// The time without an ACK after which packets may exceed the window. Shorter than a failover.
-const OUTAGE_THRESHOLD: Duration = Duration::from_millis(25);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CongestionPhase {
@@ -85,7 +83,6 @@ pub(super) struct CongestionModel {
     previous: CongestionRound,
     /// When the newest acknowledged packet was sent.
     newest_acked: Instant,
-    last_ack: Instant,
 }
 
 impl CongestionModel {
@@ -104,7 +101,6 @@ impl CongestionModel {
             round: CongestionRound::new(now),
             previous: CongestionRound { app_limited: true, ..CongestionRound::new(now) },
             newest_acked: now,
-            last_ack: now,
         }
     }
 
@@ -113,17 +109,6 @@ impl CongestionModel {
         // on a short path, the hosts' scheduling matters more than the bandwidth-delay product
         let least = if self.min_rtt < HOST_DELAY { INITIAL_WINDOW } else { MIN_WINDOW };
         self.target.max(least).min(self.ceiling).max(MIN_CONGESTED_PACKETS * self.mtu)
-    }
-
-    /// Further bytes that may be in flight while no ACK arrives. After a failover or an outage, the
-    /// window is full of lost packets, and only a new packet's ACK reveals that.
-    pub(super) fn outage_allowance(&self, now: Instant) -> u64 {
-        let silence = now.saturating_duration_since(self.last_ack);
-        if silence < OUTAGE_THRESHOLD {
-            return 0;
-        }
-        let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX >> 16);
-        (millis.min(300) / 5 + millis / 50) * self.mtu
     }
 
     pub(super) fn mtu(&self) -> u64 {
@@ -147,7 +132,7 @@ impl CongestionModel {
 
     pub(super) fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool) {
         let rtt = now.saturating_duration_since(sent);
-        (self.last_ack, self.newest_acked) = (now, self.newest_acked.max(sent));
+        self.newest_acked = self.newest_acked.max(sent);
         self.round.delivered += bytes;
         self.round.min_rtt = self.round.min_rtt.min(rtt);
         self.round.app_limited |= app_limited;

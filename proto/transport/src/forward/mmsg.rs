@@ -11,7 +11,7 @@ use super::ForwardSocket;
 use quinn_udp::EcnCodepoint;
 use socket2::SockAddr;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Maximum datagrams per GSO message (`UDP_MAX_SEGMENTS` on older kernels).
 pub(super) const MAX_SEGMENTS: usize = 64;
@@ -19,6 +19,21 @@ pub(super) const MAX_SEGMENTS: usize = 64;
 pub(super) const MAX_BYTES: usize = 65_000;
 /// Number of recent messages searched for one that a run can be appended to.
 const OPEN_MESSAGES: usize = 16;
+
+/// Where datagrams go, and which local address they leave from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SendAddress {
+    /// The destination.
+    pub addr: SocketAddr,
+    /// An address of the same family, or `None` to let the kernel choose.
+    pub source: Option<IpAddr>,
+}
+
+impl From<SocketAddr> for SendAddress {
+    fn from(addr: SocketAddr) -> Self {
+        Self { addr, source: None }
+    }
+}
 
 /// The result of sending a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,13 +47,13 @@ pub struct SendStats {
     pub lost: u64,
 }
 
-/// Space for an ECN mark (int) and a segment size (u16), each with header and padding, aligned for
-/// `cmsghdr`.
-type CmsgBuffer = [u64; 8];
+/// Space for an ECN mark (int), a segment size (u16) and a source (`in6_pktinfo`), each with header
+/// and padding, aligned for `cmsghdr`.
+type CmsgBuffer = [u64; 12];
 
 /// One outgoing message of one or more datagrams.
 struct GsoMessage {
-    to: SocketAddr,
+    to: SendAddress,
     ecn: Option<EcnCodepoint>,
     /// The size of each datagram except the last, in bytes.
     size: usize,
@@ -78,7 +93,7 @@ impl GsoMessages {
     /// added.
     pub(super) fn extend_open(
         &mut self,
-        to: SocketAddr,
+        to: SendAddress,
         ecn: Option<EcnCodepoint>,
         run: &[u8],
         stride: usize,
@@ -106,7 +121,7 @@ impl GsoMessages {
     /// Starts a new message with `run`, which must fit in one.
     pub(super) fn start(
         &mut self,
-        to: SocketAddr,
+        to: SendAddress,
         ecn: Option<EcnCodepoint>,
         run: &[u8],
         stride: usize,
@@ -157,10 +172,10 @@ impl GsoMessages {
     fn prepare(&mut self, socket: &ForwardSocket) {
         self.addrs.clear();
         self.controls.clear();
-        self.controls.resize(self.used, [0; 8]);
+        self.controls.resize(self.used, [0; 12]);
         self.headers.clear();
         for message in &self.slots[..self.used] {
-            self.addrs.push(socket.wire_addr(message.to).into());
+            self.addrs.push(socket.wire_addr(message.to.addr).into());
         }
         for ((message, addr), control) in
             self.slots[..self.used].iter_mut().zip(&self.addrs).zip(&mut self.controls)
@@ -207,25 +222,24 @@ impl GsoMessage {
         message.msg_iovlen = self.parts.len() as _;
         message.msg_control = control.as_mut_ptr().cast();
         message.msg_controllen = std::mem::size_of::<CmsgBuffer>() as _;
-        let v4 = self.to.is_ipv4();
+        let v4 = self.to.addr.is_ipv4();
         let (level, kind) = if v4 {
             (libc::IPPROTO_IP, libc::IP_TOS)
         } else {
             (libc::IPPROTO_IPV6, libc::IPV6_TCLASS)
         };
         let mark = self.ecn.map_or(0, |ecn| ecn as libc::c_int);
-        // SAFETY: `control` is large enough for both entries and is aligned as u64
+        // SAFETY: `control` is large enough for all entries and is aligned as u64
         let used = unsafe {
-            let first = libc::CMSG_FIRSTHDR(message);
-            let mut used = write_cmsg(first, level, kind, mark);
+            let mut last = libc::CMSG_FIRSTHDR(message);
+            let mut used = write_cmsg(last, level, kind, mark);
             if self.segments > 1 {
                 let size = u16::try_from(self.size).unwrap_or(u16::MAX);
-                used += write_cmsg(
-                    libc::CMSG_NXTHDR(message, first),
-                    libc::SOL_UDP,
-                    libc::UDP_SEGMENT,
-                    size,
-                );
+                last = libc::CMSG_NXTHDR(message, last);
+                used += write_cmsg(last, libc::SOL_UDP, libc::UDP_SEGMENT, size);
+            }
+            if let Some(source) = self.to.source {
+                used += write_source(libc::CMSG_NXTHDR(message, last), source);
             }
             used
         };
@@ -258,6 +272,32 @@ impl GsoMessage {
             }
         }
         (sent_count, lost)
+    }
+}
+
+/// Writes the control message that sets the source address, and returns the space that it uses.
+///
+/// # Safety
+/// As for [`write_cmsg`] with an `in6_pktinfo`.
+unsafe fn write_source(at: *mut libc::cmsghdr, source: IpAddr) -> usize {
+    match source {
+        IpAddr::V4(ip) => {
+            let info = libc::in_pktinfo {
+                ipi_ifindex: 0,
+                ipi_spec_dst: libc::in_addr { s_addr: u32::from_ne_bytes(ip.octets()) },
+                ipi_addr: libc::in_addr { s_addr: 0 },
+            };
+            // SAFETY: guaranteed by the caller
+            unsafe { write_cmsg(at, libc::IPPROTO_IP, libc::IP_PKTINFO, info) }
+        }
+        IpAddr::V6(ip) => {
+            let info = libc::in6_pktinfo {
+                ipi6_ifindex: 0,
+                ipi6_addr: libc::in6_addr { s6_addr: ip.octets() },
+            };
+            // SAFETY: guaranteed by the caller
+            unsafe { write_cmsg(at, libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, info) }
+        }
     }
 }
 

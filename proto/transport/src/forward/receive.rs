@@ -3,7 +3,7 @@
 use crate::udp::canonical;
 use quinn_udp::{BATCH_SIZE, EcnCodepoint, RecvMeta, UdpSocketState};
 use std::io::{self, IoSliceMut};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 /// Buffer size per message. With GRO, the kernel delivers up to 64 KiB from one source at once.
 const MESSAGE_SIZE: usize = 1 << 16;
@@ -21,6 +21,8 @@ pub struct ReceiveBatch {
 pub struct ReceivedMessage<'a> {
     /// The source address.
     pub from: SocketAddr,
+    /// The local address that it was sent to, if known.
+    pub to: Option<IpAddr>,
     /// The ECN mark of its packets (RFC 3168).
     pub ecn: Option<EcnCodepoint>,
     /// The size of each datagram except the last, in bytes. Never 0.
@@ -74,6 +76,7 @@ impl ReceiveBatch {
             .filter(|(meta, _)| meta.len > 0)
             .map(|(meta, buffer)| ReceivedMessage {
                 from: canonical(meta.addr),
+                to: meta.dst_ip.map(|ip| ip.to_canonical()),
                 ecn: meta.ecn,
                 stride: meta.stride.max(1),
                 data: &buffer[..meta.len.min(MESSAGE_SIZE)],

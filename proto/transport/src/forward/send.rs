@@ -2,10 +2,9 @@
 //! system call.
 
 use super::ForwardSocket;
-use super::mmsg::{GsoMessages, MAX_BYTES, MAX_SEGMENTS, SendStats};
+use super::mmsg::{GsoMessages, MAX_BYTES, MAX_SEGMENTS, SendAddress, SendStats};
 use quinn_udp::EcnCodepoint;
 use std::marker::PhantomData;
-use std::net::SocketAddr;
 
 /// Reusable memory for a [`SendBatch`].
 #[derive(Default)]
@@ -37,12 +36,12 @@ impl<'data> SendBatch<'_, 'data> {
     /// may be shorter. Order is preserved per destination.
     pub fn push(
         &mut self,
-        to: SocketAddr,
+        to: impl Into<SendAddress>,
         ecn: Option<EcnCodepoint>,
         run: &'data [u8],
         stride: usize,
     ) {
-        let messages = &mut self.queue.messages;
+        let (to, messages) = (to.into(), &mut self.queue.messages);
         let stride = stride.clamp(1, run.len().max(1));
         let mut rest = run;
         while !rest.is_empty() {

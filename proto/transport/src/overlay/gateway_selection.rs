@@ -16,6 +16,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const LOG_TARGET: &str = "causeway_transport::overlay::table";
 
+/// How many connection IDs are tried for each gateway, to find one that leads to a near gateway.
+const ID_ATTEMPTS_PER_GATEWAY: usize = 8;
+
 #[cfg(test)]
 mod tests;
 
@@ -50,6 +53,8 @@ pub(super) struct NextHopTable {
     pub(super) attached: Option<Arc<AttachedKeys>>,
     pub(super) gateways: Vec<GatewayHops>,
     pub(super) direct: FxHashMap<WorkloadId, Arc<NextHop>>,
+    /// The gateways in this sidecar's zone.
+    near: Vec<NodeId>,
     /// The open tunnels. Each belongs to the gateway that has its address.
     tunnels: Vec<Arc<NextHop>>,
     /// The accepted source addresses.
@@ -112,17 +117,35 @@ impl NextHopTable {
         self.gateways.iter().find(|gateway| gateway.node == node)?.live_hop()
     }
 
-    /// Selects a responsive gateway by rendezvous hashing, preferring UDP. If none responds, hashes
-    /// over all of them, so connections keep their gateway when the local network fails.
+    /// Selects a responsive gateway by rendezvous hashing, preferring UDP and then this zone. If
+    /// none responds, hashes over all of them, so connections keep their gateway when the local
+    /// network fails.
     #[inline]
     fn select_gateway(&self, key: u64) -> Option<&Arc<NextHop>> {
-        let weigh = |gateway: &GatewayHops| rendezvous(key, gateway.hash_key);
+        let weigh = |gateway: &GatewayHops| {
+            (self.near.contains(&gateway.node), rendezvous(key, gateway.hash_key))
+        };
         let live =
             self.gateways.iter().filter_map(|gateway| Some((weigh(gateway), gateway.live_hop()?)));
         if let Some((_, hop)) = live.max_by_key(|(weight, hop)| (hop.tunnel.is_none(), *weight)) {
             return Some(hop);
         }
         self.gateways.iter().max_by_key(|gateway| weigh(gateway))?.last_alive()
+    }
+
+    /// A new connection ID of this workload. Other clusters cannot read it, but they choose one of
+    /// our gateways by its hash. So this picks an ID whose hash leads to a gateway in this zone.
+    pub(super) fn new_own_id(&self, mut random: impl FnMut() -> u64) -> Option<Cid> {
+        let attachment = &self.attached.as_ref()?.attachment;
+        let mut ids =
+            std::iter::from_fn(|| attachment.cid_keys.encode(attachment.workload, random()));
+        let arrives_near = |id: &Cid| {
+            let weigh = |gateway: &&GatewayHops| rendezvous(id.flow_hash(), gateway.hash_key);
+            let chosen = self.gateways.iter().max_by_key(weigh);
+            self.near.is_empty() || chosen.is_some_and(|gateway| self.near.contains(&gateway.node))
+        };
+        let attempts = ID_ATTEMPTS_PER_GATEWAY * self.gateways.len();
+        ids.by_ref().take(attempts).find(arrives_near).or_else(|| ids.next())
     }
 
     /// The hop for the second copy of a packet: another responsive gateway, or else `first` again.
@@ -152,6 +175,10 @@ impl NextHopTable {
 
     pub(super) fn with_attached(&self, attached: Arc<AttachedKeys>) -> Self {
         Self { attached: Some(attached), ..self.clone() }
+    }
+
+    pub(super) fn with_near(&self, near: Vec<NodeId>) -> Self {
+        Self { near, ..self.clone() }
     }
 
     pub(super) fn with_gateways(&self, targets: Vec<OverlayGateway>, local: SocketAddr) -> Self {

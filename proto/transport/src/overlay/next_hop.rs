@@ -158,7 +158,20 @@ impl NextHop {
             (path.cookie(), path.is_unanswered())
         };
         let (cluster, sender) = (attachment.cluster, attachment.workload.0);
-        (Probe { scope, epoch_bits, cluster, sender, seq, cookie, in_use, replies_lost }, key)
+        (
+            Probe {
+                scope,
+                epoch_bits,
+                cluster,
+                sender,
+                seq,
+                cookie,
+                in_use,
+                replies_lost,
+                offers_return_path: false,
+            },
+            key,
+        )
     }
 
     /// Handles a verified probe reply. Also returns whether another probe is due immediately.

@@ -184,6 +184,7 @@ impl Inner {
             seq: probe.seq,
             cookie: [0; 16],
             failovers: 0,
+            accepts_padding: false,
         };
         let bytes = answer.encode(key);
         let transmit = Transmit {

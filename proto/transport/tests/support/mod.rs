@@ -200,6 +200,7 @@ impl FakeGateway {
             seq: probe.seq,
             cookie,
             failovers: self.failovers.load(Ordering::Relaxed),
+            accepts_padding: false,
         };
         Some(answer.encode(&key))
     }

@@ -83,6 +83,7 @@ fn probes() -> Vec<Sample> {
             cookie: [0xc0; 16],
             in_use: scope == ProbeScope::Workload,
             replies_lost: false,
+            offers_return_path: false,
         };
         Sample::bytes(format!("probe.{}", name(scope)), probe.encode(&KEY), move |bytes| {
             same(&Probe::decode(datagram(bytes)?), &Some(probe))
@@ -101,6 +102,7 @@ fn answers() -> Vec<Sample> {
             seq: 0x1000,
             cookie: [0xc1; 16],
             failovers: 0,
+            accepts_padding: false,
         };
         Sample::bytes(file, answer.encode(&KEY), move |bytes| {
             same(&ProbeReply::decode(datagram(bytes)?), &Some(answer))

@@ -7,7 +7,8 @@ mod schedule;
 
 use super::shared_state::ClientState;
 use causeway_model::{GatewayFacts, HostPort};
-use causeway_transport::{GatewayPathStatus, MAX_ADDRESSES, OverlayGateway, resolve};
+use causeway_transport::tunnel::resolve_gateway;
+use causeway_transport::{GatewayPathStatus, MAX_ADDRESSES, OverlayGateway};
 use schedule::{GatewayLiveness, ResolveSchedule};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -32,10 +33,14 @@ struct GatewayAddressCache {
 /// Keeps the overlay's gateways up to date until `token` is cancelled.
 pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
     let mut gateways = shared.gateways.subscribe();
+    let (mut placement, mut near) = (shared.addresses.placement(), Vec::new());
     let (mut cache, mut last, mut schedule) =
         (GatewayAddressCache::default(), Vec::new(), ResolveSchedule::default());
     loop {
         let facts = gateways.borrow_and_update().clone();
+        if std::mem::replace(&mut near, shared.near_gateways(&facts)) != near {
+            shared.overlay.set_near_gateways(near.clone());
+        }
         // pass on literal addresses first: the DNS server may only be reachable through the mesh
         update_overlay(&shared, cache.targets(&facts, &shared.overlay.gateways()), &mut last);
         let named = cache.retain_current(&facts);
@@ -60,6 +65,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
             () = token.cancelled() => return,
             // cannot fail: the shared state owns the sender
             _ = gateways.changed() => schedule.reset(),
+            _ = placement.changed() => {}
             () = poll => {}
         }
     }
@@ -103,7 +109,7 @@ impl GatewayAddressCache {
         let mut resolving = JoinSet::new();
         for host in names(facts) {
             resolving.spawn(async move {
-                let outcome = tokio::time::timeout(RESOLVE_TIMEOUT, resolve(&host)).await;
+                let outcome = tokio::time::timeout(RESOLVE_TIMEOUT, resolve_gateway(&host)).await;
                 let outcome = outcome.unwrap_or_else(|_| {
                     Err(std::io::Error::other(format!(
                         "cannot resolve {host} within {RESOLVE_TIMEOUT:?}"

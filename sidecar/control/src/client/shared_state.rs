@@ -259,6 +259,17 @@ impl ClientState {
         placed.or_else(|| self.register_template.locality.clone())
     }
 
+    /// Those of `gateways` in this sidecar's zone. None if its zone is only assumed, because most
+    /// sidecars join through the same gateway.
+    pub(super) fn near_gateways(&self, gateways: &[GatewayFacts]) -> Vec<NodeId> {
+        let here = match self.is_locality_assumed {
+            true => self.addresses.known_placement().and_then(|placement| placement.locality),
+            false => self.known_locality(),
+        };
+        let near = gateways.iter().filter(|gateway| Some(&gateway.locality) == here.as_ref());
+        near.map(|gateway| gateway.node).collect()
+    }
+
     /// The distance to `gateway`, or 0 if this sidecar has no locality.
     pub(super) fn distance(&self, gateway: &GatewayFacts) -> u8 {
         self.known_locality().map_or(0, |here| here.distance(&gateway.locality))

@@ -352,6 +352,7 @@ fn answer(datagram: &[u8], node: NodeId, cookie: [u8; 16]) -> Option<[u8; PROBE_
         seq: probe.seq,
         cookie,
         failovers: 0,
+        accepts_padding: false,
     };
     Some(answer.encode(&key))
 }

@@ -161,6 +161,7 @@ impl Tables {
                 seq,
                 cookie: [1; 16],
                 failovers: 0,
+                accepts_padding: false,
             }
             .encode(&key),
         )

@@ -85,6 +85,7 @@ impl Prober {
             cookie: self.cookie,
             in_use: false,
             replies_lost: false,
+            offers_return_path: false,
         };
         // Ignore errors, because another probe follows.
         let _ = self.socket.send(&probe.encode(&self.of.secret.key));

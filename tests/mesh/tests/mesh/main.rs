@@ -57,6 +57,7 @@ mod malformed_input;
 mod membership;
 mod metrics;
 mod misspellings;
+mod networks;
 mod open_loop;
 mod protocol_violations;
 mod recovery;

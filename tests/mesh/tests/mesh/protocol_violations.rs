@@ -200,6 +200,7 @@ impl MisbehavingMember {
                 cookie,
                 in_use: true,
                 replies_lost: false,
+                offers_return_path: false,
             };
             socket.send_to(&probe.encode(&secret.key), gateway.overlay()).unwrap();
             let mut answer = [0; PROBE_LEN];
@@ -290,6 +291,7 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
                 cookie: [7; 16],
                 in_use: true,
                 replies_lost: false,
+                offers_return_path: false,
             };
             let forged = probe.encode(&[9; 32]);
             counted(gateway, "bad-probe", || {

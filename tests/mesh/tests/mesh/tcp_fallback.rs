@@ -14,19 +14,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-const SERVICE: &str = "peer.test:80";
+pub(crate) const SERVICE: &str = "peer.test:80";
 const MAX_PAUSE: Duration = Duration::from_secs(3);
 const BACK_ON_UDP: Duration = Duration::from_secs(35);
 const TUNNELS: &str = "causeway_tcp_fallback_connections";
 
 /// A network namespace that this thread has entered, with a filter for incoming packets.
-struct Firewall {
+pub(crate) struct Firewall {
     hosts: Hosts,
 }
 
 impl Firewall {
     /// Returns `None` if `test` is skipped.
-    fn new(test: &str) -> Option<Self> {
+    pub(crate) fn new(test: &str) -> Option<Self> {
         let start = || -> Result<Self, String> {
             let hosts = Hosts::new(&["host"])?;
             hosts.enter("host");
@@ -36,7 +36,7 @@ impl Firewall {
         start().map_err(|why| skip(&format!("tcp_fallback::{test}"), &why)).ok()
     }
 
-    fn drop_packets(&self, matching: &str) {
+    pub(crate) fn drop_packets(&self, matching: &str) {
         nft(&format!("add rule ip test in {matching} drop")).unwrap();
     }
 
@@ -46,26 +46,26 @@ impl Firewall {
         ));
     }
 
-    fn open(&self) {
+    pub(crate) fn open(&self) {
         nft("flush chain ip test in").unwrap();
     }
 }
 
-fn nft(script: &str) -> Result<(), String> {
+pub(crate) fn nft(script: &str) -> Result<(), String> {
     let output =
         Command::new("nft").arg(script).output().map_err(|error| format!("nft: {error}"))?;
     output.status.success().then_some(()).ok_or(String::from_utf8_lossy(&output.stderr).into())
 }
 
 /// One connection that sends numbered blocks to an echo service and checks what returns.
-struct Transfer {
+pub(crate) struct Transfer {
     blocks: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
     longest_pause: JoinHandle<Duration>,
 }
 
 impl Transfer {
-    fn start(addr: SocketAddr) -> Self {
+    pub(crate) fn start(addr: SocketAddr) -> Self {
         let mut stream = TcpStream::connect(addr).unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();
         let (blocks, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
@@ -90,12 +90,12 @@ impl Transfer {
         transfer
     }
 
-    fn wait_progress(&self) {
+    pub(crate) fn wait_progress(&self) {
         let wanted = self.blocks.load(Relaxed) + 20;
         wait_until(SOON, "the transfer makes progress", || self.blocks.load(Relaxed) >= wanted);
     }
 
-    fn finish(self) {
+    pub(crate) fn finish(self) {
         self.wait_progress();
         self.stop.store(true, Relaxed);
         let pause = self.longest_pause.join().unwrap();
@@ -105,7 +105,12 @@ impl Transfer {
 }
 
 /// Starts a server's sidecar in `phx` and a client's in `iad`, and returns them in that order.
-fn sidecars(mesh: &Mesh, iad: &Cluster, phx: &Cluster, service: &Service) -> (Sidecar, Sidecar) {
+pub(crate) fn sidecars(
+    mesh: &Mesh,
+    iad: &Cluster,
+    phx: &Cluster,
+    service: &Service,
+) -> (Sidecar, Sidecar) {
     let server = mesh.sidecar(phx, "server").serve(SERVICE, service.addr()).start();
     let client = mesh.sidecar(iad, "client").listen(SERVICE).start();
     mesh.ok(&["export", "peer.test", "--context", "phx"]);
@@ -113,7 +118,7 @@ fn sidecars(mesh: &Mesh, iad: &Cluster, phx: &Cluster, service: &Service) -> (Si
     (server, client)
 }
 
-fn wait_transport(mesh: &Mesh, limit: Duration, transport: &str) {
+pub(crate) fn wait_transport(mesh: &Mesh, limit: Duration, transport: &str) {
     wait_until(limit, &format!("both sides show the link on {transport}"), || {
         [("iad", "phx"), ("phx", "iad")].iter().all(|(at, to)| {
             let link = mesh.json(&["link", "show", to, "--context", at]);

@@ -10,7 +10,7 @@ const SIZE: usize = 24 << 20;
 const GOODPUT: f64 = 100e6;
 
 /// Starts iad and phx, and links them over `path`.
-fn linked_over(mesh: &Mesh, path: Impairment) -> ([Cluster; 2], Vec<Relay>) {
+pub(crate) fn linked_over(mesh: &Mesh, path: Impairment) -> ([Cluster; 2], Vec<Relay>) {
     let mut relays = Vec::new();
     let [iad, phx] = ["iad", "phx"].map(|name| {
         let ip = loopback();

@@ -158,6 +158,7 @@ mod tests {
             node: NodeId(3),
             addr: "192.0.2.1:7443".parse().unwrap(),
             over_tcp: false,
+            is_return_path: false,
             drops_large_packets: false,
             ports_alive,
             ports_draining: 0,

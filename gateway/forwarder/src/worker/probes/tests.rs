@@ -41,6 +41,7 @@ async fn an_active_sidecar_learns_of_a_failover_without_another_probe() {
         cookie: [0; 16],
         in_use: true,
         replies_lost: false,
+        offers_return_path: false,
     };
     // a notice needs the published keys, and a probe that echoes the cookie
     let notified = async {

@@ -164,14 +164,3 @@ fn small_messages_and_their_loss_do_not_end_the_startup() {
     let usage = link.run(RTT * 5);
     assert!(usage.goodput >= 90, "{usage:?}");
 }
-
-#[test]
-fn an_outage_always_leaves_room_for_another_packet() {
-    let now = Instant::now();
-    let model = CongestionModel::new(now, MTU);
-    assert_eq!(model.outage_allowance(now + 10 * MS), 0);
-    for millis in [10, 100, 1_000, 20_000] {
-        let [before, after] = [millis, millis + 50].map(|at| model.outage_allowance(now + at * MS));
-        assert!(after >= before + u64::from(MTU), "after {millis} ms");
-    }
-}

@@ -45,6 +45,7 @@ fn revive(link: &NextHop) {
         seq,
         cookie: [0; 16],
         failovers: 0,
+        accepts_padding: false,
     };
     link.answer(Instant::now(), 1, &answer);
     assert!(link.is_alive());
@@ -142,4 +143,20 @@ fn gateways_that_stay_keep_their_state_and_the_list_is_bounded() {
     let bounded = next.with_gateways(many, addr(0));
     assert_eq!(bounded.gateways.len(), MAX_GATEWAYS);
     assert!(bounded.gateways.iter().all(|gateway| gateway.hops.len() == MAX_ADDRESSES));
+}
+
+#[test]
+fn both_directions_use_the_gateway_of_this_zone_while_it_responds() {
+    let table = table(&[target(1, &[1]), target(2, &[2]), target(3, &[3])]);
+    let table = table.with_near(vec![NodeId(2)]);
+    let used = || (0..100).filter_map(|n| port(&table, service(n))).collect::<FxHashSet<_>>();
+    table.hops().filter(|hop| hop.addr.port() != 2).for_each(|hop| revive(hop));
+    assert_eq!(used(), [1, 3].into_iter().collect());
+    revive(&table.gateways[1].hops[0]);
+    assert_eq!(used(), [2].into_iter().collect());
+    let mut nonces = 0..;
+    for _ in 0..100 {
+        let id = table.new_own_id(|| nonces.next().unwrap()).unwrap();
+        assert_eq!((1..=3).max_by_key(|node| rendezvous(id.flow_hash(), *node)), Some(2));
+    }
 }

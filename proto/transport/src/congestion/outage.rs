@@ -1,0 +1,113 @@
+//! Lets packets exceed the window while no ACK arrives. Pure: no I/O or clock.
+//!
+//! After a failover or an outage, the window is full of lost packets, and only a new packet's ACK
+//! reveals that. But each such packet restarts quinn's probe timer, and only quinn's probes are
+//! small enough for a path whose MTU has dropped. So the allowance pauses for them now and then.
+
+use crate::udp::MIN_DATAGRAM;
+use std::time::{Duration, Instant};
+
+/// The time without an ACK after which packets may exceed the window. Shorter than a failover.
+const OUTAGE_THRESHOLD: Duration = Duration::from_millis(25);
+/// The time until the first pause. Longer than a failover.
+const FIRST_PERIOD: Duration = Duration::from_millis(300);
+/// Each period is this much longer than the last, because each probe doubles quinn's timeout.
+const PERIOD_GROWTH: u32 = 4;
+/// A smaller transmit may be only an ACK, which the window does not limit.
+const MIN_DATA_BYTES: u64 = 1000;
+
+#[derive(Clone, Debug)]
+pub(super) struct OutageAllowance {
+    last_ack: Instant,
+    period: Duration,
+    pauses_at: Instant,
+    /// A probe was needed, and no larger packet has been acknowledged since. quinn reduces the MTU
+    /// after four such rounds.
+    suspects_mtu: bool,
+}
+
+impl OutageAllowance {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            last_ack: now,
+            period: FIRST_PERIOD,
+            pauses_at: now + FIRST_PERIOD,
+            suspects_mtu: false,
+        }
+    }
+
+    /// The bytes that may be in flight beyond the window.
+    pub(super) fn bytes(&self, now: Instant, mtu: u64) -> u64 {
+        let silence = now.saturating_duration_since(self.last_ack);
+        if silence < OUTAGE_THRESHOLD || self.is_paused(now, mtu) {
+            return 0;
+        }
+        let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX >> 16);
+        (millis.min(300) / 5 + millis / 50) * mtu
+    }
+
+    fn is_paused(&self, now: Instant, mtu: u64) -> bool {
+        now >= self.pauses_at && mtu > MIN_DATAGRAM.into()
+    }
+
+    /// Records a transmit of `bytes`, before which the window had `room` bytes left.
+    pub(super) fn on_sent(&mut self, now: Instant, bytes: u64, room: u64, mtu: u64) {
+        if bytes < MIN_DATA_BYTES || !self.is_paused(now, mtu) {
+            return;
+        }
+        let is_probe = room <= mtu && !bytes.is_multiple_of(mtu);
+        if is_probe {
+            (self.period, self.suspects_mtu) = (self.period * PERIOD_GROWTH, true);
+        }
+        // data after an idle time starts a period too
+        if is_probe || room > mtu && !self.suspects_mtu {
+            self.pauses_at = now + self.period;
+        }
+    }
+
+    /// Records that a packet of `bytes` was acknowledged.
+    pub(super) fn on_ack(&mut self, now: Instant, bytes: u64) {
+        let suspects_mtu = self.suspects_mtu && bytes <= MIN_DATAGRAM.into();
+        *self = Self { suspects_mtu, ..Self::new(now) };
+        if suspects_mtu {
+            self.pauses_at = now;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MTU: u64 = 1452;
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn a_long_outage_leaves_room_for_more_packets_except_for_a_few_probes() {
+        let start = Instant::now();
+        let (mut allowance, mut before, mut probes) = (OutageAllowance::new(start), 0, Vec::new());
+        assert_eq!(allowance.bytes(start + 10 * MS, MTU), 0);
+        for millis in (50..20_000).step_by(50) {
+            let now = start + millis * MS;
+            if allowance.bytes(now, MTU) == 0 {
+                probes.push(millis);
+                allowance.on_sent(now, 2400, 0, MTU);
+            }
+            assert!(allowance.bytes(now, MTU) >= before + MTU, "after {millis} ms");
+            before = allowance.bytes(now, MTU);
+        }
+        assert_eq!(probes, [300, 1500, 6300]);
+    }
+
+    #[test]
+    fn while_only_probes_arrive_nothing_delays_the_next_one() {
+        let start = Instant::now();
+        let mut allowance = OutageAllowance::new(start);
+        allowance.on_sent(start + 400 * MS, 2400, 0, MTU);
+        allowance.on_ack(start + 450 * MS, 1200);
+        allowance.on_sent(start + 450 * MS, 10 * MTU, 11 * MTU, MTU);
+        assert_eq!(allowance.bytes(start + 500 * MS, MTU), 0);
+        allowance.on_ack(start + 500 * MS, MTU);
+        assert!(allowance.bytes(start + 550 * MS, MTU) > 0);
+    }
+}
