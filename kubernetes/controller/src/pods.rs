@@ -52,6 +52,8 @@ pub(crate) struct PodServices {
     sidecars: HashSet<PodUid>,
     /// Deleted ones that an EndpointSlice still lists, and that must not count as pods without.
     deleted: HashSet<PodUid>,
+    /// Those that the kubelet last reported as ready.
+    ready_by_kubelet: HashSet<PodUid>,
     manual: ManualSlices,
     /// New pods, until every Service that selects them lists them. Their sidecars cannot tell yet
     /// which policies protect a port.
@@ -188,6 +190,14 @@ impl PodServices {
         }
     }
 
+    pub(crate) fn set_ready_by_kubelet(&mut self, uid: &PodUid, is_ready: bool) {
+        let pods = &mut self.ready_by_kubelet;
+        let has_changed = if is_ready { pods.insert(uid.clone()) } else { pods.remove(uid) };
+        if has_changed {
+            self.touch_pod(uid);
+        }
+    }
+
     /// Records the labels and addresses of a pod, or that it has none any more.
     pub(crate) fn set_instance(&mut self, uid: &PodUid, instance: Option<&PlatformInstance>) {
         for slice in self.manual.set_pod(uid, instance) {
@@ -229,6 +239,7 @@ impl PodServices {
     pub(crate) fn remove_sidecar(&mut self, uid: &str) {
         if let Some(uid) = self.sidecars.take(uid) {
             self.deleted.insert(uid.clone());
+            self.ready_by_kubelet.remove(&uid);
             if self.proxies.remove(&uid) {
                 self.touch_proxies();
             }
@@ -432,7 +443,10 @@ impl PodServices {
     }
 
     fn platform(&self, key: &ObjectKey) -> Option<PlatformService> {
-        let mut service = self.services.get(key)?.platform.clone();
+        let known = self.services.get(key)?;
+        let mut service = known.platform.clone();
+        let mut listed = self.slices_of(key).flat_map(|slice| &slice.pods);
+        service.has_endpoints |= listed.any(|endpoint| self.is_last_resort(known, endpoint));
         let best = self.slices_of(key).flat_map(SliceInfo::readiness).min();
         service.has_endpoints |= best.is_some_and(|best| best <= EndpointReadiness::Serving);
         service.meshed = self.meshed.contains(key);
@@ -451,7 +465,23 @@ impl PodServices {
         })
     }
 
-    /// The readiness of `pod`. A terminating one counts as ready while no other can replace it.
+    /// Whether a pod that is not ready still passes its probe. After an outage of the API server,
+    /// Kubernetes can mark all pods as not ready until their kubelets have reconnected.
+    fn is_last_resort(
+        &self,
+        service: &KubeService,
+        (pod, readiness): &(PodUid, EndpointReadiness),
+    ) -> bool {
+        match readiness {
+            EndpointReadiness::Serving => true,
+            EndpointReadiness::NotReady => {
+                service.selector.is_some() && self.ready_by_kubelet.contains(pod)
+            }
+            EndpointReadiness::Ready | EndpointReadiness::Terminating => false,
+        }
+    }
+
+    /// The readiness of `pod`. A last resort counts as ready while no other can replace it.
     fn readiness(
         &self,
         service: &KubeService,
@@ -462,8 +492,9 @@ impl PodServices {
             !service.platform.node_local || of.nodes.get(other) == slice.nodes.get(pod)
         };
         match slice.pods.iter().find(|(uid, _)| uid == pod) {
-            Some((_, EndpointReadiness::Serving))
-                if !self.ready_pods(&slice.service).any(replaces) =>
+            Some(endpoint)
+                if self.is_last_resort(service, endpoint)
+                    && !self.ready_pods(&slice.service).any(replaces) =>
             {
                 EndpointReadiness::Ready
             }

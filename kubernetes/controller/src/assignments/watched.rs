@@ -135,6 +135,7 @@ impl WatchedObject for PodObject {
         cache.pods.set_sidecar(&self.metadata);
         let (uid, instance) = (self.key(), self.instance());
         cache.pods.set_instance(&uid, instance.as_ref());
+        cache.pods.set_ready_by_kubelet(&uid, self.is_ready_by_kubelet());
         cache.inventory.instances.set(uid.to_string(), instance);
     }
 

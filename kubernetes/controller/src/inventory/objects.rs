@@ -4,7 +4,7 @@ use super::network_policies::transport;
 use causeway_model::account::label_of;
 use causeway_model::inventory::{HostPortMapping, MAX_ADDRESSES, PlatformInstance, PlatformNode};
 use causeway_model::{PortKey, Transport};
-use k8s_openapi::api::core::v1::{ContainerPort, Node, NodeAddress, Pod, PodIP};
+use k8s_openapi::api::core::v1::{ContainerPort, Node, NodeAddress, Pod, PodCondition, PodIP};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, Resource};
 use serde::Deserialize;
@@ -75,9 +75,18 @@ struct PodStatusFields {
     phase: String,
     #[serde(rename = "podIPs")]
     pod_ips: Vec<PodIP>,
+    conditions: Vec<PodCondition>,
 }
 
 impl PodObject {
+    /// Whether the kubelet last reported it as ready. The node controller overrides that, without
+    /// a reason, when the kubelet is silent.
+    pub(crate) fn is_ready_by_kubelet(&self) -> bool {
+        let condition = |name| self.status.conditions.iter().find(|one| one.type_ == name);
+        condition("ContainersReady").is_some_and(|all| all.status == "True")
+            && condition("Ready").is_some_and(|ready| ready.reason.is_none())
+    }
+
     /// `None` unless it can run. A finished pod keeps its address in its status, although the
     /// address may be reused.
     pub(crate) fn instance(&self) -> Option<PlatformInstance> {

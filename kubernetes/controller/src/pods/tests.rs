@@ -291,6 +291,27 @@ fn a_terminating_pod_serves_until_another_is_ready() {
     assert!(!pods.take_rerouted()[0].1.as_ref().unwrap().has_endpoints);
 }
 
+#[test]
+fn a_pod_on_a_silent_node_serves_until_another_is_ready() {
+    let mut pods = PodServices::default();
+    let mut web = service("web", 1, &json!([{ "name": "http", "port": 80 }]));
+    web.spec.as_mut().unwrap().selector = Some([("app".into(), "web".into())].into());
+    pods.set_service(&web);
+    sidecar(&mut pods, "a");
+    sidecar(&mut pods, "b");
+    for (by_kubelet, other, health) in [
+        (true, false, "healthy"),
+        (false, false, "unhealthy"),
+        (true, false, "healthy"),
+        (true, true, "unhealthy"),
+    ] {
+        pods.set_ready_by_kubelet(&"a".into(), by_kubelet);
+        pods.set_slice(&slice("web-1", "web", WEB, &[("a", ready(false)), ("b", ready(other))]));
+        assert_eq!(lines(pods.take_changes())[0], format!("a web.shop 80/http=8080 {health}"));
+        assert_eq!(pods.take_rerouted()[0].1.as_ref().unwrap().has_endpoints, by_kubelet);
+    }
+}
+
 fn running(pods: &mut PodServices, uid: &str, namespace: &str) {
     let instance = json!({
         "namespace": namespace, "account": "web", "node": "n", "addresses": ["10.1.0.1"],
