@@ -28,7 +28,7 @@ class Cluster:
                 f"""gateway --cluster {site.name} --name {site.host(index)} --zone z{index}
                 --data-dir /run/{site.host(index)} --threads 2 --admin 127.0.0.1:7444 {listen}
                 --advertise cluster={site.private(index)}:{PORT} --advertise link={address}:{port}
-                --election-timeout 1s {join} {flags}""",
+                --telemetry 127.0.0.1:7445 --election-timeout 1s {join} {flags}""",
             )
 
     def _start(self, index: int, arguments: str) -> None:
@@ -53,7 +53,7 @@ class Cluster:
         traffic.serve(self.client)
         self._start(
             APPLICATION,
-            f"""sidecar --state-dir /run/{self.client} --zone z{zone}
+            f"""sidecar --state-dir /run/{self.client} --zone z{zone} --telemetry 127.0.0.1:7446
             --token-file {self._token(f"--service {service}:80/opaque")}
             --serve {service}:80/opaque=127.0.0.1:{traffic.SERVER_PORT}
             --listen 127.0.0.1:{traffic.MESH_PORT}=app-{peer}.test:80""",

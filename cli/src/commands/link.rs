@@ -237,7 +237,9 @@ const SHOW_HELP: &str = "\"via\" lists the transit clusters used while none of t
     round-trip time. LOSS IN and LOSS OUT are the heartbeat loss in each direction over the last \
     20 s (always zero if datagrams are unavailable and heartbeats use a stream). VERDICT is the \
     status according to both ends: up, silent, or the direction that is lost. It is empty without \
-    a connection.\n\nExamples:\n  causeway link show phx\n  causeway link show phx -o yaml";
+    a connection.\n\nThe last table has the paths on which that gateway can send. Those in the \
+    states default and chosen get traffic, and \"path choice\" says why.\n\n\
+    Examples:\n  causeway link show phx\n  causeway link show phx -o yaml";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = SHOW_HELP)]

@@ -58,6 +58,13 @@ pub fn source_towards(to: SocketAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.as_socket()?.ip()).filter(|ip| !ip.is_unspecified())
 }
 
+/// Which of the local addresses `among` to send from: the one on the route to `to`, or else the
+/// first of that family.
+pub fn select_source(among: &[IpAddr], to: SocketAddr) -> Option<IpAddr> {
+    let first = among.iter().copied().find(|ip| ip.is_ipv4() == to.is_ipv4());
+    source_towards(to).filter(|ip| among.contains(ip)).or(first)
+}
+
 /// Converts an IPv4-mapped IPv6 address to plain IPv4.
 pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())

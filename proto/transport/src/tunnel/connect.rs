@@ -3,7 +3,7 @@
 use super::TunnelMetrics;
 use super::proxy::{ProxyClient, ProxyError, TunnelProxy};
 use crate::happy_eyeballs::resolve;
-use crate::udp::{canonical, source_towards};
+use crate::udp::{canonical, select_source};
 use causeway_identity::{tunnel_client_config, tunnel_server_config};
 use causeway_wire::alpn;
 use rustls::pki_types::ServerName;
@@ -55,8 +55,7 @@ impl TunnelDialer {
 
     async fn connect_directly(&self, addrs: &[SocketAddr]) -> io::Result<DialedStream> {
         let attempt = |to: SocketAddr| {
-            let first = self.sources.iter().copied().find(|ip| ip.is_ipv4() == to.is_ipv4());
-            let from = source_towards(to).filter(|ip| self.sources.contains(ip)).or(first);
+            let from = select_source(&self.sources, to);
             async move { in_time(connect(from, to)).await.map_err(|why| format!("{to}: {why}")) }
         };
         race(targets(addrs), attempt).await.map_err(|causes| io::Error::other(causes.join("; ")))
