@@ -108,8 +108,7 @@ pub use error::{ApiProblem, ApiWarning};
 pub use exports::{ExportInfo, ExportRequest};
 pub use gateways::{AdvertiseRequest, DrainRequest, GatewayDetail};
 pub use links::{
-    AcceptInviteRequest, InviteRequest, LinkGatewayInfo, LinkInfo, LinkPathInfo, LinkPolicyRequest,
-    PauseRequest,
+    AcceptInviteRequest, InviteRequest, LinkGatewayInfo, LinkInfo, LinkPolicyRequest, PauseRequest,
 };
 pub use revocations::{RevocationInfo, RevokeRequest};
 pub use services::{

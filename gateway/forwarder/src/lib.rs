@@ -6,11 +6,9 @@
 //! allocates. Packets for a directly reachable cluster are forwarded unchanged; others are wrapped
 //! in envelopes (`transit`). Where UDP is blocked, packets travel in tunnels (`tcp_fallback`).
 //!
-//! `worker` receives and sends packets, and `route` decides where each one goes. `path_choice`
-//! moves traffic away from degraded paths.
+//! `worker` receives and sends packets, and `route` decides where each one goes.
 
 mod admission;
-mod arrivals;
 mod config;
 mod counters;
 mod envelope_arena;
@@ -18,8 +16,6 @@ mod failover_notices;
 mod gateway_paths;
 mod handle;
 mod metrics;
-mod path_choice;
-mod path_measurement;
 mod probing;
 mod return_paths;
 mod route;

@@ -5,8 +5,6 @@
 
 use super::counters::{BatchCounters, DropReason};
 use super::gateway_paths::{ForwardTarget, IN_USE_MS};
-use super::path_measurement::{PathEvent, PathEventKind};
-use super::shared::ForwarderShared;
 use super::size_check::{SizeCheck, SmallProbes};
 use super::source::SourceClass;
 use super::tables::ForwardingTables;
@@ -20,7 +18,7 @@ use causeway_wire::probe::{
 use rustc_hash::FxHashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// A failure within this time after the last packet may have hit it, even on the longest paths.
@@ -77,7 +75,6 @@ pub(super) fn verify_probe(
         seq: probe.seq,
         cookie,
         accepts_padding: true,
-        arrivals: None,
     };
     Some(VerifiedProbe {
         reply: answer,
@@ -194,14 +191,14 @@ pub(super) fn padded(probe: &[u8; PROBE_LEN]) -> [u8; PADDED_PROBE_LEN] {
 /// Probes other gateways for one thread.
 pub(super) struct GatewayProber {
     port: usize,
-    shared: Arc<ForwarderShared>,
-    /// By gateway, its address and the local listener.
-    states: FxHashMap<(SourceClass, SocketAddr, usize), ProbedPath>,
+    /// Counts the changes that move traffic to another path.
+    failovers: Arc<AtomicU8>,
+    states: FxHashMap<(SourceClass, SocketAddr), ProbedPath>,
 }
 
 impl GatewayProber {
-    pub(super) fn new(port: usize, shared: Arc<ForwarderShared>) -> Self {
-        Self { port, shared, states: FxHashMap::default() }
+    pub(super) fn new(port: usize, failovers: Arc<AtomicU8>) -> Self {
+        Self { port, failovers, states: FxHashMap::default() }
     }
 
     /// Updates the probed targets after a table change.
@@ -213,7 +210,7 @@ impl GatewayProber {
         {
             // a tunnel that closes is removed before it can miss a probe
             if is_tunnel_addr(target.addr) && state.is_alive() {
-                self.shared.failovers.fetch_add(1, Relaxed);
+                self.failovers.fetch_add(1, Relaxed);
             }
         }
         for target in tables.targets.iter().filter(|target| target.is_probed_by(self.port)) {
@@ -228,7 +225,7 @@ impl GatewayProber {
                 size: SizeCheck::default(),
                 checks_size: false,
             };
-            self.states.entry((target.class, target.addr, target.listener)).or_insert_with(fresh);
+            self.states.entry((target.class, target.addr)).or_insert_with(fresh);
         }
     }
 
@@ -245,7 +242,7 @@ impl GatewayProber {
         for ProbedPath { target, state, size, checks_size } in self.states.values_mut() {
             let Some(path) = target.ports.get(self.port) else { continue };
             let idle_ms = now_ms.saturating_sub(path.last_sent_ms.load(Relaxed));
-            let in_use = idle_ms < IN_USE_MS || path.watched.load(Relaxed);
+            let in_use = idle_ms < IN_USE_MS;
             let has_failed = state.on_timeout(now).is_some();
             let fitted = !size.has_failed();
             let small = state
@@ -255,26 +252,17 @@ impl GatewayProber {
             let small = small.map(|(rtt, last_answer)| SmallProbes { rtt, last_answer, in_use });
             if let Some(seq) = size.poll(now, small) {
                 counts.probes_sent += 1;
-                path.packets.fetch_add(1, Relaxed);
                 send(&padded(&encode_probe(tables, target, seq, state, in_use)), target);
             }
             let is_interrupted = target.update(self.port, state, size, now);
             if (has_failed || is_interrupted || fitted && size.has_failed())
                 && idle_ms < RECENT_USE_MS
             {
-                self.shared.failovers.fetch_add(1, Relaxed);
+                self.failovers.fetch_add(1, Relaxed);
             }
             path.missed.store(state.missed(), Relaxed);
             if let Some(seq) = state.poll_probe(now, in_use) {
                 counts.probes_sent += 1;
-                report(
-                    &self.shared,
-                    target,
-                    self.port,
-                    now,
-                    seq,
-                    PathEventKind::Probe(path.sent()),
-                );
                 send(&encode_probe(tables, target, seq, state, in_use), target);
             }
             let interrupted_at = state.interrupted_at().filter(|at| *at > now);
@@ -290,13 +278,13 @@ impl GatewayProber {
     pub(super) fn on_reply(
         &mut self,
         now: Instant,
-        (from, listener): (SocketAddr, usize),
+        from: SocketAddr,
         datagram: &[u8; PROBE_LEN],
         length: usize,
     ) -> Result<(), DropReason> {
         let answer = ProbeReply::decode(datagram).ok_or(DropReason::BadProbe)?;
         let from_target = |ProbedPath { target, .. }: &&mut ProbedPath| {
-            (target.addr, target.listener) == (from, listener)
+            target.addr == from
                 && target.node().0 == answer.responder
                 && probe::verify(datagram, &target.key)
         };
@@ -306,16 +294,6 @@ impl GatewayProber {
             size.on_answer(answer.seq);
             return Ok(());
         }
-        if let Some(arrivals) = answer.arrivals {
-            report(
-                &self.shared,
-                target,
-                self.port,
-                now,
-                answer.seq,
-                PathEventKind::Reply(arrivals),
-            );
-        }
         *checks_size = answer.accepts_padding && !is_tunnel_addr(from);
         if !*checks_size {
             *size = SizeCheck::default();
@@ -324,29 +302,14 @@ impl GatewayProber {
             state.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
         if let Some(path) = target.ports.get(self.port) {
             target.update(self.port, state, size, now);
-            if change == Some(PathTransition::Alive) && !path.avoided.load(Relaxed) {
-                self.shared.failovers.fetch_add(1, Relaxed);
+            if change == Some(PathTransition::Alive) {
+                self.failovers.fetch_add(1, Relaxed);
             }
             let srtt =
                 state.srtt().map_or(0, |srtt| u32::try_from(srtt.as_micros()).unwrap_or(u32::MAX));
             path.srtt_us.store(srtt, Relaxed);
         }
         Ok(())
-    }
-}
-
-/// Passes a probe or reply on to path selection, if `target` is in a linked cluster.
-fn report(
-    shared: &ForwarderShared,
-    target: &ForwardTarget,
-    port: usize,
-    at: Instant,
-    seq: u64,
-    kind: PathEventKind,
-) {
-    if let Some(cluster) = target.cluster() {
-        let path = target.path_id(port);
-        _ = shared.path_events.try_send(PathEvent { cluster, path, at, seq, kind });
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) fn needed(
             let responds = |target: &Arc<ForwardTarget>| {
                 target.class == class
                     && target.is_listener()
-                    && (target.responds() || target.drops_large_packets())
+                    && (target.is_alive() || target.is_draining() || target.drops_large_packets())
             };
             if !targets.iter().any(responds) {
                 let offered = inputs

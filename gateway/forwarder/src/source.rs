@@ -125,8 +125,6 @@ pub(super) struct AdmittedSource {
     pub arrival: ProbeArrival,
     /// When a probe last showed that `arrival` works. A source may probe several addresses.
     pub confirmed_ms: AtomicU64,
-    /// When a probe last said that the source has traffic on this path.
-    pub in_use_ms: AtomicU64,
     /// When it was admitted.
     pub admitted_ms: u64,
     /// When the source was last seen, in milliseconds since the forwarder started.
@@ -159,7 +157,6 @@ impl AdmittedSource {
             class,
             arrival,
             confirmed_ms: AtomicU64::new(now_ms),
-            in_use_ms: AtomicU64::new(0),
             admitted_ms: now_ms,
             last_seen_ms: AtomicU64::new(now_ms),
             suspect: AtomicBool::new(false),

@@ -4,9 +4,9 @@
 //! The overlay probes and uses the paths.
 
 use causeway_model::{SpiffeId, WorkloadId};
-use causeway_transport::{Connection, Overlay, Side, exporter, source_towards};
+use causeway_transport::{Connection, Overlay, Side, exporter};
 use rustc_hash::FxHashMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -39,8 +39,6 @@ struct DirectClaim {
     preferred: bool,
     /// The gateways have reported that the peer is gone.
     detached: bool,
-    /// Whether its connection has closed.
-    closing: bool,
     addr: SocketAddr,
     key: [u8; 32],
 }
@@ -86,16 +84,8 @@ impl DirectPaths {
         let client = if dialed { self.own } else { peer };
         let id = connection.stable_id();
         let (identity, preferred) = (identity.clone(), client == self.own.min(peer));
-        let entry = DirectClaim {
-            connection: id,
-            identity,
-            dialed,
-            preferred,
-            detached: false,
-            closing: false,
-            addr,
-            key,
-        };
+        let entry =
+            DirectClaim { connection: id, identity, dialed, preferred, detached: false, addr, key };
         let mut entries = self.lock();
         entries.entry(peer).or_default().push(entry);
         if let Some(why) = conflict(peer, addr, &entries) {
@@ -113,24 +103,8 @@ impl DirectPaths {
         !self.overlay.has_live_gateway() && self.overlay.is_direct(peer)
     }
 
-    /// If no gateway can carry the packet that closes the connection, the path outlives it briefly.
     fn remove(&self, peer: WorkloadId, connection: usize) {
-        let mut is_needed = !self.overlay.has_live_gateway();
-        for entry in self.lock().get_mut(&peer).into_iter().flatten() {
-            if entry.connection == connection {
-                (entry.closing, entry.preferred) = (true, false);
-                is_needed |= entry.detached;
-            }
-        }
-        let paths = self.clone();
-        let remove = move || paths.retain(peer, |it| !it.closing || it.connection != connection);
-        match tokio::runtime::Handle::try_current() {
-            Ok(runtime) if is_needed => drop(runtime.spawn(async move {
-                sleep(RESPONSE_CHECK_INTERVAL).await;
-                remove();
-            })),
-            _ => remove(),
-        }
+        self.retain(peer, |entry| entry.connection != connection);
     }
 
     /// Drops unverified claims to be `peer` after a failed dial: a false claim may be diverting its
@@ -260,6 +234,14 @@ pub(crate) fn own_addresses(bound: SocketAddr, towards: &[SocketAddr]) -> Vec<So
         }
     }
     found
+}
+
+fn source_towards(target: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(target).ok()?;
+    Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
 }
 
 #[cfg(test)]

@@ -32,10 +32,6 @@ pub(super) struct LinkObservation<'a> {
     /// Whether the link is paused locally, and whether by the peer.
     pub(super) paused: (bool, bool),
     pub(super) paths: &'a [&'a PathStatus],
-    /// Whether the link is up, and this gateway is behind a load balancer.
-    pub(super) is_load_balanced: bool,
-    /// Whether path selection has found a fault, which is reported separately.
-    pub(super) is_degraded: bool,
     /// Number of peer gateways with an open control connection.
     pub(super) sessions: usize,
     /// Status of the path from this gateway to each gateway of the peer.
@@ -162,12 +158,6 @@ fn classify(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, CheckRes
     }
     if let Some(check) = heavy_loss(observed).filter(|_| observed.is_only_lossy()) {
         return (Reason::PacketLoss, check);
-    }
-    // a degraded path looks dead, blocked or one-way for moments
-    if observed.is_degraded && observed.stale_for.is_none()
-        || observed.is_load_balanced && observed.paths.is_empty()
-    {
-        return (Reason::LinkDown, ok(name, description));
     }
     if let Some(path) = observed.paths.iter().find(|path| path.drops_large_packets) {
         let mut check = tcp_fallback::mtu_warning(name, description, path);
@@ -465,8 +455,6 @@ pub(super) mod tests {
             paused: (false, false),
             paths: &paths,
             sessions: 2,
-            is_load_balanced: false,
-            is_degraded: false,
             pairs,
             via: &[],
             heard: &[],

@@ -151,7 +151,7 @@ impl TcpFallback {
         let class = targets[0].class;
         let (udp, tunnels) =
             targets.split_at(targets.partition_point(|target| !is_tunnel_addr(target.addr)));
-        let responds = |target: &&Arc<ForwardTarget>| target.responds();
+        let responds = |target: &&Arc<ForwardTarget>| target.is_alive() || target.is_draining();
         let responding = udp.iter().find(responds);
         // a return path leads to a source port, which accepts no tunnel
         let udp = &udp[..udp.partition_point(|target| target.is_listener())];
@@ -160,26 +160,13 @@ impl TcpFallback {
         let since_ms = self.shared.millis(now).saturating_sub(PROBE_TIMEOUT_MS);
         let works =
             responding.is_some() && self.shared.inputs().sources.has_udp_probe(class, since_ms);
-        let tables = self.shared.tables.load();
-        let mut balanced = tables.balanced_with(&targets[0]).into_iter();
-        let works = (works || balanced.any(|other| other.is_listener() && other.responds()))
-            && !targets[0].wants_tunnel.load(Relaxed);
-        // the other gateway may have chosen the tunnel that this one opened
-        if tunnels
-            .iter()
-            .filter_map(|tunnel| tables.sources.get(&tunnel.addr))
-            .any(|source| source.in_use_ms.load(Relaxed) > since_ms)
-        {
-            gateway.udp.since = now;
-        }
         gateway.tunnel.take_if(|tunnel| tunnel.is_closed());
         let has_tunnel = gateway.tunnel.is_some() || tunnels.iter().any(|target| responds(&target));
         gateway.udp.record(now, works);
         match gateway.udp.demand(now, has_tunnel) {
             TunnelDemand::Open if !udp.is_empty() => {
-                let mut addrs: Vec<_> = udp.iter().map(|target| target.addr).collect();
-                addrs.dedup();
-                gateway.tunnel = Some(self.open(class, addrs, dialer));
+                gateway.tunnel =
+                    Some(self.open(class, udp.iter().map(|target| target.addr).collect(), dialer));
             }
             TunnelDemand::Close => _ = gateway.tunnel.take().inspect(|tunnel| tunnel.close()),
             TunnelDemand::Open | TunnelDemand::Unchanged => {}

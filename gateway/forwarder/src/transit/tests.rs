@@ -69,7 +69,6 @@ fn transit(next: &[Hop<'_>], origins: &[(u32, &[u32])]) -> TransitRoutes {
     let nodes = |nodes: &[u64]| nodes.iter().map(|&node| NodeId(node)).collect();
     let set = |ids: &[u32]| ids.iter().map(|&id| cluster(id)).collect::<FxHashSet<_>>();
     TransitRoutes {
-        detours: Default::default(),
         next: next
             .iter()
             .map(|hop| (cluster(hop.to), (cluster(hop.via), nodes(hop.nodes))))
@@ -143,7 +142,7 @@ fn outcome(
     (origin, hops): (u32, u8),
     header: &PacketHeader,
 ) -> String {
-    let envelope = Envelope { scope: EnvelopeScope::Transit, hops, origin: cluster(origin) };
+    let envelope = Envelope { hops, origin: cluster(origin) };
     match route_envelope(tables, class, &envelope, header) {
         EnvelopeAction::Relay(path, hops) => format!("relay {} {hops}", path.target.addr),
         EnvelopeAction::ToSibling(path) => format!("hand on {}", path.target.addr),
@@ -353,7 +352,7 @@ fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid)
     let passed = |at: &usize| {
         let origin = cluster(origin(*at));
         let header = initial(*dcid, Cid::gateway(origin, NodeId(5), 3));
-        let envelope = Envelope { scope: EnvelopeScope::Transit, hops: 3, origin };
+        let envelope = Envelope { hops: 3, origin };
         let action =
             decide_envelope(tables, Some(&source), &unknown_sources, 1, &envelope, &header);
         !matches!(action, EnvelopeAction::Open(PacketAction::Drop(_)))
@@ -498,7 +497,7 @@ fn circle(next: &[u32]) -> Vec<ForwardingTables> {
 fn relayed(clusters: &[ForwardingTables]) -> usize {
     let (mut at, mut from, mut hops, mut count) = (1, cluster(8), MAX_HOPS, 0);
     loop {
-        let envelope = Envelope { scope: EnvelopeScope::Transit, hops, origin: cluster(8) };
+        let envelope = Envelope { hops, origin: cluster(8) };
         let class = Some(SourceClass::Link(from, NodeId(u64::from(from.get()) * 10)));
         match route_envelope(&clusters[at - 1], class, &envelope, &short(workload(9, ATTACHED))) {
             EnvelopeAction::Relay(path, left) => {

@@ -25,17 +25,9 @@ impl BatchProcessor<'_, '_, '_> {
             bytes.ok_or(DropReason::BadProbe).and_then(|bytes| match Probe::decode(bytes) {
                 Some(probe) => {
                     let arrival = self.arrival(&probe, message).ok_or(DropReason::BadProbe)?;
-                    self.reply_to_probe(bytes, length, message, arrival)
+                    self.reply_to_probe(bytes, length, message.from, arrival)
                 }
-                None => {
-                    // its sender does not count replies
-                    self.arrivals.add(self.flow(message), -1);
-                    let listener = match self.ingress {
-                        IngressSocket::Listener(index) | IngressSocket::Link(index) => index,
-                        IngressSocket::Tunnel => 0,
-                    };
-                    self.prober.on_reply(self.now, (message.from, listener), bytes, length)
-                }
+                None => self.prober.on_reply(self.now, message.from, bytes, length),
             });
         if let Err(reason) = outcome {
             self.counts.record_drop(reason, 1);
@@ -63,10 +55,10 @@ impl BatchProcessor<'_, '_, '_> {
         &mut self,
         bytes: &[u8; PROBE_LEN],
         length: usize,
-        message: &ReceivedMessage<'_>,
+        from: SocketAddr,
         arrival: ProbeArrival,
     ) -> Result<(), DropReason> {
-        let (shared, from) = (&self.worker.shared, message.from);
+        let shared = &self.worker.shared;
         let now_ms = self.now_ns / 1_000_000;
         let known = self.tables.sources.get(&from);
         if known.is_some_and(|source| !source.probes.try_acquire(self.now_ns, 1)) {
@@ -78,12 +70,9 @@ impl BatchProcessor<'_, '_, '_> {
         };
         let verified = verify_probe(self.tables, &shared.cookie_secret, bytes, from, status)
             .ok_or(DropReason::BadProbe)?;
-        let VerifiedProbe { mut reply, key, class, cookie_echoed, in_use, .. } = verified;
+        let VerifiedProbe { reply, key, class, cookie_echoed, in_use, .. } = verified;
         if cookie_echoed {
             self.throttle.record_reply(now_ms);
-            if reply.scope == ProbeScope::Link {
-                reply.arrivals = self.arrivals.report(self.flow(message), now_ms);
-            }
             let is_current =
                 known.is_some_and(|source| refresh(source, &verified, arrival, now_ms));
             if !is_current || self.has_moved(class, from) {
@@ -140,9 +129,6 @@ fn refresh(
         return false;
     }
     source.last_seen_ms.store(now_ms, Relaxed);
-    if probe.in_use {
-        source.in_use_ms.store(now_ms, Relaxed);
-    }
     source.suspect.store(probe.misses_replies, Relaxed);
     if !probe.misses_replies && (source.class, source.arrival) == (probe.class, arrival) {
         source.confirmed_ms.store(now_ms, Relaxed);

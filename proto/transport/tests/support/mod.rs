@@ -201,7 +201,6 @@ impl FakeGateway {
             cookie,
             failovers: self.failovers.load(Ordering::Relaxed),
             accepts_padding: false,
-            arrivals: None,
         };
         Some(answer.encode(&key))
     }

@@ -103,7 +103,6 @@ fn answers() -> Vec<Sample> {
             cookie: [0xc1; 16],
             failovers: 0,
             accepts_padding: false,
-            arrivals: None,
         };
         Sample::bytes(file, answer.encode(&KEY), move |bytes| {
             same(&ProbeReply::decode(datagram(bytes)?), &Some(answer))
@@ -120,11 +119,7 @@ fn answers() -> Vec<Sample> {
 fn envelope() -> Sample {
     let to = Cid::gateway(cluster_id(3), NodeId(7), 9);
     let packet = [&[0x40][..], &to.0, &[0xee; 20]].concat();
-    let envelope = Envelope {
-        scope: causeway_wire::envelope::EnvelopeScope::Transit,
-        hops: MAX_HOPS,
-        origin: cluster_id(0x0a_0b0c),
-    };
+    let envelope = Envelope { hops: MAX_HOPS, origin: cluster_id(0x0a_0b0c) };
     let written = [&envelope.encode()[..], &packet].concat();
     Sample::bytes("envelope", written, move |bytes| {
         let header = PacketHeader::parse(&packet).map_err(|error| error.to_string())?;

@@ -162,7 +162,6 @@ impl Tables {
                 cookie: [1; 16],
                 failovers: 0,
                 accepts_padding: false,
-                arrivals: None,
             }
             .encode(&key),
         )
