@@ -39,6 +39,8 @@ struct DirectClaim {
     preferred: bool,
     /// The gateways have reported that the peer is gone.
     detached: bool,
+    /// Whether its connection has closed.
+    closing: bool,
     addr: SocketAddr,
     key: [u8; 32],
 }
@@ -84,8 +86,16 @@ impl DirectPaths {
         let client = if dialed { self.own } else { peer };
         let id = connection.stable_id();
         let (identity, preferred) = (identity.clone(), client == self.own.min(peer));
-        let entry =
-            DirectClaim { connection: id, identity, dialed, preferred, detached: false, addr, key };
+        let entry = DirectClaim {
+            connection: id,
+            identity,
+            dialed,
+            preferred,
+            detached: false,
+            closing: false,
+            addr,
+            key,
+        };
         let mut entries = self.lock();
         entries.entry(peer).or_default().push(entry);
         if let Some(why) = conflict(peer, addr, &entries) {
@@ -103,8 +113,24 @@ impl DirectPaths {
         !self.overlay.has_live_gateway() && self.overlay.is_direct(peer)
     }
 
+    /// If no gateway can carry the packet that closes the connection, the path outlives it briefly.
     fn remove(&self, peer: WorkloadId, connection: usize) {
-        self.retain(peer, |entry| entry.connection != connection);
+        let mut is_needed = !self.overlay.has_live_gateway();
+        for entry in self.lock().get_mut(&peer).into_iter().flatten() {
+            if entry.connection == connection {
+                (entry.closing, entry.preferred) = (true, false);
+                is_needed |= entry.detached;
+            }
+        }
+        let paths = self.clone();
+        let remove = move || paths.retain(peer, |it| !it.closing || it.connection != connection);
+        match tokio::runtime::Handle::try_current() {
+            Ok(runtime) if is_needed => drop(runtime.spawn(async move {
+                sleep(RESPONSE_CHECK_INTERVAL).await;
+                remove();
+            })),
+            _ => remove(),
+        }
     }
 
     /// Drops unverified claims to be `peer` after a failed dial: a false claim may be diverting its
@@ -257,6 +283,7 @@ mod tests {
             dialed: false,
             preferred: true,
             detached: false,
+            closing: false,
             addr,
             key: [0; 32],
         }
