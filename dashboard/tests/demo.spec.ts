@@ -87,6 +87,7 @@ const PAGES: Record<string, [string, (page: Page) => Promise<void>]> = {
     async (page) => {
       for (const cluster of ["phx", "fra"])
         await expectRow(rows(page, `Gateways of ${cluster}`), "up", "UDP", /\d ms/);
+      await expectRow(rows(page, "Paths to phx"), "UDP to", "default", /\d ms/);
     },
   ],
   gateways: [

@@ -86,6 +86,8 @@ function responses(round: number): Record<string, string | undefined> {
     cluster,
     state: "up",
     via: [],
+    paths: [],
+    path_choice: "",
     gateways: [{ transport: "udp", rtt_us: 12_000 + n * 21_000, loss_in: 0, loss_out: 0 }],
   }));
   return {

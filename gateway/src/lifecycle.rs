@@ -90,6 +90,7 @@ impl Gateway {
         let (own, sockets) = forwarder.control_io().map_err(GatewayError::OverlaySockets)?;
         let forwarder =
             forwarder.start(node.cluster().id, node.id(), LocalNode::random_secret(), &tasks)?;
+        forwarder.update(|inputs| inputs.preferred.clone_from(&config.prefer_network));
         if config.transport.tcp_fallback {
             let listeners = crate::tcp_listeners::bind(&config, &listen)?;
             forwarder

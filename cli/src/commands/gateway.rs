@@ -119,6 +119,10 @@ pub(crate) struct Args {
     /// repeatable
     #[arg(long, value_name = "IP:PORT", help_heading = "Settings")]
     tcp_listen: Vec<String>,
+    /// A network, such as that of a private line, in which the addresses of linked gateways are
+    /// used first; repeatable
+    #[arg(long, value_name = "CIDR", help_heading = "Settings")]
+    prefer_network: Vec<String>,
     /// Maximum time to drain on shutdown [default: 15s]
     #[arg(long, value_name = "DURATION", help_heading = "Settings")]
     drain: Option<String>,
@@ -186,6 +190,7 @@ impl Args {
             datagram_size: self.datagram_size,
             tcp_fallback: self.tcp_fallback,
             tcp_listen: self.tcp_listen,
+            prefer_network: self.prefer_network,
             drain: self.drain,
             log: self.log,
             log_format: self.log_format,
@@ -229,6 +234,7 @@ fn effective_config(config: &GatewayConfig) -> Result<Table> {
     put("log-format", Some(config.log_format.to_string()));
     table.insert("listen".into(), strings(&config.listen));
     table.insert("tcp-listen".into(), strings(&config.tcp_listen));
+    table.insert("prefer-network".into(), strings(&config.prefer_network));
     table.insert("advertise".into(), strings(config.advertise.iter().map(format_advertise)));
     table.insert("admin-name".into(), strings(&config.admin_names));
     if let Some(id) = config.cluster_id {

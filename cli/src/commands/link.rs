@@ -237,7 +237,9 @@ const SHOW_HELP: &str = "\"via\" lists the transit clusters used while none of t
     round-trip time. LOSS IN and LOSS OUT are the heartbeat loss in each direction over the last \
     20 s (always zero if datagrams are unavailable and heartbeats use a stream). VERDICT is the \
     status according to both ends: up, silent, or the direction that is lost. It is empty without \
-    a connection.\n\nExamples:\n  causeway link show phx\n  causeway link show phx -o yaml";
+    a connection.\n\nThe last table has the paths on which that gateway can send. Those in the \
+    states default and chosen get traffic, and \"path choice\" says why.\n\n\
+    Examples:\n  causeway link show phx\n  causeway link show phx -o yaml";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = SHOW_HELP)]
@@ -266,6 +268,7 @@ fn details(link: &LinkInfo) -> String {
     summary.field("region", &link.region);
     summary.field("state", &link.state);
     summary.field("via", link.via.join(", "));
+    summary.field("path choice", &link.path_choice);
     summary.field("silent for", seconds(link.stale_for));
     summary.field("linked since", instant(link.established_at));
     summary.field("imports", format!("{} that it offers us", pluralize(link.imports, "service")));
@@ -298,9 +301,10 @@ fn details(link: &LinkInfo) -> String {
     for gateway in &link.gateways {
         let (answering, all) = gateway.ports;
         let over_tcp = if gateway.transport.as_deref() == Some("tcp") { " (TCP)" } else { "" };
+        let shared = if gateway.load_balanced { " (shared)" } else { "" };
         gateways.row([
             &gateway.node,
-            &format!("{}{over_tcp}", gateway.addr),
+            &format!("{}{shared}{over_tcp}", gateway.addr),
             &format!("{answering}/{all}"),
             &rtt(gateway.rtt_us),
             &yes_no(gateway.control),
@@ -310,7 +314,23 @@ fn details(link: &LinkInfo) -> String {
             &gateway.verdict.clone().unwrap_or_default(),
         ]);
     }
-    format!("{summary}\n\n{gateways}")
+    let paths = if link.paths.is_empty() { String::new() } else { format!("\n\n{}", paths(link)) };
+    format!("{summary}\n\n{gateways}{paths}")
+}
+
+fn paths(link: &LinkInfo) -> TextTable {
+    let mut table = TextTable::new(["PATH", "STATE", "RTT", "LOSS OUT", "TRAFFIC OUT"]);
+    for path in &link.paths {
+        let mbit = |rate: u64| format!("{}.{} Mbit/s", rate / 125_000, rate / 12_500 % 10);
+        table.row([
+            &path.name,
+            &format!("{}{}", path.state, if path.preferred { " (preferred)" } else { "" }),
+            &rtt(path.rtt_us),
+            &percent(path.loss),
+            &path.bytes_per_second.map(mbit).unwrap_or_default(),
+        ]);
+    }
+    table
 }
 
 /// Formats a percentage. Empty for `None`.
@@ -478,6 +498,7 @@ mod tests {
 
     fn link() -> LinkInfo {
         let gateway = |node: &str, ports, rtt_us: Option<u32>| LinkGatewayInfo {
+            load_balanced: false,
             node: node.into(),
             addr: "192.0.2.1:7443".into(),
             transport: rtt_us.map(|_| "udp".into()),
@@ -490,6 +511,8 @@ mod tests {
             verdict: rtt_us.map(|_| "up".into()),
         };
         LinkInfo {
+            paths: Vec::new(),
+            path_choice: String::new(),
             cluster: "phx".into(),
             cluster_id: 77,
             trust_domain: "phx.mesh".into(),

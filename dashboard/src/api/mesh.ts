@@ -61,9 +61,21 @@ export interface LinkInfo {
   stale: string | { "eject-after": { seconds: number } };
   transit: boolean;
   via: string[];
+  paths: LinkPathInfo[];
+  path_choice: string;
+}
+
+export interface LinkPathInfo {
+  name: string;
+  state: string;
+  preferred: boolean;
+  rtt_us: number | null;
+  loss: number | null;
+  bytes_per_second: number | null;
 }
 
 export interface LinkGatewayInfo {
+  load_balanced: boolean;
   node: string;
   addr: string;
   transport: string | null;

@@ -1,6 +1,6 @@
 // The links to other clusters, and the paths to their gateways.
 
-import type { LinkGatewayInfo, LinkInfo } from "../api/mesh";
+import type { LinkGatewayInfo, LinkInfo, LinkPathInfo } from "../api/mesh";
 import { FAST, useApi } from "../api/polling";
 import type { StatsResponse } from "../api/traffic";
 import { Causes } from "../components/Causes";
@@ -9,8 +9,9 @@ import { type Column, numberColumn, Table, textColumn } from "../components/Tabl
 import { count, dateTime, duration, list, micros, NONE, percent, throughput } from "../format";
 import { type Health, linkHealth, linkQuality, RANK } from "../health";
 
-function pathHealth({ transport, verdict }: LinkGatewayInfo): Health {
+function pathHealth({ transport, verdict, load_balanced, ports }: LinkGatewayInfo): Health {
   if (verdict?.startsWith("one-way")) return { level: "critical", text: verdict };
+  if (load_balanced && ports[1] === 0) return { level: "ok", text: "load balanced" };
   if (transport === null) return { level: "critical", text: "down" };
   return transport === "tcp" ? { level: "warning", text: "TCP only" } : { level: "ok", text: "up" };
 }
@@ -26,6 +27,14 @@ const COLUMNS: Column<LinkGatewayInfo>[] = [
   numberColumn("RTT", (row) => row.rtt_us, micros),
   numberColumn("Loss in", (row) => row.loss_in, loss),
   numberColumn("Loss out", (row) => row.loss_out, loss),
+];
+
+const PATH_COLUMNS: Column<LinkPathInfo>[] = [
+  textColumn("Path", (row) => row.name),
+  textColumn("State", (row) => (row.preferred ? `${row.state} (preferred)` : row.state)),
+  numberColumn("RTT", (row) => row.rtt_us, micros),
+  numberColumn("Loss out", (row) => row.loss, loss),
+  numberColumn("Traffic out", (row) => row.bytes_per_second, throughput),
 ];
 
 function Link({ link, bytesPerSecond }: { link: LinkInfo; bytesPerSecond?: number }) {
@@ -50,8 +59,16 @@ function Link({ link, bytesPerSecond }: { link: LinkInfo; bytesPerSecond?: numbe
         rowKey={(row) => `${row.node} ${row.addr}`}
         empty="No gateway is known."
       />
+      <Table
+        label={`Paths to ${link.cluster}`}
+        columns={PATH_COLUMNS}
+        rows={link.paths}
+        rowKey={(row) => String(link.paths.indexOf(row))}
+        empty="No path is measured."
+      />
       <Facts
         facts={{
+          "Path choice": link.path_choice,
           ...(link.stale_for !== null && { "Stale for": duration(link.stale_for) }),
           ...((link.paused || link.peer_paused) && {
             "Paused by": link.paused ? "this cluster" : link.cluster,

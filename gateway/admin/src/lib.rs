@@ -19,6 +19,7 @@ mod health_checks;
 mod join_tokens;
 mod malloc_trim;
 mod name_check;
+mod path_choice;
 mod propose;
 #[cfg(test)]
 mod tests;

@@ -108,7 +108,8 @@ pub use error::{ApiProblem, ApiWarning};
 pub use exports::{ExportInfo, ExportRequest};
 pub use gateways::{AdvertiseRequest, DrainRequest, GatewayDetail};
 pub use links::{
-    AcceptInviteRequest, InviteRequest, LinkGatewayInfo, LinkInfo, LinkPolicyRequest, PauseRequest,
+    AcceptInviteRequest, InviteRequest, LinkGatewayInfo, LinkInfo, LinkPathInfo, LinkPolicyRequest,
+    PauseRequest,
 };
 pub use revocations::{RevocationInfo, RevokeRequest};
 pub use services::{

@@ -74,9 +74,35 @@ pub struct LinkInfo {
     /// the peer is reached directly or is unreachable.
     #[serde(default)]
     pub via: Vec<String>,
+    /// The paths on which the responding gateway can send to the peer.
+    #[serde(default)]
+    pub paths: Vec<LinkPathInfo>,
+    /// Why traffic takes the paths that it does, as a sentence.
+    #[serde(default)]
+    pub path_choice: String,
     /// Warnings about names in the request; only set in responses to link changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
+}
+
+/// A path to a linked cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LinkPathInfo {
+    /// A description, such as `transit via lhr`.
+    pub name: String,
+    /// `udp`, `tcp` or `transit`.
+    pub kind: String,
+    /// `default` and `chosen` paths get traffic. The others are `avoided`, `standby` or
+    /// `unavailable`.
+    pub state: String,
+    /// Whether it leads to a network of `prefer-network`.
+    pub preferred: bool,
+    /// Round-trip time, in microseconds. This and the following are null if it is unavailable.
+    pub rtt_us: Option<u32>,
+    /// Outbound packet loss, in percent.
+    pub loss: Option<u8>,
+    /// The traffic that arrives, in bytes per second.
+    pub bytes_per_second: Option<u64>,
 }
 
 /// Pauses or resumes a link.
@@ -113,6 +139,9 @@ pub struct LinkGatewayInfo {
     /// `udp`, or `tcp` while only the TCP fallback reaches it. Null while it does not respond.
     #[serde(default)]
     pub transport: Option<String>,
+    /// Whether other gateways have the same address. A load balancer then decides which respond.
+    #[serde(default)]
+    pub load_balanced: bool,
     /// Number of source ports whose probes get a response, and the total.
     pub ports: (usize, usize),
     /// Round-trip time, in microseconds.

@@ -346,6 +346,7 @@ fn links() {
         exports: 3,
         refused: vec!["a.b: its port 80 speaks tcp".into()],
         gateways: vec![LinkGatewayInfo {
+            load_balanced: false,
             node: "0000000000000003".into(),
             addr: "192.0.2.1:7443".into(),
             transport: Some("tcp".into()),
@@ -365,6 +366,16 @@ fn links() {
         stale: StalePolicy::EjectAfter { seconds: 30 },
         transit: true,
         via: vec!["lhr".into()],
+        paths: vec![causeway_api::LinkPathInfo {
+            name: "transit via lhr".into(),
+            kind: "transit".into(),
+            state: "default".into(),
+            preferred: false,
+            rtt_us: Some(9),
+            loss: Some(1),
+            bytes_per_second: None,
+        }],
+        path_choice: "transit".into(),
         warnings: vec![],
     };
     let expected = json!({
@@ -375,11 +386,17 @@ fn links() {
         "gateways": [{
             "node": "0000000000000003", "addr": "192.0.2.1:7443", "ports": [1, 2], "rtt_us": 80000,
             "control": true, "transport": "tcp",
-            "rtt_control_us": 81000, "loss_in": 0, "loss_out": null, "verdict": "up"
+            "rtt_control_us": 81000, "loss_in": 0, "loss_out": null, "verdict": "up",
+            "load_balanced": false,
         }],
         "roots": ["00ff"], "release": null, "paused": true, "peer_paused": false,
         "merge_namespaces": ["*"],
         "stale": {"eject-after": {"seconds": 30}}, "transit": true, "via": ["lhr"],
+        "paths": [{
+            "name": "transit via lhr", "kind": "transit", "state": "default", "preferred": false,
+            "rtt_us": 9, "loss": 1, "bytes_per_second": null,
+        }],
+        "path_choice": "transit",
     });
     golden(&link, &expected);
 }

@@ -89,6 +89,13 @@ impl SourceTable {
         })
     }
 
+    /// Whether a gateway has asked for a tunnel since `since_ms`.
+    pub(super) fn wants_tunnel(&self, class: SourceClass, since_ms: u64) -> bool {
+        let addrs = self.ports.get(&class).into_iter().flatten();
+        let mut sources = addrs.filter_map(|addr| self.by_addr.get(addr));
+        sources.any(|source| source.tunnel_wanted_ms.load(Relaxed) > since_ms)
+    }
+
     /// Admits `addr` as `class` after a valid probe. A workload has one address and one tunnel, a
     /// gateway at most [`MAX_PORTS`].
     pub(super) fn admit(

@@ -74,6 +74,7 @@ mod tests {
             cookie: [1; 16],
             failovers: 0,
             accepts_padding: false,
+            arrivals: None,
         };
         notices.record(
             ([127, 0, 0, 1], port).into(),

@@ -2,9 +2,10 @@
 
 use super::counters::DropReason;
 use super::size_check::SizeCheck;
-use super::source::{ArrivalPath, ProbeArrival, SourceClass};
+use super::source::{ProbeArrival, ReturnPathRole, SourceClass};
 use super::tunnels::TunnelTable;
 use causeway_model::{ClusterId, NodeId};
+use causeway_paths::{LinkPathId, LinkPathRoute, SentCounts};
 use causeway_transport::forward::ForwardSocket;
 use causeway_transport::path_liveness::PathState;
 use causeway_transport::tunnel::is_tunnel_addr;
@@ -44,6 +45,28 @@ pub(super) struct PortPath {
     pub last_sent_ms: AtomicU64,
     /// The number of probes that timed out.
     pub missed: AtomicU64,
+    /// The fields of [`SentCounts`].
+    pub packets: AtomicU64,
+    pub traffic: AtomicU64,
+    pub padding: AtomicU64,
+    /// Whether its traffic goes to the `chosen` path instead.
+    pub avoided: AtomicBool,
+    pub chosen: AtomicBool,
+    /// Whether it is probed as if it had traffic.
+    pub watched: AtomicBool,
+}
+
+impl PortPath {
+    pub(super) fn sent(&self) -> SentCounts {
+        let [packets, traffic, padding] =
+            [&self.packets, &self.traffic, &self.padding].map(|count| count.load(Relaxed));
+        SentCounts { packets, traffic, padding }
+    }
+
+    pub(super) fn record_traffic(&self, bytes: usize, now_ms: u64) {
+        self.traffic.fetch_add(bytes as u64, Relaxed);
+        self.last_sent_ms.store(now_ms, Relaxed);
+    }
 }
 
 /// One address of a sibling or of a linked cluster's gateway.
@@ -53,7 +76,13 @@ pub(super) struct ForwardTarget {
     pub class: SourceClass,
     /// Its address.
     pub addr: SocketAddr,
-    /// If that is one of its source ports: where its packets arrive, and so must leave from.
+    /// The index of the listen address that packets leave from.
+    pub listener: usize,
+    /// Whether the address is in a network that the operator prefers.
+    pub is_preferred: bool,
+    /// Whether a tunnel to the gateway may be better than UDP.
+    pub wants_tunnel: AtomicBool,
+    /// If the address is one of its source ports: where its packets arrive and must leave from.
     pub return_path: Option<ProbeArrival>,
     /// The key for probes to it.
     pub(super) key: [u8; 32],
@@ -79,6 +108,9 @@ impl ForwardTarget {
         Self {
             class,
             addr,
+            listener: 0,
+            is_preferred: false,
+            wants_tunnel: AtomicBool::new(false),
             return_path: None,
             key,
             epoch_bits,
@@ -133,6 +165,18 @@ impl ForwardTarget {
         }
     }
 
+    pub(super) fn path_id(&self, port: usize) -> LinkPathId {
+        let Self { addr, listener, .. } = *self;
+        let udp = LinkPathRoute::Udp { addr, listener, port };
+        let route = if is_tunnel_addr(addr) { LinkPathRoute::Tcp(addr) } else { udp };
+        LinkPathId { node: self.node(), route }
+    }
+
+    /// Whether it answers probes of full size.
+    pub(super) fn responds(&self) -> bool {
+        self.is_alive() || self.is_draining()
+    }
+
     /// The cluster, for a gateway of a linked one.
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         match self.class {
@@ -148,7 +192,7 @@ impl ForwardTarget {
 
     /// Whether thread `port` receives its replies.
     pub(super) fn is_probed_by(&self, port: usize) -> bool {
-        self.return_path.is_none_or(|at| at.path == ArrivalPath::WithReturn { thread: port })
+        self.return_path.is_none_or(|at| at.path == ReturnPathRole::WithReturn { thread: port })
     }
 
     /// Whether any path to it passes only small packets.
@@ -174,6 +218,12 @@ pub(super) struct GatewayPath<'a> {
     pub(super) port: usize,
 }
 
+impl<'a> GatewayPath<'a> {
+    pub(super) fn state(self) -> &'a PortPath {
+        &self.target.ports[self.port]
+    }
+}
+
 impl PartialEq for GatewayPath<'_> {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(self.target, other.target) && self.port == other.port
@@ -190,6 +240,17 @@ pub(super) struct LinkSockets {
 }
 
 impl LinkSockets {
+    /// Sends one datagram that is not a probe, and counts it.
+    pub(super) fn send_packet(
+        &self,
+        tunnels: &TunnelTable,
+        path: GatewayPath<'_>,
+        datagram: &[u8],
+    ) -> Result<(), DropReason> {
+        path.state().packets.fetch_add(1, Relaxed);
+        self.send_one(tunnels, path.port, datagram, path.target)
+    }
+
     /// Sends one datagram on the path of thread `port` to `target`.
     pub(super) fn send_one(
         &self,
@@ -204,14 +265,16 @@ impl LinkSockets {
         } else if let Some(arrival) = target.return_path {
             self.listeners[arrival.listener].send_to(datagram, arrival.reply_to(to)).is_ok()
         } else {
-            let socket = self.family(to).and_then(|family| self.sockets.get(port)?.get(family));
-            socket.ok_or(DropReason::NoPath)?.send_to(datagram, to).is_ok()
+            let socket = &self.sockets[port][target.listener];
+            socket.can_reach(to) && socket.send_to(datagram, to).is_ok()
         };
         if is_sent { Ok(()) } else { Err(DropReason::SendFailed) }
     }
 
-    /// Index of the listen address whose sockets can reach `addr`.
-    pub(super) fn family(&self, addr: SocketAddr) -> Option<usize> {
-        self.sockets.first()?.iter().position(|socket| socket.can_reach(addr))
+    /// The indexes of the listen addresses that can send to IPv4, and to IPv6.
+    pub(super) fn by_family(&self) -> [Vec<usize>; 2] {
+        [([0u8; 4], 0).into(), ([0u8; 16], 0).into()].map(|to: SocketAddr| {
+            (0..self.listeners.len()).filter(|index| self.listeners[*index].can_reach(to)).collect()
+        })
     }
 }

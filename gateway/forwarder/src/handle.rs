@@ -3,9 +3,10 @@
 use super::counters::ForwarderTotals;
 use super::gateway_paths::ForwardTarget;
 use super::shared::{ForwarderShared, ForwarderSocketInfo};
-use super::source::{ArrivalPath, SourceClass};
+use super::source::{ReturnPathRole, SourceClass};
 use super::tables::{ForwarderInputs, SiblingReachability};
 use causeway_model::{ClusterId, NodeId, WorkloadId};
+use causeway_paths::{PathChoiceReport, PathSelector};
 use causeway_runtime::Tasks;
 use causeway_transport::gateway::transit_cluster;
 use causeway_transport::tunnel::{TunnelMetrics, is_tunnel_addr};
@@ -130,17 +131,23 @@ impl Forwarder {
         ports.map(|port| port.missed.load(Relaxed)).sum()
     }
 
-    /// The current path to each other gateway, at the address in use.
+    /// The current path to each other gateway, at the address in use. Gateways that a load balancer
+    /// hides are omitted.
     pub fn paths(&self) -> Vec<PathStatus> {
         let tables = self.shared.tables.load();
         let aliases = self.shared.tunnels.aliases.load();
         let gateways = tables.targets.chunk_by(|a, b| a.class == b.class);
         let used = |targets: &[Arc<ForwardTarget>]| {
-            let responding = targets.iter().find(|target| target.is_alive());
+            let alive = targets.iter().filter(|target| target.is_alive());
+            let responding = alive.min_by_key(|target| !target.is_preferred);
             let responding =
                 responding.or_else(|| targets.iter().find(|target| target.is_draining()));
             let target = responding.or(targets.first())?;
             let mut status = PathStatus::from_target(target);
+            if tables.balanced_with(&targets[0]).iter().any(|other| other.responds()) {
+                responding?;
+                status.ports = status.ports_alive + status.ports_draining;
+            }
             status.drops_large_packets = (status.over_tcp || responding.is_none())
                 && targets.iter().any(|target| target.drops_large_packets());
             if status.is_return_path {
@@ -152,6 +159,11 @@ impl Forwarder {
             Some(status)
         };
         gateways.filter_map(used).collect()
+    }
+
+    /// All paths to `cluster`, and why one was chosen.
+    pub fn path_choice(&self, cluster: ClusterId) -> PathChoiceReport {
+        self.shared.selectors().get(&cluster).map(PathSelector::report).unwrap_or_default()
     }
 
     /// Waits until `remote` is a tunnel that probes have identified as another gateway's. Its
@@ -185,7 +197,7 @@ impl Forwarder {
     /// Whether a linked gateway reaches this one only by return paths, and so cannot dial it.
     pub fn is_hidden_from(&self, cluster: ClusterId, node: NodeId) -> bool {
         self.shared.inputs().sources.ports_of(SourceClass::Link(cluster, node)).any(|source| {
-            source.arrival.path == ArrivalPath::Return
+            source.arrival.path == ReturnPathRole::Return
                 && source.last_seen_ms.load(Relaxed) >= source.admitted_ms + LASTING_RETURN_MS
         })
     }

@@ -6,9 +6,11 @@
 //! allocates. Packets for a directly reachable cluster are forwarded unchanged; others are wrapped
 //! in envelopes (`transit`). Where UDP is blocked, packets travel in tunnels (`tcp_fallback`).
 //!
-//! `worker` receives and sends packets, and `route` decides where each one goes.
+//! `worker` receives and sends packets, and `route` decides where each one goes. `path_choice`
+//! moves traffic away from degraded paths.
 
 mod admission;
+mod arrivals;
 mod config;
 mod counters;
 mod envelope_arena;
@@ -16,6 +18,8 @@ mod failover_notices;
 mod gateway_paths;
 mod handle;
 mod metrics;
+mod path_choice;
+mod path_measurement;
 mod probing;
 mod return_paths;
 mod route;

@@ -5,7 +5,9 @@
 
 use super::counters::{BatchCounters, DropReason};
 use super::gateway_paths::{ForwardTarget, IN_USE_MS};
-use super::size_check::{SizeCheck, SmallProbes};
+use super::path_measurement::{PathEvent, PathEventKind};
+use super::shared::ForwarderShared;
+use super::size_check::{SizeCheck, SmallProbeResults};
 use super::source::SourceClass;
 use super::tables::ForwardingTables;
 use causeway_model::{NodeId, WorkloadId};
@@ -18,7 +20,7 @@ use causeway_wire::probe::{
 use rustc_hash::FxHashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// A failure within this time after the last packet may have hit it, even on the longest paths.
@@ -37,6 +39,8 @@ pub(super) struct VerifiedProbe {
     pub(super) misses_replies: bool,
     /// Whether the sender has traffic on this path.
     pub(super) in_use: bool,
+    /// Whether the sender asks for a tunnel.
+    pub(super) wants_tunnel: bool,
 }
 
 /// What a reply reports besides the tables' state.
@@ -75,6 +79,7 @@ pub(super) fn verify_probe(
         seq: probe.seq,
         cookie,
         accepts_padding: true,
+        arrivals: None,
     };
     Some(VerifiedProbe {
         reply: answer,
@@ -83,6 +88,7 @@ pub(super) fn verify_probe(
         cookie_echoed: probe.cookie == cookie,
         misses_replies: probe.replies_lost,
         in_use: probe.in_use,
+        wants_tunnel: probe.wants_tunnel,
     })
 }
 
@@ -191,14 +197,14 @@ pub(super) fn padded(probe: &[u8; PROBE_LEN]) -> [u8; PADDED_PROBE_LEN] {
 /// Probes other gateways for one thread.
 pub(super) struct GatewayProber {
     port: usize,
-    /// Counts the changes that move traffic to another path.
-    failovers: Arc<AtomicU8>,
-    states: FxHashMap<(SourceClass, SocketAddr), ProbedPath>,
+    shared: Arc<ForwarderShared>,
+    /// By gateway, its address and the local listener.
+    states: FxHashMap<(SourceClass, SocketAddr, usize), ProbedPath>,
 }
 
 impl GatewayProber {
-    pub(super) fn new(port: usize, failovers: Arc<AtomicU8>) -> Self {
-        Self { port, failovers, states: FxHashMap::default() }
+    pub(super) fn new(port: usize, shared: Arc<ForwarderShared>) -> Self {
+        Self { port, shared, states: FxHashMap::default() }
     }
 
     /// Updates the probed targets after a table change.
@@ -210,7 +216,7 @@ impl GatewayProber {
         {
             // a tunnel that closes is removed before it can miss a probe
             if is_tunnel_addr(target.addr) && state.is_alive() {
-                self.failovers.fetch_add(1, Relaxed);
+                self.shared.failovers.fetch_add(1, Relaxed);
             }
         }
         for target in tables.targets.iter().filter(|target| target.is_probed_by(self.port)) {
@@ -225,7 +231,7 @@ impl GatewayProber {
                 size: SizeCheck::default(),
                 checks_size: false,
             };
-            self.states.entry((target.class, target.addr)).or_insert_with(fresh);
+            self.states.entry((target.class, target.addr, target.listener)).or_insert_with(fresh);
         }
     }
 
@@ -242,27 +248,37 @@ impl GatewayProber {
         for ProbedPath { target, state, size, checks_size } in self.states.values_mut() {
             let Some(path) = target.ports.get(self.port) else { continue };
             let idle_ms = now_ms.saturating_sub(path.last_sent_ms.load(Relaxed));
-            let in_use = idle_ms < IN_USE_MS;
+            let in_use = idle_ms < IN_USE_MS || path.watched.load(Relaxed);
             let has_failed = state.on_timeout(now).is_some();
             let fitted = !size.has_failed();
             let small = state
                 .srtt()
                 .zip(state.last_answer())
                 .filter(|_| *checks_size && (state.is_alive() || state.is_draining()));
-            let small = small.map(|(rtt, last_answer)| SmallProbes { rtt, last_answer, in_use });
+            let small =
+                small.map(|(rtt, last_answer)| SmallProbeResults { rtt, last_answer, in_use });
             if let Some(seq) = size.poll(now, small) {
                 counts.probes_sent += 1;
+                path.packets.fetch_add(1, Relaxed);
                 send(&padded(&encode_probe(tables, target, seq, state, in_use)), target);
             }
             let is_interrupted = target.update(self.port, state, size, now);
             if (has_failed || is_interrupted || fitted && size.has_failed())
                 && idle_ms < RECENT_USE_MS
             {
-                self.failovers.fetch_add(1, Relaxed);
+                self.shared.failovers.fetch_add(1, Relaxed);
             }
             path.missed.store(state.missed(), Relaxed);
             if let Some(seq) = state.poll_probe(now, in_use) {
                 counts.probes_sent += 1;
+                report(
+                    &self.shared,
+                    target,
+                    self.port,
+                    now,
+                    seq,
+                    PathEventKind::Probe(path.sent()),
+                );
                 send(&encode_probe(tables, target, seq, state, in_use), target);
             }
             let interrupted_at = state.interrupted_at().filter(|at| *at > now);
@@ -278,13 +294,13 @@ impl GatewayProber {
     pub(super) fn on_reply(
         &mut self,
         now: Instant,
-        from: SocketAddr,
+        (from, listener): (SocketAddr, usize),
         datagram: &[u8; PROBE_LEN],
         length: usize,
     ) -> Result<(), DropReason> {
         let answer = ProbeReply::decode(datagram).ok_or(DropReason::BadProbe)?;
         let from_target = |ProbedPath { target, .. }: &&mut ProbedPath| {
-            target.addr == from
+            (target.addr, target.listener) == (from, listener)
                 && target.node().0 == answer.responder
                 && probe::verify(datagram, &target.key)
         };
@@ -294,6 +310,16 @@ impl GatewayProber {
             size.on_answer(answer.seq);
             return Ok(());
         }
+        if let Some(arrivals) = answer.arrivals {
+            report(
+                &self.shared,
+                target,
+                self.port,
+                now,
+                answer.seq,
+                PathEventKind::Reply(arrivals),
+            );
+        }
         *checks_size = answer.accepts_padding && !is_tunnel_addr(from);
         if !*checks_size {
             *size = SizeCheck::default();
@@ -302,14 +328,29 @@ impl GatewayProber {
             state.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
         if let Some(path) = target.ports.get(self.port) {
             target.update(self.port, state, size, now);
-            if change == Some(PathTransition::Alive) {
-                self.failovers.fetch_add(1, Relaxed);
+            if change == Some(PathTransition::Alive) && !path.avoided.load(Relaxed) {
+                self.shared.failovers.fetch_add(1, Relaxed);
             }
             let srtt =
                 state.srtt().map_or(0, |srtt| u32::try_from(srtt.as_micros()).unwrap_or(u32::MAX));
             path.srtt_us.store(srtt, Relaxed);
         }
         Ok(())
+    }
+}
+
+/// Passes a probe or reply on to path selection, if `target` is in a linked cluster.
+fn report(
+    shared: &ForwarderShared,
+    target: &ForwardTarget,
+    port: usize,
+    at: Instant,
+    seq: u64,
+    kind: PathEventKind,
+) {
+    if let Some(cluster) = target.cluster() {
+        let path = target.path_id(port);
+        _ = shared.path_events.try_send(PathEvent { cluster, path, at, seq, kind });
     }
 }
 
@@ -330,6 +371,8 @@ fn encode_probe(
         in_use,
         replies_lost: state.is_unanswered(),
         offers_return_path: target.cluster().is_some() && target.is_listener(),
+        // this gateway can dial only a listener
+        wants_tunnel: !target.is_listener() && target.wants_tunnel.load(Relaxed),
     };
     probe.encode(&target.key)
 }
@@ -368,6 +411,7 @@ mod tests {
                 in_use: true,
                 replies_lost: false,
                 offers_return_path: false,
+                wants_tunnel: false,
             };
             probe.encode(&probe::link_key(&[5; 32], peer, NodeId(node)))
         };

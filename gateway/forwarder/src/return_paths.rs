@@ -4,7 +4,7 @@
 //! the addresses and ports of those probes pass any NAT, so each of its source ports is a path.
 
 use super::gateway_paths::ForwardTarget;
-use super::source::{ArrivalPath, ProbeArrival, SourceClass};
+use super::source::{ProbeArrival, ReturnPathRole, SourceClass};
 use super::tables::{ForwarderInputs, ForwardingTables};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,13 +24,12 @@ pub(super) fn needed(
             let responds = |target: &Arc<ForwardTarget>| {
                 target.class == class
                     && target.is_listener()
-                    && (target.is_alive() || target.is_draining() || target.drops_large_packets())
+                    && (target.responds() || target.drops_large_packets())
             };
             if !targets.iter().any(responds) {
-                let offered = inputs
-                    .sources
-                    .ports_of(class)
-                    .filter(|source| matches!(source.arrival.path, ArrivalPath::WithReturn { .. }));
+                let offered = inputs.sources.ports_of(class).filter(|source| {
+                    matches!(source.arrival.path, ReturnPathRole::WithReturn { .. })
+                });
                 paths.extend(
                     offered.take(MAX_RETURN_PATHS).map(|one| (class, one.addr, one.arrival)),
                 );

@@ -5,7 +5,7 @@
 use super::counters::DropReason;
 use super::gateway_paths::{ForwardTarget, GatewayPath, PortPath};
 use super::source::{AdmittedSource, SourceClass};
-use super::tables::{ForwardingTables, ServiceTargets};
+use super::tables::{ForwardingTables, ServiceTargets, TransitHop};
 use causeway_model::{ClusterId, NodeId, WorkloadId};
 use causeway_wire::cid::rendezvous;
 use causeway_wire::packet::{PacketHeader, PacketType};
@@ -24,6 +24,8 @@ pub(super) enum PacketAction<'a> {
     Wrap(GatewayPath<'a>),
     /// Deliver it to this gateway's own endpoint.
     Own,
+    /// Discard it, because it is padding.
+    Padding,
     /// Drop it.
     Drop(DropReason),
 }
@@ -40,7 +42,7 @@ impl PartialEq for PacketAction<'_> {
         match (self, other) {
             (Self::Deliver(a), Self::Deliver(b)) => Arc::ptr_eq(a, b),
             (Self::Send(a), Self::Send(b)) | (Self::Wrap(a), Self::Wrap(b)) => a == b,
-            (Self::Own, Self::Own) => true,
+            (Self::Own, Self::Own) | (Self::Padding, Self::Padding) => true,
             (Self::Drop(a), Self::Drop(b)) => a == b,
             _ => false,
         }
@@ -124,6 +126,9 @@ fn to_gateway<'a>(
     class: Option<SourceClass>,
     dcid: &Cid,
 ) -> PacketAction<'a> {
+    if dcid.is_measurement() && matches!(class, Some(SourceClass::Link(..))) {
+        return PacketAction::Padding;
+    }
     let node = dcid.node().unwrap_or(NodeId::ANY);
     if node == tables.node || node == NodeId::ANY {
         return PacketAction::Own;
@@ -156,7 +161,15 @@ fn to_cluster<'a>(
     let Some(targets) = tables.links.get(&cluster) else {
         return PacketAction::Drop(DropReason::UnknownCluster);
     };
-    match select_path(targets, dcid.flow_hash(), tables.ports) {
+    let direct = select_path(targets, dcid.flow_hash(), tables.ports);
+    if direct.is_none_or(|path| path.state().avoided.load(Relaxed))
+        && let Some(detour) =
+            tables.detours_to(cluster).iter().find(|it| it.path.chosen.load(Relaxed))
+        && let Some(path) = through_neighbor(tables, &detour.hop, dcid)
+    {
+        return PacketAction::Wrap(path);
+    }
+    match direct {
         Some(path) => PacketAction::Send(path),
         None => next_hop(tables, cluster, dcid)
             .map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Wrap),
@@ -181,9 +194,17 @@ fn via_sibling<'a>(
     cluster: ClusterId,
     dcid: &Cid,
 ) -> PacketAction<'a> {
-    let siblings = tables.via_siblings.get(&cluster).map(Vec::as_slice).unwrap_or_default();
-    select_path(siblings, dcid.flow_hash(), tables.ports)
+    sibling_towards(tables, cluster, dcid)
         .map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Send)
+}
+
+/// The path to a sibling that reaches `cluster`.
+pub(super) fn sibling_towards<'a>(
+    tables: &'a ForwardingTables,
+    cluster: ClusterId,
+    dcid: &Cid,
+) -> Option<GatewayPath<'a>> {
+    select_path(tables.via_siblings.get(&cluster)?, dcid.flow_hash(), tables.ports)
 }
 
 /// Delivers to a locally attached workload directly, unless its path is suspect and another gateway
@@ -249,30 +270,67 @@ pub(super) fn next_hop<'a>(
     dcid: &Cid,
 ) -> Option<GatewayPath<'a>> {
     let hop = tables.transit.get(&cluster)?;
-    // on the last hop, prefer the addressed gateway to save a hop inside its cluster
-    let named = dcid.node().filter(|_| hop.next == cluster);
-    let addresses = |node| {
-        let mut gateways = hop.targets.chunk_by(|a, b| a.node() == b.node());
-        gateways.find(|targets| targets.first().is_some_and(|target| target.node() == node))
-    };
-    named
-        .and_then(addresses)
-        .and_then(|targets| select_path(targets, dcid.flow_hash(), tables.ports))
-        .or_else(|| select_path(&hop.targets, dcid.flow_hash(), tables.ports))
+    // a sidecar's packet for a neighbor gets to a sibling without an envelope
+    let sibling = || sibling_towards(tables, hop.next, dcid).filter(|_| hop.next != cluster);
+    through_neighbor(tables, hop, dcid).or_else(sibling)
+}
+
+/// The path to a gateway of the next cluster. Behind a load balancer, those that respond may not be
+/// the ones that have announced the route.
+pub(super) fn through_neighbor<'a>(
+    tables: &'a ForwardingTables,
+    hop: &'a TransitHop,
+    dcid: &Cid,
+) -> Option<GatewayPath<'a>> {
+    to_any_of(tables, &hop.targets, dcid).or_else(|| to_neighbor(tables, hop.next, dcid))
+}
+
+/// The path to a gateway of the linked `cluster`.
+pub(super) fn to_neighbor<'a>(
+    tables: &'a ForwardingTables,
+    cluster: ClusterId,
+    dcid: &Cid,
+) -> Option<GatewayPath<'a>> {
+    to_any_of(tables, tables.links.get(&cluster)?, dcid)
+}
+
+/// Prefers the addressed gateway, which saves a hop inside its cluster.
+fn to_any_of<'a>(
+    tables: &ForwardingTables,
+    targets: &'a [Arc<ForwardTarget>],
+    dcid: &Cid,
+) -> Option<GatewayPath<'a>> {
+    let named = dcid.cluster().zip(dcid.node()).and_then(|(cluster, node)| {
+        let mut gateways = targets.chunk_by(|a, b| a.class == b.class);
+        gateways.find(|targets| targets[0].class == SourceClass::Link(cluster, node))
+    });
+    let select = |targets| select_path(targets, dcid.flow_hash(), tables.ports);
+    named.and_then(select).or_else(|| select(targets))
 }
 
 /// Selects a path by `key`. The key determines the source port; rendezvous hashing then picks a
-/// live gateway, at its first responding address. If no gateway is alive on that port, the other
-/// ports are tried, and then tunnels.
+/// live gateway, at its first responding address. Preferred addresses come first. If no gateway is
+/// alive on that port, the other ports are tried, and then tunnels. The chosen path replaces an
+/// avoided one.
 pub(super) fn select_path(
     targets: &[Arc<ForwardTarget>],
     key: u64,
     ports: usize,
 ) -> Option<GatewayPath<'_>> {
-    let is_udp = |path: &PortPath| path.alive.load(Relaxed) && !path.over_tcp;
-    select_path_where(targets, key, ports, |target, path| is_udp(path) && !target.is_interrupted())
-        .or_else(|| select_path_where(targets, key, ports, |_, path| is_udp(path)))
-        .or_else(|| select_path_where(targets, key, ports, |_, path| path.alive.load(Relaxed)))
+    let is_alive = |_: &ForwardTarget, path: &PortPath| path.alive.load(Relaxed);
+    let is_udp = |to: &ForwardTarget, path: &PortPath| is_alive(to, path) && !path.over_tcp;
+    let is_steady = |to: &ForwardTarget, path: &PortPath| is_udp(to, path) && !to.is_interrupted();
+    let is_preferred = |to: &ForwardTarget, path: &PortPath| to.is_preferred && is_udp(to, path);
+    let has_preferred = targets.iter().any(|target| target.is_preferred);
+    let among = |wanted: bool| if wanted { targets } else { &[] };
+    let default = select_path_where(among(has_preferred), key, ports, is_preferred)
+        .or_else(|| select_path_where(targets, key, ports, is_steady))
+        .or_else(|| select_path_where(targets, key, ports, is_udp))
+        .or_else(|| select_path_where(targets, key, ports, is_alive))?;
+    let is_chosen =
+        |to: &ForwardTarget, path: &PortPath| path.chosen.load(Relaxed) && is_alive(to, path);
+    select_path_where(among(default.state().avoided.load(Relaxed)), key, ports, is_chosen)
+        .or(Some(default))
 }
 
 /// Like [`select_path`], among draining gateways, then overdue ones, then paths that drop large
@@ -293,6 +351,7 @@ fn select_path_where(
     ports: usize,
     usable: impl Fn(&ForwardTarget, &PortPath) -> bool,
 ) -> Option<GatewayPath<'_>> {
+    targets.first()?;
     let ports = ports.max(1);
     let first = usize::try_from((key >> 32) % ports as u64).unwrap_or(0);
     (0..ports).map(|step| (first + step) % ports).find_map(|port| {

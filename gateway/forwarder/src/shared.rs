@@ -1,9 +1,13 @@
 //! The state that the forwarder's threads, its table task and its handle share.
 
 use super::counters::SharedCounters;
+use super::path_measurement::PathEvent;
 use super::source::{ProbeArrival, SourceClass, UnknownSourceLimiter};
 use super::tables::{ForwarderInputs, ForwarderParams, ForwardingTables};
 use super::tunnels::TunnelTable;
+use causeway_model::ClusterId;
+use causeway_paths::PathSelector;
+use rustc_hash::FxHashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
@@ -47,8 +51,10 @@ pub(super) struct ForwarderShared {
     pub(super) receive_failing: AtomicBool,
     pub(super) admitted: AtomicU64,
     /// Reported in probe replies, so that sidecars check their connections for loss at once.
-    pub(super) failovers: Arc<AtomicU8>,
+    pub(super) failovers: AtomicU8,
     pub(super) sockets: ForwarderSocketInfo,
+    pub(super) path_events: mpsc::Sender<PathEvent>,
+    pub(super) selectors: Mutex<FxHashMap<ClusterId, PathSelector>>,
     pub(super) tunnels: TunnelTable,
     /// Notified when published tables have gained or lost a target.
     pub(super) tunnels_changed: Notify,
@@ -65,6 +71,10 @@ impl ForwarderShared {
 
     pub(super) fn inputs(&self) -> MutexGuard<'_, ForwarderInputs> {
         self.inputs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn selectors(&self) -> MutexGuard<'_, FxHashMap<ClusterId, PathSelector>> {
+        self.selectors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a receive error. Only the first one is logged.

@@ -14,7 +14,7 @@ const MAX_UNANSWERED: u64 = 16;
 
 /// What the normal probes of a live path show.
 #[derive(Clone, Copy)]
-pub(super) struct SmallProbes {
+pub(super) struct SmallProbeResults {
     pub(super) rtt: Duration,
     pub(super) last_answer: Instant,
     pub(super) in_use: bool,
@@ -39,8 +39,8 @@ impl SizeCheck {
 
     /// Returns the sequence number of a probe, if one is due. `small` is `None` on a dead path,
     /// where losses say nothing about size.
-    pub(super) fn poll(&mut self, now: Instant, small: Option<SmallProbes>) -> Option<u64> {
-        let Some(SmallProbes { rtt, last_answer, in_use }) = small else {
+    pub(super) fn poll(&mut self, now: Instant, small: Option<SmallProbeResults>) -> Option<u64> {
+        let Some(SmallProbeResults { rtt, last_answer, in_use }) = small else {
             self.settled = self.sent;
             return None;
         };
@@ -80,7 +80,7 @@ mod tests {
         let at = |millis| start + Duration::from_millis(millis);
         let has_changed = |&millis: &u64| {
             let (before, last_answer) = (check.has_failed(), at(millis.min(small_until)));
-            let small = SmallProbes { rtt: Duration::ZERO, last_answer, in_use: true };
+            let small = SmallProbeResults { rtt: Duration::ZERO, last_answer, in_use: true };
             if let Some(seq) =
                 check.poll(at(millis), Some(small)).filter(|seq| passes(millis, *seq))
             {

@@ -92,7 +92,7 @@ pub(super) struct ProbeArrival {
     pub listener: usize,
     /// The address that was called, if the listener has a wildcard.
     pub local_ip: Option<IpAddr>,
-    pub path: ArrivalPath,
+    pub path: ReturnPathRole,
 }
 
 impl ProbeArrival {
@@ -102,9 +102,9 @@ impl ProbeArrival {
     }
 }
 
-/// The kind of path on which a probe arrives.
+/// How the path on which a probe arrives relates to return paths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ArrivalPath {
+pub(super) enum ReturnPathRole {
     /// To a listener, or through a tunnel.
     #[default]
     Plain,
@@ -125,6 +125,8 @@ pub(super) struct AdmittedSource {
     pub arrival: ProbeArrival,
     /// When a probe last showed that `arrival` works. A source may probe several addresses.
     pub confirmed_ms: AtomicU64,
+    /// When a probe last asked for a tunnel.
+    pub tunnel_wanted_ms: AtomicU64,
     /// When it was admitted.
     pub admitted_ms: u64,
     /// When the source was last seen, in milliseconds since the forwarder started.
@@ -157,13 +159,14 @@ impl AdmittedSource {
             class,
             arrival,
             confirmed_ms: AtomicU64::new(now_ms),
+            tunnel_wanted_ms: AtomicU64::new(0),
             admitted_ms: now_ms,
             last_seen_ms: AtomicU64::new(now_ms),
             suspect: AtomicBool::new(false),
             packets: AtomicRateLimiter::new(packets),
             handshakes: AtomicRateLimiter::new(handshakes),
             probes: AtomicRateLimiter::new(match arrival.path {
-                ArrivalPath::Return => MAX_RETURN_PROBES_PER_SECOND,
+                ReturnPathRole::Return => MAX_RETURN_PROBES_PER_SECOND,
                 _ => MAX_PROBES_PER_SECOND,
             }),
         }

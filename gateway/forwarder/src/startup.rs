@@ -3,6 +3,7 @@
 use super::config::{ForwarderConfig, MAX_LISTENERS, MAX_THREADS};
 use super::gateway_paths::LinkSockets;
 use super::handle::Forwarder;
+use super::path_choice;
 use super::shared::{ForwarderShared, ForwarderSocketInfo};
 use super::source::{SourceLimits, UnknownSourceLimiter};
 use super::tables::{ForwarderInputs, ForwarderParams, ForwardingTables};
@@ -92,10 +93,13 @@ impl BoundForwarder {
         let seed = u64::from_be_bytes(std::array::from_fn(|i| cookie_secret[i]));
         let (tunnels, tunneled) = TunnelTable::new()?;
         let mut tunneled = Some(tunneled);
+        let (path_events, events) = mpsc::channel(path_choice::EVENT_QUEUE);
+        let mut inputs = ForwarderInputs::new(&params);
+        inputs.listeners = self.links.by_family();
         let shared = Arc::new(ForwarderShared {
             started: Instant::now(),
             tables: arc_swap::ArcSwap::from_pointee(ForwardingTables::empty(&params)),
-            inputs: Mutex::new(ForwarderInputs::new(&params)),
+            inputs: Mutex::new(inputs),
             dirty: Notify::new(),
             unknown_sources: UnknownSourceLimiter::new(seed, &params.limits),
             cookie_secret,
@@ -104,7 +108,9 @@ impl BoundForwarder {
             receive_errors: AtomicU64::new(0),
             receive_failing: AtomicBool::new(false),
             admitted: AtomicU64::new(0),
-            failovers: Arc::default(),
+            failovers: 0.into(),
+            path_events,
+            selectors: Mutex::default(),
             sockets,
             tunnels,
             tunnels_changed: Notify::new(),
@@ -133,6 +139,8 @@ impl BoundForwarder {
             "forwarder-tables",
             shared.clone().maintain_tables(requests, tasks.token()),
         );
+        let choosing = path_choice::run(shared.clone(), links, events, tasks.token());
+        tasks.spawn_critical("path-selection", choosing);
         Ok(Forwarder { shared })
     }
 }

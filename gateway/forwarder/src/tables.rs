@@ -1,10 +1,10 @@
 //! The immutable forwarding tables, which threads read without locks, and their inputs.
 
 use super::admission::SourceTable;
-use super::gateway_paths::ForwardTarget;
+use super::gateway_paths::{ForwardTarget, PortPath};
 use super::sharded_map::ShardedMap;
 use super::source::{AdmittedSource, ProbeArrival, SourceClass, SourceLimits};
-use causeway_model::{ClusterId, Epoch, NodeId, ServiceHandle, WorkloadId};
+use causeway_model::{ClusterId, Epoch, IpNetwork, NodeId, ServiceHandle, WorkloadId};
 use causeway_transport::tunnel::is_tunnel_addr;
 use causeway_wire::CidKeys;
 use causeway_wire::probe;
@@ -48,6 +48,8 @@ pub type ServiceTargetMap = FxHashMap<ServiceHandle, Arc<ServiceTargets>>;
 pub struct TransitRoutes {
     /// By destination: the next-hop neighbor and those of its gateways that relay the packets.
     pub next: FxHashMap<ClusterId, (ClusterId, FxHashSet<NodeId>)>,
+    /// By destination: the same for each path through other clusters.
+    pub detours: FxHashMap<ClusterId, Vec<(ClusterId, FxHashSet<NodeId>)>>,
     /// By neighbor with transit enabled: the origins whose packets it may relay here.
     pub origins: FxHashMap<ClusterId, FxHashSet<ClusterId>>,
 }
@@ -80,6 +82,10 @@ pub struct ForwarderInputs {
     pub transit: Arc<TransitRoutes>,
     /// Siblings to use when this gateway has no path to a cluster.
     pub via_siblings: Arc<SiblingReachability>,
+    /// The networks in which the addresses of linked gateways are used first.
+    pub preferred: Vec<IpNetwork>,
+    /// The indexes of the listen addresses for IPv4, and for IPv6.
+    pub(super) listeners: [Vec<usize>; 2],
     pub(super) sources: SourceTable,
     /// The tunnels to other gateways, oldest first.
     tunnels: Vec<(SourceClass, SocketAddr)>,
@@ -102,6 +108,8 @@ impl ForwarderInputs {
             siblings: FxHashMap::default(),
             transit: Arc::default(),
             via_siblings: Arc::default(),
+            preferred: Vec::new(),
+            listeners: Default::default(),
             sources: SourceTable::new(params.limits),
             tunnels: Vec::new(),
             return_paths: Vec::new(),
@@ -222,8 +230,20 @@ impl ForwarderInputs {
 
     /// Makes the tunnel at `addr` a path to a gateway.
     pub(super) fn add_tunnel(&mut self, addr: SocketAddr, class: SourceClass) {
-        if self.tunnels.iter().all(|(_, known)| *known != addr) {
-            self.tunnels.push((class, addr));
+        match self.tunnels.iter_mut().find(|(_, known)| *known == addr) {
+            // a load balancer may have passed it to another gateway than the one that was dialed
+            Some((owner, _)) => *owner = class,
+            None => self.tunnels.push((class, addr)),
+        }
+    }
+
+    /// The listen addresses from which to probe `addr`. Only probes show which have a route.
+    fn listeners_for(&self, addr: SocketAddr, return_path: Option<ProbeArrival>) -> Vec<usize> {
+        let of_family = &self.listeners[usize::from(addr.ip().to_canonical().is_ipv6())];
+        match return_path {
+            Some(arrival) => vec![arrival.listener],
+            None if of_family.is_empty() || is_tunnel_addr(addr) => vec![0],
+            None => of_family.clone(),
         }
     }
 
@@ -266,6 +286,13 @@ pub(super) struct TransitHop {
     pub(super) targets: Vec<Arc<ForwardTarget>>,
 }
 
+/// A path to a linked cluster through other clusters.
+#[derive(Debug)]
+pub(super) struct TransitDetour {
+    pub(super) hop: TransitHop,
+    pub(super) path: Arc<PortPath>,
+}
+
 /// The snapshot that forwarder threads read.
 #[derive(Debug)]
 pub(super) struct ForwardingTables {
@@ -290,6 +317,7 @@ pub(super) struct ForwardingTables {
     /// The input of `transit`, including the permitted origins per neighbor.
     pub(super) routes: Arc<TransitRoutes>,
     pub(super) transit: Arc<FxHashMap<ClusterId, TransitHop>>,
+    detours: Arc<FxHashMap<ClusterId, Vec<TransitDetour>>>,
     /// By linked cluster: the siblings that report they can reach it.
     pub(super) via_siblings: FxHashMap<ClusterId, Vec<Arc<ForwardTarget>>>,
     pub(super) ports: usize,
@@ -339,6 +367,7 @@ impl ForwardingTables {
             siblings: FxHashMap::default(),
             targets: Vec::new(),
             routes: inputs.transit.clone(),
+            detours: Arc::default(),
             transit: Arc::default(),
             via_siblings: FxHashMap::default(),
             ports: params.ports,
@@ -360,20 +389,52 @@ impl ForwardingTables {
     /// gateways changed.
     fn add_transit(&mut self, old: Option<&Self>) {
         if let Some(old) = old.filter(|old| self.has_same_paths(old)) {
-            self.transit = old.transit.clone();
+            (self.transit, self.detours) = (old.transit.clone(), old.detours.clone());
             return;
         }
         // a link that was just removed has no targets
-        let hops = self.routes.next.iter().filter_map(|(&cluster, (next, nodes))| {
+        let hop = |(next, nodes): &(ClusterId, FxHashSet<NodeId>)| {
             let targets =
                 self.links.get(next)?.iter().filter(|target| nodes.contains(&target.node()));
-            Some((cluster, TransitHop { next: *next, targets: targets.cloned().collect() }))
+            Some(TransitHop { next: *next, targets: targets.cloned().collect() })
+        };
+        let hops = self.routes.next.iter().filter_map(|(&to, next)| Some((to, hop(next)?)));
+        let detours = self.links.keys().filter_map(|&to| {
+            let detours = self.routes.detours.get(&to)?.iter().filter_map(hop).map(|hop| {
+                let known = old.and_then(|old| old.detour(to, hop.next));
+                TransitDetour { hop, path: known.map(|it| it.path.clone()).unwrap_or_default() }
+            });
+            Some((to, detours.collect()))
         });
-        self.transit = Arc::new(hops.collect());
+        (self.transit, self.detours) = (Arc::new(hops.collect()), Arc::new(detours.collect()));
+    }
+
+    pub(super) fn detours_to(&self, cluster: ClusterId) -> &[TransitDetour] {
+        self.detours.get(&cluster).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn detour(&self, to: ClusterId, via: ClusterId) -> Option<&TransitDetour> {
+        self.detours_to(to).iter().find(|detour| detour.hop.next == via)
+    }
+
+    /// The key of this gateway's probes to `cluster`.
+    pub(super) fn own_link_key(&self, cluster: ClusterId) -> Option<[u8; 32]> {
+        Some(probe::link_key(&self.link_keys.get(&cluster)?.0, self.cluster, self.node))
+    }
+
+    /// The targets of all linked gateways that advertise the address of `target` first, if there
+    /// are several. A load balancer then decides which of them respond.
+    pub(super) fn balanced_with(&self, target: &ForwardTarget) -> Vec<&Arc<ForwardTarget>> {
+        let all = target.cluster().and_then(|cluster| self.links.get(&cluster));
+        let gateways = all.into_iter().flat_map(|all| all.chunk_by(|a, b| a.class == b.class));
+        let sharing = gateways.filter(|targets| targets[0].addr == target.addr);
+        if sharing.clone().count() > 1 { sharing.flatten().collect() } else { Vec::new() }
     }
 
     fn has_same_paths(&self, old: &Self) -> bool {
-        Arc::ptr_eq(&self.routes, &old.routes) && self.has_same_targets(old)
+        Arc::ptr_eq(&self.routes, &old.routes)
+            && self.has_same_targets(old)
+            && self.links.keys().eq(old.links.keys())
     }
 
     pub(super) fn has_same_targets(&self, old: &Self) -> bool {
@@ -387,21 +448,26 @@ impl ForwardingTables {
         inputs: &ForwarderInputs,
         old: Option<&Self>,
     ) {
-        let mut target =
-            |class: SourceClass, addr: SocketAddr, return_path, key: [u8; 32], epoch_bits: u8| {
+        let mut targets = |class: SourceClass, addr: SocketAddr, return_path, key, epoch_bits| {
+            let is_preferred = matches!(class, SourceClass::Link(..))
+                && inputs.preferred.iter().any(|network| network.contains(addr.ip()));
+            let target = |listener| {
                 let same = |t: &&Arc<ForwardTarget>| {
-                    (t.class, t.addr, t.return_path) == (class, addr, return_path)
-                        && (t.key, t.epoch_bits) == (key, epoch_bits)
+                    (t.class, t.addr, t.listener) == (class, addr, listener)
+                        && (t.return_path, t.key, t.epoch_bits) == (return_path, key, epoch_bits)
                 };
-                let known = old.and_then(|old| old.targets.iter().find(same)).cloned();
-                let target = known.unwrap_or_else(|| {
+                old.and_then(|old| old.targets.iter().find(same)).cloned().unwrap_or_else(|| {
                     let mut new = ForwardTarget::new(class, addr, key, epoch_bits, params.ports);
-                    new.return_path = return_path;
+                    (new.listener, new.return_path) = (listener, return_path);
+                    new.is_preferred = is_preferred;
                     Arc::new(new)
-                });
-                self.targets.push(target.clone());
-                target
+                })
             };
+            let all: Vec<_> =
+                inputs.listeners_for(addr, return_path).into_iter().map(target).collect();
+            self.targets.extend_from_slice(&all);
+            all
+        };
         // another gateway must not be able to advertise one of this gateway's tunnels
         let is_udp = |addr: &SocketAddr| !is_tunnel_addr(*addr);
         for (&cluster, link) in &inputs.links {
@@ -418,8 +484,8 @@ impl ForwardingTables {
             addrs.sort_by_key(|(node, ..)| *node);
             let targets = addrs
                 .into_iter()
-                .map(|(node, addr, back)| {
-                    target(SourceClass::Link(cluster, node), addr, back, key, 0)
+                .flat_map(|(node, addr, back)| {
+                    targets(SourceClass::Link(cluster, node), addr, back, key, 0)
                 })
                 .collect();
             self.links.insert(cluster, targets);
@@ -432,7 +498,7 @@ impl ForwardingTables {
         for (&node, addrs) in &inputs.siblings {
             let class = SourceClass::Sibling(node);
             let addrs = addrs.iter().copied().filter(is_udp).chain(inputs.tunnels_to(class));
-            let targets = addrs.map(|addr| target(class, addr, None, key, epoch.low_bits()));
+            let targets = addrs.flat_map(|addr| targets(class, addr, None, key, epoch.low_bits()));
             self.siblings.insert(node, targets.collect());
         }
     }

@@ -6,11 +6,14 @@
 
 use super::counters::DropReason;
 use super::gateway_paths::GatewayPath;
-use super::route::{PacketAction, next_hop, route, select_path};
+use super::route::{
+    PacketAction, next_hop, route, select_path, sibling_towards, through_neighbor, to_neighbor,
+};
 use super::source::{AdmittedSource, SourceClass, UnknownSourceLimiter};
 use super::tables::ForwardingTables;
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::gateway::transit_addr;
+use causeway_wire::envelope::EnvelopeScope;
 use causeway_wire::packet::{PacketHeader, PacketType};
 use causeway_wire::{Cid, CidKind, Envelope};
 use std::sync::Arc;
@@ -104,10 +107,20 @@ pub(super) fn route_envelope<'a>(
         Some(SourceClass::Sibling(_)) if own => {
             return EnvelopeAction::Open(route_from_sibling(tables, &header.dcid));
         }
-        Some(SourceClass::Sibling(_) | SourceClass::Workload(_) | SourceClass::Control) => {
+        Some(SourceClass::Sibling(_)) => {
+            return for_sibling(tables, cluster, envelope, &header.dcid);
+        }
+        Some(SourceClass::Workload(_) | SourceClass::Control) => {
             return EnvelopeAction::drop(DropReason::NoTransit);
         }
     };
+    if envelope.scope == EnvelopeScope::Neighbor {
+        return match (envelope.origin == from, own && header.dcid.node().is_some()) {
+            (true, true) => unwrap_envelope(tables, envelope, header),
+            (true, false) => EnvelopeAction::drop(DropReason::NoTransit),
+            (false, _) => EnvelopeAction::drop(DropReason::ForeignOrigin),
+        };
+    }
     let Some(origins) = tables.routes.origins.get(&from) else {
         return EnvelopeAction::drop(DropReason::NoTransit);
     };
@@ -122,6 +135,21 @@ pub(super) fn route_envelope<'a>(
     } else {
         relay(tables, from, cluster, envelope, &header.dcid)
     }
+}
+
+/// Sends the envelope of a sibling without a path out of the cluster, or drops it.
+fn for_sibling<'a>(
+    tables: &'a ForwardingTables,
+    cluster: ClusterId,
+    envelope: &Envelope,
+    dcid: &Cid,
+) -> EnvelopeAction<'a> {
+    let path = match (envelope.scope, tables.transit.get(&cluster)) {
+        (EnvelopeScope::Neighbor, _) => to_neighbor(tables, cluster, dcid),
+        (EnvelopeScope::Transit, hop) => hop.and_then(|hop| through_neighbor(tables, hop, dcid)),
+    };
+    let relay = |path| EnvelopeAction::Relay(path, envelope.hops);
+    path.map_or(EnvelopeAction::drop(DropReason::NoPath), relay)
 }
 
 fn relay<'a>(
@@ -139,7 +167,9 @@ fn relay<'a>(
     };
     match tables.transit.get(&cluster) {
         Some(hop) if hop.next == from => EnvelopeAction::drop(DropReason::Loop),
-        _ => match next_hop(tables, cluster, dcid) {
+        _ => match next_hop(tables, cluster, dcid)
+            .or_else(|| sibling_towards(tables, cluster, dcid))
+        {
             Some(path) => EnvelopeAction::Relay(path, hops),
             None => EnvelopeAction::drop(DropReason::NoPath),
         },

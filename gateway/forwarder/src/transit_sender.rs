@@ -3,13 +3,13 @@
 
 use super::counters::{BatchCounters, DropReason};
 use super::gateway_paths::LinkSockets;
-use super::route::next_hop;
+use super::route::{next_hop, sibling_towards, to_neighbor};
 use super::shared::ForwarderShared;
 use super::source::SourceClass;
 use causeway_model::ClusterId;
 use causeway_transport::gateway::TransitExit;
 use causeway_transport::tunnel::is_tunnel_addr;
-use causeway_wire::envelope::MAX_HOPS;
+use causeway_wire::envelope::EnvelopeScope;
 use causeway_wire::packet::{PacketHeader, dcid};
 use causeway_wire::{Cid, CidKind, Envelope};
 use std::fmt;
@@ -32,15 +32,24 @@ impl fmt::Debug for TransitSender {
 }
 
 impl TransitSender {
-    fn send_one(&self, cluster: ClusterId, datagram: &[u8]) -> Result<(), DropReason> {
+    fn send_one(
+        &self,
+        scope: EnvelopeScope,
+        cluster: ClusterId,
+        datagram: &[u8],
+    ) -> Result<(), DropReason> {
         let header = PacketHeader::parse(datagram).map_err(|_| DropReason::Malformed)?;
         let tables = self.shared.tables.load();
-        let path = next_hop(&tables, cluster, &header.dcid).ok_or(DropReason::NoPath)?;
-        let envelope = Envelope { hops: MAX_HOPS, origin: tables.cluster };
-        let wrapped = [&envelope.encode()[..], datagram].concat();
-        self.links.send_one(&self.shared.tunnels, path.port, &wrapped, path.target)?;
-        if let Some(port) = path.target.ports.get(path.port) {
-            port.last_sent_ms.store(self.shared.millis(Instant::now()), Relaxed);
+        let path = match scope {
+            EnvelopeScope::Transit => next_hop(&tables, cluster, &header.dcid),
+            EnvelopeScope::Neighbor => to_neighbor(&tables, cluster, &header.dcid),
+        };
+        let path = path.or_else(|| sibling_towards(&tables, cluster, &header.dcid));
+        let path = path.ok_or(DropReason::NoPath)?;
+        let wrapped = [&Envelope::new(scope, tables.cluster).encode()[..], datagram].concat();
+        self.links.send_packet(&self.shared.tunnels, path, &wrapped)?;
+        if scope == EnvelopeScope::Transit {
+            path.state().last_sent_ms.store(self.shared.millis(Instant::now()), Relaxed);
         }
         Ok(())
     }
@@ -64,12 +73,12 @@ impl TransitExit for TransitSender {
         tunnel.inspect(|&tunnel| _ = self.shared.tunnels.send(tunnel, datagrams, stride)).is_some()
     }
 
-    fn send(&self, cluster: ClusterId, datagrams: &[u8], stride: usize) {
+    fn send(&self, scope: EnvelopeScope, cluster: ClusterId, datagrams: &[u8], stride: usize) {
         let mut counts = BatchCounters::default();
         for datagram in datagrams.chunks(stride.max(1)) {
-            match self.send_one(cluster, datagram) {
+            match self.send_one(scope, cluster, datagram) {
                 Ok(()) => {
-                    counts.wrapped += 1;
+                    counts.wrapped += u64::from(scope == EnvelopeScope::Transit);
                     counts.packets_out += 1;
                     counts.messages_out += 1;
                 }

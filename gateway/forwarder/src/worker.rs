@@ -1,7 +1,9 @@
 //! A forwarder thread: receives a batch, routes each run of packets and sends the results.
 
+mod measurement;
 mod probes;
 
+use super::arrivals::{ArrivalCounts, ArrivalFlow, IngressSocket};
 use super::config::{MAX_LISTENERS, MAX_THREADS};
 use super::counters::{BatchCounters, DropReason, SharedCounters};
 use super::envelope_arena::{ArenaCursor, EnvelopeArena};
@@ -16,12 +18,12 @@ use super::transit::{EnvelopeAction, decide_envelope};
 use causeway_transport::forward::{
     ForwardSocket, ReceiveBatch, ReceivedMessage, SendAddress, SendBatch, SendQueue,
 };
-use causeway_transport::gateway::{LocalPacketQueue, transit_addr, transit_cluster};
+use causeway_transport::gateway::{LocalPacketQueue, envelope_addr, transit_cluster};
 use causeway_transport::tunnel::{TunnelBatch, is_tunnel_addr};
-use causeway_wire::Envelope;
 use causeway_wire::cid::CID_LEN;
-use causeway_wire::envelope::{ENVELOPE_LEN, MAX_HOPS};
+use causeway_wire::envelope::{ENVELOPE_LEN, EnvelopeScope};
 use causeway_wire::packet::{DatagramKind, PacketHeader, PacketType, dcid};
+use causeway_wire::{Cid, Envelope};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
@@ -39,15 +41,6 @@ const MAX_RECEIVE_SOCKETS: usize = 2 * MAX_LISTENERS + 1;
 const MAX_TUNNEL_BATCHES: usize = 32;
 /// Receive calls on one socket before moving to the next.
 const MAX_RECEIVES_PER_SOCKET: usize = 4;
-
-/// The socket on which a datagram arrived.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum IngressSocket {
-    Listener(usize),
-    Link(usize),
-    /// No socket: it came through a tunnel.
-    Tunnel,
-}
 
 pub(super) struct ForwarderWorker {
     pub(super) index: usize,
@@ -67,6 +60,7 @@ struct WorkerState {
     throttle: ProbeThrottle,
     notices: FailoverNotices,
     counts: BatchCounters,
+    arrivals: ArrivalCounts,
 }
 
 /// State for processing one batch.
@@ -79,6 +73,7 @@ struct BatchProcessor<'t, 'q, 'd> {
     throttle: &'t mut ProbeThrottle,
     notices: &'t mut FailoverNotices,
     counts: &'t mut BatchCounters,
+    arrivals: &'t mut ArrivalCounts,
     ingress: IngressSocket,
     now: Instant,
     now_ns: u64,
@@ -96,10 +91,11 @@ impl ForwarderWorker {
         let mut state = WorkerState {
             queues: (0..egress).map(|_| SendQueue::new()).collect(),
             arena: EnvelopeArena::new(),
-            prober: GatewayProber::new(self.index, Arc::clone(&self.shared.failovers)),
+            prober: GatewayProber::new(self.index, Arc::clone(&self.shared)),
             throttle: ProbeThrottle::new(),
             notices: FailoverNotices::default(),
             counts: BatchCounters::default(),
+            arrivals: ArrivalCounts::default(),
         };
         let mut tables = self.shared.tables.load_full();
         state.prober.sync_targets(&tables);
@@ -218,7 +214,7 @@ impl ForwarderWorker {
         messages: impl Iterator<Item = ReceivedMessage<'d>>,
         state: &mut WorkerState,
     ) {
-        let WorkerState { queues, arena, prober, throttle, notices, counts } = state;
+        let WorkerState { queues, arena, prober, throttle, notices, counts, arrivals } = state;
         let now = Instant::now();
         let mut begun = queues.iter_mut().map(SendQueue::begin);
         let mut processor = BatchProcessor {
@@ -230,6 +226,7 @@ impl ForwarderWorker {
             throttle,
             notices,
             counts,
+            arrivals,
             ingress,
             now,
             now_ns: self.shared.nanos(now),
@@ -266,7 +263,14 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             self.counts.record_drop(DropReason::RateLimit, packets);
             return;
         }
+        if source.is_some_and(|source| matches!(source.class, SourceClass::Link(..))) {
+            self.arrivals.add(self.flow(message), i32::try_from(packets).unwrap_or(0));
+        }
         self.split_into_runs(message, source);
+    }
+
+    fn flow(&self, message: &ReceivedMessage<'_>) -> ArrivalFlow {
+        ArrivalFlow::Direct { socket: self.ingress, from: message.from, to: message.to }
     }
 
     fn split_into_runs(
@@ -365,7 +369,11 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             }
             PacketAction::Send(path) => _ = self.send(path, data, stride, message),
             PacketAction::Wrap(path) => {
-                let envelope = Envelope { hops: MAX_HOPS, origin: self.tables.cluster };
+                let ends = dcid(data).and_then(|id| Cid(*id).cluster()).zip(path.target.cluster());
+                if let Some(detour) = ends.and_then(|(to, via)| self.tables.detour(to, via)) {
+                    detour.path.record_traffic(data.len(), self.now_ns / 1_000_000);
+                }
+                let envelope = Envelope::new(EnvelopeScope::Transit, self.tables.cluster);
                 if self.send_wrapped(path, &envelope, data, stride, message) {
                     self.counts.wrapped += count();
                 }
@@ -379,6 +387,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                 let from = self.alias(message.from);
                 self.deliver_locally(from, message.to, data, stride, message);
             }
+            PacketAction::Padding => {}
             PacketAction::Drop(reason) => self.counts.record_drop(reason, count()),
         }
     }
@@ -422,18 +431,19 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         message: &ReceivedMessage<'d>,
     ) -> bool {
         let to = path.target.addr;
-        let Some(family) = self.worker.links.family(to).or(is_tunnel_addr(to).then_some(0)) else {
-            self.counts.record_drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
-            return false;
-        };
-        if let Some(port) = path.target.ports.get(path.port) {
-            port.last_sent_ms.store(self.now_ns / 1_000_000, Relaxed);
-        }
+        path.state().packets.fetch_add(data.len().div_ceil(stride) as u64, Relaxed);
+        path.state().record_traffic(data.len(), self.now_ns / 1_000_000);
         if let Some(arrival) = path.target.return_path {
             return self.push(arrival.listener, arrival.reply_to(to), data, stride, message);
         }
         let listeners = self.worker.listeners.len();
-        self.push(listeners * (1 + path.port) + family, to.into(), data, stride, message)
+        self.push(
+            listeners * (1 + path.port) + path.target.listener,
+            to.into(),
+            data,
+            stride,
+            message,
+        )
     }
 
     fn push(
@@ -490,6 +500,11 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         let unknown_sources = &self.worker.shared.unknown_sources;
         match decide_envelope(self.tables, source, unknown_sources, self.now_ns, &envelope, &header)
         {
+            // measurements are not traffic, and must not make an idle path look busy
+            EnvelopeAction::Relay(path, hops) if header.dcid.is_measurement() => {
+                let wrapped = [&Envelope { hops, ..envelope }.encode()[..], packet].concat();
+                _ = self.worker.links.send_packet(&self.worker.shared.tunnels, path, &wrapped);
+            }
             EnvelopeAction::Relay(path, hops) => {
                 if self.send_wrapped(
                     path,
@@ -498,15 +513,18 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                     packet.len(),
                     message,
                 ) {
-                    self.counts.relayed += 1;
+                    self.counts.relayed += u64::from(envelope.origin != self.tables.cluster);
                 }
             }
             EnvelopeAction::ToSibling(path) => {
                 _ = self.send(path, datagram, datagram.len(), message)
             }
+            EnvelopeAction::Open(PacketAction::Own) if header.dcid.is_measurement() => {
+                self.handle_measurement(envelope.origin, header.dcid.random(), packet);
+            }
             EnvelopeAction::Open(PacketAction::Own) => {
                 self.deliver_locally(
-                    transit_addr(envelope.origin),
+                    envelope_addr(envelope.scope, envelope.origin),
                     None,
                     packet,
                     packet.len(),

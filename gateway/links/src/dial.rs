@@ -17,9 +17,11 @@ use causeway_gateway_state::{GatewayState, StateChange, link_addrs};
 use causeway_identity::{ServerRule, client_config};
 use causeway_model::{ClusterId, GatewayFacts, GatewayRole, NodeId, SpiffeId};
 use causeway_runtime::Backoff;
-use causeway_transport::gateway::{transit_addr, transit_cluster};
+use causeway_transport::gateway::{envelope_addr, envelope_scope, transit_addr};
+use causeway_transport::tunnel::proxy_failure;
 use causeway_transport::{Connection, close_reason_text, race_connect};
 use causeway_wire::alpn;
+use causeway_wire::envelope::EnvelopeScope;
 use gateway_selection::{DialCandidate, DialStatus, select_gateways};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -369,11 +371,32 @@ async fn addresses(
         .path_to(cluster)
         .filter(|_| mode == DialMode::Any)
         .map(|_| transit_addr(cluster));
+    if mode == DialMode::Any
+        && let Some(index) = relay_position(state, cluster, gateway, addrs.len())
+    {
+        addrs.insert(index, envelope_addr(EnvelopeScope::Neighbor, cluster));
+    }
     order_addrs(
         addrs,
         transit,
         state.transit.direct_status(Instant::now(), (cluster, gateway.node)),
     )
+}
+
+/// When to try `gateway` through the other gateways of both clusters: first if a load balancer is
+/// in the way, and `last` if this gateway has no connection at all.
+fn relay_position(
+    state: &GatewayState,
+    cluster: ClusterId,
+    gateway: &GatewayFacts,
+    last: usize,
+) -> Option<usize> {
+    let is_reached = state.forwarder.reaches(cluster)?
+        || state.forwarder.sibling_reachability().contains_key(&cluster);
+    let is_balanced = state.is_load_balanced()
+        || gateway.shares_link_addr(state.catalog().link_by_id(cluster)?.gateways.values());
+    let is_isolated = state.with_peer(cluster, |peer| peer.sessions.is_empty()).unwrap_or(true);
+    (is_reached && (is_balanced || is_isolated)).then_some(if is_balanced { 0 } else { last })
 }
 
 /// Puts the transit address first if the gateway has been unresponsive directly for a while, and
@@ -409,11 +432,16 @@ async fn connect(
         |addr| state.endpoint.connect(addr, peer.cluster.id, peer.node, tls.clone(), SERVER_NAME);
     let mut tried = Vec::new();
     // Transit never races with direct addresses, because it must not win by being faster.
-    for addrs in addrs.chunk_by(|a, b| transit_cluster(*a) == transit_cluster(*b)) {
+    for addrs in addrs.chunk_by(|a, b| envelope_scope(*a) == envelope_scope(*b)) {
         match race_connect(addrs.to_vec(), CONNECT_TIMEOUT, connect_to).await {
             Ok(connection) => return Ok(connection),
             Err(causes) => tried.push(causes),
         }
+    }
+    if let Some(addr) = addrs.iter().find(|addr| envelope_scope(**addr).is_none())
+        && let Ok(Some(failure)) = timeout(CONNECT_TIMEOUT, proxy_failure(*addr)).await
+    {
+        tried.push(failure.to_string());
     }
     let none = || format!("none of its addresses resolves: {:?}", gateway.link_addrs);
     Err(if tried.is_empty() { none() } else { tried.join("; ") })

@@ -97,6 +97,8 @@ struct LinkSample {
     stale: f64,
     refused: u64,
     over_cap: u64,
+    diverted: u64,
+    moves: u64,
 }
 
 impl LinkSample {
@@ -110,20 +112,23 @@ impl LinkSample {
             stale: stale.unwrap_or_default().as_secs_f64(),
             refused: peer.refused.count,
             over_cap: peer.refused.over_cap,
+            ..Self::default()
         }
     }
 }
 
 type LinkSampleGetter = fn(&LinkSample) -> u64;
 
-const GAUGES: [(&str, &str, LinkSampleGetter); 4] = [
+const GAUGES: [(&str, &str, LinkSampleGetter); 5] = [
+    ("link_diverted", "Whether traffic has left a degraded path: 1 or 0", |sample| sample.diverted),
     ("link_up", "Whether a linked cluster is connected and responsive: 1 or 0", |sample| sample.up),
     ("link_connections", "Connections with gateways of a linked cluster", |sample| sample.sessions),
     ("link_imports", "Services that a linked cluster offers", |sample| sample.imports),
     ("link_exports", "Services that are offered to a linked cluster", |sample| sample.exports),
 ];
 
-const COUNTERS: [(&str, &str, LinkSampleGetter); 2] = [
+const COUNTERS: [(&str, &str, LinkSampleGetter); 3] = [
+    ("link_path_moves", "Moves of traffic to a better path, and back", |sample| sample.moves),
     ("link_offers_refused", "Offers from a linked cluster that were refused", |sample| {
         sample.refused
     }),
@@ -139,7 +144,10 @@ impl Collector for LinkCollector {
         let catalog = self.0.catalog();
         let sample = |link: &LinkRecord| {
             let label = LinkLabels { cluster: link.peer.name.to_string() };
-            (label, self.0.with_peer(link.peer.id, LinkSample::of).unwrap_or_default())
+            let sample = self.0.with_peer(link.peer.id, LinkSample::of).unwrap_or_default();
+            let choice = self.0.forwarder.path_choice(link.peer.id);
+            let diverted = choice.chosen().is_some().into();
+            (label, LinkSample { diverted, moves: choice.moves, ..sample })
         };
         let samples: Vec<(LinkLabels, LinkSample)> = catalog.links().map(sample).collect();
         for (name, help, read) in GAUGES {

@@ -2,12 +2,13 @@
 //! `TransitRouter` and installs its plan in the forwarder.
 
 use causeway_catalog::Catalog;
-use causeway_federation::transit::{TransitPlan, TransitSessionId};
+use causeway_federation::transit::{BestPath, TransitPlan, TransitSessionId};
 use causeway_forwarder::TransitRoutes;
 use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::transit_router::LinkedGatewayId;
 use causeway_model::{ClusterId, NodeId};
-use causeway_transport::gateway::transit_cluster;
+use causeway_transport::gateway::envelope_scope;
+use causeway_wire::envelope::EnvelopeScope;
 use causeway_wire::link::Routes;
 use causeway_wire::peer::{MAX_REACHED, Reaches};
 use std::collections::BTreeSet;
@@ -37,7 +38,7 @@ impl DirectSession {
         node: NodeId,
         remote: SocketAddr,
     ) -> Option<Self> {
-        if transit_cluster(remote).is_some() {
+        if envelope_scope(remote) == Some(EnvelopeScope::Transit) {
             return None;
         }
         let id = state.transit.open_direct(cluster, node);
@@ -70,7 +71,7 @@ impl RelayedSession {
         node: NodeId,
         remote: SocketAddr,
     ) -> Option<Self> {
-        transit_cluster(remote)?;
+        envelope_scope(remote).filter(|scope| *scope == EnvelopeScope::Transit)?;
         let gateway = (cluster, node);
         state.transit.open_relayed(gateway);
         Some(Self { state: state.clone(), gateway })
@@ -114,6 +115,9 @@ fn update_plan(state: &GatewayState, now: Instant) {
     let responsive = state.forwarder.reachability();
     state.transit.observe(now, &responsive);
     let via_siblings = state.transit.reach_via_siblings(now);
+    // A load balancer may give all of a neighbor's packets to the siblings.
+    let mut relayed: Vec<_> = via_siblings.keys().copied().collect();
+    relayed.retain(|to| state.forwarder.reaches(*to) == Some(false) && state.is_load_balanced());
     if state.forwarder.sibling_reachability() != via_siblings {
         state.forwarder.update(|inputs| inputs.via_siblings = Arc::new(via_siblings));
     }
@@ -124,6 +128,7 @@ fn update_plan(state: &GatewayState, now: Instant) {
         .iter()
         .filter(|(_, responsive)| **responsive)
         .map(|((cluster, _), _)| *cluster)
+        .chain(relayed)
         .collect();
     let Some(plan) = state.transit.replan(now, on, up) else { return };
     let before = state.transit.plan();
@@ -137,13 +142,12 @@ fn update_plan(state: &GatewayState, now: Instant) {
 }
 
 fn tables(plan: &TransitPlan) -> TransitRoutes {
-    let next = plan.routes.iter().filter_map(|(&to, route)| {
-        let nodes = route.nodes.iter().copied().collect();
-        route.next().map(|next| (to, (next, nodes)))
-    });
+    let hop = |route: &BestPath| Some((route.next()?, route.nodes.iter().copied().collect()));
+    let next = plan.routes.iter().filter_map(|(&to, route)| Some((to, hop(route)?)));
+    let detours = plan.detours.iter().map(|(&to, all)| (to, all.iter().filter_map(hop).collect()));
     let origins =
         plan.origins.iter().map(|(&from, origins)| (from, origins.iter().copied().collect()));
-    TransitRoutes { next: next.collect(), origins: origins.collect() }
+    TransitRoutes { next: next.collect(), detours: detours.collect(), origins: origins.collect() }
 }
 
 /// Logs all new and withdrawn transit paths in one line.

@@ -7,7 +7,7 @@ pub use causeway_otlp::{OtlpConfig, OtlpOptions};
 
 use causeway_forwarder::{MAX_LISTENERS, MAX_THREADS};
 use causeway_model::{
-    ClusterId, ClusterName, GatewayName, GatewayRole, HostPort, Locality, TrustDomain,
+    ClusterId, ClusterName, GatewayName, GatewayRole, HostPort, IpNetwork, Locality, TrustDomain,
 };
 use causeway_runtime::{ConfigDuration, ConfigErrors, ConfigReader, ConfigSection, LogFormat};
 use causeway_transport::TransportSettings;
@@ -68,6 +68,8 @@ pub struct GatewayOptions {
     pub tcp_fallback: Option<String>,
     /// `--tcp-listen`, repeatable
     pub tcp_listen: Vec<String>,
+    /// `--prefer-network`, repeatable
+    pub prefer_network: Vec<String>,
     /// `--drain`
     pub drain: Option<String>,
     /// `--log`
@@ -159,6 +161,8 @@ pub struct GatewayConfig {
     pub transport: TransportSettings,
     /// Where to accept the TCP fallback, in addition to the `listen` addresses.
     pub tcp_listen: Vec<SocketAddr>,
+    /// The networks in which the addresses of linked gateways are used first.
+    pub prefer_network: Vec<IpNetwork>,
     /// The registry's election timeout, if it is not the default.
     pub election_timeout: Option<Duration>,
     /// Drain timeout.
@@ -222,6 +226,7 @@ fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig>
     let otlp = OtlpConfig::read_without_traces(top, &options.otlp);
     let threads = value(&top.table("forwarder"), "threads", options.threads).unwrap_or(0);
     let transport = transport(&top.table("transport"), options.datagram_size, options.tcp_fallback);
+    let prefer_network = values(top, "prefer-network", &options.prefer_network);
     let tcp_listen = values::<SocketAddr>(top, "tcp-listen", &options.tcp_listen);
     if !tcp_listen.is_empty() && !transport.tcp_fallback {
         top.reject("tcp-listen", "the TCP fallback is turned off: remove one of the two settings");
@@ -274,6 +279,7 @@ fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig>
         threads,
         transport,
         tcp_listen,
+        prefer_network,
         election_timeout,
         drain: drain.map_or(Duration::from_secs(15), |drain| drain.get()),
         log,

@@ -24,7 +24,7 @@ pub use issuer::{TokenIssuer, TokenParty};
 pub use keys::{IssuerKeys, JwksUri, KeySet};
 pub use list::AccessList;
 pub use name::{AccessTarget, PolicyName};
-pub use network::CallerNetwork;
+pub use network::IpNetwork;
 pub use operation::{AccessHostPattern, AccessPort, MethodName, OperationMatch};
 pub use path::{GrpcPattern, PathPattern, RequestPath, RequestPathError};
 pub use pattern::{AccountPattern, DomainPattern, NamePattern};

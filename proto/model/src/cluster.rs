@@ -30,3 +30,12 @@ pub struct GatewayFacts {
     /// Its addresses for gateways of linked clusters, in order of preference.
     pub link_addrs: Vec<HostPort>,
 }
+
+impl GatewayFacts {
+    /// Whether another of `gateways` has the same first link address, as behind a load balancer.
+    pub fn shares_link_addr<'a>(&self, gateways: impl IntoIterator<Item = &'a Self>) -> bool {
+        let mut others = gateways.into_iter().filter(|other| other.node != self.node);
+        let addr = self.link_addrs.first();
+        addr.is_some() && others.any(|other| other.link_addrs.first() == addr)
+    }
+}

@@ -28,8 +28,8 @@ mod vip;
 
 pub use access::{
     AccessAction, AccessConditions, AccessHeaderName, AccessHostPattern, AccessList, AccessMode,
-    AccessPolicy, AccessPort, AccessRule, AccessTarget, AccountPattern, CallerMatch, CallerNetwork,
-    ClaimName, DomainPattern, DryRunRefusal, GrpcPattern, IssuerKeys, JwksUri, KeySet, MethodName,
+    AccessPolicy, AccessPort, AccessRule, AccessTarget, AccountPattern, CallerMatch, ClaimName,
+    DomainPattern, DryRunRefusal, GrpcPattern, IpNetwork, IssuerKeys, JwksUri, KeySet, MethodName,
     NamePattern, OperationMatch, PathPattern, PolicyName, RequestPath, RequestPathError,
     SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
 };

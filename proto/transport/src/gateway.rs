@@ -12,7 +12,7 @@ mod local_socket;
 mod transit;
 
 pub use local_socket::LocalPacketQueue;
-pub use transit::{TransitExit, transit_addr, transit_cluster};
+pub use transit::{TransitExit, envelope_addr, envelope_scope, transit_addr, transit_cluster};
 
 use crate::error::ConnectError;
 use crate::forward::ForwardSocket;

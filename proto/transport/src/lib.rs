@@ -53,3 +53,4 @@ pub use quinn::{
     SendDatagramError, SendStream, Side, StoppedError, StreamId, VarInt, WriteError,
     ZeroRttAccepted,
 };
+pub use udp::{select_source, source_towards};

@@ -12,6 +12,8 @@ pub struct OverlayMetrics {
     pub sent_datagrams: Counter,
     /// UDP payload bytes sent.
     pub sent_bytes: Counter,
+    /// The bytes sent to and received from gateways in other zones.
+    pub cross_zone_bytes: Counter,
     /// Datagrams sent directly to a peer in the local cluster.
     pub direct_datagrams: Counter,
     /// Second copies of datagrams, for services that request redundancy.
@@ -62,6 +64,11 @@ impl OverlayMetrics {
         for (name, help, counter) in [
             ("sent_datagrams", "QUIC datagrams sent", &self.sent_datagrams),
             ("sent_bytes", "Bytes of QUIC datagrams sent", &self.sent_bytes),
+            (
+                "cross_zone_bytes",
+                "Bytes to and from gateways in other zones",
+                &self.cross_zone_bytes,
+            ),
             ("direct_datagrams", "QUIC datagrams sent directly to a peer", &self.direct_datagrams),
             (
                 "redundant_datagrams",

@@ -4,7 +4,7 @@
 use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Requested socket buffer size, in bytes. The usual default of 208 KiB drops bursts. The kernel
 /// may grant less (`net.core.rmem_max`, `net.core.wmem_max`).
@@ -49,6 +49,20 @@ pub(crate) fn route_datagram_size(local: SocketAddr, to: SocketAddr) -> Option<u
     socket.connect(&to.into()).ok()?;
     let mtu = if local.is_ipv4() { ip_mtu(&socket) } else { ipv6_mtu(&socket) };
     Some(u16::try_from(mtu.ok()?.saturating_sub(IP_AND_UDP_HEADERS)).unwrap_or(u16::MAX))
+}
+
+/// The source address that the kernel selects for `to`, if there is a route. Nothing is sent.
+pub fn source_towards(to: SocketAddr) -> Option<IpAddr> {
+    let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None).ok()?;
+    socket.connect(&to.into()).ok()?;
+    Some(socket.local_addr().ok()?.as_socket()?.ip()).filter(|ip| !ip.is_unspecified())
+}
+
+/// Which of the local addresses `among` to send from: the one on the route to `to`, or else the
+/// first of that family.
+pub fn select_source(among: &[IpAddr], to: SocketAddr) -> Option<IpAddr> {
+    let first = among.iter().copied().find(|ip| ip.is_ipv4() == to.is_ipv4());
+    source_towards(to).filter(|ip| among.contains(ip)).or(first)
 }
 
 /// Converts an IPv4-mapped IPv6 address to plain IPv4.

@@ -50,6 +50,7 @@ impl Cid {
     const SERVICE: u8 = 0x20;
     const GATEWAY: u8 = 0x30;
     const ENDPOINT: u8 = 0x40;
+    const MEASUREMENT: u8 = Self::GATEWAY | 1;
 
     fn new(first: u8, cluster: ClusterId, head: u64, tail: u64) -> Self {
         let mut bytes = [0; CID_LEN];
@@ -69,6 +70,18 @@ impl Cid {
     /// Creates the GATEWAY ID of `node` in `cluster`. [`NodeId::ANY`] addresses any gateway.
     pub fn gateway(cluster: ClusterId, node: NodeId, random: u64) -> Self {
         Self::new(Self::GATEWAY, cluster, node.0, random)
+    }
+
+    /// Creates a GATEWAY ID for padding and for probes through transit clusters. Such packets look
+    /// like QUIC, so that every release relays them. The receiver counts them by `flow`.
+    pub fn measurement(cluster: ClusterId, node: NodeId, flow: u64) -> Self {
+        Self::new(Self::MEASUREMENT, cluster, node.0, flow)
+    }
+
+    /// Whether [`Self::measurement`] created it.
+    #[inline]
+    pub fn is_measurement(&self) -> bool {
+        self.0[0] == Self::MEASUREMENT
     }
 
     /// Creates the ENDPOINT ID for `tag` in `cluster` and `epoch`. `random` must differ between

@@ -5,7 +5,7 @@
 //! 0x31 | hops left (1) | origin cluster id (3) | QUIC packets, unchanged
 //! ```
 //!
-//! The first byte holds the kind (high nibble) and the version. The destination is the cluster in
+//! The first byte holds the kind (high nibble) and the scope. The destination is the cluster in
 //! the inner packet's connection ID. Envelopes are not authenticated, and are accepted only from
 //! the source address of a linked cluster's gateway. The inner packet keeps its own encryption and
 //! authentication.
@@ -17,11 +17,21 @@ use causeway_model::ClusterId;
 pub const ENVELOPE_LEN: usize = 5;
 /// Maximum number of clusters between origin and destination.
 pub const MAX_HOPS: u8 = 3;
-const VERSION: u8 = 1;
+
+/// Where an envelope may go. The value is the low nibble of its first byte.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EnvelopeScope {
+    /// Through other clusters.
+    Transit = 1,
+    /// To a gateway of a linked cluster, through any gateways of the two clusters.
+    Neighbor = 2,
+}
 
 /// An envelope header, which is followed by the inner packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Envelope {
+    /// Where it may go.
+    pub scope: EnvelopeScope,
     /// How many more clusters the packet may pass through.
     pub hops: u8,
     /// The cluster whose gateway created the envelope.
@@ -49,11 +59,16 @@ pub enum EnvelopeError {
 }
 
 impl Envelope {
+    /// The envelope that a gateway of `origin` creates.
+    pub fn new(scope: EnvelopeScope, origin: ClusterId) -> Self {
+        Self { scope, hops: MAX_HOPS, origin }
+    }
+
     /// Encodes the header.
     #[inline]
     pub fn encode(&self) -> [u8; ENVELOPE_LEN] {
         let [_, a, b, c] = self.origin.get().to_be_bytes();
-        [ENVELOPE_KIND | VERSION, self.hops, a, b, c]
+        [ENVELOPE_KIND | self.scope as u8, self.hops, a, b, c]
     }
 
     /// Parses an envelope. Returns it with the inner packet's header and the inner packet.
@@ -62,9 +77,10 @@ impl Envelope {
         let (head, packet) =
             datagram.split_first_chunk::<ENVELOPE_LEN>().ok_or(EnvelopeError::Truncated)?;
         let [first, hops, a, b, c] = *head;
-        if first != ENVELOPE_KIND | VERSION {
-            return Err(EnvelopeError::Version);
-        }
+        let scope = [EnvelopeScope::Transit, EnvelopeScope::Neighbor]
+            .into_iter()
+            .find(|scope| first == ENVELOPE_KIND | *scope as u8)
+            .ok_or(EnvelopeError::Version)?;
         if hops > MAX_HOPS {
             return Err(EnvelopeError::Hops);
         }
@@ -79,7 +95,7 @@ impl Envelope {
             Some(_) => {}
         }
         let header = PacketHeader::parse(packet).map_err(|_| EnvelopeError::Content)?;
-        Ok((Self { hops, origin }, header, packet))
+        Ok((Self { scope, hops, origin }, header, packet))
     }
 }
 
@@ -101,7 +117,11 @@ mod tests {
 
     #[test]
     fn invalid_envelopes_have_specific_errors() {
-        let envelope = Envelope { hops: MAX_HOPS, origin: ClusterId::new(1).unwrap() };
+        let envelope = Envelope {
+            scope: EnvelopeScope::Transit,
+            hops: MAX_HOPS,
+            origin: ClusterId::new(1).unwrap(),
+        };
         let good = enveloped(&envelope, &packet());
         assert_eq!(DatagramKind::classify(good[0]), DatagramKind::Envelope);
         assert!(Envelope::parse(&good).is_ok());
@@ -110,7 +130,7 @@ mod tests {
             datagram[at] = byte;
             Envelope::parse(&datagram).unwrap_err()
         };
-        assert_eq!(spoilt(0, 0x32), EnvelopeError::Version);
+        assert_eq!(spoilt(0, 0x33), EnvelopeError::Version);
         assert_eq!(spoilt(0, 0x01), EnvelopeError::Version);
         assert_eq!(spoilt(1, MAX_HOPS + 1), EnvelopeError::Hops);
         assert_eq!(spoilt(4, 0), EnvelopeError::Origin);
@@ -124,7 +144,7 @@ mod tests {
     proptest! {
         #[test]
         fn encoding_round_trips(hops in 0..=MAX_HOPS, origin in 1..=ClusterId::MAX) {
-            let envelope = Envelope { hops, origin: ClusterId::new(origin).unwrap() };
+            let envelope = Envelope { scope: EnvelopeScope::Neighbor, hops, origin: ClusterId::new(origin).unwrap() };
             let (packet, datagram) = (packet(), enveloped(&envelope, &packet()));
             let header = PacketHeader::parse(&packet).unwrap();
             prop_assert_eq!(Envelope::parse(&datagram), Ok((envelope, header, &packet[..])));

@@ -6,7 +6,7 @@
 //! ```text
 //! bytes  1     1        1      1      4            8          8         16      8      16
 //! probe  0x01  version  scope  epoch  cluster id   sender     sequence  cookie  flags  tag
-//! reply  0x02  version  scope  state  interval ms  responder  sequence  cookie  count  tag
+//! reply  0x02  version  scope  state  interval ms  responder  sequence  cookie  stats  tag
 //! ```
 //!
 //! Between gateways, a probe may be padded with zeros to [`PADDED_PROBE_LEN`]. So is its reply.
@@ -14,6 +14,7 @@
 use crate::envelope::ENVELOPE_LEN;
 use crate::mac::{derive_key, mac_tag, verify_tag};
 use causeway_model::{ClusterId, NodeId, WorkloadId};
+use std::time::Duration;
 
 /// The length of a probe or reply, in bytes.
 pub const PROBE_LEN: usize = 64;
@@ -96,6 +97,8 @@ pub struct Probe {
     pub replies_lost: bool,
     /// Whether the sender also accepts probes and packets at the address that this one came from.
     pub offers_return_path: bool,
+    /// Whether the receiver should open a tunnel to the sender, or keep it, although UDP works.
+    pub wants_tunnel: bool,
 }
 
 /// Whether the responder accepts packets.
@@ -128,6 +131,36 @@ pub struct ProbeReply {
     pub failovers: u8,
     /// Whether the responder answers padded probes.
     pub accepts_padding: bool,
+    /// What has arrived on this path. Only gateways of linked clusters report it.
+    pub arrivals: Option<ArrivalReport>,
+}
+
+/// The packets that have arrived on a path, and the responder's clock in milliseconds. Both have 24
+/// bits and start anywhere.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ArrivalReport {
+    packets: u32,
+    clock_ms: u32,
+}
+
+impl ArrivalReport {
+    const MASK: u32 = 0xff_ffff;
+
+    /// Keeps the low bits of both values.
+    pub fn new(packets: u32, clock_ms: u64) -> Self {
+        let clock_ms = u32::try_from(clock_ms & u64::from(Self::MASK)).unwrap_or(0);
+        Self { packets: packets & Self::MASK, clock_ms }
+    }
+
+    /// The packets that arrived after an `earlier` report.
+    pub fn packets_since(self, earlier: Self) -> u32 {
+        self.packets.wrapping_sub(earlier.packets) & Self::MASK
+    }
+
+    /// The time that passed after an `earlier` report.
+    pub fn time_since(self, earlier: Self) -> Duration {
+        Duration::from_millis((self.clock_ms.wrapping_sub(earlier.clock_ms) & Self::MASK).into())
+    }
 }
 
 fn u64_at(bytes: &[u8; PROBE_LEN], at: usize) -> u64 {
@@ -167,7 +200,8 @@ impl Probe {
         b[24..40].copy_from_slice(&self.cookie);
         b[47] = u8::from(self.in_use)
             | u8::from(self.replies_lost) << 1
-            | u8::from(self.offers_return_path) << 2;
+            | u8::from(self.offers_return_path) << 2
+            | u8::from(self.wants_tunnel) << 3;
         sign(&mut b, key);
         b
     }
@@ -188,6 +222,7 @@ impl Probe {
             in_use: bytes[47] & 1 != 0,
             replies_lost: bytes[47] & 2 != 0,
             offers_return_path: bytes[47] & 4 != 0,
+            wants_tunnel: bytes[47] & 8 != 0,
         })
     }
 }
@@ -205,7 +240,11 @@ impl ProbeReply {
         b[8..16].copy_from_slice(&self.responder.to_be_bytes());
         b[16..24].copy_from_slice(&self.seq.to_be_bytes());
         b[24..40].copy_from_slice(&self.cookie);
-        b[46] = self.accepts_padding.into();
+        if let Some(report) = self.arrivals {
+            b[40..43].copy_from_slice(&report.packets.to_be_bytes()[1..]);
+            b[43..46].copy_from_slice(&report.clock_ms.to_be_bytes()[1..]);
+        }
+        b[46] = u8::from(self.accepts_padding) | u8::from(self.arrivals.is_some()) << 1;
         b[47] = self.failovers;
         sign(&mut b, key);
         b
@@ -226,6 +265,9 @@ impl ProbeReply {
             cookie: cookie_at(bytes),
             failovers: bytes[47],
             accepts_padding: bytes[46] & 1 != 0,
+            arrivals: (bytes[46] & 2 != 0).then(|| {
+                ArrivalReport::new(u32_at(bytes, 40) >> 8, (u32_at(bytes, 43) >> 8).into())
+            }),
         })
     }
 }
@@ -235,7 +277,10 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn probe(seq: u64, [in_use, replies_lost, offers_return_path]: [bool; 3]) -> Probe {
+    fn probe(
+        seq: u64,
+        [in_use, replies_lost, offers_return_path, wants_tunnel]: [bool; 4],
+    ) -> Probe {
         Probe {
             scope: ProbeScope::Workload,
             epoch_bits: 3,
@@ -246,13 +291,14 @@ mod tests {
             in_use,
             replies_lost,
             offers_return_path,
+            wants_tunnel,
         }
     }
 
     proptest! {
         #[test]
         fn a_probe_round_trips_and_any_change_breaks_its_tag(
-            seq: u64, flags: [bool; 3], at in 0usize..PROBE_LEN, bit in 0u8..8
+            seq: u64, flags: [bool; 4], at in 0usize..PROBE_LEN, bit in 0u8..8
         ) {
             let key = workload_key(&[1; 32], WorkloadId(5));
             let mut bytes = probe(seq, flags).encode(&key);
@@ -285,6 +331,7 @@ mod tests {
             cookie: [4; 16],
             failovers: 0,
             accepts_padding: true,
+            arrivals: Some(ArrivalReport::new(0x0102_0304, 0x05_0607_0809)),
         };
         let bytes = answer.encode(&[3; 32]);
         assert_eq!(ProbeReply::decode(&bytes), Some(answer));

@@ -4,9 +4,9 @@
 //! The overlay probes and uses the paths.
 
 use causeway_model::{SpiffeId, WorkloadId};
-use causeway_transport::{Connection, Overlay, Side, exporter};
+use causeway_transport::{Connection, Overlay, Side, exporter, source_towards};
 use rustc_hash::FxHashMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -260,14 +260,6 @@ pub(crate) fn own_addresses(bound: SocketAddr, towards: &[SocketAddr]) -> Vec<So
         }
     }
     found
-}
-
-fn source_towards(target: SocketAddr) -> Option<IpAddr> {
-    let any: IpAddr =
-        if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(target).ok()?;
-    Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, PathParam, parse_field, parse_optional_field, seconds};
 use crate::join_tokens::MAX_TTL_SECS;
 use crate::name_check::{NameChecker, NameKind};
+use crate::path_choice;
 use crate::propose::propose_change;
 use axum::Json;
 use axum::extract::State;
@@ -208,6 +209,7 @@ fn link_to_api(
     let summary = link_summary(state, link);
     let peer = &link.peer;
     let live = state.with_peer(peer.id, LiveLinkState::from_peer).unwrap_or_default();
+    let choice = state.forwarder.path_choice(peer.id);
     LinkInfo {
         cluster: summary.cluster,
         cluster_id: peer.id.get(),
@@ -222,7 +224,10 @@ fn link_to_api(
         gateways: link
             .gateways
             .values()
-            .map(|facts| gateway_to_api(facts, peer.id, paths, &live))
+            .map(|facts| LinkGatewayInfo {
+                load_balanced: facts.shares_link_addr(link.gateways.values()),
+                ..gateway_to_api(facts, link.peer.id, paths, &live)
+            })
             .collect(),
         roots: link
             .roots
@@ -236,6 +241,8 @@ fn link_to_api(
         stale: link.stale,
         transit: link.transit,
         via: linking::via(state, peer.id),
+        paths: path_choice::to_api(state, &choice),
+        path_choice: path_choice::explain(state, &choice),
         warnings: Vec::new(),
     }
 }
@@ -292,6 +299,7 @@ fn gateway_to_api(
         transport: path
             .filter(|path| path.ports_alive + path.ports_draining > 0)
             .map(|path| if path.over_tcp { "tcp" } else { "udp" }.to_owned()),
+        load_balanced: false,
         ports: path.map_or((0, 0), |path| (path.ports_alive, path.ports)),
         rtt_us: path.and_then(|path| path.srtt_us),
         control: live.control.contains(&facts.node),

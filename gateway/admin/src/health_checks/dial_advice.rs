@@ -38,6 +38,12 @@ pub(super) fn apply(check: &mut CheckResult, cluster: &ClusterName, failure: &Li
             format!("the address of a gateway of {cluster} does not resolve"),
             format!("check DNS on the gateways' hosts, and `--advertise link=` in {cluster}"),
         ),
+        LinkDialFault::Proxy => (
+            format!("no gateway of {cluster} responds, directly or through the HTTP proxy"),
+            format!(
+                "see the proxy's error in the last dial, and run `causeway diagnose` in {cluster}"
+            ),
+        ),
         LinkDialFault::Unknown => return,
     };
     (check.cause, check.fix) = (Some(cause), Some(fix));

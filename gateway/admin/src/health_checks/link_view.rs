@@ -3,12 +3,16 @@
 use super::Reason;
 use super::findings::{CheckFindings, local, location, set_age};
 use super::link_paths::{self, HEARD_WITHIN, HEAVY_LOSS_PERCENT, LinkObservation};
+use crate::path_choice;
+use causeway_api::CheckResult;
+use causeway_api::check::warning;
 use causeway_federation::path_health::{GatewayId, PairConnectivity};
 use causeway_gateway_links as links;
 use causeway_gateway_state::link_health::LinkDialFailure;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
 use causeway_model::NodeId;
-use std::time::Instant;
+use causeway_paths::{PathChoiceReport, PathFault};
+use std::time::{Duration, Instant};
 
 /// The parts of a [`LinkObservation`] that come from the control connections.
 #[derive(Default)]
@@ -47,7 +51,16 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
         let (cluster, (link_state, stale_for)) = (link.peer.id, links::link_state(state, link));
         let control = state.with_peer(cluster, |peer| LinkControlView::new(peer, own, now));
         let control = control.unwrap_or_default();
-        let of_link: Vec<_> = paths.iter().filter(|path| path.cluster == Some(cluster)).collect();
+        let mut of_link: Vec<_> =
+            paths.iter().filter(|path| path.cluster == Some(cluster)).collect();
+        let is_load_balanced = link_state == "up" && state.is_load_balanced();
+        // a load balancer decides which gateways of a peer behind NAT this one reaches
+        of_link.retain(|path| {
+            !is_load_balanced
+                || path.drops_large_packets
+                || path.ports_alive + path.ports_draining > 0
+        });
+        let choice = state.forwarder.path_choice(cluster);
         let observed = LinkObservation {
             cluster: &link.peer.name,
             state: link_state,
@@ -56,6 +69,8 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
             services: control.services,
             paused: (link.paused, link.peer_paused),
             paths: &of_link,
+            is_load_balanced,
+            is_degraded: choice.fault.is_some(),
             sessions: control.sessions,
             pairs: &control.pairs,
             via: &links::via(state, cluster),
@@ -66,7 +81,53 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
             dial_failure: control.dial_failure.as_ref(),
         };
         add_causes(state, &observed, found);
+        add_path_fault(state, &observed, &choice, found);
+        if let Some(check) = choice.direct_lost_for.and_then(|time| lost_direct(&observed, time)) {
+            let at = local(state, "link", observed.cluster);
+            set_age(found.add(Reason::DirectPathDown, &at, check), choice.direct_lost_for);
+        }
     }
+}
+
+/// Reports transit that replaces a direct path. After a day, that counts as intended.
+fn lost_direct(observed: &LinkObservation<'_>, time: Duration) -> Option<CheckResult> {
+    let (cluster, via) = (observed.cluster, observed.via.join(", "));
+    let is_explained = observed.paths.iter().any(|path| path.drops_large_packets);
+    (!via.is_empty() && !is_explained && time < Duration::from_secs(86_400)).then(|| {
+        let cause = format!("the gateways of {cluster} no longer respond directly over UDP or TCP");
+        let fix = "check the line, routes and firewalls between the two clusters";
+        warning(format!("direct path to {cluster}"), format!("traffic goes via {via}"), cause, fix)
+    })
+}
+
+fn add_path_fault(
+    state: &GatewayState,
+    observed: &LinkObservation<'_>,
+    choice: &PathChoiceReport,
+    found: &mut CheckFindings,
+) {
+    let (Some((fault, age)), cluster) = (choice.fault, observed.cluster) else { return };
+    let (reason, advice) = match fault {
+        PathFault::Loss(_) => {
+            (Reason::PacketLoss, "`mtr --udp` between the gateways finds the hop")
+        }
+        PathFault::Delay(_) => (Reason::SlowPath, "look for a changed route or a saturated line"),
+        // heavy loss lowers the rate too, and only a path without traffic tells them apart
+        PathFault::Throttled(_) if choice.chosen().is_none() && !observed.lossy.is_empty() => {
+            return;
+        }
+        PathFault::Throttled(_) => {
+            (Reason::ThrottledPath, "look for a rate limit on UDP, or other traffic on the line")
+        }
+    };
+    let fix = format!("{advice}; `causeway link show {cluster}` lists the paths");
+    let check = warning(
+        format!("paths to {cluster}"),
+        "degraded",
+        path_choice::explain(state, choice),
+        fix,
+    );
+    set_age(found.add(reason, &local(state, "link", cluster), check), Some(age));
 }
 
 fn add_causes(state: &GatewayState, observed: &LinkObservation<'_>, found: &mut CheckFindings) {
@@ -82,7 +143,7 @@ fn add_causes(state: &GatewayState, observed: &LinkObservation<'_>, found: &mut 
         && let Some(check) = link_paths::heavy_loss(observed)
     {
         let name = format!("loss on {}", check.name);
-        found.add(Reason::PacketLoss, &of_link, causeway_api::CheckResult { name, ..check });
+        found.add(Reason::PacketLoss, &of_link, CheckResult { name, ..check });
     }
     // The link still delivers updates to the siblings of a gateway that is cut off.
     if reason != Reason::CutOffGateway

@@ -40,8 +40,11 @@ reasons! {
     LinkPaused = "link-paused", "is paused";
     StaleImport = "stale-import", "delivers no updates, so its services are out of date";
     UnlinkedCluster = "unlinked-cluster", "is not linked";
+    DirectPathDown = "direct-path-down", "uses transit because its direct path has failed";
     UdpBlocked = "udp-blocked", "uses TCP because UDP is blocked";
     PacketLoss = "packet-loss", "loses packets";
+    ThrottledPath = "throttled-path", "has a path that limits the rate";
+    SlowPath = "slow-path", "has a path that delays packets";
     CannotSign = "cannot-sign", "cannot sign certificates";
     CertificateExpiring = "certificate-expiring", "has a certificate that expires soon";
     AttestorUnavailable = "attestor-unavailable", "cannot fetch the keys of an attestor";

@@ -79,6 +79,7 @@ fn outcome(tables: &ForwardingTables, class: Option<SourceClass>, header: &Packe
         PacketAction::Send(path) => format!("send {}", path.target.addr),
         PacketAction::Wrap(path) => format!("wrap {}", path.target.addr),
         PacketAction::Own => "own".into(),
+        PacketAction::Padding => "padding".into(),
         PacketAction::Drop(reason) => reason.reason().into(),
     }
 }

@@ -151,22 +151,21 @@ impl TcpFallback {
         let class = targets[0].class;
         let (udp, tunnels) =
             targets.split_at(targets.partition_point(|target| !is_tunnel_addr(target.addr)));
-        let responds = |target: &&Arc<ForwardTarget>| target.is_alive() || target.is_draining();
+        let responds = |target: &&Arc<ForwardTarget>| target.responds();
         let responding = udp.iter().find(responds);
         // a return path leads to a source port, which accepts no tunnel
         let udp = &udp[..udp.partition_point(|target| target.is_listener())];
         let listener = responding.filter(|target| target.is_listener());
         gateway.responded_at = listener.map(|target| target.addr).or(gateway.responded_at);
-        let since_ms = self.shared.millis(now).saturating_sub(PROBE_TIMEOUT_MS);
-        let works =
-            responding.is_some() && self.shared.inputs().sources.has_udp_probe(class, since_ms);
+        let works = self.is_udp_enough(&targets[0], responding.is_some(), now);
         gateway.tunnel.take_if(|tunnel| tunnel.is_closed());
         let has_tunnel = gateway.tunnel.is_some() || tunnels.iter().any(|target| responds(&target));
         gateway.udp.record(now, works);
         match gateway.udp.demand(now, has_tunnel) {
             TunnelDemand::Open if !udp.is_empty() => {
-                gateway.tunnel =
-                    Some(self.open(class, udp.iter().map(|target| target.addr).collect(), dialer));
+                let mut addrs: Vec<_> = udp.iter().map(|target| target.addr).collect();
+                addrs.dedup();
+                gateway.tunnel = Some(self.open(class, addrs, dialer));
             }
             TunnelDemand::Close => _ = gateway.tunnel.take().inspect(|tunnel| tunnel.close()),
             TunnelDemand::Open | TunnelDemand::Unchanged => {}
@@ -183,6 +182,18 @@ impl TcpFallback {
         let untested = || tunnels.last().filter(|_| !self.has_udp_control(udp, now));
         let exit = working.or_else(untested).filter(|_| responding.is_none());
         aliases.exits.extend(exit.map(|tunnel| (class, tunnel.addr)));
+    }
+
+    /// Whether UDP works in both directions, and neither side's path selection wants a tunnel.
+    fn is_udp_enough(&self, first: &ForwardTarget, responds: bool, now: Instant) -> bool {
+        let since_ms = self.shared.millis(now).saturating_sub(PROBE_TIMEOUT_MS);
+        let (tables, inputs) = (self.shared.tables.load(), self.shared.inputs());
+        let mut balanced = tables.balanced_with(first).into_iter();
+        let works = responds && inputs.sources.has_udp_probe(first.class, since_ms)
+            || balanced.any(|other| other.is_listener() && other.responds());
+        works
+            && !first.wants_tunnel.load(Relaxed)
+            && !inputs.sources.wants_tunnel(first.class, since_ms)
     }
 
     /// Whether a control connection with one of these addresses works over UDP.

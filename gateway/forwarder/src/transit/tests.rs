@@ -69,6 +69,7 @@ fn transit(next: &[Hop<'_>], origins: &[(u32, &[u32])]) -> TransitRoutes {
     let nodes = |nodes: &[u64]| nodes.iter().map(|&node| NodeId(node)).collect();
     let set = |ids: &[u32]| ids.iter().map(|&id| cluster(id)).collect::<FxHashSet<_>>();
     TransitRoutes {
+        detours: Default::default(),
         next: next
             .iter()
             .map(|hop| (cluster(hop.to), (cluster(hop.via), nodes(hop.nodes))))
@@ -142,14 +143,19 @@ fn outcome(
     (origin, hops): (u32, u8),
     header: &PacketHeader,
 ) -> String {
-    let envelope = Envelope { hops, origin: cluster(origin) };
-    match route_envelope(tables, class, &envelope, header) {
+    let envelope = Envelope { scope: EnvelopeScope::Transit, hops, origin: cluster(origin) };
+    describe(route_envelope(tables, class, &envelope, header))
+}
+
+fn describe(action: EnvelopeAction<'_>) -> String {
+    match action {
         EnvelopeAction::Relay(path, hops) => format!("relay {} {hops}", path.target.addr),
         EnvelopeAction::ToSibling(path) => format!("hand on {}", path.target.addr),
         EnvelopeAction::Open(PacketAction::Deliver(source)) => format!("deliver {}", source.addr),
         EnvelopeAction::Open(PacketAction::Send(path)) => format!("send {}", path.target.addr),
         EnvelopeAction::Open(PacketAction::Wrap(path)) => format!("wrap {}", path.target.addr),
         EnvelopeAction::Open(PacketAction::Own) => "own".into(),
+        EnvelopeAction::Open(PacketAction::Padding) => "padding".into(),
         EnvelopeAction::Open(PacketAction::Drop(reason)) => reason.reason().into(),
     }
 }
@@ -284,7 +290,7 @@ fn every_admission_rule_for_envelopes() {
             "unknown-gateway",
         ),
         ("a sibling with a workload's", sibling, (BEHIND, 2), here, "no-transit"),
-        ("a sibling, onward", sibling, (BEHIND, 2), far, "no-transit"),
+        ("a sibling, onward", sibling, (BEHIND, 2), far, "relay 127.0.0.66:7443 2"),
         // Relaying to other clusters.
         ("to a cluster behind another", neighbor, (BEHIND, 3), far, "relay 127.0.0.66:7443 2"),
         (
@@ -337,6 +343,53 @@ fn every_admission_rule_for_envelopes() {
     }
 }
 
+#[test]
+fn a_neighbor_envelope_needs_no_transit_and_reaches_only_gateways() {
+    let tables = tables();
+    let (link, sibling) =
+        (SourceClass::Link(cluster(PLAIN), NodeId(50)), SourceClass::Sibling(SIBLING));
+    let gateway = |id, node| Cid::gateway(cluster(id), node, 3);
+    for (class, origin, dcid, expected) in [
+        (link, PLAIN, gateway(OWN, HERE), "own"),
+        (link, PLAIN, gateway(OWN, SIBLING), "hand on 127.0.0.2:7443"),
+        (link, BEHIND, gateway(OWN, HERE), "foreign-origin"),
+        (link, PLAIN, workload(OWN, ATTACHED), "no-transit"),
+        (link, PLAIN, gateway(OTHER, NodeId(60)), "no-transit"),
+        (sibling, OWN, gateway(PLAIN, NodeId(55)), "relay 127.0.0.55:7443 0"),
+        (sibling, OWN, gateway(FAR, NodeId(70)), "no-path"),
+        (SourceClass::Workload(ATTACHED), OWN, gateway(PLAIN, NodeId(55)), "no-transit"),
+    ] {
+        let envelope =
+            Envelope { scope: EnvelopeScope::Neighbor, hops: 0, origin: cluster(origin) };
+        let action = route_envelope(&tables, Some(class), &envelope, &short(dcid));
+        assert_eq!(describe(action), expected, "{class:?} to {dcid:?}");
+    }
+}
+
+#[test]
+fn a_chosen_path_replaces_an_avoided_one_while_it_is_alive() {
+    let mut routes = TransitRoutes::default();
+    let detour = (cluster(NEIGHBOR), [NodeId(20)].into_iter().collect());
+    routes.detours.insert(cluster(BEHIND), vec![detour]);
+    let tables = build(OWN, &[NEIGHBOR, BEHIND], routes, |_| {});
+    let used = || {
+        let header = |id| short(workload(BEHIND, WorkloadId(id)));
+        let action = |id| route(&tables, Some(SourceClass::Workload(ATTACHED)), &header(id));
+        let all = (1..50).map(|id| describe(EnvelopeAction::Open(action(id))));
+        Vec::from_iter(all.collect::<std::collections::BTreeSet<_>>())
+    };
+    let ports = |id| tables.links[&cluster(id)].iter().flat_map(|target| &target.ports);
+    let both = ["send 127.0.0.30:7443", "send 127.0.0.33:7443"];
+    tables.detours_to(cluster(BEHIND))[0].path.chosen.store(true, Relaxed);
+    assert_eq!(used(), both);
+    ports(BEHIND).take(2).for_each(|port| port.avoided.store(true, Relaxed));
+    assert_eq!(used(), [both[1], "wrap 127.0.0.20:7443"]);
+    ports(NEIGHBOR).for_each(|port| port.alive.store(false, Relaxed));
+    assert_eq!(used(), both);
+    ports(BEHIND).last().unwrap().chosen.store(true, Relaxed);
+    assert_eq!(used(), [both[1]]);
+}
+
 /// Counts how many of 100 simultaneous Initial packets from the neighbor's gateway 20 pass. The
 /// burst limit is 10 handshakes for that gateway and 4 for unknown sources.
 fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid) -> usize {
@@ -352,7 +405,7 @@ fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid)
     let passed = |at: &usize| {
         let origin = cluster(origin(*at));
         let header = initial(*dcid, Cid::gateway(origin, NodeId(5), 3));
-        let envelope = Envelope { hops: 3, origin };
+        let envelope = Envelope { scope: EnvelopeScope::Transit, hops: 3, origin };
         let action =
             decide_envelope(tables, Some(&source), &unknown_sources, 1, &envelope, &header);
         !matches!(action, EnvelopeAction::Open(PacketAction::Drop(_)))
@@ -394,7 +447,7 @@ fn local_packets_prefer_the_direct_path() {
         PacketAction::Send(path) => ("send", path.target.cluster()),
         PacketAction::Wrap(path) => ("wrap", path.target.cluster()),
         PacketAction::Drop(reason) => (reason.reason(), None),
-        PacketAction::Deliver(_) | PacketAction::Own => ("here", None),
+        PacketAction::Deliver(_) | PacketAction::Own | PacketAction::Padding => ("here", None),
     };
     let kill = |id: u32| {
         let of = tables.targets.iter().filter(|target| target.cluster() == Some(cluster(id)));
@@ -431,7 +484,7 @@ fn without_a_path_packets_go_to_one_sibling_that_has_one() {
         PacketAction::Send(path) => format!("send {}", path.target.addr),
         PacketAction::Wrap(path) => format!("wrap {}", path.target.addr),
         PacketAction::Drop(reason) => reason.reason().to_owned(),
-        PacketAction::Deliver(_) | PacketAction::Own => "here".to_owned(),
+        PacketAction::Deliver(_) | PacketAction::Own | PacketAction::Padding => "here".to_owned(),
     };
     let kill = |of: &dyn Fn(&ForwardTarget) -> bool| {
         let targets = tables.targets.iter().filter(|target| of(target));
@@ -497,7 +550,7 @@ fn circle(next: &[u32]) -> Vec<ForwardingTables> {
 fn relayed(clusters: &[ForwardingTables]) -> usize {
     let (mut at, mut from, mut hops, mut count) = (1, cluster(8), MAX_HOPS, 0);
     loop {
-        let envelope = Envelope { hops, origin: cluster(8) };
+        let envelope = Envelope { scope: EnvelopeScope::Transit, hops, origin: cluster(8) };
         let class = Some(SourceClass::Link(from, NodeId(u64::from(from.get()) * 10)));
         match route_envelope(&clusters[at - 1], class, &envelope, &short(workload(9, ATTACHED))) {
             EnvelopeAction::Relay(path, left) => {

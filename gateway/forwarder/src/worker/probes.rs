@@ -5,7 +5,7 @@ use crate::counters::DropReason;
 use crate::failover_notices::SentProbeReply;
 use crate::probing::{ResponderStatus, VerifiedProbe, padded, verify_probe};
 use crate::shared::SourceAdmission;
-use crate::source::{AdmittedSource, ArrivalPath, ProbeArrival, SourceClass};
+use crate::source::{AdmittedSource, ProbeArrival, ReturnPathRole, SourceClass};
 use crate::table_updates::SOURCE_SUSPECT_MS;
 use causeway_transport::forward::ReceivedMessage;
 use causeway_transport::tunnel::is_tunnel_addr;
@@ -25,9 +25,17 @@ impl BatchProcessor<'_, '_, '_> {
             bytes.ok_or(DropReason::BadProbe).and_then(|bytes| match Probe::decode(bytes) {
                 Some(probe) => {
                     let arrival = self.arrival(&probe, message).ok_or(DropReason::BadProbe)?;
-                    self.reply_to_probe(bytes, length, message.from, arrival)
+                    self.reply_to_probe(bytes, length, message, arrival)
                 }
-                None => self.prober.on_reply(self.now, message.from, bytes, length),
+                None => {
+                    // its sender does not count replies
+                    self.arrivals.add(self.flow(message), -1);
+                    let listener = match self.ingress {
+                        IngressSocket::Listener(index) | IngressSocket::Link(index) => index,
+                        IngressSocket::Tunnel => 0,
+                    };
+                    self.prober.on_reply(self.now, (message.from, listener), bytes, length)
+                }
             });
         if let Err(reason) = outcome {
             self.counts.record_drop(reason, 1);
@@ -38,14 +46,14 @@ impl BatchProcessor<'_, '_, '_> {
     fn arrival(&self, probe: &Probe, message: &ReceivedMessage<'_>) -> Option<ProbeArrival> {
         let (listener, path) = match self.ingress {
             IngressSocket::Listener(index) if probe.offers_return_path => {
-                (index, ArrivalPath::WithReturn { thread: self.worker.index })
+                (index, ReturnPathRole::WithReturn { thread: self.worker.index })
             }
-            IngressSocket::Listener(index) => (index, ArrivalPath::Plain),
+            IngressSocket::Listener(index) => (index, ReturnPathRole::Plain),
             IngressSocket::Link(index) if probe.scope == ProbeScope::Link => {
-                (index, ArrivalPath::Return)
+                (index, ReturnPathRole::Return)
             }
             IngressSocket::Link(_) => return None,
-            IngressSocket::Tunnel => (0, ArrivalPath::Plain),
+            IngressSocket::Tunnel => (0, ReturnPathRole::Plain),
         };
         let local_ip = self.worker.listeners[listener].reply_source(message.to);
         Some(ProbeArrival { listener, local_ip, path })
@@ -55,10 +63,10 @@ impl BatchProcessor<'_, '_, '_> {
         &mut self,
         bytes: &[u8; PROBE_LEN],
         length: usize,
-        from: SocketAddr,
+        message: &ReceivedMessage<'_>,
         arrival: ProbeArrival,
     ) -> Result<(), DropReason> {
-        let shared = &self.worker.shared;
+        let (shared, from) = (&self.worker.shared, message.from);
         let now_ms = self.now_ns / 1_000_000;
         let known = self.tables.sources.get(&from);
         if known.is_some_and(|source| !source.probes.try_acquire(self.now_ns, 1)) {
@@ -70,9 +78,12 @@ impl BatchProcessor<'_, '_, '_> {
         };
         let verified = verify_probe(self.tables, &shared.cookie_secret, bytes, from, status)
             .ok_or(DropReason::BadProbe)?;
-        let VerifiedProbe { reply, key, class, cookie_echoed, in_use, .. } = verified;
+        let VerifiedProbe { mut reply, key, class, cookie_echoed, in_use, .. } = verified;
         if cookie_echoed {
             self.throttle.record_reply(now_ms);
+            if reply.scope == ProbeScope::Link {
+                reply.arrivals = self.arrivals.report(self.flow(message), now_ms);
+            }
             let is_current =
                 known.is_some_and(|source| refresh(source, &verified, arrival, now_ms));
             if !is_current || self.has_moved(class, from) {
@@ -120,7 +131,7 @@ fn refresh(
 ) -> bool {
     let is_same_owner = match (source.class, probe.class, arrival.path) {
         // the gateways behind a load balancer share its address
-        (SourceClass::Link(known, _), SourceClass::Link(new, _), ArrivalPath::Return) => {
+        (SourceClass::Link(known, _), SourceClass::Link(new, _), ReturnPathRole::Return) => {
             known == new
         }
         (known, new, _) => known == new,
@@ -129,6 +140,9 @@ fn refresh(
         return false;
     }
     source.last_seen_ms.store(now_ms, Relaxed);
+    if probe.wants_tunnel {
+        source.tunnel_wanted_ms.store(now_ms, Relaxed);
+    }
     source.suspect.store(probe.misses_replies, Relaxed);
     if !probe.misses_replies && (source.class, source.arrival) == (probe.class, arrival) {
         source.confirmed_ms.store(now_ms, Relaxed);

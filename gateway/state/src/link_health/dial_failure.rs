@@ -13,6 +13,8 @@ pub enum LinkDialFault {
     Refused,
     /// The gateway has no address that resolves.
     Unresolved,
+    /// Nothing responds directly, and the HTTP proxy fails.
+    Proxy,
     /// Nothing conclusive, such as a timeout.
     Unknown,
 }
@@ -38,7 +40,9 @@ impl LinkDialFailure {
 fn classify(error: &str) -> LinkDialFault {
     let has = |words| error.contains(words);
     let by_peer = has("the peer refused");
-    if has("not-linked") || (by_peer && has("unknown-trust-domain: ")) {
+    if error.starts_with("the proxy ") {
+        LinkDialFault::Proxy
+    } else if has("not-linked") || (by_peer && has("unknown-trust-domain: ")) {
         LinkDialFault::NotLinked
     } else if has("certificate-expired: ") || has("certificate-not-yet-valid: ") {
         LinkDialFault::CertificateTime

@@ -104,12 +104,8 @@ async fn connect(
     addr: SocketAddr,
 ) -> Result<Connection, String> {
     let any: IpAddr = if addr.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
-    let local = config
-        .listen
-        .iter()
-        .map(SocketAddr::ip)
-        .find(|ip| ip.is_ipv4() == addr.is_ipv4())
-        .unwrap_or(any);
+    let listen: Vec<_> = config.listen.iter().map(SocketAddr::ip).collect();
+    let local = causeway_transport::select_source(&listen, addr).unwrap_or(any);
     let endpoint = BootstrapEndpoint::bind(local, &config.transport)
         .map_err(|error| format!("opening a socket: {error}"))?;
     let rule = ServerRule::Pinned {

@@ -70,6 +70,11 @@ impl GatewayState {
         lock(&self.addresses.connected).0.get(&gateway).copied()
     }
 
+    /// Whether linked clusters reach this gateway at an address that a sibling has too.
+    pub fn is_load_balanced(&self) -> bool {
+        self.node.facts().shares_link_addr(&self.gateways())
+    }
+
     /// Waits until the remote address of `gateway` differs from `known`.
     pub async fn wait_addr_change(&self, gateway: GatewayKey, known: Option<SocketAddr>) {
         let mut changed = self.addresses.changed.subscribe();

@@ -1,7 +1,7 @@
 //! Caller matches of access rules.
 
 use super::{
-    AccountPattern, ApproxSize, CallerNetwork, DomainPattern, NamePattern, OVERHEAD, sized_text,
+    AccountPattern, ApproxSize, DomainPattern, IpNetwork, NamePattern, OVERHEAD, sized_text,
 };
 use crate::{ParseError, SpiffeId};
 use derive_more::Display;
@@ -22,18 +22,16 @@ struct CallerMatchFields {
     namespace: Option<NamePattern>,
     service_account: Option<AccountPattern>,
     #[serde(deserialize_with = "only_in_documents", skip_serializing_if = "Option::is_none")]
-    cidr: Option<CallerNetwork>,
+    cidr: Option<IpNetwork>,
 }
 
 /// Reads nothing from positional formats, which have the network in `spiffe_id`.
-fn only_in_documents<'de, D: Deserializer<'de>>(
-    from: D,
-) -> Result<Option<CallerNetwork>, D::Error> {
+fn only_in_documents<'de, D: Deserializer<'de>>(from: D) -> Result<Option<IpNetwork>, D::Error> {
     if from.is_human_readable() { Option::deserialize(from) } else { Ok(None) }
 }
 
 impl CallerMatchFields {
-    fn of_network(network: CallerNetwork) -> Self {
+    fn of_network(network: IpNetwork) -> Self {
         Self { cidr: Some(network), ..Self::default() }
     }
 
@@ -56,7 +54,7 @@ impl Serialize for CallerMatch {
 
 impl CallerMatch {
     /// The network of unauthenticated callers. If it is set, no other field is.
-    pub fn cidr(&self) -> Option<CallerNetwork> {
+    pub fn cidr(&self) -> Option<IpNetwork> {
         self.0.cidr
     }
 
@@ -102,7 +100,7 @@ impl TryFrom<CallerMatchFields> for CallerMatch {
                 other fields: make it a separate item of `from`";
             return Err(ParseError::new("cidr", &network.to_string(), rule));
         }
-        let stored = fields.spiffe_id.as_ref().and_then(|one| CallerNetwork::from_id(&one.id));
+        let stored = fields.spiffe_id.as_ref().and_then(|one| IpNetwork::from_id(&one.id));
         let network = stored.map(CallerMatchFields::of_network);
         Ok(Self(network.filter(|network| network.stored() == fields).unwrap_or(fields)))
     }

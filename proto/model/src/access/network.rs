@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// A network of unauthenticated callers, such as `10.0.0.0/8`.
+/// A network, such as `10.0.0.0/8`.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
-pub struct CallerNetwork(IpNet);
+pub struct IpNetwork(IpNet);
 
-impl CallerNetwork {
+impl IpNetwork {
     /// Whether `ip` is in the network.
     pub fn contains(&self, ip: IpAddr) -> bool {
         self.0.contains(&ip.to_canonical())
@@ -37,7 +37,7 @@ impl CallerNetwork {
     }
 }
 
-impl FromStr for CallerNetwork {
+impl FromStr for IpNetwork {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
@@ -55,7 +55,7 @@ impl FromStr for CallerNetwork {
     }
 }
 
-text_form!(CallerNetwork);
+text_form!(IpNetwork);
 
 impl SpiffeId {
     /// The ID that represents the unauthenticated caller at `ip` in reports.
@@ -96,11 +96,11 @@ mod tests {
     proptest! {
         #[test]
         fn addresses_and_networks_are_valid_ids_of_no_workload(ip: IpAddr, length in 0..=32_u8) {
-            let network = CallerNetwork(IpNet::new(ip.to_canonical(), length).unwrap().trunc());
+            let network = IpNetwork(IpNet::new(ip.to_canonical(), length).unwrap().trunc());
             let ids = [SpiffeId::unauthenticated(ip), network.to_id()];
             let [caller, stored] = ids.map(|id| id.to_string().parse::<SpiffeId>().unwrap());
             prop_assert_eq!(caller.unauthenticated_ip(), Some(ip.to_canonical()));
-            prop_assert_eq!(CallerNetwork::from_id(&stored), Some(network));
+            prop_assert_eq!(IpNetwork::from_id(&stored), Some(network));
             prop_assert_eq!(stored.role(), SpiffeRole::Other);
             prop_assert!(network.contains(ip));
         }

@@ -1,10 +1,11 @@
 //! The queue from the forwarder to the gateway's own endpoint, exposed to quinn as a socket.
 
-use super::transit::{TransitExit, transit_cluster};
+use super::transit::{TransitExit, envelope_scope, transit_cluster};
 use crate::forward::{EcnCodepoint, ForwardSocket};
-use crate::udp::{canonical, map_to_family};
+use crate::udp::{canonical, map_to_family, source_towards};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
+use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 use std::fmt;
 use std::io::{self, IoSliceMut};
@@ -17,6 +18,8 @@ use std::task::{Context, Poll, Waker};
 const MAX_PACKET_SIZE: usize = 9000;
 /// Maximum number of queued packets. Further ones are dropped, as with a full socket buffer.
 const CAPACITY: usize = 4096;
+/// Maximum number of destinations whose source address is cached.
+const MAX_ROUTES: usize = 1024;
 
 struct LocalPacket {
     from: SocketAddr,
@@ -94,11 +97,13 @@ impl fmt::Debug for LocalPacketQueue {
 pub(super) struct LocalSocket {
     packets: LocalPacketQueue,
     sockets: Vec<ForwardSocket>,
+    /// The kernel's source address for each destination.
+    routes: Mutex<FxHashMap<IpAddr, IpAddr>>,
 }
 
 impl LocalSocket {
     pub(super) fn new(packets: LocalPacketQueue, sockets: Vec<ForwardSocket>) -> Self {
-        Self { packets, sockets }
+        Self { packets, sockets, routes: Mutex::default() }
     }
 
     /// Maps a source address to the socket's family. quinn does the same with the addresses that it
@@ -116,12 +121,24 @@ impl LocalSocket {
             .or_else(|| self.sockets.first())
     }
 
-    /// The socket for sending to `to`, preferably the one bound to `src_ip`.
+    /// The socket for sending to `to`, preferably the one bound to `src_ip`, or else the one on the
+    /// route there.
     fn egress_socket(&self, to: SocketAddr, src_ip: Option<IpAddr>) -> Option<&ForwardSocket> {
         let mut usable = self.sockets.iter().filter(|socket| socket.can_reach(to));
-        let at = src_ip.map(|ip| ip.to_canonical());
+        let routed = || usable.clone().nth(1).and_then(|_| self.routed_source(to));
+        let at = src_ip.map(|ip| ip.to_canonical()).or_else(routed);
         let named = at.and_then(|ip| usable.clone().find(|socket| socket.local_addr().ip() == ip));
         named.or_else(|| usable.next())
+    }
+
+    fn routed_source(&self, to: SocketAddr) -> Option<IpAddr> {
+        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        if routes.len() >= MAX_ROUTES {
+            routes.clear();
+        }
+        let source = routes.get(&to.ip()).copied().or_else(|| source_towards(to))?;
+        routes.insert(to.ip(), source);
+        Some(source)
     }
 }
 
@@ -147,8 +164,8 @@ impl AsyncUdpSocket for LocalSocket {
             self.packets.exit.get(),
             transmit.segment_size.unwrap_or(transmit.contents.len()).max(1),
         );
-        if let Some(cluster) = transit_cluster(to) {
-            exit.inspect(|exit| exit.send(cluster, transmit.contents, stride));
+        if let Some((scope, cluster)) = envelope_scope(to).zip(transit_cluster(to)) {
+            exit.inspect(|exit| exit.send(scope, cluster, transmit.contents, stride));
             return Ok(());
         }
         if exit.is_some_and(|exit| exit.send_tunneled(to, transmit.contents, stride)) {
@@ -206,12 +223,13 @@ mod tests {
     use super::super::transit::transit_addr;
     use super::*;
     use causeway_model::ClusterId;
+    use causeway_wire::envelope::EnvelopeScope;
 
     #[derive(Debug, Default)]
     struct Sent(Mutex<Vec<(ClusterId, usize, usize)>>);
 
     impl TransitExit for Sent {
-        fn send(&self, cluster: ClusterId, datagrams: &[u8], stride: usize) {
+        fn send(&self, _: EnvelopeScope, cluster: ClusterId, datagrams: &[u8], stride: usize) {
             self.0.lock().unwrap().push((cluster, datagrams.len(), stride));
         }
 

@@ -2,6 +2,7 @@
 
 use crate::udp::canonical;
 use causeway_model::ClusterId;
+use causeway_wire::envelope::EnvelopeScope;
 use std::fmt::Debug;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -10,6 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 const TRANSIT_PREFIX: u8 = 238;
 /// An arbitrary port, because quinn requires one.
 const PORT: u16 = 7443;
+const NEIGHBOR_PORT: u16 = 7444;
 
 /// The synthetic address of the gateways of `cluster` when they are reached through transit. It is
 /// independent of the path, so a path change is not a QUIC migration. It never appears on the wire,
@@ -19,7 +21,23 @@ pub fn transit_addr(cluster: ClusterId) -> SocketAddr {
     SocketAddr::new(Ipv4Addr::new(TRANSIT_PREFIX, a, b, c).into(), PORT)
 }
 
-/// The cluster of a [`transit_addr`], in plain or IPv4-mapped form. `None` for other addresses.
+/// Like [`transit_addr`], for envelopes of either scope.
+pub fn envelope_addr(scope: EnvelopeScope, cluster: ClusterId) -> SocketAddr {
+    let port = if scope == EnvelopeScope::Neighbor { NEIGHBOR_PORT } else { PORT };
+    SocketAddr::new(transit_addr(cluster).ip(), port)
+}
+
+/// The scope of an [`envelope_addr`]. `None` for other addresses.
+pub fn envelope_scope(addr: SocketAddr) -> Option<EnvelopeScope> {
+    transit_cluster(addr)?;
+    Some(if addr.port() == NEIGHBOR_PORT {
+        EnvelopeScope::Neighbor
+    } else {
+        EnvelopeScope::Transit
+    })
+}
+
+/// The cluster of an [`envelope_addr`], plain or IPv4-mapped. `None` for other addresses.
 pub fn transit_cluster(addr: SocketAddr) -> Option<ClusterId> {
     match canonical(addr).ip() {
         IpAddr::V4(ip) => match ip.octets() {
@@ -34,7 +52,7 @@ pub fn transit_cluster(addr: SocketAddr) -> Option<ClusterId> {
 pub trait TransitExit: Debug + Send + Sync {
     /// Sends `datagrams` toward `cluster`. Each has `stride` bytes except the last. They are
     /// dropped if there is no path.
-    fn send(&self, cluster: ClusterId, datagrams: &[u8], stride: usize);
+    fn send(&self, scope: EnvelopeScope, cluster: ClusterId, datagrams: &[u8], stride: usize);
 
     /// Sends `datagrams` through a tunnel if `to` is one, or if only a tunnel reaches the gateway
     /// that they are for. Returns whether it did.

@@ -178,7 +178,7 @@ impl NextHopTable {
     }
 
     pub(super) fn with_near(&self, near: Vec<NodeId>) -> Self {
-        Self { near, ..self.clone() }
+        Self { near, ..self.clone() }.indexed()
     }
 
     pub(super) fn with_gateways(&self, targets: Vec<OverlayGateway>, local: SocketAddr) -> Self {
@@ -267,11 +267,13 @@ impl NextHopTable {
     /// Assigns the tunnels and rebuilds the source index. A gateway wins if a direct peer has the
     /// same address.
     fn indexed(mut self) -> Self {
-        for GatewayHops { hops, .. } in &mut self.gateways {
+        for GatewayHops { node, hops, .. } in &mut self.gateways {
             hops.retain(|hop| hop.tunnel.is_none());
             let tunnel =
                 self.tunnels.iter().find(|tunnel| hops.iter().any(|hop| hop.addr == tunnel.addr));
             hops.extend(tunnel.cloned());
+            let is_far = *node != NodeId::ANY && !self.near.contains(node);
+            hops.iter().for_each(|hop| hop.is_far.store(is_far, Relaxed));
         }
         let gateways = self.gateways.iter().flat_map(|gateway| &gateway.hops);
         self.sources = self

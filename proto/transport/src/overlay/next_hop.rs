@@ -43,6 +43,8 @@ pub(super) struct NextHop {
     failovers: AtomicU8,
     /// Whether the gateways have lost this direct peer, and so cannot forward to it.
     pub(super) is_detached: AtomicBool,
+    /// Whether it is a gateway in another zone.
+    pub(super) is_far: AtomicBool,
 }
 
 impl NextHop {
@@ -61,6 +63,7 @@ impl NextHop {
             last_answer: AtomicU64::new(0),
             failovers: AtomicU8::new(0),
             is_detached: AtomicBool::new(false),
+            is_far: AtomicBool::new(false),
         }
     }
 
@@ -169,6 +172,7 @@ impl NextHop {
                 in_use,
                 replies_lost,
                 offers_return_path: false,
+                wants_tunnel: false,
             },
             key,
         )

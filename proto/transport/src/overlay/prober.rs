@@ -185,6 +185,7 @@ impl Inner {
             cookie: [0; 16],
             failovers: 0,
             accepts_padding: false,
+            arrivals: None,
         };
         let bytes = answer.encode(key);
         let transmit = Transmit {

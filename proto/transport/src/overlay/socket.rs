@@ -188,9 +188,17 @@ impl Inner {
         if hop.touch(self.clock()) {
             self.wake.notify_one();
         }
+        self.count_cross_zone(hop, transmit.contents.len());
         match &hop.tunnel {
             Some(tunnel) => Ok(tunnel.send(transmit.contents, size)),
             None => self.send_batched(transmit, hop.addr, size),
+        }
+    }
+
+    #[inline]
+    fn count_cross_zone(&self, hop: &NextHop, bytes: usize) {
+        if hop.is_far.load(Ordering::Relaxed) {
+            self.metrics.cross_zone_bytes.inc_by(bytes as u64);
         }
     }
 
@@ -269,6 +277,7 @@ impl Inner {
         if meta.len > 0 {
             self.metrics.received_datagrams.inc_by(meta.len.div_ceil(meta.stride.max(1)) as u64);
             self.metrics.received_bytes.inc_by(meta.len as u64);
+            self.count_cross_zone(hop, meta.len);
         }
         meta.addr = virtual_addr();
         meta.dst_ip = None;

@@ -3,7 +3,7 @@
 use super::TunnelMetrics;
 use super::proxy::{ProxyClient, ProxyError, TunnelProxy};
 use crate::happy_eyeballs::resolve;
-use crate::udp::canonical;
+use crate::udp::{canonical, select_source};
 use causeway_identity::{tunnel_client_config, tunnel_server_config};
 use causeway_wire::alpn;
 use rustls::pki_types::ServerName;
@@ -32,7 +32,7 @@ type DialedStream = client::TlsStream<TcpStream>;
 /// Connects to gateways.
 #[derive(Clone, Debug)]
 pub struct TunnelDialer {
-    /// Local addresses to connect from. The first of the right family is used, if it is specific.
+    /// Local addresses to connect from. The one on the route is used, or the first of the family.
     /// Connections to a proxy ignore them, because it may be on another network.
     pub sources: Vec<IpAddr>,
     /// Counts the failures.
@@ -55,7 +55,7 @@ impl TunnelDialer {
 
     async fn connect_directly(&self, addrs: &[SocketAddr]) -> io::Result<DialedStream> {
         let attempt = |to: SocketAddr| {
-            let from = self.sources.iter().copied().find(|ip| ip.is_ipv4() == to.is_ipv4());
+            let from = select_source(&self.sources, to);
             async move { in_time(connect(from, to)).await.map_err(|why| format!("{to}: {why}")) }
         };
         race(targets(addrs), attempt).await.map_err(|causes| io::Error::other(causes.join("; ")))

@@ -84,6 +84,7 @@ fn probes() -> Vec<Sample> {
             in_use: scope == ProbeScope::Workload,
             replies_lost: false,
             offers_return_path: false,
+            wants_tunnel: false,
         };
         Sample::bytes(format!("probe.{}", name(scope)), probe.encode(&KEY), move |bytes| {
             same(&Probe::decode(datagram(bytes)?), &Some(probe))
@@ -103,6 +104,7 @@ fn answers() -> Vec<Sample> {
             cookie: [0xc1; 16],
             failovers: 0,
             accepts_padding: false,
+            arrivals: None,
         };
         Sample::bytes(file, answer.encode(&KEY), move |bytes| {
             same(&ProbeReply::decode(datagram(bytes)?), &Some(answer))
@@ -119,7 +121,11 @@ fn answers() -> Vec<Sample> {
 fn envelope() -> Sample {
     let to = Cid::gateway(cluster_id(3), NodeId(7), 9);
     let packet = [&[0x40][..], &to.0, &[0xee; 20]].concat();
-    let envelope = Envelope { hops: MAX_HOPS, origin: cluster_id(0x0a_0b0c) };
+    let envelope = Envelope {
+        scope: causeway_wire::envelope::EnvelopeScope::Transit,
+        hops: MAX_HOPS,
+        origin: cluster_id(0x0a_0b0c),
+    };
     let written = [&envelope.encode()[..], &packet].concat();
     Sample::bytes("envelope", written, move |bytes| {
         let header = PacketHeader::parse(&packet).map_err(|error| error.to_string())?;

@@ -5,6 +5,9 @@ use causeway_model::{ClusterId, NodeId};
 use causeway_wire::link::{MAX_PATH, MAX_PATHS, Routes, TransitPath};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Maximum number of detours to one cluster. Each is probed.
+const MAX_DETOURS: usize = 3;
+
 /// The best path to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BestPath {
@@ -28,6 +31,8 @@ pub struct TransitPlan {
     /// By destination: the shortest path. Ties go to the path with the lower ID at the first
     /// difference.
     pub routes: BTreeMap<ClusterId, BestPath>,
+    /// By destination: the shortest paths through other clusters, each with its own next hop.
+    pub detours: BTreeMap<ClusterId, Vec<BestPath>>,
     /// By neighbor with transit enabled: the origins accepted from it. Paths are symmetric, so
     /// these are the neighbor itself and up to [`MAX_PATHS`] clusters that it advertises.
     pub origins: BTreeMap<ClusterId, BTreeSet<ClusterId>>,
@@ -44,6 +49,15 @@ impl TransitPlan {
         let usable: BTreeSet<ClusterId> = on.intersection(up).copied().collect();
         let reachable = rib.reachable(on);
         let mut plan = Self { routes: routes(rib, &usable, &reachable), ..Self::default() };
+        for &neighbor in &usable {
+            let through = routes(rib, &BTreeSet::from([neighbor]), &reachable);
+            for (to, route) in through.into_iter().filter(|(to, _)| *to != neighbor) {
+                let detours = plan.detours.entry(to).or_default();
+                let place = detours.partition_point(|other| other.path.len() <= route.path.len());
+                detours.insert(place, route);
+                detours.truncate(MAX_DETOURS);
+            }
+        }
         for &neighbor in on {
             plan.origins.insert(neighbor, BTreeSet::from([neighbor]));
             let advertised = Routes { transit: true, paths: plan.paths_for(rib.own, neighbor) };

@@ -112,6 +112,19 @@ fn only_gateways_with_the_best_path_are_used() {
 }
 
 #[test]
+fn the_three_shortest_detours_are_kept_next_to_a_direct_link() {
+    let mut routing = routing([&routes(&[]), &routes(&[])]);
+    for said in [&[3, 8, 9, 2][..], &[4, 8, 2], &[5, 2], &[6, 2]] {
+        routing.open(cluster(said[0]), B1);
+        routing.handle_routes(cluster(said[0]), B1, &routes(&[said]));
+    }
+    let on = set(&[2, 3, 4, 5, 6]);
+    let plan = routing.plan(&on, &on);
+    let through: Vec<_> = plan.detours[&cluster(2)].iter().map(|it| it.path[0].get()).collect();
+    assert_eq!((through, plan.routes[&cluster(2)].path.len()), (vec![5, 6, 4], 1));
+}
+
+#[test]
 fn a_neighbor_is_sent_no_path_through_itself() {
     let mut routing = routing([&routes(&[&[2, 3]]), &routes(&[])]);
     routing.open(cluster(4), (NodeId(1), 3));

@@ -259,14 +259,16 @@ impl ClientState {
         placed.or_else(|| self.register_template.locality.clone())
     }
 
-    /// Those of `gateways` in this sidecar's zone. None if its zone is only assumed, because most
+    /// Those of `gateways` in this sidecar's zone. All if its zone is only assumed, because most
     /// sidecars join through the same gateway.
     pub(super) fn near_gateways(&self, gateways: &[GatewayFacts]) -> Vec<NodeId> {
         let here = match self.is_locality_assumed {
             true => self.addresses.known_placement().and_then(|placement| placement.locality),
             false => self.known_locality(),
         };
-        let near = gateways.iter().filter(|gateway| Some(&gateway.locality) == here.as_ref());
+        let near = gateways
+            .iter()
+            .filter(|gateway| here.as_ref().is_none_or(|it| *it == gateway.locality));
         near.map(|gateway| gateway.node).collect()
     }
 

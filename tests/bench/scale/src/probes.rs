@@ -86,6 +86,7 @@ impl Prober {
             in_use: false,
             replies_lost: false,
             offers_return_path: false,
+            wants_tunnel: false,
         };
         // Ignore errors, because another probe follows.
         let _ = self.socket.send(&probe.encode(&self.of.secret.key));

@@ -201,6 +201,7 @@ impl MisbehavingMember {
                 in_use: true,
                 replies_lost: false,
                 offers_return_path: false,
+                wants_tunnel: false,
             };
             socket.send_to(&probe.encode(&secret.key), gateway.overlay()).unwrap();
             let mut answer = [0; PROBE_LEN];
@@ -292,6 +293,7 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
                 in_use: true,
                 replies_lost: false,
                 offers_return_path: false,
+                wants_tunnel: false,
             };
             let forged = probe.encode(&[9; 32]);
             counted(gateway, "bad-probe", || {

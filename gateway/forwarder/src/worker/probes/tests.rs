@@ -42,6 +42,7 @@ async fn an_active_sidecar_learns_of_a_failover_without_another_probe() {
         in_use: true,
         replies_lost: false,
         offers_return_path: false,
+        wants_tunnel: false,
     };
     // a notice needs the published keys, and a probe that echoes the cookie
     let notified = async {

@@ -1,94 +1,10 @@
 //! Runs the model against a simulated bottleneck, in virtual time.
 
-use super::*;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
-use std::collections::VecDeque;
+mod bottleneck;
+mod senders;
 
-const SEED: u64 = 27;
-const MTU: u16 = 1250;
-const MS: Duration = Duration::from_millis(1);
-const RTT: Duration = Duration::from_millis(80);
-const STEP: Duration = Duration::from_micros(500);
-
-/// One sender with unlimited data, paced like quinn. The default is 100 Mbit/s: 800 packets per
-/// round trip.
-struct Bottleneck {
-    model: CongestionModel,
-    now: Instant,
-    packet_time: Duration,
-    rtt: Duration,
-    max_queue: Duration,
-    loss: f64,
-    random: StdRng,
-    busy_until: Instant,
-    /// When each packet was sent, when its fate is known, and whether it arrived.
-    in_flight: VecDeque<(Instant, Instant, bool)>,
-}
-
-/// Percentages of the link's capacity and of the packets sent, and the mean queueing delay.
-#[derive(Debug)]
-struct Usage {
-    goodput: u128,
-    lost: u128,
-    queue: Duration,
-}
-
-impl Bottleneck {
-    fn new(max_queue: Duration, loss: f64) -> Self {
-        println!("seed {SEED}");
-        let (now, random) = (Instant::now(), StdRng::seed_from_u64(SEED));
-        let (model, in_flight) = (CongestionModel::new(now, MTU), VecDeque::new());
-        Self {
-            model,
-            now,
-            packet_time: MS / 10,
-            rtt: RTT,
-            max_queue,
-            loss,
-            random,
-            busy_until: now,
-            in_flight,
-        }
-    }
-
-    fn run(&mut self, time: Duration) -> Usage {
-        let (end, mut acked, mut lost, mut queue) = (self.now + time, 0u32, 0u32, Duration::ZERO);
-        while self.now < end {
-            self.now += STEP;
-            while let Some((sent, _, arrived)) =
-                self.in_flight.pop_front_if(|(_, due, _)| *due <= self.now)
-            {
-                if arrived {
-                    self.model.on_ack(self.now, sent, MTU.into(), false);
-                    self.model.on_end_acks(self.now, self.in_flight.len() as u64 * u64::from(MTU));
-                    (acked, queue) =
-                        (acked + 1, queue + (self.now - sent).saturating_sub(self.rtt));
-                } else {
-                    self.model.on_loss(self.now, sent, MTU.into());
-                    lost += 1;
-                }
-            }
-            self.send();
-        }
-        Usage {
-            goodput: (self.packet_time * acked * 100).as_micros() / time.as_micros(),
-            lost: (lost * 100 / (acked + lost)).into(),
-            queue: queue / acked,
-        }
-    }
-
-    fn send(&mut self) {
-        let window = usize::try_from(self.model.window() / u64::from(MTU)).unwrap();
-        let steps = usize::try_from(self.rtt.as_micros() / STEP.as_micros()).unwrap();
-        for _ in 0..window.saturating_sub(self.in_flight.len()).min(window * 5 / 4 / steps + 1) {
-            let start = self.busy_until.max(self.now);
-            let arrives = !self.random.random_bool(self.loss) && start - self.now <= self.max_queue;
-            self.busy_until = if arrives { start + self.packet_time } else { start };
-            self.in_flight.push_back((self.now, self.busy_until + self.rtt, arrives));
-        }
-    }
-}
+use bottleneck::{Bottleneck, MS, RTT};
+use senders::{SimulatedBbr, SimulatedCubic};
 
 #[test]
 fn random_loss_does_not_reduce_the_goodput() {
@@ -163,4 +79,22 @@ fn small_messages_and_their_loss_do_not_end_the_startup() {
     link.run(RTT * 6);
     let usage = link.run(RTT * 5);
     assert!(usage.goodput >= 90, "{usage:?}");
+}
+
+#[test]
+fn a_later_sender_gets_a_share_with_little_loss_and_then_the_whole_link() {
+    for (other, share) in [("BBR", 10..=65), ("cubic", 35..=85), ("three of its kind", 12..=40)] {
+        let mut link = Bottleneck::new(33 * MS, 0.0);
+        match other {
+            "BBR" => link.share_with(SimulatedBbr::new(link.now, RTT, 800.0), 2_000 * MS),
+            "cubic" => link.share_with(SimulatedCubic::new(link.now, 800.0), 2_000 * MS),
+            _ => (0..3).for_each(|_| link.share_with(link.model.clone(), 700 * MS)),
+        }
+        let shared = link.run(30_000 * MS);
+        assert!(share.contains(&shared.goodput) && shared.lost <= 4, "{other}: {shared:?}");
+        link.stop_others();
+        link.run(5_000 * MS);
+        let alone = link.run(5_000 * MS);
+        assert!(alone.goodput >= 95, "after {other}: {alone:?}");
+    }
 }

@@ -70,6 +70,21 @@ fn gateways_and_sidecars_connect_through_a_proxy() {
 }
 
 #[test]
+fn diagnose_names_a_proxy_that_fails_later() {
+    let Some(firewall) = network("proxy_fails_later", "udp, tcp") else { return };
+    let (mesh, proxy) = (Mesh::new("proxy-later"), start_proxy());
+    let proxied = mesh.with_env("HTTPS_PROXY", &format!("http://me:secret@{proxy}"));
+    let iad = mesh.cluster("iad").at(&[OUTSIDE]).flag("--tcp-listen", "10.9.0.1:443").start();
+    let phx = proxied.cluster("phx").at(&[INSIDE]).start();
+    mesh.link(&iad, &phx);
+    firewall.drop_packets(&format!("ip daddr {} tcp dport {}", proxy.ip(), proxy.port()));
+    wait_until(SOON * 4, "the proxy is named", || {
+        let output = mesh.run(&["diagnose", "-o", "json", "--context", "phx"]).stdout;
+        output.contains("through the HTTP proxy") && output.contains("HTTPS_PROXY is unreachable")
+    });
+}
+
+#[test]
 fn an_unusable_proxy_does_not_affect_direct_connections() {
     let Some(firewall) = network("unusable_proxy", "udp") else { return };
     firewall.drop_packets("tcp dport 3128");

@@ -1,0 +1,81 @@
+//! Describes the paths to a linked cluster, and why traffic takes one of them.
+
+use causeway_api::LinkPathInfo;
+use causeway_api::text::format_rough_duration;
+use causeway_gateway_state::GatewayState;
+use causeway_paths::{
+    CandidateReport, CandidateRole, LinkPathId, LinkPathRoute, PathChoiceReport, PathFault,
+};
+
+pub(crate) fn to_api(state: &GatewayState, report: &PathChoiceReport) -> Vec<LinkPathInfo> {
+    let convert = |path: &CandidateReport| LinkPathInfo {
+        name: name(state, path.id),
+        kind: String::from(match path.id.route {
+            LinkPathRoute::Udp { .. } => "udp",
+            LinkPathRoute::Tcp(_) => "tcp",
+            LinkPathRoute::Transit(_) => "transit",
+        }),
+        state: String::from(match path.role {
+            CandidateRole::Default => "default",
+            CandidateRole::Chosen => "chosen",
+            CandidateRole::Avoided => "avoided",
+            CandidateRole::Standby => "standby",
+            CandidateRole::Unavailable => "unavailable",
+        }),
+        preferred: path.is_preferred,
+        rtt_us: path.quality.and_then(|quality| quality.rtt.as_micros().try_into().ok()),
+        loss: path.quality.and_then(|quality| (quality.loss() / 10).try_into().ok()),
+        bytes_per_second: path.quality.map(|quality| quality.traffic),
+    };
+    // the gateways of earlier releases report no arrivals, so nothing is known about their paths
+    let is_measured = report.candidates.iter().any(|path| path.quality.is_some());
+    report.candidates.iter().filter(|_| is_measured).map(convert).collect()
+}
+
+fn name(state: &GatewayState, LinkPathId { node, route }: LinkPathId) -> String {
+    match route {
+        LinkPathRoute::Udp { addr, listener, port } => {
+            let listen = &state.forwarder.sockets().listen;
+            let from = listen.get(listener).filter(|_| listen.len() > 1);
+            let from = from.map(|from| format!(" of {}", from.ip())).unwrap_or_default();
+            format!("UDP to {node} at {addr}, socket {}{from}", port + 1)
+        }
+        LinkPathRoute::Tcp(_) => format!("TCP to {node}"),
+        LinkPathRoute::Transit(via) => match state.catalog().link_by_id(via) {
+            Some(link) => format!("transit via {}", link.peer.name),
+            None => format!("transit via {via}"),
+        },
+    }
+}
+
+/// The reason for the choice, as a sentence without a period.
+pub(crate) fn explain(state: &GatewayState, report: &PathChoiceReport) -> String {
+    let Some((fault, age)) = report.fault else { return explain_default(report).to_owned() };
+    let fault = match fault {
+        PathFault::Loss(loss) => format!("lost {} % of the packets", loss / 10),
+        PathFault::Delay(delay) => format!("delayed packets by {} ms", delay.as_millis()),
+        PathFault::Throttled(rate) => format!(
+            "dropped or queued everything above {}.{} Mbit/s",
+            rate / 125_000,
+            rate / 12_500 % 10
+        ),
+    };
+    match report.chosen().map(|path| name(state, path)) {
+        Some(path) => {
+            let age = format_rough_duration(age);
+            format!("the default path {fault}, so traffic has used {path} for {age}")
+        }
+        None => format!("the default path {fault}, and no other path is better"),
+    }
+}
+
+fn explain_default(report: &PathChoiceReport) -> &'static str {
+    let default = report.candidates.iter().find(|path| path.role == CandidateRole::Default);
+    match default.map(|path| (path.id.route, path.is_preferred)) {
+        None => "no path is measured: the peer does not respond, or runs an earlier release",
+        Some((LinkPathRoute::Udp { .. }, true)) => "UDP in a preferred network",
+        Some((LinkPathRoute::Udp { .. }, false)) => "UDP to each gateway's first working address",
+        Some((LinkPathRoute::Tcp(_), _)) => "TCP, because no UDP path works",
+        Some((LinkPathRoute::Transit(_), _)) => "transit, because no direct path works",
+    }
+}

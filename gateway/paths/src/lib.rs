@@ -1,0 +1,26 @@
+//! Measures the paths from a gateway to a linked cluster and selects the best. Pure: no I/O or
+//! clock.
+//!
+//! Traffic normally spreads over the *default* paths. If one of them degrades, a *search* loads
+//! other paths with padding, and a *diversion* moves the traffic to the first that passes this
+//! *trial*. Another trial ends the diversion. Each gateway measures and decides only the direction
+//! in which it sends. All rates are in bytes per second.
+
+mod candidates;
+mod diversion;
+mod meter;
+mod quality;
+mod recent;
+mod report;
+mod search;
+mod selector;
+mod trial;
+
+pub use candidates::{LinkPathCandidate, LinkPathId, LinkPathRoute};
+pub use meter::{PathMeter, SentCounts};
+pub use quality::{PathFault, PathQuality};
+pub use report::{CandidateReport, CandidateRole, PathChoiceReport};
+pub use selector::{PathPlan, PathSelector};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,95 @@
+//! What was measured on a path, and how two measurements compare.
+
+use std::time::Duration;
+
+/// Congestion control copes with less loss than this, in thousandths.
+const HEAVY_LOSS: u64 = 30;
+/// The least extra delay that counts as a fault. On long paths, it is half the RTT.
+const HEAVY_DELAY: Duration = Duration::from_millis(30);
+/// Added to the cost of TCP, where one lost packet delays all connections.
+const TCP_COST: Duration = Duration::from_millis(15);
+
+/// What is wrong with a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PathFault {
+    /// It loses this many thousandths of the packets.
+    Loss(u64),
+    /// Packets take this much longer than they did, or than they do on another path.
+    Delay(Duration),
+    /// It loses or delays packets above this rate.
+    Throttled(u64),
+}
+
+/// The outgoing direction of a path over some time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PathQuality {
+    /// The mean round-trip time.
+    pub rtt: Duration,
+    /// The delivered rate without padding.
+    pub traffic: u64,
+    /// The delivered rate with padding.
+    pub(crate) delivered: u64,
+    pub(crate) sent: u64,
+    pub(crate) lost: u64,
+    /// The lowest recent round-trip time.
+    pub(crate) base_rtt: Duration,
+    /// How much longer than at that time packets take to arrive, on average.
+    pub(crate) extra_delay: Duration,
+    pub(crate) over_tcp: bool,
+}
+
+impl PathQuality {
+    /// The lost packets, in thousandths.
+    pub fn loss(&self) -> u64 {
+        self.lost * 1000 / self.sent.max(1)
+    }
+
+    /// The loss, less and plus two standard deviations: (√lost ± 1)².
+    fn loss_bounds(&self) -> (u64, u64) {
+        let root = (self.lost * 1_000_000).isqrt();
+        let share = |root: u64| root * root / 1000 / self.sent.max(1);
+        (share(root.saturating_sub(1000)), share(root + 1000))
+    }
+
+    fn delay_limit(&self) -> Duration {
+        HEAVY_DELAY.max(self.base_rtt / 2)
+    }
+
+    /// Heavy loss or delay, whatever causes it.
+    pub(crate) fn fault(&self) -> Option<PathFault> {
+        if self.loss_bounds().0 >= HEAVY_LOSS {
+            return Some(PathFault::Loss(self.loss()));
+        }
+        (self.extra_delay >= self.delay_limit()).then_some(PathFault::Delay(self.extra_delay))
+    }
+
+    /// Whether loss and delay are well below a fault.
+    pub(crate) fn is_clean(&self) -> bool {
+        self.loss() < HEAVY_LOSS * 2 / 3 && self.extra_delay < self.delay_limit() * 2 / 3
+    }
+
+    /// The one-way delay, plus 10 ms for each percent of loss.
+    pub(crate) fn cost(&self) -> Duration {
+        self.cost_with(self.loss())
+    }
+
+    fn cost_with(&self, loss: u64) -> Duration {
+        // TCP turns loss into delay
+        let tcp = if self.over_tcp { TCP_COST + self.extra_delay * 2 } else { Duration::ZERO };
+        self.base_rtt / 2 + self.extra_delay + Duration::from_millis(loss) + tcp
+    }
+
+    /// Whether it is much better than `other`, if the counts are taken as they are.
+    pub(crate) fn looks_better_than(&self, other: &Self) -> bool {
+        is_much_lower(self.cost(), other.cost())
+    }
+
+    /// Whether it is much better than `other`, beyond chance.
+    pub(crate) fn is_better_than(&self, other: &Self) -> bool {
+        is_much_lower(self.cost_with(self.loss_bounds().1), other.cost_with(other.loss_bounds().0))
+    }
+}
+
+fn is_much_lower(cost: Duration, other: Duration) -> bool {
+    cost * 4 / 3 + Duration::from_millis(5) < other
+}

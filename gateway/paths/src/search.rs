@@ -1,0 +1,211 @@
+//! Confirms that a path is degraded, and tries other paths until one is better.
+//!
+//! Our own traffic causes loss and delay too. If the delivered rate has fallen, the path itself
+//! has changed, and a better one only has to carry part of the former rate. Otherwise it must carry
+//! four times the traffic, which no equal path can, and none behind the same bottleneck.
+
+use crate::candidates::{CandidateSet, LinkPathId};
+use crate::quality::{PathFault, PathQuality};
+use crate::trial::{MAX_TRIAL_RATE, MIN_TRIAL_RATE, PathTrial};
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+use std::time::{Duration, Instant};
+
+/// How long a path is observed. Only the second half counts, so that short faults end first.
+const OBSERVE_FOR: Duration = Duration::from_millis(1000);
+/// A trial can fail, pass and time out after these times.
+const FAIL_AFTER: Duration = Duration::from_millis(200);
+const PASS_AFTER: Duration = Duration::from_millis(600);
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a tunnel may take to open, plus six round trips.
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_TRIALS: usize = 6;
+/// Fewer packets say too little about a path.
+const MIN_PACKETS: u64 = 10;
+
+/// A confirmed fault.
+#[derive(Clone, Debug)]
+pub(crate) struct Degradation {
+    pub(crate) at: Instant,
+    pub(crate) path: LinkPathId,
+    pub(crate) fault: PathFault,
+    pub(crate) cost: Duration,
+    /// The traffic on all but the `healthy` paths, and its recent maximum.
+    pub(crate) rate: u64,
+    pub(crate) peak: u64,
+    /// The default paths that carry traffic without a fault.
+    pub(crate) healthy: BTreeSet<LinkPathId>,
+}
+
+impl Degradation {
+    pub(crate) fn has_rate_fallen(&self) -> bool {
+        self.rate < self.peak * 3 / 5
+    }
+
+    /// Whether a transfer goes on at a small part of its former rate.
+    pub(crate) fn has_rate_collapsed(&self) -> bool {
+        (MIN_TRIAL_RATE.max(self.peak / 50) / 4..self.peak / 4).contains(&self.rate)
+    }
+
+    /// The rate that another path must carry. `None` if no trial can show that.
+    fn required_rate(&self) -> Option<u64> {
+        if self.has_rate_fallen() {
+            // both may share an uplink that the former rate has filled
+            return Some((self.rate * 3).min((self.peak - self.rate) * 3 / 4));
+        }
+        Some(self.rate * 4).filter(|rate| *rate <= MAX_TRIAL_RATE)
+    }
+}
+
+pub(crate) enum SearchOutcome {
+    /// The fault has ended.
+    Recovered,
+    NoBetterPath(Degradation),
+    Found(Degradation, LinkPathId),
+}
+
+#[derive(Debug)]
+enum SearchStage {
+    Observe {
+        path: LinkPathId,
+        peak: u64,
+        until: Instant,
+    },
+    /// Congestion control may have adapted to a rate limit. Padding shows whether there is one.
+    Load(Degradation),
+    Compare(Degradation),
+}
+
+#[derive(Debug)]
+pub(crate) struct PathSearch {
+    stage: SearchStage,
+    pub(crate) trial: Option<PathTrial>,
+    failed: Vec<LinkPathId>,
+}
+
+impl PathSearch {
+    /// Begins with a `path` that looks degraded. `peak` is the link's highest recent rate.
+    pub(crate) fn new(now: Instant, path: LinkPathId, peak: u64) -> Self {
+        let stage = SearchStage::Observe { path, peak, until: now + OBSERVE_FOR };
+        Self { stage, trial: None, failed: Vec::new() }
+    }
+
+    /// The gateway to which a tunnel should be tried.
+    pub(crate) fn confirmed_path(&self) -> Option<LinkPathId> {
+        match &self.stage {
+            SearchStage::Compare(found) => found.required_rate().map(|_| found.path),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn poll(&mut self, paths: &CandidateSet) -> Option<SearchOutcome> {
+        let found = match &self.stage {
+            SearchStage::Observe { until, .. } if paths.now < *until => return None,
+            &SearchStage::Observe { path, peak, .. } => match observe(paths, path, peak) {
+                Some(found) if !matches!(found.fault, PathFault::Throttled(_)) => found,
+                Some(found) if found.has_rate_collapsed() => {
+                    self.trial = Some(PathTrial::start(paths, path, found.rate * 3 / 2));
+                    self.stage = SearchStage::Load(found);
+                    return None;
+                }
+                _ => return Some(SearchOutcome::Recovered),
+            },
+            SearchStage::Load(found) => {
+                let trial = self.trial.filter(|trial| trial.age(paths.now) >= FAIL_AFTER)?;
+                let loaded = paths.measure(found.path, trial.midpoint(paths.now));
+                if !loaded.is_some_and(|it| it.fault().is_some() && it.delivered < found.rate * 2) {
+                    return (trial.age(paths.now) >= PASS_AFTER)
+                        .then_some(SearchOutcome::Recovered);
+                }
+                self.trial = None;
+                Degradation { at: paths.now, ..found.clone() }
+            }
+            SearchStage::Compare(found) => found.clone(),
+        };
+        self.stage = SearchStage::Compare(found.clone());
+        self.compare(paths, found)
+    }
+
+    fn compare(&mut self, paths: &CandidateSet, found: Degradation) -> Option<SearchOutcome> {
+        if !paths.working.contains(&found.path) {
+            return Some(SearchOutcome::Recovered);
+        }
+        if let Some(trial) = self.trial {
+            if has_passed(paths, &found, trial)? {
+                return Some(SearchOutcome::Found(found, trial.path));
+            }
+            self.failed.push(trial.path);
+        }
+        let rate = found.required_rate().filter(|_| self.failed.len() < MAX_TRIALS);
+        let next = self.next_candidate(paths, &found).zip(rate);
+        self.trial = next.map(|(path, rate)| PathTrial::start(paths, path, rate));
+        let tunnel_due = found.at + TUNNEL_TIMEOUT + paths.base_rtt(found.path) * 6;
+        let is_over = self.trial.is_none() && (rate.is_none() || paths.now >= tunnel_due);
+        is_over.then_some(SearchOutcome::NoBetterPath(found))
+    }
+
+    /// The cheapest path that looks better. Paths of one kind often share a fault, so the kinds
+    /// take turns.
+    fn next_candidate(&self, paths: &CandidateSet, found: &Degradation) -> Option<LinkPathId> {
+        let since = paths.ago(OBSERVE_FOR);
+        let current = paths.measure(found.path, since)?;
+        let kind = |id: &LinkPathId| (discriminant(&id.route), paths.default.contains(id));
+        let untried = paths.working.iter().filter(|id| !self.failed.contains(id));
+        let ranked = untried.filter(|id| **id != found.path).filter_map(|id| {
+            let quality = paths.measure(*id, since).filter(|it| it.sent >= MIN_PACKETS)?;
+            let is_promising = quality.looks_better_than(&current)
+                || is_limited(found, &current) && quality.is_clean();
+            let failures = self.failed.iter().filter(|other| kind(other) == kind(id)).count();
+            is_promising.then_some((failures, quality.cost(), *id))
+        });
+        ranked.min().map(|(.., id)| id)
+    }
+}
+
+/// What the observation has shown. Without loss or delay, the fault can only be a rate limit.
+fn observe(paths: &CandidateSet, path: LinkPathId, peak: u64) -> Option<Degradation> {
+    let since = paths.ago(OBSERVE_FOR / 2);
+    let quality = paths.measure(path, since)?;
+    let healthy = paths.default.iter().filter(|id| **id != path).filter_map(|id| {
+        let other = paths.measure(*id, since)?;
+        let is_fine = other.is_clean() && other.looks_better_than(&quality);
+        (is_fine && other.traffic >= MIN_TRIAL_RATE).then_some((*id, other.traffic))
+    });
+    let (healthy, rates): (_, Vec<u64>) = healthy.unzip();
+    let unaffected = rates.iter().sum();
+    let rate = paths.traffic(since).saturating_sub(unaffected);
+    Some(Degradation {
+        at: paths.now,
+        path,
+        fault: paths.fault(&quality).unwrap_or(PathFault::Throttled(rate)),
+        cost: quality.cost(),
+        rate,
+        peak: peak.saturating_sub(unaffected),
+        healthy,
+    })
+}
+
+/// Whether the rate is still as low as when it collapsed, with or without a queue.
+fn is_limited(found: &Degradation, current: &PathQuality) -> bool {
+    found.has_rate_collapsed() && (found.rate / 8..found.rate * 2).contains(&current.traffic)
+}
+
+/// The result of a trial, once it is known.
+fn has_passed(paths: &CandidateSet, found: &Degradation, trial: PathTrial) -> Option<bool> {
+    let (age, since) = (trial.age(paths.now), trial.midpoint(paths.now));
+    if age >= TRIAL_TIMEOUT {
+        return Some(false);
+    }
+    let (tried, current) =
+        paths.measure(trial.path, since).zip(paths.measure(found.path, since))?;
+    let carries_rate = tried.delivered.saturating_sub(tried.traffic) >= trial.rate * 4 / 5;
+    let is_better = tried.is_better_than(&current) && paths.fault(&current).is_some()
+        || is_limited(found, &current) && tried.is_clean();
+    if age >= PASS_AFTER && carries_rate && is_better {
+        return Some(true);
+    }
+    let slow_start =
+        if trial.path.is_tcp() { PASS_AFTER + tried.base_rtt * 10 } else { FAIL_AFTER };
+    let is_overloaded = tried.fault().is_some() && !(carries_rate && is_better);
+    (age >= slow_start && is_overloaded).then_some(false)
+}

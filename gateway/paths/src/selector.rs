@@ -1,0 +1,251 @@
+//! Decides when to search for a better path, and applies the result.
+
+use crate::candidates::{CandidateSet, LinkPathCandidate, LinkPathId, LinkPathRoute};
+use crate::diversion::{PathDiversion, RETURN_INTERVAL};
+use crate::meter::PathMeter;
+use crate::quality::{PathFault, PathQuality};
+use crate::recent::RecentMaximum;
+use crate::report::{CandidateReport, CandidateRole, PathChoiceReport};
+use crate::search::{Degradation, PathSearch, SearchOutcome};
+use causeway_model::NodeId;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// The time over which the link's rate is measured.
+const RATE_WINDOW: Duration = Duration::from_secs(1);
+/// The pause after a search without a result. It doubles each time.
+const MIN_PAUSE: Duration = Duration::from_secs(5);
+/// The longest pause, and the longest time that traffic must stay away from a path.
+const MAX_PAUSE: Duration = Duration::from_secs(600);
+/// A fault without a better path is forgotten when it has not been seen for this time.
+const FAULT_TTL: Duration = Duration::from_secs(10);
+/// A new diversion within this time of the last return lasts twice as long.
+const RELAPSE_WITHIN: Duration = Duration::from_secs(120);
+
+/// What the forwarder should do until the next poll.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PathPlan {
+    /// The path that gets the traffic of all others, except for the `kept` ones.
+    pub chosen: Option<LinkPathId>,
+    /// The paths that keep their traffic.
+    pub kept: BTreeSet<LinkPathId>,
+    /// The paths to probe as if they had traffic.
+    pub watched: BTreeSet<LinkPathId>,
+    /// The path to load with padding, and the rate.
+    pub padding: Option<(LinkPathId, u64)>,
+    /// The gateway to which a tunnel is needed, although UDP works.
+    pub tunnel_to: Option<NodeId>,
+}
+
+/// A fault for which no better path was found.
+#[derive(Debug)]
+struct LastingFault {
+    found: Degradation,
+    since: Instant,
+    seen_at: Instant,
+    pause: Duration,
+}
+
+impl LastingFault {
+    /// Our own congestion may continue after the rate has recovered.
+    fn has_ended(&self, now: Instant, traffic: u64) -> bool {
+        now >= self.seen_at + FAULT_TTL
+            || self.found.has_rate_collapsed() && traffic > self.found.rate * 2
+    }
+
+    /// Whether to search again: after the pause, or because things have become much worse.
+    fn is_due(&self, now: Instant, quality: &PathQuality, traffic: u64) -> bool {
+        let is_new = !self.found.has_rate_fallen()
+            && (quality.cost() > self.found.cost * 2 || traffic < self.found.rate / 2);
+        is_new || now >= self.found.at + self.pause
+    }
+}
+
+/// Selects the paths to one linked cluster.
+#[derive(Debug)]
+pub struct PathSelector {
+    paths: CandidateSet,
+    /// The highest rate on the paths that are in use.
+    peak: RecentMaximum<u64>,
+    search: Option<PathSearch>,
+    lasting: Option<LastingFault>,
+    diversion: Option<PathDiversion>,
+    moved_at: Option<Instant>,
+    /// The minimum duration of the last diversion.
+    hold: Duration,
+    moves: u64,
+    /// When a direct path last worked.
+    direct_at: Option<Instant>,
+}
+
+impl PathSelector {
+    /// Creates a selector without paths.
+    pub fn new(now: Instant) -> Self {
+        Self {
+            paths: CandidateSet::new(now),
+            peak: RecentMaximum::default(),
+            search: None,
+            lasting: None,
+            diversion: None,
+            moved_at: None,
+            hold: RETURN_INTERVAL,
+            moves: 0,
+            direct_at: None,
+        }
+    }
+
+    /// The meter of a path. It is dropped by the first poll that does not list the path.
+    pub fn meter(&mut self, path: LinkPathId) -> &mut PathMeter {
+        self.paths.meters.entry(path).or_default()
+    }
+
+    /// Call about ten times a second, with each gateway's addresses in order of preference.
+    pub fn poll(&mut self, now: Instant, candidates: Vec<LinkPathCandidate>) -> PathPlan {
+        self.paths.update(now, candidates);
+        if self.paths.working.iter().any(|id| !matches!(id.route, LinkPathRoute::Transit(_))) {
+            self.direct_at = Some(now);
+        }
+        let traffic = self.paths.traffic(self.paths.ago(RATE_WINDOW));
+        let is_settled = self.moved_at.is_none_or(|at| now >= at + RATE_WINDOW);
+        if is_settled {
+            self.peak.record(now, traffic);
+        }
+        let (paths, is_searching) = (&self.paths, self.search.is_some());
+        let ends = |diversion: &mut PathDiversion| {
+            !paths.working.contains(&diversion.to)
+                || !is_searching && diversion.poll(paths, traffic)
+        };
+        if self.diversion.take_if(ends).is_some() {
+            self.record_move();
+        } else if let Some(search) = &mut self.search {
+            if let Some(outcome) = search.poll(paths) {
+                self.finish_search(outcome);
+            }
+        } else if is_settled && self.diversion.as_ref().is_none_or(|it| it.trial.is_none()) {
+            self.search = self.start_search(traffic);
+        }
+        self.plan()
+    }
+
+    fn role(&self, id: LinkPathId) -> CandidateRole {
+        match &self.diversion {
+            Some(diversion) if diversion.to == id => CandidateRole::Chosen,
+            _ if !self.paths.working.contains(&id) => CandidateRole::Unavailable,
+            _ if !self.paths.default.contains(&id) => CandidateRole::Standby,
+            Some(diversion) if !diversion.kept.contains(&id) => CandidateRole::Avoided,
+            _ => CandidateRole::Default,
+        }
+    }
+
+    /// Starts with the busiest of the paths that are in use and look degraded.
+    fn start_search(&mut self, traffic: u64) -> Option<PathSearch> {
+        let (paths, now) = (&self.paths, self.paths.now);
+        self.lasting.take_if(|lasting| lasting.has_ended(now, traffic));
+        let degraded = paths.working.iter().filter_map(|&id| {
+            let quality = paths.recent(id)?;
+            let fault = match self.role(id) {
+                CandidateRole::Default => paths.fault(&quality),
+                CandidateRole::Chosen => quality.fault(),
+                _ => None,
+            };
+            fault.map(|_| (id, quality))
+        });
+        let (path, quality) = degraded.max_by_key(|(_, quality)| quality.sent)?;
+        let is_due = self.lasting.as_mut().is_none_or(|lasting| {
+            lasting.seen_at = now;
+            lasting.is_due(now, &quality, traffic)
+        });
+        is_due.then(|| PathSearch::new(now, path, self.peak.get().unwrap_or(0)))
+    }
+
+    fn finish_search(&mut self, outcome: SearchOutcome) {
+        let now = self.paths.now;
+        self.search = None;
+        match outcome {
+            SearchOutcome::Recovered => {}
+            SearchOutcome::NoBetterPath(found) => {
+                let is_same =
+                    |it: &LastingFault| it.found.has_rate_fallen() >= found.has_rate_fallen();
+                let before = self.lasting.take().filter(is_same);
+                let (since, pause) =
+                    before.map_or((now, MIN_PAUSE), |it| (it.since, (it.pause * 2).min(MAX_PAUSE)));
+                self.lasting = Some(LastingFault { found, since, seen_at: now, pause });
+            }
+            SearchOutcome::Found(found, to) => self.divert(found, to),
+        }
+    }
+
+    fn divert(&mut self, found: Degradation, to: LinkPathId) {
+        let (paths, now) = (&self.paths, self.paths.now);
+        // if a default path is fine, the idle ones probably are too
+        let looks_fine = |id: &LinkPathId| {
+            let is_fine = |it: PathQuality| it.is_clean() && !paths.is_too_long(&it);
+            paths.default.contains(&to) && paths.recent(*id).is_some_and(is_fine)
+        };
+        let others = paths.default.iter().copied().filter(|id| ![to, found.path].contains(id));
+        let kept = others
+            .filter(|id| self.role(*id) != CandidateRole::Avoided)
+            .filter(|id| found.healthy.contains(id) || looks_fine(id))
+            .collect();
+        let diversion = self.diversion.take().filter(|earlier| earlier.cause.path != to);
+        if diversion.is_some() || paths.default.contains(&found.path) {
+            let diversion = diversion.unwrap_or_else(|| {
+                let is_relapse = self.moved_at.is_some_and(|at| now < at + RELAPSE_WITHIN);
+                self.hold = if is_relapse { MAX_PAUSE.min(self.hold * 2) } else { RETURN_INTERVAL };
+                PathDiversion::new(now, found, to, self.hold)
+            });
+            let diversion = self.diversion.insert(diversion);
+            (diversion.to, diversion.kept) = (to, kept);
+        }
+        self.record_move();
+    }
+
+    fn record_move(&mut self) {
+        (self.search, self.lasting, self.peak) = (None, None, RecentMaximum::default());
+        self.moved_at = Some(self.paths.now);
+        self.moves += 1;
+    }
+
+    fn plan(&self) -> PathPlan {
+        let mut plan = PathPlan::default();
+        if let Some(diversion) = &self.diversion {
+            (plan.chosen, plan.kept) = (Some(diversion.to), diversion.kept.clone());
+            plan.tunnel_to = diversion.to.is_tcp().then_some(diversion.to.node);
+            plan.watched
+                .extend(diversion.is_checking(self.paths.now).then_some(diversion.cause.path));
+            if let Some(trial) = diversion.trial {
+                plan.watched.extend([trial.path, diversion.to]);
+                plan.padding = Some((trial.path, trial.rate));
+            }
+        }
+        if let Some(search) = &self.search {
+            plan.watched.clone_from(&self.paths.working);
+            plan.padding = search.trial.map(|trial| (trial.path, trial.rate));
+            let left = self.diversion.as_ref().map(|diversion| diversion.cause.path);
+            let degraded = search.confirmed_path().map(|path| left.unwrap_or(path).node);
+            plan.tunnel_to = plan.tunnel_to.or(degraded);
+        }
+        plan
+    }
+
+    /// The state as of the last poll.
+    pub fn report(&self) -> PathChoiceReport {
+        let candidate = |&LinkPathCandidate { id, is_preferred, .. }| {
+            let quality = self.paths.recent(id).filter(|_| self.paths.working.contains(&id));
+            CandidateReport { id, role: self.role(id), is_preferred, quality }
+        };
+        // at an undiminished rate, loss and delay may be our own
+        let lasting = self.lasting.as_ref().filter(|lasting| lasting.found.has_rate_collapsed());
+        let lasting = lasting.map(|it| (PathFault::Throttled(it.found.rate), it.since));
+        let fault = self.diversion.as_ref().map(|it| (it.cause.fault, it.since)).or(lasting);
+        PathChoiceReport {
+            candidates: self.paths.all.iter().map(candidate).collect(),
+            fault: fault.map(|(fault, at)| (fault, self.paths.now.saturating_duration_since(at))),
+            moves: self.moves,
+            direct_lost_for: self
+                .direct_at
+                .map(|at| self.paths.now.saturating_duration_since(at))
+                .filter(|time| !time.is_zero()),
+        }
+    }
+}

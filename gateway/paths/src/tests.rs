@@ -1,0 +1,164 @@
+//! The selector on simulated networks. `SEEDS` sets the number of random ones.
+
+mod network;
+
+use crate::PathFault;
+use causeway_wire::cid::rendezvous;
+use network::{MBIT, SimulatedHop, SimulatedLink, hop, transit, udp};
+
+fn seeds() -> impl Iterator<Item = u64> {
+    let count = std::env::var("SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
+    (0..count).inspect(|seed| println!("seed {seed}"))
+}
+
+fn pick<T: Copy>(seed: u64, aspect: u64, choices: &[T]) -> T {
+    choices[usize::try_from(rendezvous(seed, aspect) % choices.len() as u64).unwrap()]
+}
+
+/// Three source ports on the direct hop 1 and transit on hop 2, behind the uplink 0.
+fn with_transit(seed: u64, rtt: u64) -> SimulatedLink {
+    let direct: &[usize] = &[0, 1];
+    let paths = [(udp(0), direct), (udp(1), direct), (udp(2), direct), (transit(), &[0, 2])];
+    SimulatedLink::new(seed, &[hop(20, 0), hop(100, rtt), hop(100, rtt * 3 / 2)], &paths)
+}
+
+fn fault_name(link: &SimulatedLink) -> Option<&'static str> {
+    link.selector.report().fault.map(|(fault, _)| match fault {
+        PathFault::Loss(_) => "loss",
+        PathFault::Delay(_) => "delay",
+        PathFault::Throttled(_) => "throttled",
+    })
+}
+
+#[test]
+fn traffic_leaves_a_degraded_path_once_and_returns_after_the_repair() {
+    for seed in seeds() {
+        let rtt = pick(seed, 0, &[10, 40, 80]);
+        let clean = hop(100, rtt);
+        let buffer = pick(seed, 1, &[20_000, 100_000, 500_000]);
+        for (name, degraded) in [
+            ("loss", SimulatedHop { loss_percent: 30, ..clean }),
+            ("delay", hop(100, rtt + 200)),
+            ("throttled", SimulatedHop { rate: MBIT, buffer, ..clean }),
+            ("throttled", SimulatedHop { rate: MBIT, is_policer: true, ..clean }),
+        ] {
+            let mut link = with_transit(seed, rtt);
+            link.window = if name == "throttled" { rtt * 2 } else { pick(seed, 2, &[1, rtt * 2]) };
+            link.run(5);
+            link.hops[1] = degraded;
+            link.run(4);
+            assert_eq!(link.current(), 3, "{degraded:?}");
+            link.run(50);
+            assert_eq!((fault_name(&link), link.selector.report().moves), (Some(name), 1));
+            link.hops[1] = clean;
+            link.run(20);
+            assert_eq!((link.current(), fault_name(&link)), (0, None), "{degraded:?}");
+        }
+    }
+}
+
+#[test]
+fn own_congestion_and_equal_paths_move_nothing_in_ten_minutes() {
+    for seed in seeds() {
+        let bottleneck = SimulatedHop {
+            buffer: pick(seed, 0, &[10_000, 60_000, 500_000]),
+            is_policer: pick(seed, 1, &[false, false, true]),
+            loss_percent: pick(seed, 2, &[0, 0, 1, 5]),
+            ..hop(10, 40)
+        };
+        for other in [0, 1] {
+            let paths: [(_, &[usize]); 2] = [(udp(0), &[0]), (udp(1), &[other])];
+            let mut link = SimulatedLink::new(seed, &[bottleneck; 2], &paths);
+            link.window = pick(seed, 3, &[80, 300]);
+            link.run(600);
+            assert_eq!(
+                (link.selector.report().moves, fault_name(&link)),
+                (0, None),
+                "{bottleneck:?}"
+            );
+            assert!(link.padding_share() <= 2, "{} %: {bottleneck:?}", link.padding_share());
+        }
+    }
+}
+
+#[test]
+fn equal_loss_under_light_traffic_is_no_reason_to_move() {
+    for seed in seeds() {
+        let mut link = with_transit(seed, 40);
+        (link.window, link.hops[0].loss_percent) = (1, pick(seed, 0, &[3, 10, 30]));
+        link.run(600);
+        assert_eq!(link.selector.report().moves, 0, "{:?}", link.hops[0]);
+    }
+}
+
+#[test]
+fn a_path_that_was_always_throttled_is_left_for_a_much_faster_one() {
+    let mut link = with_transit(1, 40);
+    (link.window, link.hops[1].rate) = (80, MBIT);
+    link.run(10);
+    assert_eq!((link.current(), fault_name(&link)), (3, Some("throttled")));
+    link.window = 0;
+    link.run(610);
+    assert_eq!(link.current(), 0, "the limit no longer matters");
+}
+
+#[test]
+fn a_clean_but_slower_path_is_not_chosen() {
+    let mut link = with_transit(1, 40);
+    (link.window, link.hops[2].rate) = (80, MBIT);
+    link.run(5);
+    link.hops[1].rate = 4 * MBIT;
+    link.run(60);
+    assert_eq!((link.selector.report().moves, fault_name(&link)), (0, Some("throttled")));
+    (link.window, link.hops[1].rate) = (300, 100 * MBIT);
+    link.run(5);
+    assert_eq!(fault_name(&link), None, "the queue that remains is our own");
+}
+
+#[test]
+fn the_reported_fault_follows_what_the_avoided_path_does() {
+    let mut link = with_transit(1, 40);
+    (link.window, link.hops[1].loss_percent) = (1, 30);
+    link.run(10);
+    let policer = SimulatedHop { rate: MBIT / 4, is_policer: true, ..hop(100, 40) };
+    for (name, degraded) in [("delay", hop(100, 240)), ("throttled", policer)] {
+        link.hops[1] = degraded;
+        link.run(30);
+        assert_eq!((fault_name(&link), link.selector.report().moves), (Some(name), 1));
+    }
+}
+
+#[test]
+fn a_fault_of_the_other_direction_is_left_to_the_other_gateway() {
+    let mut link = with_transit(1, 40);
+    (link.window, link.hops[1].return_delay) = (1, 300_000);
+    link.run(60);
+    assert_eq!(link.selector.report().moves, 0);
+}
+
+#[test]
+fn a_much_longer_path_is_used_only_if_it_is_preferred() {
+    for (is_preferred, expected) in [(false, 1), (true, 0)] {
+        let paths: [(_, &[usize]); 2] = [(udp(0), &[0]), (transit(), &[1])];
+        let mut link = SimulatedLink::new(1, &[hop(20, 150), hop(20, 40)], &paths);
+        if is_preferred {
+            link.prefer_first();
+        }
+        link.run(100);
+        assert_eq!((link.current(), link.selector.report().moves), (expected, expected as u64));
+        link.hops[0].loss_percent = 30;
+        link.run(30);
+        assert_eq!(link.current(), 1);
+    }
+}
+
+#[test]
+fn traffic_returns_at_once_if_the_chosen_path_dies() {
+    let mut link = with_transit(1, 40);
+    (link.window, link.hops[1].loss_percent) = (1, 30);
+    link.run(5);
+    assert_eq!(link.current(), 3);
+    link.hops[2].loss_percent = 100;
+    link.run(1);
+    assert_eq!(link.current(), 0);
+}

@@ -1,0 +1,133 @@
+//! A link with a queue, shared by senders with unlimited data.
+
+use super::senders::{MTU, SimulatedPacket, SimulatedSender};
+use crate::congestion::model::CongestionModel;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+const SEED: u64 = 27;
+pub(super) const MS: Duration = Duration::from_millis(1);
+pub(super) const RTT: Duration = Duration::from_millis(80);
+const STEP: Duration = Duration::from_micros(500);
+
+#[derive(Clone, Copy, Default)]
+struct SimulatedFlow {
+    in_flight: u32,
+    delivered: u32,
+    /// The packets that pacing allows.
+    credit: f64,
+}
+
+/// The default is 100 Mbit/s: 800 packets per round trip.
+pub(super) struct Bottleneck {
+    pub model: CongestionModel,
+    pub now: Instant,
+    pub packet_time: Duration,
+    pub rtt: Duration,
+    others: Vec<Box<dyn SimulatedSender>>,
+    /// Of the model, then of the others.
+    flows: Vec<SimulatedFlow>,
+    model_starts: Instant,
+    max_queue: Duration,
+    loss: f64,
+    random: StdRng,
+    busy_until: Instant,
+    smoothed_rtt: Duration,
+    in_flight: VecDeque<SimulatedPacket>,
+}
+
+/// The model's percentages of the link's capacity and of its packets, and the mean queueing delay.
+#[derive(Debug)]
+pub(super) struct Usage {
+    pub goodput: u128,
+    pub lost: u32,
+    pub queue: Duration,
+}
+
+impl Bottleneck {
+    pub(super) fn new(max_queue: Duration, loss: f64) -> Self {
+        println!("seed {SEED}");
+        let now = Instant::now();
+        Self {
+            model: CongestionModel::new(now, MTU),
+            now,
+            packet_time: MS / 10,
+            rtt: RTT,
+            others: Vec::new(),
+            flows: vec![SimulatedFlow::default()],
+            model_starts: now,
+            max_queue,
+            loss,
+            random: StdRng::seed_from_u64(SEED),
+            busy_until: now,
+            smoothed_rtt: RTT,
+            in_flight: VecDeque::new(),
+        }
+    }
+
+    /// Lets `other` send for `lead` before the model continues.
+    pub(super) fn share_with(&mut self, other: impl SimulatedSender + 'static, lead: Duration) {
+        self.others.push(Box::new(other));
+        self.flows.push(SimulatedFlow::default());
+        self.model_starts = self.now + lead;
+        self.run(lead);
+    }
+
+    pub(super) fn stop_others(&mut self) {
+        self.flows.truncate(1);
+        self.in_flight.retain(|packet| packet.flow == 0);
+    }
+
+    fn sender(&mut self, flow: usize) -> &mut dyn SimulatedSender {
+        if flow == 0 { &mut self.model } else { &mut *self.others[flow - 1] }
+    }
+
+    pub(super) fn run(&mut self, time: Duration) -> Usage {
+        let (end, mut acked, mut lost, mut queue) = (self.now + time, 0, 0, Duration::ZERO);
+        while self.now < end {
+            self.now += STEP;
+            while let Some(packet) = self.in_flight.pop_front_if(|packet| packet.due <= self.now) {
+                let flow = &mut self.flows[packet.flow];
+                flow.in_flight -= 1;
+                flow.delivered += u32::from(packet.arrives);
+                let (in_flight, rtt) = (flow.in_flight, packet.due - packet.sent);
+                self.smoothed_rtt = (self.smoothed_rtt * 7 + rtt) / 8;
+                self.sender(packet.flow).on_result(&packet, in_flight);
+                if packet.flow == 0 && packet.arrives {
+                    (acked, queue) = (acked + 1, queue + rtt.saturating_sub(self.rtt));
+                }
+                lost += u32::from(packet.flow == 0 && !packet.arrives);
+            }
+            self.send();
+        }
+        Usage {
+            goodput: (self.packet_time * acked * 100).as_micros() / time.as_micros().max(1),
+            lost: lost * 100 / (acked + lost).max(1),
+            queue: queue / acked.max(1),
+        }
+    }
+
+    fn send(&mut self) {
+        let (mut due, rtt) = (Vec::new(), self.smoothed_rtt.as_secs_f64());
+        for index in usize::from(self.now < self.model_starts)..self.flows.len() {
+            let (window, rate) = (self.sender(index).packets(), self.sender(index).pacing(rtt));
+            let flow = &mut self.flows[index];
+            flow.credit = flow.credit.min(1.0) + rate * STEP.as_secs_f64();
+            while flow.credit >= 1.0 && f64::from(flow.in_flight + 1) <= window {
+                (flow.credit, flow.in_flight) = (flow.credit - 1.0, flow.in_flight + 1);
+                due.push(index);
+            }
+        }
+        due.shuffle(&mut self.random);
+        for flow in due {
+            let (sent, start) = (self.now, self.busy_until.max(self.now));
+            let arrives = !self.random.random_bool(self.loss) && start - sent <= self.max_queue;
+            self.busy_until = if arrives { start + self.packet_time } else { start };
+            let (due, delivered) = (self.busy_until + self.rtt, self.flows[flow].delivered);
+            self.in_flight.push_back(SimulatedPacket { flow, sent, due, arrives, delivered });
+        }
+    }
+}

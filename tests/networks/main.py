@@ -1,0 +1,78 @@
+"""Runs each scenario in its own network, mount and PID namespaces."""
+
+import argparse
+import os
+import random
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import generated
+import path_choice
+from system import Failure, run
+
+TIMEOUT_SECONDS = 900
+
+
+def run_inside(scenario: str) -> int:
+    run("mount -t tmpfs none /run")
+    try:
+        if scenario.isdigit():
+            generated.test(int(scenario))
+        else:
+            path_choice.SCENARIOS[scenario]()
+    except Failure as failure:
+        print(failure)
+        return 1
+    return 0
+
+
+def run_isolated(scenario: str) -> bool:
+    directory, began = tempfile.mkdtemp(prefix=f"causeway-network-{scenario}-"), time.monotonic()
+    isolate = f"timeout -s KILL {TIMEOUT_SECONDS} unshare -mnpf --kill-child --mount-proc".split()
+    done = subprocess.run(
+        [*isolate, sys.executable, "-Bu", __file__, "--inside", scenario],
+        cwd=directory,
+        env={name: os.environ[name] for name in ("PATH", "CAUSEWAY_LOG") if name in os.environ},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    )
+    has_passed = done.returncode == 0
+    if has_passed:
+        shutil.rmtree(directory)
+    result = "ok" if has_passed else f"FAILED, logs in {directory}"
+    heading = f"{scenario}: {result} ({time.monotonic() - began:.0f} s)"
+    print("\n    ".join([heading, *done.stdout.splitlines()]))
+    return has_passed
+
+
+def main() -> int:
+    names = ", ".join(path_choice.SCENARIOS)
+    parser = argparse.ArgumentParser(prog="tests/networks/run")
+    parser.add_argument("scenario", nargs="*", help=f"a seed, or one of {names} [default: those]")
+    parser.add_argument("--random", type=int, default=0, metavar="N", help="run N random seeds")
+    parser.add_argument("--jobs", type=int, default=3, help="scenarios at the same time")
+    parser.add_argument("--inside", help=argparse.SUPPRESS)
+    args = parser.parse_args()
+    if args.inside:
+        return run_inside(args.inside)
+    for name in args.scenario:
+        if not name.isdigit() and name not in path_choice.SCENARIOS:
+            parser.error(f"unknown scenario {name}, expected a seed or one of: {names}")
+    seeds = [str(random.getrandbits(24)) for _ in range(args.random)]
+    scenarios = args.scenario + seeds or list(path_choice.SCENARIOS)
+    with ThreadPoolExecutor(args.jobs) as pool:
+        failed = [name for name, ok in zip(scenarios, pool.map(run_isolated, scenarios)) if not ok]
+    print(f"{len(scenarios) - len(failed)} of {len(scenarios)} scenarios passed")
+    if failed:
+        print("failed:", *failed)
+    return int(bool(failed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
