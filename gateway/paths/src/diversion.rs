@@ -4,6 +4,7 @@ use crate::candidates::{CandidateSet, LinkPathId};
 use crate::quality::PathFault;
 use crate::search::Degradation;
 use crate::trial::{MIN_TRIAL_RATE, PathTrial};
+use causeway_wire::cid::mix;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 const DRAINED_AFTER: Duration = Duration::from_secs(2);
 /// How long the path is measured without load: after that time, and before each trial.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
-/// The time between attempts to return.
+/// The longest time between attempts to return.
 pub(crate) const RETURN_INTERVAL: Duration = Duration::from_secs(15);
 const RETURN_TRIAL: Duration = Duration::from_secs(2);
 /// A rate limit is forgotten once the traffic has stayed below it for this time.
@@ -27,6 +28,8 @@ pub(crate) struct PathDiversion {
     /// When the path that was left is next measured without load, and whether it was clean then.
     next_check: Instant,
     is_clean_when_idle: bool,
+    /// Whether the fault has lasted beyond the move.
+    pub(crate) is_confirmed: bool,
     pub(crate) trial: Option<PathTrial>,
     next_trial: Instant,
     /// When the traffic last exceeded the rate of that path.
@@ -43,6 +46,7 @@ impl PathDiversion {
             since: now,
             next_check: now + DRAINED_AFTER + IDLE_CHECK,
             is_clean_when_idle: false,
+            is_confirmed: false,
             trial: None,
             next_trial: now + hold,
             needed_at: now,
@@ -52,17 +56,22 @@ impl PathDiversion {
     /// Returns whether the traffic should return. `traffic` is its current rate.
     pub(crate) fn poll(&mut self, paths: &CandidateSet, traffic: u64) -> bool {
         if paths.now >= self.next_check {
-            self.classify(paths);
+            if self.is_checking(paths.now) {
+                self.classify(paths);
+            }
             self.next_check = self.next_trial;
         }
         if traffic >= self.cause.rate || self.limit().is_none() {
             self.needed_at = paths.now;
         }
         if let Some(trial) = self.trial.take_if(|trial| trial.age(paths.now) >= RETURN_TRIAL) {
+            self.is_confirmed = true;
             return self.finish_trial(paths, trial).unwrap_or(false);
         }
         if paths.now >= self.next_trial {
-            self.next_trial = paths.now + RETURN_INTERVAL;
+            // gateways that have left a line together must not always test it together
+            let jitter = mix((paths.now - self.since).subsec_nanos().into()) % 7_000;
+            self.next_trial = paths.now + (RETURN_INTERVAL - Duration::from_millis(jitter));
             self.next_check = self.next_trial;
             let left = paths.default.iter().filter(|id| **id != self.to && !self.kept.contains(id));
             let Some(&path) = left.max_by_key(|id| **id == self.cause.path) else { return true };
@@ -74,7 +83,8 @@ impl PathDiversion {
 
     /// Whether the path that was left needs frequent probes.
     pub(crate) fn is_checking(&self, now: Instant) -> bool {
-        now + IDLE_CHECK * 3 / 2 >= self.next_check
+        let is_known = self.is_confirmed && self.limit().is_some();
+        !is_known && now + IDLE_CHECK * 3 / 2 >= self.next_check
     }
 
     /// A fault that ends with the traffic is a rate limit. Other gateways may still load the path
@@ -83,10 +93,9 @@ impl PathDiversion {
         let Some(idle) = paths.measure(self.cause.path, paths.ago(IDLE_CHECK)) else { return };
         self.is_clean_when_idle = idle.is_clean() && !paths.is_too_long(&idle);
         let has_just_left = paths.now < self.since + RETURN_INTERVAL;
-        // on a throttled path, the trials of other gateways cause loss and delay
         if let Some(fault) = paths.fault(&idle).filter(|_| has_just_left || self.limit().is_none())
         {
-            self.cause.fault = fault;
+            (self.cause.fault, self.is_confirmed) = (fault, true);
         } else if has_just_left && self.is_clean_when_idle && self.cause.rate >= MIN_TRIAL_RATE / 8
         {
             self.cause.fault = PathFault::Throttled(self.cause.rate);
@@ -97,22 +106,25 @@ impl PathDiversion {
     fn limit(&self) -> Option<u64> {
         let PathFault::Throttled(rate) = self.cause.fault else { return None };
         let former = if self.cause.has_rate_fallen() { self.cause.peak * 4 / 5 } else { u64::MAX };
-        Some((rate * 3).min(former))
+        Some((rate.max(MIN_TRIAL_RATE) * 3).min(former))
     }
 
     /// Returns whether the path has passed.
     fn finish_trial(&mut self, paths: &CandidateSet, trial: PathTrial) -> Option<bool> {
         let since = trial.midpoint(paths.now);
-        let tried = paths.measure(trial.path, since)?;
-        if self.limit().is_some() {
+        let (tried, chosen) =
+            paths.measure(trial.path, since).zip(paths.measure(self.to, since))?;
+        if let PathFault::Throttled(rate) = &mut self.cause.fault {
+            *rate = tried.delivered.max(*rate);
             // the traffic may fill an uplink that both paths share, so loss proves nothing
-            return Some(tried.delivered >= trial.rate * 2 / 3);
+            let needed = chosen.fault().map_or(trial.rate, |_| trial.rate.min(chosen.traffic));
+            return Some(tried.delivered >= needed * 2 / 3);
         }
         if self.is_clean_when_idle && tried.fault().is_some() {
             self.cause.rate = tried.delivered;
             self.cause.fault = PathFault::Throttled(tried.delivered);
         }
         let is_repaired = tried.is_clean() && !paths.is_too_long(&tried);
-        Some(is_repaired || tried.cost() <= paths.measure(self.to, since)?.cost())
+        Some(is_repaired || tried.cost() <= chosen.cost())
     }
 }

@@ -39,6 +39,8 @@ pub struct PathChoiceReport {
     pub candidates: Vec<CandidateReport>,
     /// The fault of the default paths and its age. Without a chosen path, none was better.
     pub fault: Option<(PathFault, Duration)>,
+    /// Whether that is known to last. Traffic also avoids a path for a while after a short fault.
+    pub is_fault_confirmed: bool,
     /// How often traffic has moved because of quality, including its returns.
     pub moves: u64,
     /// For how long no direct path has worked, if one did before.

@@ -19,6 +19,8 @@ const PASS_AFTER: Duration = Duration::from_millis(600);
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a tunnel may take to open, plus six round trips.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(1);
+/// 2 Mbit/s. Below it, the rate varies too much to tell anything, and trials cost little.
+const HEAVY_RATE: u64 = 250_000;
 const MAX_TRIALS: usize = 6;
 /// Fewer packets say too little about a path.
 const MIN_PACKETS: u64 = 10;
@@ -40,6 +42,11 @@ pub(crate) struct Degradation {
 impl Degradation {
     pub(crate) fn has_rate_fallen(&self) -> bool {
         self.rate < self.peak * 3 / 5
+    }
+
+    /// Whether the traffic is heavy enough to cause the fault, and has not slowed down.
+    pub(crate) fn may_be_own_congestion(&self) -> bool {
+        self.rate >= HEAVY_RATE && !self.has_rate_fallen()
     }
 
     /// Whether a transfer goes on at a small part of its former rate.
@@ -127,8 +134,14 @@ impl PathSearch {
     }
 
     fn compare(&mut self, paths: &CandidateSet, found: Degradation) -> Option<SearchOutcome> {
-        if !paths.working.contains(&found.path) {
+        let rate = affected_rate(paths, &found.healthy);
+        let has_recovered = found.has_rate_fallen() && rate > HEAVY_RATE.max(found.peak * 3 / 4);
+        if has_recovered || !paths.working.contains(&found.path) {
             return Some(SearchOutcome::Recovered);
+        }
+        // either the padding displaces the traffic, or a new fault needs its own search
+        if found.may_be_own_congestion() && rate < found.rate / 2 {
+            return Some(SearchOutcome::NoBetterPath(found));
         }
         if let Some(trial) = self.trial {
             if has_passed(paths, &found, trial)? {
@@ -156,7 +169,9 @@ impl PathSearch {
             let is_promising = quality.looks_better_than(&current)
                 || is_limited(found, &current) && quality.is_clean();
             let failures = self.failed.iter().filter(|other| kind(other) == kind(id)).count();
-            is_promising.then_some((failures, quality.cost(), *id))
+            // padding behind the same bottleneck would only slow the traffic down
+            let is_harmful = found.may_be_own_congestion() && (failures > 0 || !quality.is_clean());
+            (is_promising && !is_harmful).then_some((failures, quality.cost(), *id))
         });
         ranked.min().map(|(.., id)| id)
     }
@@ -166,14 +181,13 @@ impl PathSearch {
 fn observe(paths: &CandidateSet, path: LinkPathId, peak: u64) -> Option<Degradation> {
     let since = paths.ago(OBSERVE_FOR / 2);
     let quality = paths.measure(path, since)?;
-    let healthy = paths.default.iter().filter(|id| **id != path).filter_map(|id| {
-        let other = paths.measure(*id, since)?;
-        let is_fine = other.is_clean() && other.looks_better_than(&quality);
-        (is_fine && other.traffic >= MIN_TRIAL_RATE).then_some((*id, other.traffic))
-    });
-    let (healthy, rates): (_, Vec<u64>) = healthy.unzip();
-    let unaffected = rates.iter().sum();
-    let rate = paths.traffic(since).saturating_sub(unaffected);
+    let is_fine = |other: PathQuality| {
+        other.is_clean() && other.looks_better_than(&quality) && other.traffic >= MIN_TRIAL_RATE
+    };
+    let others = paths.default.iter().copied().filter(|id| *id != path);
+    let healthy = others.filter(|id| paths.measure(*id, since).is_some_and(is_fine)).collect();
+    let rate = affected_rate(paths, &healthy);
+    let unaffected = paths.traffic(since) - rate;
     Some(Degradation {
         at: paths.now,
         path,
@@ -183,6 +197,13 @@ fn observe(paths: &CandidateSet, path: LinkPathId, peak: u64) -> Option<Degradat
         peak: peak.saturating_sub(unaffected),
         healthy,
     })
+}
+
+/// The current traffic on all but the `healthy` paths.
+fn affected_rate(paths: &CandidateSet, healthy: &BTreeSet<LinkPathId>) -> u64 {
+    let affected = paths.meters.keys().filter(|id| !healthy.contains(id));
+    let measured = affected.filter_map(|id| paths.measure(*id, paths.ago(OBSERVE_FOR / 2)));
+    measured.map(|quality| quality.traffic).sum()
 }
 
 /// Whether the rate is still as low as when it collapsed, with or without a queue.

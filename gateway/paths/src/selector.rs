@@ -47,9 +47,10 @@ struct LastingFault {
 }
 
 impl LastingFault {
-    /// Our own congestion may continue after the rate has recovered.
+    /// Our own congestion comes and goes, and may continue after the rate has recovered.
     fn has_ended(&self, now: Instant, traffic: u64) -> bool {
-        now >= self.seen_at + FAULT_TTL
+        let ttl = if self.found.may_be_own_congestion() { MAX_PAUSE } else { FAULT_TTL };
+        now >= self.seen_at + ttl
             || self.found.has_rate_collapsed() && traffic > self.found.rate * 2
     }
 
@@ -241,6 +242,10 @@ impl PathSelector {
         PathChoiceReport {
             candidates: self.paths.all.iter().map(candidate).collect(),
             fault: fault.map(|(fault, at)| (fault, self.paths.now.saturating_duration_since(at))),
+            is_fault_confirmed: self
+                .diversion
+                .as_ref()
+                .map_or(fault.is_some(), |it| it.is_confirmed),
             moves: self.moves,
             direct_lost_for: self
                 .direct_at

@@ -129,6 +129,31 @@ fn the_reported_fault_follows_what_the_avoided_path_does() {
 }
 
 #[test]
+fn a_fault_that_ends_with_the_move_is_not_confirmed() {
+    for (loss_after, is_confirmed) in [(0, false), (30, true)] {
+        let mut link = with_transit(1, 40);
+        (link.window, link.hops[1].loss_percent) = (1, 30);
+        link.run(3);
+        link.hops[1].loss_percent = loss_after;
+        link.run(5);
+        assert_eq!((link.current(), link.selector.report().is_fault_confirmed), (3, is_confirmed));
+    }
+}
+
+#[test]
+fn traffic_returns_although_it_fills_the_uplink_of_both_paths() {
+    let mut link = with_transit(1, 40);
+    link.window = 200;
+    link.run(5);
+    link.hops[1].rate = 4 * MBIT;
+    link.run(10);
+    assert_eq!((link.current(), fault_name(&link)), (3, Some("throttled")));
+    (link.window, link.hops[1].rate) = (1000, 100 * MBIT);
+    link.run(30);
+    assert_eq!(link.current(), 0);
+}
+
+#[test]
 fn a_fault_of_the_other_direction_is_left_to_the_other_gateway() {
     let mut link = with_transit(1, 40);
     (link.window, link.hops[1].return_delay) = (1, 300_000);

@@ -23,6 +23,7 @@ const MAX_LISTED_SERVICES: usize = 5;
 pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<DiagnosedCause> {
     let undelivered: Vec<&EdgeStats> = edges.iter().filter(|edge| is_undelivered(edge)).collect();
     let mut causes = fold_into_links(merge(causes));
+    remove_effects_of_throttling(&mut causes);
     for cause in &mut causes {
         if Reason::from_name(&cause.reason).is_some_and(stops_calls) {
             let stopped = undelivered.iter().filter(|edge| depends_on(edge, &cause.location));
@@ -61,6 +62,17 @@ fn merge(causes: Vec<DiagnosedCause>) -> Vec<DiagnosedCause> {
         }
     }
     merged.into_values().collect()
+}
+
+/// A gateway without traffic of its own sees only the loss or the queue of a throttled line.
+fn remove_effects_of_throttling(causes: &mut Vec<DiagnosedCause>) {
+    let reason = |cause: &DiagnosedCause| Reason::from_name(&cause.reason);
+    let throttled = causes.iter().filter(|cause| reason(cause) == Some(Reason::ThrottledPath));
+    let links: BTreeSet<_> = throttled.map(|cause| cause.location.clone()).collect();
+    causes.retain(|cause| {
+        !matches!(reason(cause), Some(Reason::PacketLoss | Reason::SlowPath))
+            || !links.contains(&cause.location)
+    });
 }
 
 /// Replaces the symptoms of each link that passes no traffic with a list of the failing services.

@@ -165,3 +165,17 @@ fn a_blocked_link_replaces_the_failures_that_it_causes() {
     assert_eq!(rank("unknown-service"), ["phx 1", "fra 0"]);
     assert_eq!(rank("http-500"), ["pay.shop 0", "fra 0", "phx 0"]);
 }
+
+#[test]
+fn a_throttled_link_replaces_its_own_loss_and_delay() {
+    let causes = [
+        (Reason::PacketLoss, "phx"),
+        (Reason::SlowPath, "phx"),
+        (Reason::ThrottledPath, "phx"),
+        (Reason::PacketLoss, "fra"),
+    ];
+    let causes = causes.map(|(reason, peer)| cause(reason, location("link", peer, "iad"), "", ""));
+    let ranked = ranking::rank(causes.into(), &[]).into_iter();
+    let named: Vec<_> = ranked.map(|it| format!("{} {}", it.reason, it.location.name)).collect();
+    assert_eq!(named, ["packet-loss fra", "throttled-path phx"]);
+}

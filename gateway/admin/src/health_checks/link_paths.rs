@@ -411,4 +411,4 @@ pub(super) fn describe_path(path: &PathStatus) -> String {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -106,7 +106,8 @@ fn add_path_fault(
     choice: &PathChoiceReport,
     found: &mut CheckFindings,
 ) {
-    let (Some((fault, age)), cluster) = (choice.fault, observed.cluster) else { return };
+    let Some((fault, age)) = choice.fault.filter(|_| choice.is_fault_confirmed) else { return };
+    let cluster = observed.cluster;
     let (reason, advice) = match fault {
         PathFault::Loss(_) => {
             (Reason::PacketLoss, "`mtr --udp` between the gateways finds the hop")
