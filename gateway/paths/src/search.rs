@@ -127,7 +127,9 @@ impl PathSearch {
                 self.trial = None;
                 Degradation { at: paths.now, ..found.clone() }
             }
-            SearchStage::Compare(found) => found.clone(),
+            SearchStage::Compare(found) => {
+                Degradation { path: successor(paths, found).unwrap_or(found.path), ..found.clone() }
+            }
         };
         self.stage = SearchStage::Compare(found.clone());
         self.compare(paths, found)
@@ -197,6 +199,15 @@ fn observe(paths: &CandidateSet, path: LinkPathId, peak: u64) -> Option<Degradat
         peak: peak.saturating_sub(unaffected),
         healthy,
     })
+}
+
+/// The default path that has taken over the traffic. Connections change their path now and then.
+fn successor(paths: &CandidateSet, found: &Degradation) -> Option<LinkPathId> {
+    let traffic = |id| paths.measure(id, paths.ago(FAIL_AFTER)).map_or(0, |it| it.traffic);
+    let busiest =
+        paths.default.difference(&found.healthy).copied().max_by_key(|id| traffic(*id))?;
+    let has_left = traffic(found.path) < found.rate / 8 && traffic(busiest) > found.rate / 4;
+    (has_left && found.has_rate_collapsed()).then_some(busiest)
 }
 
 /// The current traffic on all but the `healthy` paths.

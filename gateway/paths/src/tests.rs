@@ -154,6 +154,20 @@ fn traffic_returns_although_it_fills_the_uplink_of_both_paths() {
 }
 
 #[test]
+fn a_search_follows_a_connection_to_another_default_path() {
+    for after in (400..2400).step_by(200) {
+        let mut link = with_transit(1, 40);
+        link.window = 80;
+        link.run(5);
+        (link.hops[1].rate, link.hops[1].is_policer) = (MBIT, true);
+        link.run_millis(after);
+        link.usual = 2;
+        link.run_millis(4000 - after);
+        assert_eq!(link.current(), 3, "after {after} ms");
+    }
+}
+
+#[test]
 fn a_fault_of_the_other_direction_is_left_to_the_other_gateway() {
     let mut link = with_transit(1, 40);
     (link.window, link.hops[1].return_delay) = (1, 300_000);

@@ -40,6 +40,8 @@ pub(super) struct SimulatedLink {
     pub hops: Vec<SimulatedHop>,
     /// In packets.
     pub window: u64,
+    /// The index of the default path that the connection takes.
+    pub usual: usize,
     pub selector: PathSelector,
     paths: Vec<SimulatedPath>,
     plan: PathPlan,
@@ -84,6 +86,7 @@ impl SimulatedLink {
         let mut link = Self {
             hops: hops.to_vec(),
             window: 0,
+            usual: 0,
             selector: PathSelector::new(start),
             paths: paths.iter().map(path).collect(),
             plan: PathPlan::default(),
@@ -105,8 +108,8 @@ impl SimulatedLink {
 
     /// The index of the path that has the traffic.
     pub(super) fn current(&self) -> usize {
-        let is_kept = self.plan.kept.contains(&self.paths[0].candidate.id);
-        self.plan.chosen.filter(|_| !is_kept).map_or(0, |id| self.index(id))
+        let is_kept = self.plan.kept.contains(&self.paths[self.usual].candidate.id);
+        self.plan.chosen.filter(|_| !is_kept).map_or(self.usual, |id| self.index(id))
     }
 
     pub(super) fn padding_share(&self) -> u64 {
@@ -120,7 +123,11 @@ impl SimulatedLink {
     }
 
     pub(super) fn run(&mut self, seconds: u64) {
-        for _ in 0..seconds * 1000 {
+        self.run_millis(seconds * 1000);
+    }
+
+    pub(super) fn run_millis(&mut self, millis: u64) {
+        for _ in 0..millis {
             self.millis += 1;
             let now = self.start + Duration::from_millis(self.millis);
             self.probe(now);

@@ -35,7 +35,7 @@ enum CongestionPhase {
     Drain,
     /// Sends at the measured bandwidth.
     Cruise { rounds_left: u8 },
-    /// Sends a quarter more, or half after a success. The result is known after the second round.
+    /// Sends a quarter more, and another per success. The result is known after the second round.
     Probe { rounds_left: u8, before: u64, successes: u8 },
     /// Halves the window, so that the minimum RTT can be measured again.
     ProbeRtt,
@@ -45,6 +45,7 @@ enum CongestionPhase {
 struct CongestionRound {
     began: Instant,
     delivered: u64,
+    lost: u64,
     min_rtt: Duration,
     /// The most bytes that were in flight.
     peak: u64,
@@ -54,7 +55,7 @@ struct CongestionRound {
 
 impl CongestionRound {
     fn new(began: Instant) -> Self {
-        Self { began, delivered: 0, min_rtt: Duration::MAX, peak: 0, app_limited: false }
+        Self { began, delivered: 0, lost: 0, min_rtt: Duration::MAX, peak: 0, app_limited: false }
     }
 }
 
@@ -168,6 +169,9 @@ impl CongestionModel {
         self.loss.end_round(round.delivered, self.mtu);
         let recent_rtt = round.min_rtt.min(self.previous.min_rtt);
         self.previous = round;
+        if self.is_overflowing() {
+            self.loss.on_overflow();
+        }
         self.advance(now, before, recent_rtt);
         Some(EndedRound { bandwidth: (!round.app_limited).then(|| self.bandwidth()) })
     }
@@ -175,6 +179,7 @@ impl CongestionModel {
     /// Records a loss of packets, the newest of which was `sent` then. No bytes mean an ECN mark.
     pub(super) fn on_loss(&mut self, now: Instant, sent: Instant, bytes: u64) {
         let (is_stale, window) = (sent < self.reduced_at, self.window());
+        self.round.lost += bytes;
         let is_marked = bytes == 0 && !is_stale;
         if !self.loss.on_loss(bytes, is_stale, window, self.mtu) && !is_marked {
             return;
@@ -223,6 +228,11 @@ impl CongestionModel {
         rtt > self.base_rtt() + self.min_rtt / 8 + HOST_DELAY
     }
 
+    /// Whether the last round had both a queue and heavy loss.
+    fn is_overflowing(&self) -> bool {
+        self.is_queued(self.previous.min_rtt) && self.previous.lost > self.previous.delivered / 8
+    }
+
     /// Selects the phase and the window for the next round. `before` is the previous bandwidth.
     fn advance(&mut self, now: Instant, before: u64, recent_rtt: Duration) {
         let is_expired = now.saturating_duration_since(self.min_rtt_at) > MIN_RTT_TTL;
@@ -250,7 +260,9 @@ impl CongestionModel {
             CongestionPhase::Startup { .. } => self.target.max(steady),
             CongestionPhase::Probe { rounds_left: 0, .. } => self.target,
             CongestionPhase::Probe { successes, .. } => {
-                steady + steady * u64::from(successes + 1) / 4
+                // the whole RTT, because the traffic may have moved to a longer path
+                let full = bytes_in(self.bandwidth(), recent_rtt.clamp(base, base * 2));
+                full + full * u64::from(successes + 1) / 4
             }
             CongestionPhase::Drain => (steady * 3 / 4).max(unqueued * 7 / 8),
             CongestionPhase::Cruise { .. } => steady,
@@ -258,8 +270,9 @@ impl CongestionModel {
         };
         match next {
             CongestionPhase::Startup { .. } => self.ceiling = u64::MAX,
-            CongestionPhase::Probe { rounds_left: 1, .. } => {
-                self.ceiling = self.ceiling.saturating_add(self.ceiling / 8 + self.mtu);
+            CongestionPhase::Probe { rounds_left: 1, successes, .. } if !self.is_overflowing() => {
+                let step = self.ceiling / if successes > 1 { 2 } else { 8 };
+                self.ceiling = self.ceiling.saturating_add(step + self.mtu);
             }
             _ => {}
         }
@@ -287,6 +300,10 @@ impl CongestionModel {
                 Probe { rounds_left: 0, before, successes }
             }
             Probe { before, successes: 0, .. } if has_grown(before) => probe(1),
+            // the startup would take a longer path for a queue, and end at once
+            Probe { before, .. } if has_grown(before) && self.is_queued(self.previous.min_rtt) => {
+                probe(2)
+            }
             Probe { before, .. } if has_grown(before) => Startup { flat_rounds: 1 },
             // the ceiling, not the path, kept the probe from finding more
             Probe { .. } if self.ceiling < self.target && !self.previous.app_limited => probe(0),

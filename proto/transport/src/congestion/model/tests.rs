@@ -98,3 +98,14 @@ fn a_later_sender_gets_a_share_with_little_loss_and_then_the_whole_link() {
         assert!(alone.goodput >= 95, "after {other}: {alone:?}");
     }
 }
+
+#[test]
+fn the_rate_recovers_within_two_seconds_of_moving_from_a_throttled_to_a_longer_path() {
+    let mut link = Bottleneck::new(60 * MS, 0.0);
+    for (packet_time, rtt) in [(MS / 10, 40), (MS * 2, 40), (MS / 10, 64)] {
+        (link.packet_time, link.rtt) = (packet_time, rtt * MS);
+        link.run(2_000 * MS);
+    }
+    let usage = link.run(1_000 * MS);
+    assert!(usage.goodput >= 80, "{usage:?}");
+}
