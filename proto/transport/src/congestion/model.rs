@@ -47,6 +47,8 @@ struct CongestionRound {
     delivered: u64,
     lost: u64,
     min_rtt: Duration,
+    rtt_sum: Duration,
+    packets: u32,
     /// The most bytes that were in flight.
     peak: u64,
     /// The sender ran out of data at some point, so the round may understate the bandwidth.
@@ -55,7 +57,20 @@ struct CongestionRound {
 
 impl CongestionRound {
     fn new(began: Instant) -> Self {
-        Self { began, delivered: 0, lost: 0, min_rtt: Duration::MAX, peak: 0, app_limited: false }
+        Self {
+            began,
+            delivered: 0,
+            lost: 0,
+            min_rtt: Duration::MAX,
+            rtt_sum: Duration::ZERO,
+            packets: 0,
+            peak: 0,
+            app_limited: false,
+        }
+    }
+
+    fn mean_rtt(&self) -> Duration {
+        self.rtt_sum / self.packets.max(1)
     }
 }
 
@@ -136,6 +151,8 @@ impl CongestionModel {
         self.newest_acked = self.newest_acked.max(sent);
         self.round.delivered += bytes;
         self.round.min_rtt = self.round.min_rtt.min(rtt);
+        self.round.rtt_sum = self.round.rtt_sum.saturating_add(rtt);
+        self.round.packets = self.round.packets.saturating_add(1);
         self.round.app_limited |= app_limited;
         if rtt <= self.min_rtt {
             (self.min_rtt, self.min_rtt_at) = (rtt, now);
@@ -260,8 +277,9 @@ impl CongestionModel {
             CongestionPhase::Startup { .. } => self.target.max(steady),
             CongestionPhase::Probe { rounds_left: 0, .. } => self.target,
             CongestionPhase::Probe { successes, .. } => {
-                // the whole RTT, because the traffic may have moved to a longer path
-                let full = bytes_in(self.bandwidth(), recent_rtt.clamp(base, base * 2));
+                // the whole RTT, or jitter or a longer path would use up the increase
+                let full =
+                    bytes_in(self.bandwidth(), self.previous.mean_rtt().clamp(base, base * 2));
                 full + full * u64::from(successes + 1) / 4
             }
             CongestionPhase::Drain => (steady * 3 / 4).max(unqueued * 7 / 8),
@@ -301,7 +319,9 @@ impl CongestionModel {
             }
             Probe { before, successes: 0, .. } if has_grown(before) => probe(1),
             // the startup would take a longer path for a queue, and end at once
-            Probe { before, .. } if has_grown(before) && self.is_queued(self.previous.min_rtt) => {
+            Probe { before, .. }
+                if has_grown(before) && self.is_queued(self.previous.mean_rtt()) =>
+            {
                 probe(2)
             }
             Probe { before, .. } if has_grown(before) => Startup { flat_rounds: 1 },

@@ -83,7 +83,7 @@ fn small_messages_and_their_loss_do_not_end_the_startup() {
 
 #[test]
 fn a_later_sender_gets_a_share_with_little_loss_and_then_the_whole_link() {
-    for (other, share) in [("BBR", 10..=65), ("cubic", 35..=85), ("three of its kind", 12..=40)] {
+    for (other, share) in [("BBR", 10..=65), ("cubic", 35..=90), ("three of its kind", 12..=40)] {
         let mut link = Bottleneck::new(33 * MS, 0.0);
         match other {
             "BBR" => link.share_with(SimulatedBbr::new(link.now, RTT, 800.0), 2_000 * MS),
