@@ -91,10 +91,14 @@ impl PathDiversion {
     /// at first, so this is repeated.
     fn classify(&mut self, paths: &CandidateSet) {
         let Some(idle) = paths.measure(self.cause.path, paths.ago(IDLE_CHECK)) else { return };
-        self.is_clean_when_idle = idle.is_clean() && !paths.is_too_long(&idle);
+        // the traffic may fill an uplink that both paths share
+        let is_shared = paths
+            .measure(self.to, paths.ago(IDLE_CHECK))
+            .is_some_and(|chosen| !chosen.is_clean() && !idle.is_more_impaired_than(&chosen));
+        self.is_clean_when_idle = (idle.is_clean() || is_shared) && !paths.is_too_long(&idle);
         let has_just_left = paths.now < self.since + RETURN_INTERVAL;
-        if let Some(fault) = paths.fault(&idle).filter(|_| has_just_left || self.limit().is_none())
-        {
+        let fault = paths.fault(&idle).filter(|_| !self.is_clean_when_idle);
+        if let Some(fault) = fault.filter(|_| has_just_left || self.limit().is_none()) {
             (self.cause.fault, self.is_confirmed) = (fault, true);
         } else if has_just_left && self.is_clean_when_idle && self.cause.rate >= MIN_TRIAL_RATE / 8
         {
@@ -116,7 +120,7 @@ impl PathDiversion {
             paths.measure(trial.path, since).zip(paths.measure(self.to, since))?;
         if let PathFault::Throttled(rate) = &mut self.cause.fault {
             *rate = tried.delivered.max(*rate);
-            // the traffic may fill an uplink that both paths share, so loss proves nothing
+            // behind a shared uplink, loss proves nothing
             let needed = chosen.fault().map_or(trial.rate, |_| trial.rate.min(chosen.traffic));
             return Some(tried.delivered >= needed * 2 / 3);
         }

@@ -44,11 +44,11 @@ impl PathQuality {
         self.lost * 1000 / self.sent.max(1)
     }
 
-    /// The loss, less and plus two standard deviations: (√lost ± 1)².
+    /// The loss, less and plus two standard deviations: (√lost - 1)² and (√(lost + 1) + 1)².
     fn loss_bounds(&self) -> (u64, u64) {
-        let root = (self.lost * 1_000_000).isqrt();
+        let root = |count: u64| (count * 1_000_000).isqrt();
         let share = |root: u64| root * root / 1000 / self.sent.max(1);
-        (share(root.saturating_sub(1000)), share(root + 1000))
+        (share(root(self.lost).saturating_sub(1000)), share(root(self.lost + 1) + 1000))
     }
 
     fn delay_limit(&self) -> Duration {
@@ -66,6 +66,12 @@ impl PathQuality {
     /// Whether loss and delay are well below a fault.
     pub(crate) fn is_clean(&self) -> bool {
         self.loss() < HEAVY_LOSS * 2 / 3 && self.extra_delay < self.delay_limit() * 2 / 3
+    }
+
+    /// Whether it has clearly more loss and extra delay than `other`, whatever their lengths.
+    pub(crate) fn is_more_impaired_than(&self, other: &Self) -> bool {
+        let impairment = |it: &Self| it.extra_delay + Duration::from_millis(it.loss());
+        is_much_lower(impairment(other), impairment(self))
     }
 
     /// The one-way delay, plus 10 ms for each percent of loss.

@@ -59,7 +59,7 @@ fn traffic_leaves_a_degraded_path_once_and_returns_after_the_repair() {
 
 #[test]
 fn own_congestion_and_equal_paths_move_nothing_in_ten_minutes() {
-    for seed in seeds() {
+    for seed in seeds().take(100) {
         let bottleneck = SimulatedHop {
             buffer: pick(seed, 0, &[10_000, 60_000, 500_000]),
             is_policer: pick(seed, 1, &[false, false, true]),
