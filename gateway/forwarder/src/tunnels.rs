@@ -98,6 +98,12 @@ impl TunnelTable {
         open.get(&to).is_some_and(|tunnel| tunnel.send(datagrams, stride))
     }
 
+    /// The bytes that wait in the tunnel `to`, if that is one.
+    pub(super) fn backlog(&self, to: SocketAddr) -> usize {
+        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
+        open.get(&to).map_or(0, |tunnel| tunnel.backlog())
+    }
+
     pub(super) fn signal(&self) {
         // fails only if the counter is at its maximum, and so already signaled
         let _ = rustix::io::write(&self.ready, &1u64.to_ne_bytes());

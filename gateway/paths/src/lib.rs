@@ -6,6 +6,7 @@
 //! *trial*. Another trial ends the diversion. Each gateway measures and decides only the direction
 //! in which it sends. All rates are in bytes per second.
 
+mod backoff;
 mod candidates;
 mod diversion;
 mod meter;

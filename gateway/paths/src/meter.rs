@@ -40,7 +40,7 @@ struct MeteredProbe {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct PathSample {
+struct MeterSample {
     probe: MeteredProbe,
     report: ArrivalReport,
     answered_at: Instant,
@@ -53,7 +53,7 @@ struct PathSample {
 #[derive(Debug, Default)]
 pub struct PathMeter {
     pending: VecDeque<MeteredProbe>,
-    samples: VecDeque<PathSample>,
+    samples: VecDeque<MeterSample>,
     min_rtt: RecentMaximum<Reverse<Duration>>,
     /// When the last probe with about that RTT left, and its report.
     baseline: Option<(Instant, ArrivalReport)>,
@@ -89,7 +89,7 @@ impl PathMeter {
             last.lost + if (1..=sent + MAX_SURPLUS).contains(&arrived) { sent - arrived } else { 0 }
         });
         let extra_delay = self.extra_delay(at, probe.at, report);
-        self.samples.push_back(PathSample { probe, report, answered_at: at, lost, extra_delay });
+        self.samples.push_back(MeterSample { probe, report, answered_at: at, lost, extra_delay });
         while self.samples.len() > MIN_SAMPLES && self.samples[1].answered_at + HISTORY < at {
             self.samples.pop_front();
         }
@@ -132,7 +132,7 @@ impl PathMeter {
         let start = self.samples.partition_point(|sample| sample.answered_at <= since).max(1);
         let count = u32::try_from(self.samples.len().checked_sub(start)?).ok()?;
         let (first, last) = (&self.samples[start - 1], self.samples.back()?);
-        let mean = |of: fn(&PathSample) -> Duration| {
+        let mean = |of: fn(&MeterSample) -> Duration| {
             self.samples.range(start..).map(of).sum::<Duration>().checked_div(count)
         };
         let sent = packets_between(&first.probe, &last.probe);

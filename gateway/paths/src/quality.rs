@@ -96,6 +96,6 @@ impl PathQuality {
     }
 }
 
-fn is_much_lower(cost: Duration, other: Duration) -> bool {
+pub(crate) fn is_much_lower(cost: Duration, other: Duration) -> bool {
     cost * 4 / 3 + Duration::from_millis(5) < other
 }

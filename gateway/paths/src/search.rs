@@ -5,7 +5,7 @@
 //! four times the traffic, which no equal path can, and none behind the same bottleneck.
 
 use crate::candidates::{CandidateSet, LinkPathId};
-use crate::quality::{PathFault, PathQuality};
+use crate::quality::{PathFault, PathQuality, is_much_lower};
 use crate::trial::{MAX_TRIAL_RATE, MIN_TRIAL_RATE, PathTrial};
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -51,7 +51,13 @@ impl Degradation {
 
     /// Whether a transfer goes on at a small part of its former rate.
     pub(crate) fn has_rate_collapsed(&self) -> bool {
-        (MIN_TRIAL_RATE.max(self.peak / 50) / 4..self.peak / 4).contains(&self.rate)
+        self.peak >= HEAVY_RATE
+            && (MIN_TRIAL_RATE.max(self.peak / 50) / 4..self.peak / 4).contains(&self.rate)
+    }
+
+    /// Whether the rate had fallen, and `rate` is close to the former one.
+    pub(crate) fn has_recovered_at(&self, rate: u64) -> bool {
+        self.has_rate_fallen() && rate > HEAVY_RATE.max(self.peak * 3 / 4)
     }
 
     /// The rate that another path must carry. `None` if no trial can show that.
@@ -65,7 +71,7 @@ impl Degradation {
 }
 
 pub(crate) enum SearchOutcome {
-    /// The fault has ended.
+    /// The fault has ended, or is known.
     Recovered,
     NoBetterPath(Degradation),
     Found(Degradation, LinkPathId),
@@ -88,13 +94,19 @@ pub(crate) struct PathSearch {
     stage: SearchStage,
     pub(crate) trial: Option<PathTrial>,
     failed: Vec<LinkPathId>,
+    /// Up to this cost, no path is tried for what may be our own congestion.
+    known_cost: Duration,
 }
 
 impl PathSearch {
     /// Begins with a `path` that looks degraded. `peak` is the link's highest recent rate.
-    pub(crate) fn new(now: Instant, path: LinkPathId, peak: u64) -> Self {
+    pub(crate) fn new(now: Instant, path: LinkPathId, peak: u64, known_cost: Duration) -> Self {
         let stage = SearchStage::Observe { path, peak, until: now + OBSERVE_FOR };
-        Self { stage, trial: None, failed: Vec::new() }
+        Self { stage, trial: None, failed: Vec::new(), known_cost }
+    }
+
+    pub(crate) fn has_sent_padding(&self) -> bool {
+        self.trial.is_some() || !self.failed.is_empty()
     }
 
     /// The gateway to which a tunnel should be tried.
@@ -109,6 +121,9 @@ impl PathSearch {
         let found = match &self.stage {
             SearchStage::Observe { until, .. } if paths.now < *until => return None,
             &SearchStage::Observe { path, peak, .. } => match observe(paths, path, peak) {
+                Some(found) if found.may_be_own_congestion() && found.cost <= self.known_cost => {
+                    return Some(SearchOutcome::Recovered);
+                }
                 Some(found) if !matches!(found.fault, PathFault::Throttled(_)) => found,
                 Some(found) if found.has_rate_collapsed() => {
                     self.trial = Some(PathTrial::start(paths, path, found.rate * 3 / 2));
@@ -137,8 +152,7 @@ impl PathSearch {
 
     fn compare(&mut self, paths: &CandidateSet, found: Degradation) -> Option<SearchOutcome> {
         let rate = affected_rate(paths, &found.healthy);
-        let has_recovered = found.has_rate_fallen() && rate > HEAVY_RATE.max(found.peak * 3 / 4);
-        if has_recovered || !paths.working.contains(&found.path) {
+        if found.has_recovered_at(rate) || !paths.working.contains(&found.path) {
             return Some(SearchOutcome::Recovered);
         }
         // either the padding displaces the traffic, or a new fault needs its own search
@@ -231,7 +245,10 @@ fn has_passed(paths: &CandidateSet, found: &Degradation, trial: PathTrial) -> Op
     let (tried, current) =
         paths.measure(trial.path, since).zip(paths.measure(found.path, since))?;
     let carries_rate = tried.delivered.saturating_sub(tried.traffic) >= trial.rate * 4 / 5;
-    let is_better = tried.is_better_than(&current) && paths.fault(&current).is_some()
+    // the padding itself may have made the current path worse
+    let is_better = tried.is_better_than(&current)
+        && is_much_lower(tried.cost(), found.cost)
+        && paths.fault(&current).is_some()
         || is_limited(found, &current) && tried.is_clean();
     if age >= PASS_AFTER && carries_rate && is_better {
         return Some(true);

@@ -1,9 +1,10 @@
 //! Decides when to search for a better path, and applies the result.
 
+use crate::backoff::{MAX_PAUSE, SearchBackoff};
 use crate::candidates::{CandidateSet, LinkPathCandidate, LinkPathId, LinkPathRoute};
 use crate::diversion::{PathDiversion, RETURN_INTERVAL};
 use crate::meter::PathMeter;
-use crate::quality::{PathFault, PathQuality};
+use crate::quality::PathQuality;
 use crate::recent::RecentMaximum;
 use crate::report::{CandidateReport, CandidateRole, PathChoiceReport};
 use crate::search::{Degradation, PathSearch, SearchOutcome};
@@ -13,12 +14,6 @@ use std::time::{Duration, Instant};
 
 /// The time over which the link's rate is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(1);
-/// The pause after a search without a result. It doubles each time.
-const MIN_PAUSE: Duration = Duration::from_secs(5);
-/// The longest pause, and the longest time that traffic must stay away from a path.
-const MAX_PAUSE: Duration = Duration::from_secs(600);
-/// A fault without a better path is forgotten when it has not been seen for this time.
-const FAULT_TTL: Duration = Duration::from_secs(10);
 /// A new diversion within this time of the last return lasts twice as long.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(120);
 
@@ -37,31 +32,6 @@ pub struct PathPlan {
     pub tunnel_to: Option<NodeId>,
 }
 
-/// A fault for which no better path was found.
-#[derive(Debug)]
-struct LastingFault {
-    found: Degradation,
-    since: Instant,
-    seen_at: Instant,
-    pause: Duration,
-}
-
-impl LastingFault {
-    /// Our own congestion comes and goes, and may continue after the rate has recovered.
-    fn has_ended(&self, now: Instant, traffic: u64) -> bool {
-        let ttl = if self.found.may_be_own_congestion() { MAX_PAUSE } else { FAULT_TTL };
-        now >= self.seen_at + ttl
-            || self.found.has_rate_collapsed() && traffic > self.found.rate * 2
-    }
-
-    /// Whether to search again: after the pause, or because things have become much worse.
-    fn is_due(&self, now: Instant, quality: &PathQuality, traffic: u64) -> bool {
-        let is_new = !self.found.has_rate_fallen()
-            && (quality.cost() > self.found.cost * 2 || traffic < self.found.rate / 2);
-        is_new || now >= self.found.at + self.pause
-    }
-}
-
 /// Selects the paths to one linked cluster.
 #[derive(Debug)]
 pub struct PathSelector {
@@ -69,7 +39,7 @@ pub struct PathSelector {
     /// The highest rate on the paths that are in use.
     peak: RecentMaximum<u64>,
     search: Option<PathSearch>,
-    lasting: Option<LastingFault>,
+    backoff: SearchBackoff,
     diversion: Option<PathDiversion>,
     moved_at: Option<Instant>,
     /// The minimum duration of the last diversion.
@@ -86,7 +56,7 @@ impl PathSelector {
             paths: CandidateSet::new(now),
             peak: RecentMaximum::default(),
             search: None,
-            lasting: None,
+            backoff: SearchBackoff::default(),
             diversion: None,
             moved_at: None,
             hold: RETURN_INTERVAL,
@@ -141,7 +111,7 @@ impl PathSelector {
     /// Starts with the busiest of the paths that are in use and look degraded.
     fn start_search(&mut self, traffic: u64) -> Option<PathSearch> {
         let (paths, now) = (&self.paths, self.paths.now);
-        self.lasting.take_if(|lasting| lasting.has_ended(now, traffic));
+        self.backoff.expire(now, traffic);
         let degraded = paths.working.iter().filter_map(|&id| {
             let quality = paths.recent(id)?;
             let fault = match self.role(id) {
@@ -152,25 +122,17 @@ impl PathSelector {
             fault.map(|_| (id, quality))
         });
         let (path, quality) = degraded.max_by_key(|(_, quality)| quality.sent)?;
-        let is_due = self.lasting.as_mut().is_none_or(|lasting| {
-            lasting.seen_at = now;
-            lasting.is_due(now, &quality, traffic)
-        });
-        is_due.then(|| PathSearch::new(now, path, self.peak.get().unwrap_or(0)))
+        let (peak, known_cost) = (self.peak.get().unwrap_or(0), self.backoff.known_cost(now));
+        let is_due = self.backoff.on_fault(now, &quality, traffic);
+        is_due.then(|| PathSearch::new(now, path, peak, known_cost))
     }
 
     fn finish_search(&mut self, outcome: SearchOutcome) {
-        let now = self.paths.now;
-        self.search = None;
+        let has_sent_padding = self.search.take().is_some_and(|search| search.has_sent_padding());
         match outcome {
             SearchOutcome::Recovered => {}
             SearchOutcome::NoBetterPath(found) => {
-                let is_same =
-                    |it: &LastingFault| it.found.has_rate_fallen() >= found.has_rate_fallen();
-                let before = self.lasting.take().filter(is_same);
-                let (since, pause) =
-                    before.map_or((now, MIN_PAUSE), |it| (it.since, (it.pause * 2).min(MAX_PAUSE)));
-                self.lasting = Some(LastingFault { found, since, seen_at: now, pause });
+                self.backoff.record(self.paths.now, found, has_sent_padding);
             }
             SearchOutcome::Found(found, to) => self.divert(found, to),
         }
@@ -202,7 +164,7 @@ impl PathSelector {
     }
 
     fn record_move(&mut self) {
-        (self.search, self.lasting, self.peak) = (None, None, RecentMaximum::default());
+        (self.search, self.backoff, self.peak) = Default::default();
         self.moved_at = Some(self.paths.now);
         self.moves += 1;
     }
@@ -235,9 +197,7 @@ impl PathSelector {
             let quality = self.paths.recent(id).filter(|_| self.paths.working.contains(&id));
             CandidateReport { id, role: self.role(id), is_preferred, quality }
         };
-        // at an undiminished rate, loss and delay may be our own
-        let lasting = self.lasting.as_ref().filter(|lasting| lasting.found.has_rate_collapsed());
-        let lasting = lasting.map(|it| (PathFault::Throttled(it.found.rate), it.since));
+        let lasting = self.backoff.throttling();
         let fault = self.diversion.as_ref().map(|it| (it.cause.fault, it.since)).or(lasting);
         PathChoiceReport {
             candidates: self.paths.all.iter().map(candidate).collect(),

@@ -130,6 +130,11 @@ impl Tunnel {
         true
     }
 
+    /// The bytes that wait for room in the socket.
+    pub fn backlog(&self) -> usize {
+        self.lock().bytes
+    }
+
     /// Closes the tunnel.
     pub fn close(&self) {
         self.closed.cancel();

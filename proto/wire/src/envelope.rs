@@ -144,7 +144,8 @@ mod tests {
     proptest! {
         #[test]
         fn encoding_round_trips(hops in 0..=MAX_HOPS, origin in 1..=ClusterId::MAX) {
-            let envelope = Envelope { scope: EnvelopeScope::Neighbor, hops, origin: ClusterId::new(origin).unwrap() };
+            let origin = ClusterId::new(origin).unwrap();
+            let envelope = Envelope { scope: EnvelopeScope::Neighbor, hops, origin };
             let (packet, datagram) = (packet(), enveloped(&envelope, &packet()));
             let header = PacketHeader::parse(&packet).unwrap();
             prop_assert_eq!(Envelope::parse(&datagram), Ok((envelope, header, &packet[..])));

@@ -22,6 +22,8 @@ const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 const PADDING_INTERVAL: Duration = Duration::from_millis(2);
 /// Padding that is more overdue than this is skipped, because a burst would overflow queues.
 const MAX_BURST: Duration = Duration::from_millis(20);
+/// More bytes than these in a tunnel would load the line long after the trial.
+const MAX_BACKLOG: usize = 128 << 10;
 
 #[derive(Default)]
 pub(super) struct MeasurementSender {
@@ -110,7 +112,9 @@ impl MeasuredLink<'_> {
         let mut paths = targets.flat_map(|target| {
             (0..target.ports.len()).map(move |port| GatewayPath { target, port })
         });
-        if let Some(path) = paths.find(|path| path.target.path_id(path.port) == id) {
+        if let Some(path) = paths.find(|path| path.target.path_id(path.port) == id)
+            && self.shared.tunnels.backlog(path.target.addr) < MAX_BACKLOG
+        {
             path.state().padding.fetch_add(PADDING_LEN as u64, Relaxed);
             let packet = padding_packet(&Cid::measurement(self.cluster, NodeId::ANY, 0));
             // a failed send shows up as loss

@@ -79,6 +79,8 @@ impl Regions {
                 .at(&[ip])
                 .flag("--advertise", &far)
                 .flag("--advertise", &near)
+                // a tunnel would be a shorter path than the relay
+                .flag("--tcp-fallback", "off")
                 .start()
         };
         let clusters = [start("phx", PHX, PHX), start("fra", FRA, FRA_FAR), start("iad", IAD, IAD)];
