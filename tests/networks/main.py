@@ -56,7 +56,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/networks/run")
     parser.add_argument("scenario", nargs="*", help=f"a seed, or one of {names} [default: those]")
     parser.add_argument("--random", type=int, default=0, metavar="N", help="run N random seeds")
-    parser.add_argument("--jobs", type=int, default=3, help="scenarios at the same time")
+    parser.add_argument("--jobs", type=int, default=3, help="seeds at the same time")
     parser.add_argument("--inside", help=argparse.SUPPRESS)
     args = parser.parse_args()
     if args.inside:
@@ -66,8 +66,12 @@ def main() -> int:
             parser.error(f"unknown scenario {name}, expected a seed or one of: {names}")
     seeds = [str(random.getrandbits(24)) for _ in range(args.random)]
     scenarios = args.scenario + seeds or list(path_choice.SCENARIOS)
+    # these compare rates, which other scenarios would disturb
+    timed = [name for name in scenarios if not name.isdigit() and not name.startswith("stable")]
+    others = [name for name in scenarios if name not in timed]
+    failed = [name for name in timed if not run_isolated(name)]
     with ThreadPoolExecutor(args.jobs) as pool:
-        failed = [name for name, ok in zip(scenarios, pool.map(run_isolated, scenarios)) if not ok]
+        failed += [name for name, ok in zip(others, pool.map(run_isolated, others)) if not ok]
     print(f"{len(scenarios) - len(failed)} of {len(scenarios)} scenarios passed")
     if failed:
         print("failed:", *failed)

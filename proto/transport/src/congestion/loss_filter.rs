@@ -44,11 +44,6 @@ impl LossFilter {
         is_congested
     }
 
-    /// Records that a queue overflows. That loss can be steady too, but is not the path's own.
-    pub(super) fn on_overflow(&mut self) {
-        self.recent[7] = self.recent[7].min(INITIAL_BASELINE);
-    }
-
     /// Records the end of a round that delivered `bytes`.
     pub(super) fn end_round(&mut self, bytes: u64, mtu: u64) {
         self.delivered += bytes;

@@ -93,6 +93,9 @@ pub(super) struct CongestionModel {
     /// The highest delivery rates of the previous and the current period, in bytes per second.
     bandwidths: [u64; 2],
     period_rounds: u32,
+    /// The highest recent bandwidth, and when the sender last came close to it.
+    former_bandwidth: u64,
+    former_at: Instant,
     min_rtt: Duration,
     min_rtt_at: Instant,
     round: CongestionRound,
@@ -112,6 +115,8 @@ impl CongestionModel {
             loss: LossFilter::new(),
             bandwidths: [0; 2],
             period_rounds: 0,
+            former_bandwidth: 0,
+            former_at: now,
             min_rtt: Duration::MAX,
             min_rtt_at: now,
             round: CongestionRound::new(now),
@@ -183,12 +188,10 @@ impl CongestionModel {
         let before = self.bandwidth();
         let rate = u128::from(round.delivered) * 1_000_000 / interval.as_micros();
         self.record_rate(u64::try_from(rate).unwrap_or(u64::MAX >> 8), round.app_limited);
+        self.update_former_bandwidth(now);
         self.loss.end_round(round.delivered, self.mtu);
         let recent_rtt = round.min_rtt.min(self.previous.min_rtt);
         self.previous = round;
-        if self.is_overflowing() {
-            self.loss.on_overflow();
-        }
         self.advance(now, before, recent_rtt);
         Some(EndedRound { bandwidth: (!round.app_limited).then(|| self.bandwidth()) })
     }
@@ -236,6 +239,26 @@ impl CongestionModel {
         self.bandwidths[1] = self.bandwidths[1].max(rate);
     }
 
+    fn update_former_bandwidth(&mut self, now: Instant) {
+        if now.saturating_duration_since(self.former_at) > MIN_RTT_TTL {
+            self.former_bandwidth = 0;
+        }
+        if !self.has_slowed_down() {
+            (self.former_bandwidth, self.former_at) =
+                (self.former_bandwidth.max(self.bandwidth()), now);
+        }
+    }
+
+    /// Whether the bandwidth has fallen recently, but there is little loss now. The traffic may
+    /// have moved to a longer path, which looks like a queue until the minimum RTT expires.
+    fn is_recovering(&self) -> bool {
+        self.has_slowed_down() && self.previous.lost <= self.previous.delivered / 32
+    }
+
+    fn has_slowed_down(&self) -> bool {
+        self.bandwidth() < self.former_bandwidth / 4 * 3
+    }
+
     /// The RTT that the window covers without other traffic.
     fn base_rtt(&self) -> Duration {
         self.min_rtt + self.min_rtt / 16 + HOST_DELAY
@@ -243,11 +266,6 @@ impl CongestionModel {
 
     fn is_queued(&self, rtt: Duration) -> bool {
         rtt > self.base_rtt() + self.min_rtt / 8 + HOST_DELAY
-    }
-
-    /// Whether the last round had both a queue and heavy loss.
-    fn is_overflowing(&self) -> bool {
-        self.is_queued(self.previous.min_rtt) && self.previous.lost > self.previous.delivered / 8
     }
 
     /// Selects the phase and the window for the next round. `before` is the previous bandwidth.
@@ -277,9 +295,10 @@ impl CongestionModel {
             CongestionPhase::Startup { .. } => self.target.max(steady),
             CongestionPhase::Probe { rounds_left: 0, .. } => self.target,
             CongestionPhase::Probe { successes, .. } => {
-                // the whole RTT, or jitter or a longer path would use up the increase
-                let full =
+                // jitter or a longer path would use up the increase
+                let whole =
                     bytes_in(self.bandwidth(), self.previous.mean_rtt().clamp(base, base * 2));
+                let full = if self.is_recovering() { whole } else { steady };
                 full + full * u64::from(successes + 1) / 4
             }
             CongestionPhase::Drain => (steady * 3 / 4).max(unqueued * 7 / 8),
@@ -288,7 +307,7 @@ impl CongestionModel {
         };
         match next {
             CongestionPhase::Startup { .. } => self.ceiling = u64::MAX,
-            CongestionPhase::Probe { rounds_left: 1, successes, .. } if !self.is_overflowing() => {
+            CongestionPhase::Probe { rounds_left: 1, successes, .. } => {
                 let step = self.ceiling / if successes > 1 { 2 } else { 8 };
                 self.ceiling = self.ceiling.saturating_add(step + self.mtu);
             }
@@ -318,12 +337,8 @@ impl CongestionModel {
                 Probe { rounds_left: 0, before, successes }
             }
             Probe { before, successes: 0, .. } if has_grown(before) => probe(1),
-            // the startup would take a longer path for a queue, and end at once
-            Probe { before, .. }
-                if has_grown(before) && self.is_queued(self.previous.mean_rtt()) =>
-            {
-                probe(2)
-            }
+            // a queue would end the startup at once
+            Probe { before, .. } if has_grown(before) && self.is_recovering() => probe(2),
             Probe { before, .. } if has_grown(before) => Startup { flat_rounds: 1 },
             // the ceiling, not the path, kept the probe from finding more
             Probe { .. } if self.ceiling < self.target && !self.previous.app_limited => probe(0),

@@ -80,7 +80,7 @@ impl Regions {
                 .flag("--advertise", &far)
                 .flag("--advertise", &near)
                 // a tunnel would be a shorter path than the relay
-                .flag("--tcp-fallback", "off")
+                .flag("--tcp-fallback", "false")
                 .start()
         };
         let clusters = [start("phx", PHX, PHX), start("fra", FRA, FRA_FAR), start("iad", IAD, IAD)];
