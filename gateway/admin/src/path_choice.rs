@@ -76,6 +76,8 @@ fn explain_default(report: &PathChoiceReport) -> &'static str {
         Some((LinkPathRoute::Udp { .. }, true)) => "UDP in a preferred network",
         Some((LinkPathRoute::Udp { .. }, false)) => "UDP to each gateway's first working address",
         Some((LinkPathRoute::Tcp(_), _)) => "TCP, because no UDP path works",
-        Some((LinkPathRoute::Transit(_), _)) => "transit, because no direct path works",
+        Some((LinkPathRoute::Transit(_), _)) => {
+            "no direct path works, so a sibling's is used, or else transit"
+        }
     }
 }

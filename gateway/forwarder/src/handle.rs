@@ -217,6 +217,23 @@ impl Forwarder {
         SiblingReachability::clone(&self.shared.inputs().via_siblings)
     }
 
+    /// Sets the siblings that reach each linked cluster at `all`, and those with a `direct` path.
+    pub fn set_sibling_reachability(&self, all: SiblingReachability, direct: SiblingReachability) {
+        let is_same = |inputs: &ForwarderInputs| {
+            *inputs.via_siblings == all && inputs.direct_siblings == direct
+        };
+        if !is_same(&self.shared.inputs()) {
+            self.update(|inputs| {
+                (inputs.via_siblings, inputs.direct_siblings) = (all.into(), direct)
+            });
+        }
+    }
+
+    /// Whether packets for `cluster` go to a sibling rather than through transit.
+    pub fn has_direct_sibling(&self, cluster: ClusterId) -> bool {
+        self.shared.inputs().direct_siblings.contains_key(&cluster)
+    }
+
     /// Whether each gateway of a linked cluster responds. Gateways without an address are omitted.
     pub fn reachability(&self) -> BTreeMap<(ClusterId, NodeId), bool> {
         let tables = self.shared.tables.load();

@@ -70,7 +70,7 @@ pub(super) fn route<'a>(
         (None, Some(CidKind::Gateway)) => PacketAction::Own,
         (None | Some(SourceClass::Control), _) => PacketAction::Drop(DropReason::UnknownSource),
         _ if !tables.ready => PacketAction::Drop(DropReason::NotReady),
-        (Some(SourceClass::Workload(_)), _) if !own => to_cluster(tables, cluster, &header.dcid)
+        (Some(SourceClass::Workload(_)), _) if !own => from_sidecar(tables, cluster, &header.dcid)
             .or_if_no_path(|| via_sibling(tables, cluster, &header.dcid))
             .or_if_no_path(|| to_draining(tables, cluster, &header.dcid)),
         // a sibling without a path forwards its sidecars' packets here: send them out of the
@@ -151,6 +151,23 @@ fn to_sibling<'a>(
     let path = select_path(targets, dcid.flow_hash(), tables.ports)
         .or_else(|| select_draining_path(targets, dcid.flow_hash(), tables.ports));
     path.map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Send)
+}
+
+/// A sibling's direct path is shorter than transit, unless this gateway has left its own.
+fn from_sidecar<'a>(
+    tables: &'a ForwardingTables,
+    cluster: ClusterId,
+    dcid: &Cid,
+) -> PacketAction<'a> {
+    let action = to_cluster(tables, cluster, dcid);
+    if matches!(action, PacketAction::Wrap(_))
+        && let Some(siblings) = tables.direct_siblings.get(&cluster)
+        && !tables.detours_to(cluster).iter().any(|detour| detour.path.chosen.load(Relaxed))
+        && let Some(path) = select_path(siblings, dcid.flow_hash(), tables.ports)
+    {
+        return PacketAction::Send(path);
+    }
+    action
 }
 
 fn to_cluster<'a>(

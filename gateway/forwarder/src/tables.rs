@@ -81,7 +81,9 @@ pub struct ForwarderInputs {
     /// Transit routes through other clusters or through this one.
     pub transit: Arc<TransitRoutes>,
     /// Siblings to use when this gateway has no path to a cluster.
-    pub via_siblings: Arc<SiblingReachability>,
+    pub(super) via_siblings: Arc<SiblingReachability>,
+    /// Siblings to use when it has only transit.
+    pub(super) direct_siblings: SiblingReachability,
     /// The networks in which the addresses of linked gateways are used first.
     pub preferred: Vec<IpNetwork>,
     /// The indexes of the listen addresses for IPv4, and for IPv6.
@@ -108,6 +110,7 @@ impl ForwarderInputs {
             siblings: FxHashMap::default(),
             transit: Arc::default(),
             via_siblings: Arc::default(),
+            direct_siblings: FxHashMap::default(),
             preferred: Vec::new(),
             listeners: Default::default(),
             sources: SourceTable::new(params.limits),
@@ -320,6 +323,8 @@ pub(super) struct ForwardingTables {
     detours: Arc<FxHashMap<ClusterId, Vec<TransitDetour>>>,
     /// By linked cluster: the siblings that report they can reach it.
     pub(super) via_siblings: FxHashMap<ClusterId, Vec<Arc<ForwardTarget>>>,
+    /// The same for those that need no transit.
+    pub(super) direct_siblings: FxHashMap<ClusterId, Vec<Arc<ForwardTarget>>>,
     pub(super) ports: usize,
 }
 
@@ -370,18 +375,13 @@ impl ForwardingTables {
             detours: Arc::default(),
             transit: Arc::default(),
             via_siblings: FxHashMap::default(),
+            direct_siblings: FxHashMap::default(),
             ports: params.ports,
         };
         tables.add_targets(params, inputs, old);
         tables.add_transit(old);
-        tables.via_siblings = inputs
-            .via_siblings
-            .iter()
-            .map(|(&cluster, nodes)| {
-                let siblings = nodes.iter().filter_map(|node| tables.siblings.get(node));
-                (cluster, siblings.flatten().cloned().collect())
-            })
-            .collect();
+        tables.via_siblings = tables.sibling_targets(&inputs.via_siblings);
+        tables.direct_siblings = tables.sibling_targets(&inputs.direct_siblings);
         tables
     }
 
@@ -407,6 +407,16 @@ impl ForwardingTables {
             Some((to, detours.collect()))
         });
         (self.transit, self.detours) = (Arc::new(hops.collect()), Arc::new(detours.collect()));
+    }
+
+    fn sibling_targets(
+        &self,
+        reach: &SiblingReachability,
+    ) -> FxHashMap<ClusterId, Vec<Arc<ForwardTarget>>> {
+        let targets = |nodes: &[NodeId]| {
+            nodes.iter().filter_map(|node| self.siblings.get(node)).flatten().cloned().collect()
+        };
+        reach.iter().map(|(&cluster, nodes)| (cluster, targets(nodes))).collect()
     }
 
     pub(super) fn detours_to(&self, cluster: ClusterId) -> &[TransitDetour] {

@@ -28,7 +28,7 @@ pub use health::handle_sibling_reports;
 pub use pairing::{accept, invite};
 pub use serve::serve;
 pub use status::{LinkCollector, link_state};
-pub use transit::{handle_sibling_reach, reachable_clusters, via};
+pub use transit::{directly_reached, handle_sibling_reach, reachable_clusters, via};
 
 use causeway_gateway_state::GatewayState;
 

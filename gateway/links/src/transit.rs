@@ -5,12 +5,12 @@ use causeway_catalog::Catalog;
 use causeway_federation::transit::{BestPath, TransitPlan, TransitSessionId};
 use causeway_forwarder::TransitRoutes;
 use causeway_gateway_state::GatewayState;
-use causeway_gateway_state::transit_router::LinkedGatewayId;
+use causeway_gateway_state::transit_router::{LinkedGatewayId, ReachKind};
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::gateway::envelope_scope;
 use causeway_wire::envelope::EnvelopeScope;
 use causeway_wire::link::Routes;
-use causeway_wire::peer::{MAX_REACHED, Reaches};
+use causeway_wire::peer::{MAX_REACHED, Reaches, ReachesDirectly};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -114,13 +114,12 @@ fn update_plan(state: &GatewayState, now: Instant) {
     let catalog = state.catalog();
     let responsive = state.forwarder.reachability();
     state.transit.observe(now, &responsive);
-    let via_siblings = state.transit.reach_via_siblings(now);
+    let [via_siblings, direct] =
+        [ReachKind::Any, ReachKind::Direct].map(|kind| state.transit.reach_via_siblings(now, kind));
     // A load balancer may give all of a neighbor's packets to the siblings.
     let mut relayed: Vec<_> = via_siblings.keys().copied().collect();
     relayed.retain(|to| state.forwarder.reaches(*to) == Some(false) && state.is_load_balanced());
-    if state.forwarder.sibling_reachability() != via_siblings {
-        state.forwarder.update(|inputs| inputs.via_siblings = Arc::new(via_siblings));
-    }
+    state.forwarder.set_sibling_reachability(via_siblings, direct);
     // Pausing a link stops sharing services but does not affect transit.
     let on: BTreeSet<ClusterId> =
         catalog.links().filter(|link| link.transit).map(|link| link.peer.id).collect();
@@ -208,15 +207,24 @@ pub fn reachable_clusters(state: &GatewayState) -> Reaches {
     Reaches { clusters: linked.into_iter().filter(is_reached).take(MAX_REACHED).collect() }
 }
 
-/// Records the clusters that sibling `node` reaches.
-pub fn handle_sibling_reach(state: &GatewayState, node: NodeId, message: Reaches) {
-    state.transit.record_sibling_reach(node, message.clusters.into_iter().collect());
+/// The clusters for which siblings should prefer this gateway to transit, if there are any.
+pub fn directly_reached(state: &GatewayState) -> Option<ReachesDirectly> {
+    let plan = state.transit.plan();
+    let direct = plan.detours.keys().filter(|to| state.forwarder.reaches(**to) == Some(true));
+    let clusters: Vec<_> = direct.copied().take(MAX_REACHED).collect();
+    (!clusters.is_empty()).then_some(ReachesDirectly(Reaches { clusters }))
 }
 
-/// The intermediate clusters on the path to `cluster`. Empty if it responds directly or there is no
-/// path.
+/// Records the clusters that sibling `node` reaches.
+pub fn handle_sibling_reach(state: &GatewayState, node: NodeId, kind: ReachKind, message: Reaches) {
+    state.transit.record_sibling_reach(node, kind, message.clusters.into_iter().collect());
+}
+
+/// The intermediate clusters on the path to `cluster`. Empty if it responds directly, here or to a
+/// sibling, or there is no path.
 pub fn via(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
-    if state.forwarder.reaches(cluster) == Some(true) {
+    if state.forwarder.reaches(cluster) == Some(true) || state.forwarder.has_direct_sibling(cluster)
+    {
         return Vec::new();
     }
     state

@@ -179,6 +179,7 @@ async fn write_presence(
     let mut next = Some(PeerMessage::from(hello));
     let mut status = tokio::time::interval(STATUS_INTERVAL);
     let mut reach = tokio::time::interval(STATUS_INTERVAL);
+    let mut direct = tokio::time::interval(STATUS_INTERVAL);
     // Forwarders hold no links.
     let holds_links =
         peer_identity(&connection).is_ok_and(|id| matches!(id.role(), SpiffeRole::Gateway(_)));
@@ -211,6 +212,7 @@ async fn write_presence(
             }
             _ = status.tick() => Some(state.own_status().into()),
             _ = reach.tick() => Some(causeway_gateway_links::reachable_clusters(&state).into()),
+            _ = direct.tick() => causeway_gateway_links::directly_reached(&state).map(Into::into),
         };
     }
 }

@@ -53,7 +53,16 @@ struct TransitState {
     planned_for: (BTreeSet<ClusterId>, BTreeSet<ClusterId>),
     replan: UpdateThrottle,
     /// The linked clusters that each sibling reaches, and when it reported them.
-    sibling_reach: BTreeMap<NodeId, (BTreeSet<ClusterId>, Instant)>,
+    sibling_reach: BTreeMap<(ReachKind, NodeId), (BTreeSet<ClusterId>, Instant)>,
+}
+
+/// How a sibling reaches a linked cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReachKind {
+    /// Directly or by transit.
+    Any,
+    /// Directly, although there is transit.
+    Direct,
 }
 
 impl TransitRouter {
@@ -117,8 +126,13 @@ impl TransitRouter {
     }
 
     /// Records the linked clusters that sibling `node` reaches.
-    pub fn record_sibling_reach(&self, node: NodeId, clusters: BTreeSet<ClusterId>) {
-        lock(&self.inner).sibling_reach.insert(node, (clusters, Instant::now()));
+    pub fn record_sibling_reach(
+        &self,
+        node: NodeId,
+        kind: ReachKind,
+        clusters: BTreeSet<ClusterId>,
+    ) {
+        lock(&self.inner).sibling_reach.insert((kind, node), (clusters, Instant::now()));
     }
 
     /// Waits until paths change or a scheduled plan is due.
@@ -199,13 +213,15 @@ impl TransitRouter {
     }
 
     /// The siblings that recently reported reaching each linked cluster.
-    pub fn reach_via_siblings(&self, now: Instant) -> SiblingReachability {
+    pub fn reach_via_siblings(&self, now: Instant, kind: ReachKind) -> SiblingReachability {
         let mut inner = lock(&self.inner);
         inner
             .sibling_reach
             .retain(|_, (_, at)| now.saturating_duration_since(*at) < SIBLING_REPORT_TTL);
         let mut reach_via_siblings = SiblingReachability::default();
-        for (&node, (clusters, _)) in &inner.sibling_reach {
+        for (&(_, node), (clusters, _)) in
+            inner.sibling_reach.iter().filter(|(key, _)| key.0 == kind)
+        {
             clusters
                 .iter()
                 .for_each(|&cluster| reach_via_siblings.entry(cluster).or_default().push(node));

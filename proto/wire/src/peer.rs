@@ -116,6 +116,10 @@ pub struct Reaches {
     pub clusters: Vec<ClusterId>,
 }
 
+/// The clusters to which the sender has a direct path as well as transit. Not sent if empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachesDirectly(pub Reaches);
+
 /// Joins the cluster as a gateway, with a token.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct JoinGateway {
@@ -255,5 +259,7 @@ messages! {
         21 = AskCauses(AskCauses),
         /// The sender's own problems.
         22 = Causes(LocalCauses),
+        /// The linked clusters for which the sender needs no transit.
+        23 = ReachesDirectly(ReachesDirectly),
     }
 }

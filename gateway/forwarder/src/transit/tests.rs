@@ -390,6 +390,24 @@ fn a_chosen_path_replaces_an_avoided_one_while_it_is_alive() {
     assert_eq!(used(), [both[1]]);
 }
 
+#[test]
+fn a_siblings_direct_path_comes_before_transit() {
+    let routes = transit(&[Hop { to: BEHIND, via: NEIGHBOR, nodes: &[20] }], &[]);
+    let tables = build(OWN, &[NEIGHBOR, BEHIND], routes, |inputs| {
+        inputs.direct_siblings.insert(cluster(BEHIND), vec![SIBLING]);
+    });
+    let kill = |targets: &[Arc<ForwardTarget>]| {
+        targets.iter().flat_map(|it| &it.ports).for_each(|port| port.alive.store(false, Relaxed));
+    };
+    let header = short(workload(BEHIND, ATTACHED));
+    let from = |class| describe(EnvelopeAction::Open(route(&tables, Some(class), &header)));
+    kill(&tables.links[&cluster(BEHIND)]);
+    assert_eq!(from(SourceClass::Workload(ATTACHED)), "send 127.0.0.2:7443");
+    assert_eq!(from(SourceClass::Sibling(SIBLING)), "wrap 127.0.0.20:7443");
+    kill(&tables.siblings[&SIBLING]);
+    assert_eq!(from(SourceClass::Workload(ATTACHED)), "wrap 127.0.0.20:7443");
+}
+
 /// Counts how many of 100 simultaneous Initial packets from the neighbor's gateway 20 pass. The
 /// burst limit is 10 handshakes for that gateway and 4 for unknown sources.
 fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid) -> usize {

@@ -62,12 +62,17 @@ async fn sibling_reachability_expires_without_reports() {
     let state = &fixture.state;
     let told = |ids: &[u32]| Reaches { clusters: ids.iter().map(|&id| cluster(id)).collect() };
     assert_eq!(reachable_clusters(state), told(&[]));
-    handle_sibling_reach(state, NodeId(8), told(&[2, 3]));
-    handle_sibling_reach(state, NodeId(9), told(&[2]));
-    handle_sibling_reach(state, NodeId(8), told(&[2, 4]));
+    handle_sibling_reach(state, NodeId(8), ReachKind::Any, told(&[2, 3]));
+    handle_sibling_reach(state, NodeId(9), ReachKind::Any, told(&[2]));
+    handle_sibling_reach(state, NodeId(8), ReachKind::Any, told(&[2, 4]));
     let now = Instant::now();
-    let beside =
-        |now| state.transit.reach_via_siblings(now).into_iter().collect::<BTreeMap<_, _>>();
+    let beside = |now| {
+        state
+            .transit
+            .reach_via_siblings(now, ReachKind::Any)
+            .into_iter()
+            .collect::<BTreeMap<_, _>>()
+    };
     let both = vec![NodeId(8), NodeId(9)];
     assert_eq!(beside(now), BTreeMap::from([(cluster(2), both), (cluster(4), vec![NodeId(8)])]));
     assert!(beside(now + SIBLING_REPORT_TTL).is_empty());

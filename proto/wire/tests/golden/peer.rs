@@ -35,6 +35,10 @@ pub(crate) fn messages() -> Examples<PeerMessage> {
         .with("status", status())
         .with("pair-reports", crate::link::pair_reports())
         .with("reaches", Reaches { clusters: vec![crate::values::cluster_id(3)] })
+        .with(
+            "reaches-directly",
+            ReachesDirectly(Reaches { clusters: vec![crate::values::cluster_id(3)] }),
+        )
         .with("reports", telemetry::relayed_reports())
         .with("taps", telemetry::taps())
         .with(
