@@ -24,13 +24,14 @@ def expect(condition: object, problem: str) -> None:
 
 def wait_for(what: str, check: Callable[[], T], seconds: float = 30) -> T:
     """Calls `check` until it raises no error."""
-    deadline = time.monotonic() + seconds
+    deadline, pause = time.monotonic() + seconds, 0.2
     while True:
         try:
             return check()
         except (Failure, OSError) as error:
             expect(time.monotonic() < deadline, f"not within {seconds} s: {what}: {error}")
-        time.sleep(0.25)
+        time.sleep(pause)
+        pause = min(pause * 1.2, 1)
 
 
 def run(command: str, stdin: str = "", allowed: int = 0) -> str:

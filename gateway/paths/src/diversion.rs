@@ -129,6 +129,6 @@ impl PathDiversion {
             self.cause.fault = PathFault::Throttled(tried.delivered);
         }
         let is_repaired = tried.is_clean() && !paths.is_too_long(&tried);
-        Some(is_repaired || tried.cost() <= chosen.cost())
+        Some(tried.delivered >= trial.rate / 2 && (is_repaired || tried.cost() <= chosen.cost()))
     }
 }

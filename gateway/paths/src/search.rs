@@ -221,7 +221,10 @@ fn successor(paths: &CandidateSet, found: &Degradation) -> Option<LinkPathId> {
     let busiest =
         paths.default.difference(&found.healthy).copied().max_by_key(|id| traffic(*id))?;
     let has_left = traffic(found.path) < found.rate / 8 && traffic(busiest) > found.rate / 4;
-    (has_left && found.has_rate_collapsed()).then_some(busiest)
+    // a degraded path looks dead for moments
+    let is_replaced =
+        !paths.working.contains(&found.path) && paths.recent(busiest)?.fault().is_some();
+    (is_replaced || has_left && found.has_rate_collapsed()).then_some(busiest)
 }
 
 /// The current traffic on all but the `healthy` paths.
@@ -244,7 +247,8 @@ fn has_passed(paths: &CandidateSet, found: &Degradation, trial: PathTrial) -> Op
     }
     let (tried, current) =
         paths.measure(trial.path, since).zip(paths.measure(found.path, since))?;
-    let carries_rate = tried.delivered.saturating_sub(tried.traffic) >= trial.rate * 4 / 5;
+    let required = found.required_rate().map_or(trial.rate, |rate| rate.min(trial.rate));
+    let carries_rate = tried.delivered.saturating_sub(tried.traffic) >= required * 4 / 5;
     // the padding itself may have made the current path worse
     let is_better = tried.is_better_than(&current)
         && is_much_lower(tried.cost(), found.cost)

@@ -22,6 +22,8 @@ const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 const PADDING_INTERVAL: Duration = Duration::from_millis(2);
 /// Padding that is more overdue than this is skipped, because a burst would overflow queues.
 const MAX_BURST: Duration = Duration::from_millis(20);
+/// So many packets are harmless at any rate, and let a gateway that is short of CPU time keep up.
+const SMALL_BURST: u32 = 24;
 /// More bytes than these in a tunnel would load the line long after the trial.
 const MAX_BACKLOG: usize = 128 << 10;
 
@@ -55,12 +57,16 @@ impl MeasurementSender {
         self.probes.retain(|via, _| detours.iter().any(|detour| detour.hop.next == *via));
         let intervals = detours.iter().map(|detour| self.probe(&link, detour, now));
         let wait = intervals.min().unwrap_or(Duration::MAX);
-        let Some((path, rate)) = plan.padding else { return wait };
-        let oldest = now.checked_sub(MAX_BURST).unwrap_or(now);
+        let Some((path, rate)) = plan.padding else {
+            self.next_padding = None;
+            return wait;
+        };
+        let gap = Duration::from_nanos(PADDING_LEN as u64 * 1_000_000_000 / rate.max(1));
+        let oldest = now.checked_sub(MAX_BURST.max(gap * SMALL_BURST)).unwrap_or(now);
         let mut next = self.next_padding.map_or(now, |next| next.max(oldest));
         while next <= now {
             link.send_padding(path);
-            next += Duration::from_nanos(PADDING_LEN as u64 * 1_000_000_000 / rate.max(1));
+            next += gap;
         }
         self.next_padding = Some(next);
         PADDING_INTERVAL
