@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 const DRAINED_AFTER: Duration = Duration::from_secs(2);
 /// How long the path is measured without load: after that time, and before each trial.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
-/// The longest time between attempts to return.
-pub(crate) const RETURN_INTERVAL: Duration = Duration::from_secs(15);
+/// The longest and the shortest time between attempts to return.
+const MAX_RETURN_INTERVAL: Duration = Duration::from_secs(15);
+pub(crate) const MIN_RETURN_INTERVAL: Duration = Duration::from_secs(8);
 const RETURN_TRIAL: Duration = Duration::from_secs(2);
 /// A rate limit is forgotten once the traffic has stayed below it for this time.
 const LIMIT_TTL: Duration = Duration::from_secs(600);
@@ -32,6 +33,9 @@ pub(crate) struct PathDiversion {
     pub(crate) is_confirmed: bool,
     pub(crate) trial: Option<PathTrial>,
     next_trial: Instant,
+    held_until: Instant,
+    /// Whether that path has been without a queue at some time since the last trial.
+    has_drained: bool,
     /// When the traffic last exceeded the rate of that path.
     needed_at: Instant,
 }
@@ -42,13 +46,15 @@ impl PathDiversion {
         Self {
             to,
             kept: BTreeSet::new(),
-            cause,
             since: now,
             next_check: now + DRAINED_AFTER + IDLE_CHECK,
             is_clean_when_idle: false,
             is_confirmed: false,
             trial: None,
-            next_trial: now + hold,
+            next_trial: now + interval(cause.cost.subsec_nanos()),
+            held_until: now + hold,
+            has_drained: false,
+            cause,
             needed_at: now,
         }
     }
@@ -65,13 +71,14 @@ impl PathDiversion {
             self.needed_at = paths.now;
         }
         if let Some(trial) = self.trial.take_if(|trial| trial.age(paths.now) >= RETURN_TRIAL) {
-            self.is_confirmed = true;
-            return self.finish_trial(paths, trial).unwrap_or(false);
+            let has_passed = self.finish_trial(paths, trial).unwrap_or(false);
+            (self.is_confirmed, self.has_drained) = (!has_passed, false);
+            return has_passed && paths.now >= self.held_until;
         }
+        let recent = paths.measure(self.cause.path, paths.ago(IDLE_CHECK));
+        self.has_drained |= recent.is_some_and(|quality| quality.is_undelayed());
         if paths.now >= self.next_trial {
-            // gateways that have left a line together must not always test it together
-            let jitter = mix((paths.now - self.since).subsec_nanos().into()) % 7_000;
-            self.next_trial = paths.now + (RETURN_INTERVAL - Duration::from_millis(jitter));
+            self.next_trial = paths.now + interval((paths.now - self.since).subsec_nanos());
             self.next_check = self.next_trial;
             let left = paths.default.iter().filter(|id| **id != self.to && !self.kept.contains(id));
             let Some(&path) = left.max_by_key(|id| **id == self.cause.path) else { return true };
@@ -96,11 +103,11 @@ impl PathDiversion {
             .measure(self.to, paths.ago(IDLE_CHECK))
             .is_some_and(|chosen| !chosen.is_clean() && !idle.is_more_impaired_than(&chosen));
         self.is_clean_when_idle = (idle.is_clean() || is_shared) && !paths.is_too_long(&idle);
-        let has_just_left = paths.now < self.since + RETURN_INTERVAL;
+        let has_just_left = paths.now < self.since + MIN_RETURN_INTERVAL;
         let fault = paths.fault(&idle).filter(|_| !self.is_clean_when_idle);
         if let Some(fault) = fault.filter(|_| has_just_left || self.limit().is_none()) {
             (self.cause.fault, self.is_confirmed) = (fault, true);
-        } else if has_just_left && self.is_clean_when_idle && self.cause.rate >= MIN_TRIAL_RATE / 8
+        } else if has_just_left && self.is_clean_when_idle && self.cause.peak >= MIN_TRIAL_RATE / 8
         {
             self.cause.fault = PathFault::Throttled(self.cause.rate);
         }
@@ -124,11 +131,18 @@ impl PathDiversion {
             let needed = chosen.fault().map_or(trial.rate, |_| trial.rate.min(chosen.traffic));
             return Some(tried.delivered >= needed * 2 / 3);
         }
-        if self.is_clean_when_idle && tried.fault().is_some() {
+        let has_queued = self.has_drained && tried.has_longer_queue_than(&chosen);
+        if has_queued || self.is_clean_when_idle && tried.fault().is_some() {
             self.cause.rate = tried.delivered;
             self.cause.fault = PathFault::Throttled(tried.delivered);
         }
         let is_repaired = tried.is_clean() && !paths.is_too_long(&tried);
         Some(tried.delivered >= trial.rate / 2 && (is_repaired || tried.cost() <= chosen.cost()))
     }
+}
+
+/// The time until a trial. Gateways that have left a line together must not test it together.
+fn interval(noise: u32) -> Duration {
+    let share = u32::try_from(mix(noise.into()) % 1000).unwrap_or(0);
+    MIN_RETURN_INTERVAL + (MAX_RETURN_INTERVAL - MIN_RETURN_INTERVAL) * share / 1000
 }

@@ -65,7 +65,16 @@ impl PathQuality {
 
     /// Whether loss and delay are well below a fault.
     pub(crate) fn is_clean(&self) -> bool {
-        self.loss() < HEAVY_LOSS * 2 / 3 && self.extra_delay < self.delay_limit() * 2 / 3
+        self.loss() < HEAVY_LOSS * 2 / 3 && self.is_undelayed()
+    }
+
+    pub(crate) fn is_undelayed(&self) -> bool {
+        self.extra_delay < self.delay_limit() * 2 / 3
+    }
+
+    /// Whether it loses packets, and delays the rest much more than `other` does.
+    pub(crate) fn has_longer_queue_than(&self, other: &Self) -> bool {
+        self.loss() >= HEAVY_LOSS && self.extra_delay >= other.extra_delay + self.delay_limit() * 2
     }
 
     /// Whether it has clearly more loss and extra delay than `other`, whatever their lengths.

@@ -2,7 +2,7 @@
 
 use crate::backoff::{MAX_PAUSE, SearchBackoff};
 use crate::candidates::{CandidateSet, LinkPathCandidate, LinkPathId, LinkPathRoute};
-use crate::diversion::{PathDiversion, RETURN_INTERVAL};
+use crate::diversion::{MIN_RETURN_INTERVAL, PathDiversion};
 use crate::meter::PathMeter;
 use crate::quality::PathQuality;
 use crate::recent::RecentMaximum;
@@ -59,7 +59,7 @@ impl PathSelector {
             backoff: SearchBackoff::default(),
             diversion: None,
             moved_at: None,
-            hold: RETURN_INTERVAL,
+            hold: MIN_RETURN_INTERVAL,
             moves: 0,
             direct_at: None,
         }
@@ -154,7 +154,8 @@ impl PathSelector {
         if diversion.is_some() || paths.default.contains(&found.path) {
             let diversion = diversion.unwrap_or_else(|| {
                 let is_relapse = self.moved_at.is_some_and(|at| now < at + RELAPSE_WITHIN);
-                self.hold = if is_relapse { MAX_PAUSE.min(self.hold * 2) } else { RETURN_INTERVAL };
+                self.hold =
+                    if is_relapse { MAX_PAUSE.min(self.hold * 2) } else { MIN_RETURN_INTERVAL };
                 PathDiversion::new(now, found, to, self.hold)
             });
             let diversion = self.diversion.insert(diversion);
