@@ -152,6 +152,7 @@ impl PathMeter {
             delivered: traffic + rate(after.padding.saturating_sub(before.padding)),
             sent,
             lost,
+            has_lost_probes: last.probe.seq - first.probe.seq > count.into(),
             base_rtt: self.base_rtt(),
             extra_delay: mean(|sample| sample.extra_delay)?,
             over_tcp: false,

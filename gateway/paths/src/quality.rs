@@ -4,6 +4,7 @@ use std::time::Duration;
 
 /// Congestion control copes with less loss than this, in thousandths.
 const HEAVY_LOSS: u64 = 30;
+const SEVERE_LOSS: u64 = 120;
 /// The least extra delay that counts as a fault. On long paths, it is half the RTT.
 const HEAVY_DELAY: Duration = Duration::from_millis(30);
 /// Added to the cost of TCP, where one lost packet delays all connections.
@@ -31,6 +32,8 @@ pub struct PathQuality {
     pub(crate) delivered: u64,
     pub(crate) sent: u64,
     pub(crate) lost: u64,
+    /// Whether any probe or its reply was lost.
+    pub(crate) has_lost_probes: bool,
     /// The lowest recent round-trip time.
     pub(crate) base_rtt: Duration,
     /// How much longer than at that time packets take to arrive, on average.
@@ -60,7 +63,16 @@ impl PathQuality {
         if self.loss_bounds().0 >= HEAVY_LOSS {
             return Some(PathFault::Loss(self.loss()));
         }
-        (self.extra_delay >= self.delay_limit()).then_some(PathFault::Delay(self.extra_delay))
+        self.is_delayed().then_some(PathFault::Delay(self.extra_delay))
+    }
+
+    /// Whether it loses more than the sidecars' MTU probes account for.
+    pub(crate) fn has_severe_loss(&self) -> bool {
+        self.loss_bounds().0 >= SEVERE_LOSS
+    }
+
+    pub(crate) fn is_delayed(&self) -> bool {
+        self.extra_delay >= self.delay_limit()
     }
 
     /// Whether loss and delay are well below a fault.

@@ -21,6 +21,8 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// 2 Mbit/s. Below it, the rate varies too much to tell anything, and trials cost little.
 const HEAVY_RATE: u64 = 250_000;
+/// Among equal paths, one to the same gateway keeps the traffic in its zone.
+const OTHER_GATEWAY_COST: Duration = Duration::from_millis(4);
 const MAX_TRIALS: usize = 6;
 /// Fewer packets say too little about a path.
 const MIN_PACKETS: u64 = 10;
@@ -84,7 +86,7 @@ enum SearchStage {
         peak: u64,
         until: Instant,
     },
-    /// Congestion control may have adapted to a rate limit. Padding shows whether there is one.
+    /// Padding on the path itself shows whether it has a rate limit.
     Load(Degradation),
     Compare(Degradation),
 }
@@ -124,18 +126,21 @@ impl PathSearch {
                 Some(found) if found.may_be_own_congestion() && found.cost <= self.known_cost => {
                     return Some(SearchOutcome::Recovered);
                 }
-                Some(found) if !matches!(found.fault, PathFault::Throttled(_)) => found,
-                Some(found) if found.has_rate_collapsed() => {
+                Some(found) if needs_load(paths, &found) => {
                     self.trial = Some(PathTrial::start(paths, path, found.rate * 3 / 2));
                     self.stage = SearchStage::Load(found);
                     return None;
                 }
+                Some(found) if !matches!(found.fault, PathFault::Throttled(_)) => found,
                 _ => return Some(SearchOutcome::Recovered),
             },
             SearchStage::Load(found) => {
                 let trial = self.trial.filter(|trial| trial.age(paths.now) >= FAIL_AFTER)?;
                 let loaded = paths.measure(found.path, trial.midpoint(paths.now));
-                if !loaded.is_some_and(|it| it.fault().is_some() && it.delivered < found.rate * 2) {
+                let is_full = |it: PathQuality| {
+                    it.has_severe_loss() || it.is_delayed() && it.delivered < found.rate * 2
+                };
+                if !loaded.is_some_and(is_full) {
                     return (trial.age(paths.now) >= PASS_AFTER)
                         .then_some(SearchOutcome::Recovered);
                 }
@@ -187,7 +192,8 @@ impl PathSearch {
             let failures = self.failed.iter().filter(|other| kind(other) == kind(id)).count();
             // padding behind the same bottleneck would only slow the traffic down
             let is_harmful = found.may_be_own_congestion() && (failures > 0 || !quality.is_clean());
-            (is_promising && !is_harmful).then_some((failures, quality.cost(), *id))
+            let cost = quality.cost() + OTHER_GATEWAY_COST * u32::from(id.node != found.path.node);
+            (is_promising && !is_harmful).then_some((failures, cost, *id))
         });
         ranked.min().map(|(.., id)| id)
     }
@@ -213,6 +219,20 @@ fn observe(paths: &CandidateSet, path: LinkPathId, peak: u64) -> Option<Degradat
         peak: peak.saturating_sub(unaffected),
         healthy,
     })
+}
+
+/// Whether only more load can confirm the fault.
+fn needs_load(paths: &CandidateSet, found: &Degradation) -> bool {
+    let spares_probes = |it: PathQuality| !it.has_lost_probes && !it.is_delayed();
+    match found.fault {
+        // congestion control may have adapted to the limit
+        PathFault::Throttled(_) => found.has_rate_collapsed(),
+        // new connections lose packets on purpose, to find the MTU
+        PathFault::Loss(_) => {
+            found.rate < HEAVY_RATE && paths.recent(found.path).is_some_and(spares_probes)
+        }
+        PathFault::Delay(_) => false,
+    }
 }
 
 /// The default path that has taken over the traffic. Connections change their path now and then.

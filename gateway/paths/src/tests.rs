@@ -168,6 +168,21 @@ fn a_search_follows_a_connection_to_another_default_path() {
 }
 
 #[test]
+fn lost_mtu_probes_are_no_reason_to_move() {
+    for earlier_window in [1, 80] {
+        let mut link = with_transit(1, 40);
+        link.window = earlier_window;
+        link.run(3);
+        link.window = 1;
+        for _ in 0..300 {
+            link.send_mtu_probe();
+            link.run_millis(60);
+        }
+        assert_eq!((link.selector.report().moves, fault_name(&link)), (0, None));
+    }
+}
+
+#[test]
 fn a_fault_of_the_other_direction_is_left_to_the_other_gateway() {
     let mut link = with_transit(1, 40);
     (link.window, link.hops[1].return_delay) = (1, 300_000);

@@ -106,6 +106,13 @@ impl SimulatedLink {
         self.paths[0].candidate.is_preferred = true;
     }
 
+    /// Sends a packet that is too large to arrive.
+    pub(super) fn send_mtu_probe(&mut self) {
+        let path = self.current();
+        self.paths[path].counts.packets += 1;
+        self.paths[path].counts.traffic += 2 * PACKET;
+    }
+
     /// The index of the path that has the traffic.
     pub(super) fn current(&self) -> usize {
         let is_kept = self.plan.kept.contains(&self.paths[self.usual].candidate.id);
