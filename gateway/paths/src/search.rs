@@ -221,16 +221,20 @@ fn observe(paths: &CandidateSet, path: LinkPathId, peak: u64) -> Option<Degradat
     })
 }
 
+/// New connections lose packets on purpose, which is much of a light traffic.
+fn may_lose_only_mtu_probes(quality: &PathQuality) -> bool {
+    let is_worse = quality.has_lost_probes || quality.has_severe_loss() || quality.is_delayed();
+    quality.lost > 0 && quality.traffic < HEAVY_RATE && !is_worse
+}
+
 /// Whether only more load can confirm the fault.
 fn needs_load(paths: &CandidateSet, found: &Degradation) -> bool {
-    let spares_probes = |it: PathQuality| !it.has_lost_probes && !it.is_delayed();
     match found.fault {
         // congestion control may have adapted to the limit
         PathFault::Throttled(_) => found.has_rate_collapsed(),
-        // new connections lose packets on purpose, to find the MTU
-        PathFault::Loss(_) => {
-            found.rate < HEAVY_RATE && paths.recent(found.path).is_some_and(spares_probes)
-        }
+        PathFault::Loss(_) => paths
+            .measure(found.path, paths.ago(OBSERVE_FOR / 2))
+            .is_some_and(|it| may_lose_only_mtu_probes(&it)),
         PathFault::Delay(_) => false,
     }
 }
@@ -273,6 +277,7 @@ fn has_passed(paths: &CandidateSet, found: &Degradation, trial: PathTrial) -> Op
     let is_better = tried.is_better_than(&current)
         && is_much_lower(tried.cost(), found.cost)
         && paths.fault(&current).is_some()
+        && !may_lose_only_mtu_probes(&current)
         || is_limited(found, &current) && tried.is_clean();
     if age >= PASS_AFTER && carries_rate && is_better {
         return Some(true);
