@@ -71,10 +71,7 @@ pub const CRATES: &[Crate] = &[
     row("causeway-policy", "proto/policy", 1).using(MODEL).pure(),
     row("causeway-jwt", "proto/identity/jwt", 1).using(MODEL).pure(),
     row("causeway-catalog", "registry/catalog", 2).using(MODEL_POLICY).pure(),
-    row("causeway-paths", "gateway/paths", 2)
-        .using(&["proto/model", "proto/wire"])
-        .using(&["causeway-model", "causeway-wire"])
-        .pure(),
+    row("causeway-paths", "gateway/paths", 2).using(&["proto/model", "proto/wire"]).pure(),
     row("causeway-presence", "registry/presence", 2).using(MODEL_POLICY).pure(),
     row("causeway-inventory", "registry/inventory", 2).using(&["proto/model", "proto/wire"]).pure(),
     row("causeway-transport", "proto/transport", 2).below(2),
