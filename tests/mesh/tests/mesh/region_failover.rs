@@ -79,8 +79,8 @@ impl Regions {
                 .at(&[ip])
                 .flag("--advertise", &far)
                 .flag("--advertise", &near)
-                // a tunnel would be a shorter path than the relay
-                .flag("--tcp-fallback", "false")
+                // otherwise path selection finds a shorter way to fra than the relay
+                .flag("--prefer-network", &format!("{FRA_FAR}/32"))
                 .start()
         };
         let clusters = [start("phx", PHX, PHX), start("fra", FRA, FRA_FAR), start("iad", IAD, IAD)];

@@ -126,17 +126,22 @@ fn share_a_link(inviting: &Release, accepting: &Release) {
         cli(&accepting.mesh, "iad", command);
     }
     // a new gateway does not wait for answers that an old one cannot give
-    let (new, context) =
-        if inviting.name == "new" { (inviting, "iad") } else { (accepting, "phx") };
+    let (new, old, context) = if inviting.name == "new" {
+        (inviting, accepting, "iad")
+    } else {
+        (accepting, inviting, "phx")
+    };
+    let can_answer = old.mesh.run(&["stat", "--help"]).code == Some(0);
     let stats = cli_json(&new.mesh, context, "stat");
-    assert_eq!(stats["clusters"][1]["incomplete"], "its gateways run an older release");
+    let incomplete = (!can_answer).then_some("its gateways run an older release");
+    assert_eq!(stats["clusters"][1]["incomplete"].as_str(), incomplete);
     let (caller, called) =
         if context == "iad" { (&in_iad[0], &in_phx[0]) } else { (&in_phx[0], &in_iad[0]) };
     let command = format!("trace-path {} {}", caller.service, called.service);
     let path = &cli_json(&new.mesh, context, &command)["paths"][0];
-    assert!(path["works"] == true && path["verified"] == false, "{path}");
+    assert!(path["works"] == true && path["verified"] == can_answer, "{path}");
     let text = cli(&new.mesh, context, &command);
-    assert!(text.contains("works up to the last hop, which is unknown"), "{text}");
+    assert_eq!(text.contains("works up to the last hop, which is unknown"), !can_answer, "{text}");
 
     // with one process of a cluster down, all packets pass through the other
     for cluster in [&mut iad, &mut phx] {
