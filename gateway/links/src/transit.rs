@@ -5,7 +5,7 @@ use causeway_catalog::Catalog;
 use causeway_federation::transit::{BestPath, TransitPlan, TransitSessionId};
 use causeway_forwarder::TransitRoutes;
 use causeway_gateway_state::GatewayState;
-use causeway_gateway_state::transit_router::{LinkedGatewayId, ReachKind};
+use causeway_gateway_state::transit_router::{LinkedGatewayId, SiblingReachKind};
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::gateway::envelope_scope;
 use causeway_wire::envelope::EnvelopeScope;
@@ -114,8 +114,8 @@ fn update_plan(state: &GatewayState, now: Instant) {
     let catalog = state.catalog();
     let responsive = state.forwarder.reachability();
     state.transit.observe(now, &responsive);
-    let [via_siblings, direct] =
-        [ReachKind::Any, ReachKind::Direct].map(|kind| state.transit.reach_via_siblings(now, kind));
+    let [via_siblings, direct] = [SiblingReachKind::Any, SiblingReachKind::Direct]
+        .map(|kind| state.transit.reach_via_siblings(now, kind));
     // A load balancer may give all of a neighbor's packets to the siblings.
     let mut relayed: Vec<_> = via_siblings.keys().copied().collect();
     relayed.retain(|to| state.forwarder.reaches(*to) == Some(false) && state.is_load_balanced());
@@ -216,7 +216,12 @@ pub fn directly_reached(state: &GatewayState) -> Option<ReachesDirectly> {
 }
 
 /// Records the clusters that sibling `node` reaches.
-pub fn handle_sibling_reach(state: &GatewayState, node: NodeId, kind: ReachKind, message: Reaches) {
+pub fn handle_sibling_reach(
+    state: &GatewayState,
+    node: NodeId,
+    kind: SiblingReachKind,
+    message: Reaches,
+) {
     state.transit.record_sibling_reach(node, kind, message.clusters.into_iter().collect());
 }
 

@@ -5,7 +5,7 @@ use causeway_gateway_links as links;
 use causeway_gateway_sessions::{
     PresentedToken, RenewalDeadline, redeem_token, verify_token_proof,
 };
-use causeway_gateway_state::transit_router::ReachKind;
+use causeway_gateway_state::transit_router::SiblingReachKind;
 use causeway_gateway_state::{ClusterPeers, GatewayState, RequestError, StateChange, refusal};
 use causeway_identity::{ClusterCa, GATEWAY_SVID_TTL, csr_key_id};
 use causeway_model::{GatewayFacts, GatewayName, GatewayRole, NodeId, SpiffeId};
@@ -439,11 +439,11 @@ async fn read_presence(
                 continue;
             }
             PeerMessage::Reaches(reaches) => {
-                links::handle_sibling_reach(&state, node, ReachKind::Any, reaches);
+                links::handle_sibling_reach(&state, node, SiblingReachKind::Any, reaches);
                 continue;
             }
             PeerMessage::ReachesDirectly(reaches) => {
-                links::handle_sibling_reach(&state, node, ReachKind::Direct, reaches.0);
+                links::handle_sibling_reach(&state, node, SiblingReachKind::Direct, reaches.0);
                 continue;
             }
             PeerMessage::PairReports(reports) => {

@@ -53,12 +53,12 @@ struct TransitState {
     planned_for: (BTreeSet<ClusterId>, BTreeSet<ClusterId>),
     replan: UpdateThrottle,
     /// The linked clusters that each sibling reaches, and when it reported them.
-    sibling_reach: BTreeMap<(ReachKind, NodeId), (BTreeSet<ClusterId>, Instant)>,
+    sibling_reach: BTreeMap<(SiblingReachKind, NodeId), (BTreeSet<ClusterId>, Instant)>,
 }
 
 /// How a sibling reaches a linked cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ReachKind {
+pub enum SiblingReachKind {
     /// Directly or by transit.
     Any,
     /// Directly, although there is transit.
@@ -129,7 +129,7 @@ impl TransitRouter {
     pub fn record_sibling_reach(
         &self,
         node: NodeId,
-        kind: ReachKind,
+        kind: SiblingReachKind,
         clusters: BTreeSet<ClusterId>,
     ) {
         lock(&self.inner).sibling_reach.insert((kind, node), (clusters, Instant::now()));
@@ -213,7 +213,7 @@ impl TransitRouter {
     }
 
     /// The siblings that recently reported reaching each linked cluster.
-    pub fn reach_via_siblings(&self, now: Instant, kind: ReachKind) -> SiblingReachability {
+    pub fn reach_via_siblings(&self, now: Instant, kind: SiblingReachKind) -> SiblingReachability {
         let mut inner = lock(&self.inner);
         inner
             .sibling_reach

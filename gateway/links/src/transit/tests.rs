@@ -62,14 +62,14 @@ async fn sibling_reachability_expires_without_reports() {
     let state = &fixture.state;
     let told = |ids: &[u32]| Reaches { clusters: ids.iter().map(|&id| cluster(id)).collect() };
     assert_eq!(reachable_clusters(state), told(&[]));
-    handle_sibling_reach(state, NodeId(8), ReachKind::Any, told(&[2, 3]));
-    handle_sibling_reach(state, NodeId(9), ReachKind::Any, told(&[2]));
-    handle_sibling_reach(state, NodeId(8), ReachKind::Any, told(&[2, 4]));
+    handle_sibling_reach(state, NodeId(8), SiblingReachKind::Any, told(&[2, 3]));
+    handle_sibling_reach(state, NodeId(9), SiblingReachKind::Any, told(&[2]));
+    handle_sibling_reach(state, NodeId(8), SiblingReachKind::Any, told(&[2, 4]));
     let now = Instant::now();
     let beside = |now| {
         state
             .transit
-            .reach_via_siblings(now, ReachKind::Any)
+            .reach_via_siblings(now, SiblingReachKind::Any)
             .into_iter()
             .collect::<BTreeMap<_, _>>()
     };
