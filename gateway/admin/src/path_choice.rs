@@ -3,11 +3,21 @@
 use causeway_api::LinkPathInfo;
 use causeway_api::text::format_rough_duration;
 use causeway_gateway_state::GatewayState;
+use causeway_model::ClusterId;
 use causeway_paths::{
     CandidateReport, CandidateRole, LinkPathId, LinkPathRoute, PathChoiceReport, PathFault,
 };
+use std::time::Duration;
 
-pub(crate) fn to_api(state: &GatewayState, report: &PathChoiceReport) -> Vec<LinkPathInfo> {
+pub(crate) fn to_api(
+    state: &GatewayState,
+    peer: ClusterId,
+    report: &PathChoiceReport,
+) -> Vec<LinkPathInfo> {
+    // a sibling's direct path comes before transit
+    let is_bypassed = |route| {
+        matches!(route, LinkPathRoute::Transit(_)) && state.forwarder.has_direct_sibling(peer)
+    };
     let convert = |path: &CandidateReport| LinkPathInfo {
         name: name(state, path.id),
         kind: String::from(match path.id.route {
@@ -16,6 +26,7 @@ pub(crate) fn to_api(state: &GatewayState, report: &PathChoiceReport) -> Vec<Lin
             LinkPathRoute::Transit(_) => "transit",
         }),
         state: String::from(match path.role {
+            CandidateRole::Default if is_bypassed(path.id.route) => "standby",
             CandidateRole::Default => "default",
             CandidateRole::Chosen => "chosen",
             CandidateRole::Avoided => "avoided",
@@ -50,10 +61,16 @@ fn name(state: &GatewayState, LinkPathId { node, route }: LinkPathId) -> String 
 
 /// The reason for the choice, as a sentence without a period.
 pub(crate) fn explain(state: &GatewayState, report: &PathChoiceReport) -> String {
-    let Some((fault, age)) = report.fault else { return explain_default(report).to_owned() };
+    let measured = || report.measured_fault().map(|fault| (fault, Duration::ZERO));
+    let Some((fault, age)) = report.fault.or_else(measured) else {
+        return explain_default(report).to_owned();
+    };
     let fault = match fault {
         PathFault::Loss(loss) => format!("lost {} % of the packets", loss / 10),
         PathFault::Delay(delay) => format!("delayed packets by {} ms", delay.as_millis()),
+        PathFault::Throttled(_) if !report.is_fault_confirmed => {
+            "dropped or queued packets under load".to_owned()
+        }
         PathFault::Throttled(rate) => format!(
             "dropped or queued everything above {}.{} Mbit/s",
             rate / 125_000,

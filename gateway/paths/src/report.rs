@@ -48,6 +48,14 @@ pub struct PathChoiceReport {
 }
 
 impl PathChoiceReport {
+    /// What the measurements show of a path that gets traffic by default.
+    pub fn measured_fault(&self) -> Option<PathFault> {
+        let defaults = self.candidates.iter().filter(|path| path.role == CandidateRole::Default);
+        defaults
+            .filter_map(|path| path.quality)
+            .find_map(|quality| quality.has_severe_loss().then(|| PathFault::Loss(quality.loss())))
+    }
+
     /// The path to which traffic has moved.
     pub fn chosen(&self) -> Option<LinkPathId> {
         self.candidates.iter().find(|path| path.role == CandidateRole::Chosen).map(|path| path.id)

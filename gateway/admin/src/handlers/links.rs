@@ -241,7 +241,7 @@ fn link_to_api(
         stale: link.stale,
         transit: link.transit,
         via: linking::via(state, peer.id),
-        paths: path_choice::to_api(state, &choice),
+        paths: path_choice::to_api(state, peer.id, &choice),
         path_choice: path_choice::explain(state, &choice),
         warnings: Vec::new(),
     }
