@@ -2,7 +2,7 @@
 //!
 //! The client's sidecar sends the trace ID in the stream header, so both access log lines share it
 //! without a change to the request. If it records spans, it adds the ID of its span. Only a sidecar
-//! that records spans changes HTTP headers.
+//! that records spans changes HTTP headers, and only those of sampled requests.
 
 mod propagation;
 mod tracer;
@@ -24,6 +24,8 @@ pub(crate) struct RecordTrace {
     pub(crate) span: Option<SpanId>,
     /// Whether head sampling chose the trace.
     pub(crate) is_sampled: bool,
+    /// Whether the caller marked the ID as random.
+    pub(crate) is_random: bool,
     /// The trace headers that the request came with.
     headers: TraceHeaderSet,
     /// Whether the ID came from the client's sidecar.
@@ -38,6 +40,7 @@ impl RecordTrace {
             parent: None,
             span: None,
             is_sampled: false,
+            is_random: false,
             headers: TraceHeaderSet::default(),
             is_from_peer: false,
         }
@@ -66,7 +69,7 @@ impl RecordTrace {
         if let Some(context) =
             context.filter(|found| !self.is_from_peer || found.trace_id == self.id)
         {
-            self.id = context.trace_id;
+            (self.id, self.is_random) = (context.trace_id, context.is_random);
             self.parent.get_or_insert(context.span_id);
         }
         let Some(sampler) = sampler else { return };
@@ -74,10 +77,12 @@ impl RecordTrace {
         (self.span, self.headers) = (Some(SpanId::random()), present);
     }
 
-    /// Makes this sidecar's span, if it has one, the parent in `headers`.
+    /// Makes this sidecar's span the parent in `headers`, if it is sampled. Applications would obey
+    /// a decision not to sample, or else refer to a parent that is not exported.
     pub(crate) fn write_headers(&self, headers: &mut HeaderMap) {
-        let Some(span_id) = self.span else { return };
-        let context = TraceContext { trace_id: self.id, span_id, sampled: Some(self.is_sampled) };
+        let Some(span_id) = self.span.filter(|_| self.is_sampled) else { return };
+        let (trace_id, is_random) = (self.id, self.is_random);
+        let context = TraceContext { trace_id, span_id, sampled: Some(true), is_random };
         propagation::inject(headers, self.headers, &context, self.parent);
     }
 }

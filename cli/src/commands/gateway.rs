@@ -134,9 +134,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FORMAT", help_heading = "Settings")]
     log_format: Option<String>,
 
-    /// Push the metrics to this OTLP/HTTP receiver, such as http://collector:4318 [default: none]
+    /// Push the metrics to this OTLP receiver, such as http://collector:4318 [default: none]
     #[arg(long, value_name = "URL", help_heading = "OpenTelemetry")]
     otlp_endpoint: Option<String>,
+    /// grpc or http/protobuf [default: $OTEL_EXPORTER_OTLP_PROTOCOL, or http/protobuf]
+    #[arg(long, value_name = "PROTOCOL", help_heading = "OpenTelemetry")]
+    otlp_protocol: Option<String>,
     /// A header for the receiver; @FILE reads the value from a file, which hides it from other
     /// users of this host. Repeatable
     #[arg(long, value_name = "NAME=VALUE", help_heading = "OpenTelemetry")]
@@ -196,6 +199,7 @@ impl Args {
             log_format: self.log_format,
             otlp: OtlpOptions {
                 endpoint: self.otlp_endpoint,
+                protocol: self.otlp_protocol,
                 header: self.otlp_header,
                 ca_file: self.otlp_ca_file,
                 interval: self.otlp_interval,
@@ -281,7 +285,7 @@ mod tests {
         10.0.0.1:443 --advertise cluster=10.0.0.1:7443 --advertise gw.example.org:7443 \
         --cluster-id 7 --drain 1m --threads 2 --datagram-size 8900 --trust-domain iad.mesh --role \
         gateway --log warn --log-format json --context prod --otlp-endpoint http://127.0.0.1:4318 \
-        --otlp-header key=hunter2 --otlp-interval 5s";
+        --otlp-header key=hunter2 --otlp-interval 5s --otlp-protocol grpc";
 
     #[test]
     fn flags_become_a_configuration_that_can_be_read_back() {
@@ -297,6 +301,7 @@ mod tests {
             "admin-name = [\"gw1.example.org\", \"10.0.0.1:443\"]",
             "drain = \"1m\"",
             "threads = 2",
+            "otlp-protocol = \"grpc\"",
             "otlp-header = [\"key=***\"]",
         ] {
             assert!(shown.contains(line), "{line} is not in\n{shown}");

@@ -179,9 +179,11 @@ networkPolicy:
 # Metrics, traces and access logs of sidecars and proxies. Short for the same keys in
 # sidecar.config. Empty: not set.
 telemetry:
-  # An OTLP/HTTP receiver, such as http://collector.monitoring:4318. Gateways also push to it.
+  # An OTLP receiver, such as http://collector.monitoring:4318. Gateways also push to it.
   # $(HOST_IP) is the address of the pod's node.
   otlpEndpoint: ""
+  # grpc, usually on port 4317, or http/protobuf, the default.
+  otlpProtocol: ""
   # The time between pushes of the metrics, such as 30s. 0s: only spans.
   otlpInterval: ""
   # The share of requests to trace, from 0 to 1.

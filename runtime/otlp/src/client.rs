@@ -1,94 +1,154 @@
-//! The blocking HTTP client that posts to the collector.
+//! The blocking client that sends one signal to the collector, and logs what goes wrong.
 
-use crate::config::OtlpConfig;
-use crate::error::OtlpError;
-use crate::roots;
-use causeway_runtime::Secret;
-use http::{HeaderName, HeaderValue, Request, Response};
-use opentelemetry_http::{Bytes, HttpClient, HttpError};
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
-use ureq::Agent;
-use ureq::tls::{TlsConfig, TlsProvider};
+use crate::config::OtlpProtocol;
+use crate::connection::{CollectorConnection, CollectorIoError};
+use crate::destination::ExportDestination;
+use crate::response::{self, CollectorFailure, PartialSuccess};
+use bytes::Bytes;
+use causeway_runtime::Backoff;
+use http::{Request, Response};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use rustls::ClientConfig;
+use std::error::Error;
+use std::time::{Duration, Instant};
 
-/// The limit for one request, and for the retries of a batch of spans.
-pub(crate) const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The limit for a response body, which only reports rejected items.
-const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
-/// The size of each of a connection's two buffers.
-const BUFFER_BYTES: usize = 32 * 1024;
+/// The limit for a request, including its retries.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// An unused connection is closed after this time, before a NAT or a load balancer forgets it.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The minimum time between two log lines about partial successes.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The limit for a text of the collector in the log.
+const MAX_CAUSE_CHARS: usize = 512;
 
-/// Adds the configured headers to requests, and logs when they start and stop failing.
-#[derive(Clone, Debug)]
+/// Sends requests to one URL, one at a time.
 pub(crate) struct CollectorClient {
-    agent: Agent,
-    headers: Vec<(HeaderName, Secret<HeaderValue>)>,
-    /// The URLs whose last request failed.
-    failing: Arc<Mutex<BTreeSet<String>>>,
+    destination: ExportDestination,
+    tls: Option<ClientConfig>,
+    connection: Option<CollectorConnection>,
+    /// Whether the last request failed.
+    is_failing: bool,
+    rejection_logged: Option<Instant>,
 }
 
 impl CollectorClient {
-    pub(crate) fn new(config: &OtlpConfig, endpoint: &str) -> Result<Self, OtlpError> {
-        let mut agent = Agent::config_builder()
-            .http_status_as_error(false)
-            // a redirect or a proxy would pass the headers to a host that nobody configured here
-            .max_redirects(0)
-            .proxy(None)
-            .input_buffer_size(BUFFER_BYTES)
-            .output_buffer_size(BUFFER_BYTES)
-            .user_agent(concat!("causeway/", env!("CARGO_PKG_VERSION")))
-            .timeout_global(Some(EXPORT_TIMEOUT));
-        if endpoint.starts_with("https:") {
-            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-            let tls = TlsConfig::builder()
-                .provider(TlsProvider::Rustls)
-                .unversioned_rustls_crypto_provider(provider)
-                .root_certs(roots::load(config.ca_file.as_deref())?);
-            agent = agent.tls_config(tls.build());
-        }
-        let headers = config.headers.clone();
-        Ok(Self { agent: agent.build().new_agent(), headers, failing: Arc::default() })
+    pub(crate) fn new(destination: ExportDestination, tls: Option<ClientConfig>) -> Self {
+        Self { destination, tls, connection: None, is_failing: false, rejection_logged: None }
     }
 
-    /// Sends a request. A response with any status is `Ok`.
-    pub(crate) fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ureq::Error> {
-        let url = request.uri().to_string();
-        let outcome = self.exchange(request);
-        let failure = match &outcome {
-            Ok(response) if response.status().is_success() => None,
-            Ok(response) => Some(format!("status {}", response.status())),
-            Err(error) => Some(error.to_string()),
-        };
-        let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
-        match failure {
-            Some(cause) if failing.insert(url.clone()) => tracing::warn!(
+    /// Sends an encoded request, and repeats it up to `retries` times after temporary failures.
+    /// Returns the number of items that the collector rejected.
+    pub(crate) fn export(
+        &mut self,
+        mut message: Vec<u8>,
+        retries: u32,
+    ) -> Result<u64, CollectorFailure> {
+        if self.destination.protocol == OtlpProtocol::Grpc {
+            let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
+            // zero means not compressed
+            message = [&[0][..], &length, &message].concat();
+        }
+        let (body, deadline) = (Bytes::from(message), Instant::now() + EXPORT_TIMEOUT);
+        let mut backoff = Backoff::new(MIN_RETRY_DELAY, EXPORT_TIMEOUT);
+        let mut outcome = self.attempt(&body, deadline);
+        for _ in 0..retries {
+            let Err(CollectorFailure { retry_after: Some(delay), .. }) = outcome else { break };
+            let delay = delay.max(backoff.next_delay(rand::random()));
+            if delay >= deadline.saturating_duration_since(Instant::now()) {
+                break;
+            }
+            std::thread::sleep(delay);
+            outcome = self.attempt(&body, deadline);
+        }
+        self.log_change(outcome.as_ref().err());
+        let partial = outcome?;
+        self.log_rejection(&partial);
+        Ok(u64::try_from(partial.rejected).unwrap_or(0))
+    }
+
+    pub(crate) fn close_if_idle(&mut self) {
+        self.connection.take_if(|connection| connection.last_used.elapsed() >= IDLE_TIMEOUT);
+    }
+
+    fn attempt(
+        &mut self,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<PartialSuccess, CollectorFailure> {
+        let (connection, head) = self.send(body, deadline).map_err(|error| CollectorFailure {
+            cause: with_sources(&*error),
+            retry_after: Some(Duration::ZERO),
+        })?;
+        let status = head.status();
+        let response = connection.finish(head, deadline).map_err(|error| CollectorFailure {
+            cause: format!("cannot read a response with status {status}: {error}"),
+            // the collector may have accepted the data
+            retry_after: None,
+        })?;
+        self.connection = Some(connection);
+        response::interpret(self.destination.protocol, &response)
+    }
+
+    fn send(
+        &mut self,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<(CollectorConnection, Response<Incoming>), CollectorIoError> {
+        let ExportDestination { url, protocol, headers } = &self.destination;
+        let mut request = Request::post(url).body(Full::new(body.clone()))?;
+        request.headers_mut().clone_from(headers);
+        // an error here usually means that the collector has closed the idle connection
+        if let Some(mut connection) = self.connection.take()
+            && let Ok(head) = connection.send(request.clone(), deadline)
+        {
+            return Ok((connection, head));
+        }
+        let mut connection =
+            CollectorConnection::open(request.uri(), *protocol, self.tls.clone(), deadline)?;
+        let head = connection.send(request, deadline)?;
+        Ok((connection, head))
+    }
+
+    /// Logs when requests start and stop failing.
+    fn log_change(&mut self, failure: Option<&CollectorFailure>) {
+        let url = self.destination.url.as_str();
+        match (std::mem::replace(&mut self.is_failing, failure.is_some()), failure) {
+            (false, Some(failure)) => tracing::warn!(
                 url,
-                cause,
-                "cannot export telemetry; check otlp-endpoint, otlp-header and that the collector \
-                 accepts OTLP over HTTP, usually on port 4318"
+                protocol = self.destination.protocol.name(),
+                cause = printable(&failure.cause),
+                "cannot export telemetry; check otlp-endpoint, otlp-header and otlp-protocol: \
+                 collectors usually accept grpc on port 4317 and http/protobuf on port 4318"
             ),
-            None if failing.remove(&url) => tracing::info!(url, "exporting telemetry again"),
+            (true, None) => tracing::info!(url, "exporting telemetry again"),
             _ => {}
         }
-        outcome
     }
 
-    fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ureq::Error> {
-        let (mut head, body) = request.into_parts();
-        for (name, value) in &self.headers {
-            head.headers.insert(name, value.expose().clone());
+    fn log_rejection(&mut self, partial: &PartialSuccess) {
+        let is_due = self.rejection_logged.is_none_or(|at| at.elapsed() >= REJECTION_LOG_INTERVAL);
+        if is_due && (partial.rejected > 0 || !partial.message.is_empty()) {
+            self.rejection_logged = Some(Instant::now());
+            tracing::warn!(
+                url = self.destination.url,
+                rejected = partial.rejected,
+                cause = printable(&partial.message),
+                "the collector rejected telemetry or warned about it; check its limits and its log"
+            );
         }
-        let (head, mut body) = self.agent.run(Request::from_parts(head, &body[..]))?.into_parts();
-        // the status decides: an error here would make a delivered batch be sent again
-        let body = body.with_config().limit(MAX_RESPONSE_BYTES).read_to_vec().unwrap_or_default();
-        Ok(Response::from_parts(head, body.into()))
     }
 }
 
-#[async_trait::async_trait]
-impl HttpClient for CollectorClient {
-    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        Ok(self.send(request)?)
+fn with_sources(error: &dyn Error) -> String {
+    match error.source() {
+        Some(source) => format!("{error}: {}", with_sources(source)),
+        None => error.to_string(),
     }
+}
+
+fn printable(text: &str) -> String {
+    let replace = |char| if matches!(char, ' '..='~') { char } else { '?' };
+    text.chars().take(MAX_CAUSE_CHARS).map(replace).collect()
 }

@@ -20,6 +20,8 @@ const DEFAULT_SAMPLER: Sampler = Sampler { ratio: 0.01, slow: Duration::from_mil
 pub struct OtlpOptions {
     /// `--otlp-endpoint`
     pub endpoint: Option<String>,
+    /// `--otlp-protocol`
+    pub protocol: Option<String>,
     /// `--otlp-header`, repeatable
     pub header: Vec<String>,
     /// `--otlp-ca-file`
@@ -44,6 +46,8 @@ impl fmt::Debug for OtlpOptions {
 pub struct OtlpConfig {
     /// The base URL, without a final slash.
     pub(crate) endpoint: Option<String>,
+    /// `None` leaves the choice to the environment.
+    pub(crate) protocol: Option<OtlpProtocol>,
     pub(crate) headers: Vec<(HeaderName, Secret<HeaderValue>)>,
     pub(crate) ca_file: Option<PathBuf>,
     /// Time between pushes of the metrics. Zero turns them off.
@@ -55,6 +59,7 @@ impl Default for OtlpConfig {
     fn default() -> Self {
         Self {
             endpoint: None,
+            protocol: None,
             headers: Vec::new(),
             ca_file: None,
             interval: DEFAULT_INTERVAL,
@@ -80,6 +85,7 @@ impl OtlpConfig {
         let interval = value(top, "otlp-interval", flags.interval.as_deref());
         let config = Self {
             endpoint: endpoint(top, flags.endpoint.clone()),
+            protocol: value(top, "otlp-protocol", flags.protocol.as_deref()),
             headers: headers(top, flags.header.clone()),
             ca_file: value(top, "otlp-ca-file", flags.ca_file.as_deref()),
             interval: interval.map_or(DEFAULT_INTERVAL, |PushInterval(interval)| interval),
@@ -133,6 +139,7 @@ impl OtlpConfig {
         let Sampler { ratio, slow } = self.sampler;
         let settings = [
             ("otlp-endpoint", self.endpoint.clone().map(Into::into)),
+            ("otlp-protocol", self.protocol.map(|protocol| protocol.name().into())),
             ("otlp-header", (!headers.is_empty()).then(|| headers.into())),
             ("otlp-ca-file", self.ca_file.as_ref().map(|path| path.display().to_string().into())),
             ("otlp-interval", duration(self.interval, DEFAULT_INTERVAL)),
@@ -188,6 +195,31 @@ fn header(text: &str) -> Result<(HeaderName, Secret<HeaderValue>), String> {
     Ok((name, value.into()))
 }
 
+/// How requests travel to the collector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OtlpProtocol {
+    Http,
+    Grpc,
+}
+
+impl OtlpProtocol {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Http => "http/protobuf",
+            Self::Grpc => "grpc",
+        }
+    }
+}
+
+impl FromStr for OtlpProtocol {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let found = [Self::Http, Self::Grpc].into_iter().find(|protocol| protocol.name() == text);
+        found.ok_or("expected grpc or http/protobuf")
+    }
+}
+
 struct CollectorUrl(String);
 
 impl FromStr for CollectorUrl {
@@ -202,7 +234,7 @@ impl FromStr for CollectorUrl {
         };
         let is_http = base.starts_with("http://") || base.starts_with("https://");
         if !is_http || base.contains(['?', '#']) || !base.parse().is_ok_and(has_valid_host) {
-            return Err("expected the URL of an OTLP/HTTP receiver, such as http://collector:4318");
+            return Err("expected the URL of an OTLP receiver, such as http://collector:4318");
         }
         if base.ends_with("/v1/traces") || base.ends_with("/v1/metrics") {
             return Err("give the base URL: /v1/traces and /v1/metrics are appended to it");
@@ -294,6 +326,7 @@ mod tests {
             ("otlp-header = \"a=hunter2\\nb\"", "one line"),
             ("otlp-header = 'a=hunter2'", "required with otlp-header"),
             ("otlp-ca-file = 'ca.pem'\notlp-endpoint = 'http://a'", "https://"),
+            ("otlp-protocol = 'http/json'", "expected grpc or http/protobuf"),
             ("otlp-interval = '1ms'", "from 1s to 1h"),
             ("trace-sampling = 10", "from 0 to 1"),
             ("trace-sampling = nan", "from 0 to 1"),

@@ -2,6 +2,10 @@
 
 use std::fmt;
 
+/// The flags of `traceparent`. Others must not be passed on.
+pub(crate) const SAMPLED: u32 = 1;
+pub(crate) const RANDOM: u32 = 2;
+
 /// The id of a trace. Zero is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TraceId(pub u128);
@@ -64,6 +68,8 @@ pub struct TraceContext {
     pub span_id: SpanId,
     /// The sender's sampling decision. B3 allows it to be absent.
     pub sampled: Option<bool>,
+    /// Whether the sender promises that the trace ID is random (W3C Trace Context Level 2).
+    pub is_random: bool,
 }
 
 impl TraceContext {
@@ -73,8 +79,10 @@ impl TraceContext {
         let version = from_hex(fields.next()?, 2).filter(|version| *version != 0xff)?;
         let trace_id = TraceId(from_hex(fields.next()?, 32).filter(|id| *id != 0)?);
         let span_id = SpanId::parse(fields.next()?)?;
-        let sampled = Some(from_hex(fields.next()?, 2)? & 1 == 1);
-        (version > 0 || fields.next().is_none()).then_some(Self { trace_id, span_id, sampled })
+        let flags = u32::try_from(from_hex(fields.next()?, 2)?).ok()?;
+        let (sampled, is_random) = (Some(flags & SAMPLED != 0), flags & RANDOM != 0);
+        let context = Self { trace_id, span_id, sampled, is_random };
+        (version > 0 || fields.next().is_none()).then_some(context)
     }
 
     /// Parses `b3: TRACE-SPAN[-SAMPLED[-PARENT]]`. For a bare decision, see [`b3_sampled`].
@@ -87,7 +95,8 @@ impl TraceContext {
             None => None,
         };
         let valid = fields.next().is_none_or(|parent| from_hex(parent, 16).is_some());
-        (valid && fields.next().is_none()).then_some(Self { trace_id, span_id, sampled })
+        let context = Self { trace_id, span_id, sampled, is_random: false };
+        (valid && fields.next().is_none()).then_some(context)
     }
 
     /// Parses `x-b3-traceid`, `x-b3-spanid` and `x-b3-sampled`.
@@ -96,6 +105,7 @@ impl TraceContext {
             trace_id: TraceId::from_b3(trace_id.trim_ascii())?,
             span_id: SpanId::parse(span_id.trim_ascii())?,
             sampled: sampled.and_then(b3_sampled),
+            is_random: false,
         })
     }
 
@@ -104,8 +114,9 @@ impl TraceContext {
         let mut value = [b'0'; 55];
         value[2] = b'-';
         value[3..54].copy_from_slice(&self.b3());
-        value[54] = value[53];
-        value[53] = b'0';
+        let sampled = if self.sampled == Some(true) { SAMPLED } else { 0 };
+        let random = if self.is_random { RANDOM } else { 0 };
+        value[53..].copy_from_slice(&to_hex::<2>((sampled | random).into()));
         value
     }
 
@@ -189,7 +200,8 @@ mod tests {
         #[test]
         fn every_format_round_trips(trace in 1u128.., span in 1u64.., sampled: bool) {
             let (trace_id, span_id) = (TraceId(trace), SpanId(span));
-            let context = TraceContext { trace_id, span_id, sampled: Some(sampled) };
+            let context =
+                TraceContext { trace_id, span_id, sampled: Some(sampled), is_random: false };
             let expected = format!("00-{trace_id}-{span_id}-0{}", u8::from(sampled));
             prop_assert_eq!(&context.traceparent()[..], expected.as_bytes());
             prop_assert_eq!(TraceContext::from_traceparent(&context.traceparent()), Some(context));

@@ -1,13 +1,15 @@
-//! Converts the registry's text format to OTLP metrics.
+//! Converts the registry's text format to OTLP metrics, and builds the parts that spans share.
 //!
 //! The registry has no other way to read its values. Names stay those of the Prometheus samples, so
 //! the same queries work for both. Counters and histograms are cumulative.
 
-use opentelemetry_proto::tonic::common::v1::KeyValue;
+use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::metrics::v1::{
     AggregationTemporality, Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint, Sum,
     metric::Data, number_data_point,
 };
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use std::time::Duration;
 
 /// The times of all data points, in Unix nanoseconds.
 #[derive(Clone, Copy, Debug)]
@@ -152,6 +154,19 @@ fn unescape(quoted: &str) -> Option<(String, &str)> {
 fn attributes(labels: Vec<(&str, String)>) -> Vec<KeyValue> {
     let present = labels.into_iter().filter(|(_, value)| !value.is_empty());
     present.map(|(key, value)| attribute(key, value.into())).collect()
+}
+
+pub(crate) fn resource(pairs: &[opentelemetry::KeyValue]) -> Resource {
+    let attributes = pairs.iter().map(|pair| attribute(pair.key.as_str(), pair.value.clone()));
+    Resource { attributes: attributes.collect(), ..Resource::default() }
+}
+
+pub(crate) fn scope() -> InstrumentationScope {
+    InstrumentationScope { name: "causeway".into(), ..InstrumentationScope::default() }
+}
+
+pub(crate) fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 pub(crate) fn attribute(key: &str, value: opentelemetry::Value) -> KeyValue {

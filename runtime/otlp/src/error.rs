@@ -14,7 +14,7 @@ pub enum OtlpError {
         /// What is wrong with it.
         problem: String,
     },
-    /// The thread could not be started, or an `OTEL_EXPORTER_OTLP_*` variable is invalid.
+    /// The thread or TLS could not be set up.
     #[error("cannot start the OTLP exporter: {0}")]
     Start(String),
 }

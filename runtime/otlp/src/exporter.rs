@@ -3,8 +3,10 @@
 use crate::client::CollectorClient;
 use crate::config::OtlpConfig;
 use crate::context::TraceId;
+use crate::destination::{ExportDestination, OtlpSignal};
 use crate::error::OtlpError;
 use crate::metrics_push::MetricsPush;
+use crate::roots;
 use crate::span_export::SpanExport;
 use crate::span_queue::SpanSender;
 use causeway_runtime::Metrics;
@@ -37,13 +39,25 @@ impl OtlpExporter {
     ) -> Result<Option<Self>, OtlpError> {
         let Some(endpoint) = &config.endpoint else { return Ok(None) };
         let resource = with_defaults(resource);
-        let client = CollectorClient::new(config, endpoint)?;
-        let push = MetricsPush::new(client.clone(), endpoint, &resource, metrics.clone());
-        let export = SpanExport::new(client, endpoint, resource)?;
+        let tls = endpoint.starts_with("https:").then_some(config.ca_file.as_deref());
+        let tls = tls.map(roots::tls_config).transpose()?;
+        let client = |signal| {
+            let environment = |name: &str| std::env::var(name).ok();
+            let destination = ExportDestination::new(config, endpoint, signal, environment);
+            CollectorClient::new(destination, tls.clone())
+        };
+        let push = MetricsPush::new(client(OtlpSignal::METRICS), &resource, metrics.clone());
+        let export = SpanExport::new(client(OtlpSignal::TRACES), resource);
         let spans = SpanSender::default();
         metrics.sub("otlp", |registry| {
             let mut add = |name, help, counter| registry.register(name, help, counter);
             add("exported_spans", "Spans that the collector accepted", export.exported.clone());
+            add("rejected_spans", "Spans that the collector rejected", export.rejected.clone());
+            add(
+                "rejected_points",
+                "Data points that the collector rejected",
+                push.rejected.clone(),
+            );
             add("failed_spans", "Spans lost in failed requests", export.failed.clone());
             add("dropped_spans", "Spans dropped because the queue was full", spans.dropped());
             add("failed_pushes", "Pushes of the metrics that failed", push.failed.clone());
@@ -51,7 +65,7 @@ impl OtlpExporter {
         let (running, ended) = sync_channel(0);
         let (queue, interval) = (spans.clone(), config.interval);
         let thread = std::thread::Builder::new().name("otlp".to_owned()).spawn(move || {
-            run(&queue, export, &push, interval);
+            run(&queue, export, push, interval);
             drop(running);
         });
         thread.map_err(|error| OtlpError::Start(error.to_string()))?;
@@ -76,9 +90,11 @@ impl Drop for OtlpExporter {
     }
 }
 
-fn run(queue: &SpanSender, mut export: SpanExport, push: &MetricsPush, interval: Duration) {
+fn run(queue: &SpanSender, mut export: SpanExport, mut push: MetricsPush, interval: Duration) {
     let mut pushed = Instant::now();
     while let Some(batch) = queue.next_batch(BATCH_DELAY) {
+        export.client.close_if_idle();
+        push.client.close_if_idle();
         export.export(batch);
         if !interval.is_zero() && pushed.elapsed() >= interval {
             pushed = Instant::now();

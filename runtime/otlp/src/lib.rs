@@ -1,4 +1,4 @@
-//! Exports spans and metrics over OTLP/HTTP, and reads and writes trace context headers.
+//! Exports spans and metrics over OTLP, and reads and writes trace context headers.
 //!
 //! This crate has no mesh concepts. Without a configured endpoint it starts no thread and opens no
 //! connection.
@@ -7,11 +7,14 @@
 
 mod client;
 mod config;
+mod connection;
 mod context;
 mod conversion;
+mod destination;
 mod error;
 mod exporter;
 mod metrics_push;
+mod response;
 mod roots;
 mod sampler;
 mod span_export;

@@ -7,7 +7,6 @@ use crate::conversion::{self, PointTimes, SeriesReader};
 use causeway_runtime::Metrics;
 use opentelemetry::KeyValue;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 use opentelemetry_proto::tonic::metrics::v1::{Metric, ResourceMetrics, ScopeMetrics};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prometheus_client::metrics::counter::Counter;
@@ -18,38 +17,34 @@ const BATCH_SERIES: usize = 64;
 
 /// Pushes the metrics of this process to one collector.
 pub(crate) struct MetricsPush {
-    client: CollectorClient,
-    url: String,
+    pub(crate) client: CollectorClient,
     resource: Resource,
     metrics: Metrics,
     start: u64,
+    pub(crate) rejected: Counter,
     pub(crate) failed: Counter,
 }
 
 impl MetricsPush {
-    pub(crate) fn new(
-        client: CollectorClient,
-        endpoint: &str,
-        resource: &[KeyValue],
-        metrics: Metrics,
-    ) -> Self {
-        let convert =
-            |pair: &KeyValue| conversion::attribute(pair.key.as_str(), pair.value.clone());
-        let attributes = resource.iter().map(convert).collect();
+    pub(crate) fn new(client: CollectorClient, resource: &[KeyValue], metrics: Metrics) -> Self {
         Self {
             client,
-            url: format!("{endpoint}/v1/metrics"),
-            resource: Resource { attributes, ..Resource::default() },
+            resource: conversion::resource(resource),
             metrics,
             start: unix_nanos(),
+            rejected: Counter::default(),
             failed: Counter::default(),
         }
     }
 
     /// Sends the current values. Blocks, and gives up at the first failed request.
-    pub(crate) fn push(&self) {
-        if !self.encode_all().into_iter().all(|body| self.post(body)) {
-            self.failed.inc();
+    pub(crate) fn push(&mut self) {
+        for body in self.encode_all() {
+            let Ok(rejected) = self.client.export(body, 0) else {
+                self.failed.inc();
+                return;
+            };
+            self.rejected.inc_by(rejected.min(BATCH_SERIES as u64));
         }
     }
 
@@ -70,7 +65,7 @@ impl MetricsPush {
 
     fn encode(&self, mut metrics: Vec<Metric>) -> Vec<u8> {
         conversion::merge(&mut metrics);
-        let scope = Some(InstrumentationScope { name: "causeway".into(), ..Default::default() });
+        let scope = Some(conversion::scope());
         let resource_metrics = vec![ResourceMetrics {
             resource: Some(self.resource.clone()),
             scope_metrics: vec![ScopeMetrics { scope, metrics, ..ScopeMetrics::default() }],
@@ -78,17 +73,8 @@ impl MetricsPush {
         }];
         ExportMetricsServiceRequest { resource_metrics }.encode_to_vec()
     }
-
-    /// Returns whether the collector accepted the request.
-    fn post(&self, body: Vec<u8>) -> bool {
-        let request = http::Request::post(&self.url)
-            .header(http::header::CONTENT_TYPE, "application/x-protobuf")
-            .body(body.into());
-        let response = request.ok().and_then(|request| self.client.send(request).ok());
-        response.is_some_and(|response| response.status().is_success())
-    }
 }
 
 fn unix_nanos() -> u64 {
-    u64::try_from(causeway_runtime::clock::since_epoch().as_nanos()).unwrap_or(u64::MAX)
+    conversion::nanos(causeway_runtime::clock::since_epoch())
 }

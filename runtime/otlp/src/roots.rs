@@ -3,11 +3,21 @@
 use crate::error::OtlpError;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
 use std::path::Path;
-use ureq::tls::{Certificate, RootCerts};
+use std::sync::Arc;
+
+/// TLS settings that trust the roots of [`load`].
+pub(crate) fn tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, OtlpError> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| OtlpError::Start(error.to_string()))?;
+    Ok(builder.with_root_certificates(load(ca_file)?).with_no_client_auth())
+}
 
 /// Reads `ca_file`, or else the system's store.
-pub(crate) fn load(ca_file: Option<&Path>) -> Result<RootCerts, OtlpError> {
+pub(crate) fn load(ca_file: Option<&Path>) -> Result<RootCertStore, OtlpError> {
     let failure = |problem: String| OtlpError::Roots {
         from: ca_file.map_or("the system's store".to_owned(), |path| path.display().to_string()),
         problem,
@@ -18,8 +28,10 @@ pub(crate) fn load(ca_file: Option<&Path>) -> Result<RootCerts, OtlpError> {
             .map_err(|error| failure(error.to_string()))?,
         None => rustls_native_certs::load_native_certs().certs,
     };
-    if roots.is_empty() {
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(roots);
+    if store.is_empty() {
         return Err(failure("it contains no certificate".to_owned()));
     }
-    Ok(roots.iter().map(|root| Certificate::from_der(root).to_owned()).into())
+    Ok(store)
 }

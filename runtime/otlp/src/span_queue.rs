@@ -18,6 +18,8 @@ const BATCH_SPANS: usize = 128;
 pub struct FinishedSpan {
     /// The trace that it belongs to.
     pub trace_id: TraceId,
+    /// Whether the trace has the W3C random flag.
+    pub is_random: bool,
     /// Its own id.
     pub span_id: SpanId,
     /// The span of the process that sent the request.

@@ -21,6 +21,8 @@ pub(super) struct TraceHeaderSet {
     /// `tracestate` belongs to a valid `traceparent`, or is absent.
     is_state_valid: bool,
     b3_single: bool,
+    /// The decision in `b3` is `d`, which forces sampling.
+    is_single_debug: bool,
     b3_multi: bool,
     /// `x-b3-traceid` is the trace's ID, perhaps in the 64-bit form, which must be kept.
     is_multi_id_used: bool,
@@ -62,6 +64,8 @@ pub(super) fn extract(headers: &HeaderMap) -> ReceivedTrace {
         w3c: w3c.is_some(),
         is_state_valid: from_w3c.is_some() || state.is_none(),
         b3_single: single.is_some(),
+        is_single_debug: single
+            .is_some_and(|value| value.split(|byte| *byte == b'-').any(|field| field == b"d")),
         b3_multi: trace.or(span).or(sampled).is_some(),
         is_multi_id_used: multi.zip(context).is_some_and(|(a, b)| a.trace_id == b.trace_id),
     };
@@ -69,8 +73,8 @@ pub(super) fn extract(headers: &HeaderMap) -> ReceivedTrace {
     ReceivedTrace { context, sampled, present }
 }
 
-/// Writes `context` in the formats that are `present`, or else as `traceparent`. `parent` is the
-/// parent of the context's span.
+/// Writes a sampled `context` in the formats that are `present`, or else as `traceparent`. `parent`
+/// is the parent of the context's span.
 pub(super) fn inject(
     headers: &mut HeaderMap,
     present: TraceHeaderSet,
@@ -88,7 +92,11 @@ pub(super) fn inject(
         }
     }
     if present.b3_single {
-        set(headers, B3, &context.b3());
+        let mut value = context.b3();
+        if present.is_single_debug {
+            value[value.len() - 1] = b'd';
+        }
+        set(headers, B3, &value);
     }
     if present.b3_multi {
         if !present.is_multi_id_used {
@@ -100,7 +108,7 @@ pub(super) fn inject(
             None => drop(headers.remove(B3_PARENT)),
         }
         if headers.get(B3_FLAGS).is_none_or(|flags| flags != "1") {
-            set(headers, B3_SAMPLED, if context.sampled == Some(true) { b"1" } else { b"0" });
+            set(headers, B3_SAMPLED, b"1");
         }
     }
 }

@@ -25,9 +25,7 @@ fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
 fn call(headers: &mut HeaderMap, samplers: [Option<Sampler>; 2]) -> (RecordTrace, RecordTrace) {
     let (mut client, mut server) = (RecordTrace::new(), RecordTrace::new());
     client.read_headers(headers, samplers[0]);
-    if client.is_sampled {
-        client.write_headers(headers);
-    }
+    client.write_headers(headers);
     server.read_stream_header(&StreamHeader {
         service: "pay.shop".parse().unwrap(),
         port: 80,
@@ -59,9 +57,36 @@ fn the_first_sidecar_that_traces_decides_for_both() {
         let mut received = HeaderMap::new();
         let (client, server) = call(&mut received, samplers);
         assert_eq!((server.is_sampled, server.parent), (is_sampled, client.span));
-        let flags = u8::from(is_sampled);
-        let expected = format!("00-{}-{}-0{flags}", server.id, server.span.unwrap());
-        assert_eq!(received, headers(&[("traceparent", &expected)]));
+        let expected = format!("00-{}-{}-01", server.id, server.span.unwrap());
+        assert_eq!(received == headers(&[("traceparent", &expected)]), is_sampled);
+    }
+}
+
+#[test]
+fn a_request_that_is_not_sampled_keeps_its_headers() {
+    for (share, sent) in [
+        ("0", headers(&[])),
+        ("0", headers(&[("b3", &format!("{TRACE}-{SPAN}"))])),
+        ("0", headers(&[("x-b3-traceid", TRACE), ("x-b3-spanid", SPAN)])),
+        ("0", headers(&[("traceparent", "00-xyz"), ("tracestate", "a=b")])),
+        ("1", headers(&[("traceparent", &format!("00-{TRACE}-{SPAN}-02")), ("b3", "1")])),
+        ("1", headers(&[("b3", "0")])),
+    ] {
+        let on = sampler(share);
+        for samplers in [[on, on], [on, None], [None, on]] {
+            let mut received = sent.clone();
+            call(&mut received, samplers);
+            assert_eq!(received, sent);
+        }
+    }
+}
+
+#[test]
+fn the_random_flag_is_kept_and_unknown_flags_are_cleared() {
+    for (sent, kept) in [("01", "01"), ("03", "03"), ("ff", "03"), ("09", "01")] {
+        let mut received = headers(&[("traceparent", &format!("00-{TRACE}-{SPAN}-{sent}"))]);
+        let span = call(&mut received, [sampler("0"); 2]).1.span.unwrap();
+        assert_eq!(received["traceparent"], format!("00-{TRACE}-{span}-{kept}"));
     }
 }
 
@@ -79,9 +104,9 @@ fn b3_keeps_its_format_and_the_callers_decision() {
     ];
     assert_eq!(received, headers(&expected));
 
-    let mut received = headers(&[("b3", "0")]);
-    let (_, server) = call(&mut received, [sampler("1"); 2]);
-    assert_eq!(received, headers(&[("b3", &format!("{}-{}-0", server.id, server.span.unwrap()))]));
+    let mut received = headers(&[("b3", "d")]);
+    let (_, server) = call(&mut received, [sampler("0"); 2]);
+    assert_eq!(received, headers(&[("b3", &format!("{}-{}-d", server.id, server.span.unwrap()))]));
 }
 
 #[test]

@@ -126,8 +126,13 @@ const SETTINGS: [(&str, &[SettingFlag]); 7] = [
             (
                 "otlp-endpoint",
                 "URL",
-                "An OTLP/HTTP receiver for spans and metrics, such as http://collector:4318 \
+                "An OTLP receiver for spans and metrics, such as http://collector:4318 \
                  [default: no export]",
+            ),
+            (
+                "otlp-protocol",
+                "PROTOCOL",
+                "grpc or http/protobuf [default: $OTEL_EXPORTER_OTLP_PROTOCOL, or http/protobuf]",
             ),
             ("otlp-ca-file", "FILE", "Root certificates (PEM) for an https:// receiver"),
             (

@@ -94,6 +94,9 @@ spec:
             - --log-format={{ .Values.gateway.logFormat }}
             {{- with .Values.telemetry.otlpEndpoint }}
             - {{ printf "--otlp-endpoint=%s" . | quote }}
+            {{- with $.Values.telemetry.otlpProtocol }}
+            - {{ printf "--otlp-protocol=%s" . | quote }}
+            {{- end }}
             {{- with $.Values.telemetry.otlpInterval }}
             - {{ printf "--otlp-interval=%s" . | quote }}
             {{- end }}

@@ -22,11 +22,12 @@ struct OtelCollector {
 }
 
 impl OtelCollector {
-    fn start(mesh: &Mesh, binary: &str) -> Self {
+    fn start(mesh: &Mesh, binary: &str, protocol: &str) -> Self {
         let (ip, spans) = (loopback(), mesh.path("spans.json"));
         let [otlp, prometheus] = [4318, 8889].map(|port| SocketAddr::from((ip, port)));
+        let receiver = protocol.trim_end_matches("/protobuf");
         let config = json!({
-            "receivers": { "otlp": { "protocols": { "http": { "endpoint": otlp } } } },
+            "receivers": { "otlp": { "protocols": { receiver: { "endpoint": otlp } } } },
             "exporters": { "file": { "path": spans }, "prometheus": { "endpoint": prometheus } },
             "service": {
                 "telemetry": { "metrics": { "level": "none" } },
@@ -71,18 +72,29 @@ fn names(scrape: &Scrape) -> BTreeSet<String> {
 
 #[test]
 fn the_collector_gets_a_nested_trace_and_every_metric_under_its_name() {
+    export_with("http/protobuf");
+}
+
+#[test]
+fn the_collector_gets_the_same_over_grpc() {
+    export_with("grpc");
+}
+
+/// Gateways get the `protocol` as a flag, and sidecars from their environment.
+fn export_with(protocol: &str) {
     let Ok(binary) = std::env::var("CAUSEWAY_COLLECTOR") else {
         let why = "set CAUSEWAY_COLLECTOR to the output of tests/monitoring/collector";
         return skip("request_records::collector", why);
     };
     let (mesh, app) = (Mesh::new("collector"), Web::start("phx"));
-    let collector = OtelCollector::start(&mesh, &binary);
+    let collector = OtelCollector::start(&mesh, &binary, protocol);
     let cluster = |name| {
         let cluster = mesh.cluster(name).flag("--otlp-endpoint", &collector.url);
-        cluster.flag("--otlp-interval", "1s").start()
+        cluster.flag("--otlp-interval", "1s").flag("--otlp-protocol", protocol).start()
     };
     let (iad, phx) = (cluster("iad"), cluster("phx"));
     mesh.link(&iad, &phx);
+    let mesh = mesh.with_env("OTEL_EXPORTER_OTLP_PROTOCOL", protocol);
     let start = |sidecar: SidecarBuilder| {
         let sidecar = sidecar.flag("--otlp-endpoint", &collector.url);
         sidecar.flag("--otlp-interval", "1s").flag("--metrics-naming", "istio").start()

@@ -34,23 +34,38 @@ impl ReceivedSpan {
 pub(super) struct SpanReceiver {
     service: Service,
     spans: Arc<Mutex<Vec<ReceivedSpan>>>,
+    heads: Arc<Mutex<Vec<Vec<String>>>>,
 }
 
 impl SpanReceiver {
     pub(super) fn start() -> Self {
+        Self::answering(Vec::new())
+    }
+
+    /// A receiver whose responses have the body `answer`.
+    pub(super) fn answering(answer: Vec<u8>) -> Self {
+        let heads = Arc::<Mutex<Vec<Vec<String>>>>::default();
         let spans = Arc::<Mutex<Vec<ReceivedSpan>>>::default();
-        let all = Arc::clone(&spans);
+        let (all, all_heads) = (Arc::clone(&spans), Arc::clone(&heads));
         let service = Service::tcp(move |stream| {
             let mut reader = BufReader::new(&stream);
-            while let Some((line, body)) = read_request(&mut reader)? {
-                if line.starts_with("POST /v1/traces ") {
+            while let Some((head, body)) = read_message(&mut reader)? {
+                if head[0].starts_with("POST /v1/traces ") {
                     all.lock().unwrap().extend(decode(&body));
                 }
-                (&stream).write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")?;
+                all_heads.lock().unwrap().push(head);
+                let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", answer.len());
+                (&stream).write_all(&[head.as_bytes(), &answer].concat())?;
             }
             Ok(())
         });
-        Self { service, spans }
+        Self { service, spans, heads }
+    }
+
+    /// The lines of the head of each request to `path` so far.
+    pub(super) fn heads(&self, path: &str) -> Vec<Vec<String>> {
+        let line = format!("POST {path} HTTP/1.1");
+        self.heads.lock().unwrap().iter().filter(|head| head[0] == line).cloned().collect()
     }
 
     pub(super) fn url(&self) -> String {
@@ -74,6 +89,10 @@ impl SpanReceiver {
 
 /// Reads the request line and the body of a request. Returns `None` at the end of the stream.
 pub(super) fn read_request(reader: &mut impl BufRead) -> io::Result<Option<(String, Vec<u8>)>> {
+    Ok(read_message(reader)?.map(|(mut head, body)| (head.remove(0), body)))
+}
+
+fn read_message(reader: &mut impl BufRead) -> io::Result<Option<(Vec<String>, Vec<u8>)>> {
     let lines = reader.by_ref().lines().map_while(Result::ok);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     let length = head.iter().find_map(|line| {
@@ -81,7 +100,7 @@ pub(super) fn read_request(reader: &mut impl BufRead) -> io::Result<Option<(Stri
     });
     let mut body = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut body)?;
-    Ok(head.into_iter().next().map(|line| (line, body)))
+    Ok((!head.is_empty()).then_some((head, body)))
 }
 
 fn decode(body: &[u8]) -> Vec<ReceivedSpan> {
