@@ -6,9 +6,9 @@
 use super::counters::{BatchCounters, DropReason};
 use super::gateway_paths::{ForwardTarget, IN_USE_MS};
 use super::path_measurement::{PathEvent, PathEventKind};
-use super::shared::ForwarderShared;
+use super::shared::{ForwarderShared, SourceAdmission};
 use super::size_check::{SizeCheck, SmallProbeResults};
-use super::source::SourceClass;
+use super::source::{ProbeArrival, SourceClass};
 use super::tables::ForwardingTables;
 use causeway_model::{NodeId, WorkloadId};
 use causeway_transport::path_liveness::{PathState, PathTransition, ProbeTiming};
@@ -304,8 +304,12 @@ impl GatewayProber {
                 && target.node().0 == answer.responder
                 && probe::verify(datagram, &target.key)
         };
-        let ProbedPath { target, state, size, checks_size } =
-            self.states.values_mut().find(from_target).ok_or(DropReason::BadProbe)?;
+        let Some(ProbedPath { target, state, size, checks_size }) =
+            self.states.values_mut().find(from_target)
+        else {
+            let responder = NodeId(answer.responder);
+            return self.reassign_tunnel(from, responder, datagram).ok_or(DropReason::BadProbe);
+        };
         if length == PADDED_PROBE_LEN {
             size.on_answer(answer.seq);
             return Ok(());
@@ -336,6 +340,25 @@ impl GatewayProber {
             path.srtt_us.store(srtt, Relaxed);
         }
         Ok(())
+    }
+
+    /// Makes the tunnel at `addr` a path to the `responder` of a `reply`, unless that has one. A
+    /// load balancer may pass a tunnel to any gateway of the linked cluster.
+    fn reassign_tunnel(
+        &self,
+        addr: SocketAddr,
+        responder: NodeId,
+        reply: &[u8; PROBE_LEN],
+    ) -> Option<()> {
+        let tunnels = || self.states.values().filter(|path| is_tunnel_addr(path.target.addr));
+        let dialed = &tunnels().find(|path| path.target.addr == addr)?.target;
+        let cluster = dialed.cluster().filter(|_| probe::verify(reply, &dialed.key))?;
+        let (class, arrival) = (SourceClass::Link(cluster, responder), ProbeArrival::default());
+        if !tunnels().any(|path| path.target.class == class && path.state.is_alive()) {
+            // if the queue is full, the next reply retries
+            let _ = self.shared.admissions.try_send(SourceAdmission { addr, class, arrival });
+        }
+        Some(())
     }
 }
 

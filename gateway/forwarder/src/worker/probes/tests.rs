@@ -1,4 +1,4 @@
-use crate::{BoundForwarder, ForwarderConfig, SourceLimits};
+use crate::{BoundForwarder, ForwarderConfig, LinkRoute, SourceLimits};
 use causeway_model::{ClusterId, Epoch, NodeId, WorkloadId};
 use causeway_runtime::Tasks;
 use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ProbeScope, verify, workload_key};
@@ -58,5 +58,35 @@ async fn an_active_sidecar_learns_of_a_failover_without_another_probe() {
         }
     };
     timeout(Duration::from_secs(20), notified).await.expect("no reply was sent again");
+    tasks.shutdown(Duration::from_secs(5)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_tunnel_is_used_although_it_ends_at_another_gateway_than_the_dialed_one() {
+    let listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
+    let config = ForwarderConfig { listen, threads: 1, limits: SourceLimits::default() };
+    let (tasks, [here, there]) = (Tasks::new(), [1, 2].map(|id| ClusterId::new(id).unwrap()));
+    let start = |cluster, node, peer, gateways| {
+        let bound = BoundForwarder::bind(&config).unwrap();
+        let forwarder = bound.start(cluster, NodeId(node), [7; 32], &tasks).unwrap();
+        let link = LinkRoute { key: CLUSTER_KEY, gateways, nodes: (1..=3).map(NodeId).collect() };
+        forwarder.update(|inputs| {
+            (inputs.ready, inputs.populated) = (true, true);
+            inputs.set_gateways([(peer, link)].into_iter().collect(), Default::default());
+        });
+        let listener = std::net::TcpListener::bind(config.listen[0]).unwrap();
+        let addr = listener.local_addr().unwrap();
+        listener.set_nonblocking(true).unwrap();
+        forwarder.start_tcp_fallback(vec![listener], &tasks).unwrap();
+        (forwarder, addr)
+    };
+    let (_reached, addr) = start(there, 2, here, Vec::new());
+    let (dialer, _) = start(here, 1, there, vec![(NodeId(3), addr)]);
+    let works = async {
+        while !dialer.paths().iter().any(|path| path.node == NodeId(2) && path.ports_alive > 0) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(Duration::from_secs(20), works).await.expect("the tunnel stays unused");
     tasks.shutdown(Duration::from_secs(5)).await.unwrap();
 }
