@@ -6,6 +6,7 @@
 mod access_log;
 mod balance;
 mod capture;
+mod description;
 mod health;
 mod inbound;
 mod join;
@@ -19,6 +20,7 @@ pub use access_log::{AccessLogConfig, AccessLogFormat, AccessLogRules};
 pub use balance::BalanceConfig;
 pub(crate) use capture::IpFamilies;
 pub use capture::{AddressSource, CaptureFlags, CaptureSpec, DnsZoneName, OutsidePolicy};
+pub(crate) use description::sanitize_description;
 pub use health::{HealthCheck, HealthCheckKind, HealthSpec, StartHealth, StatusRange};
 pub use inbound::{
     InboundConfig, InboundFlags, LoopbackExposure, PlaintextMode, SharedPortsMode,
@@ -76,6 +78,10 @@ pub struct SidecarConfig {
     /// The platform's name for this workload, such as its pod UID. A controller uses it to assign
     /// services in addition to `serve`.
     pub instance: Option<String>,
+    /// What the workload's replicas are deployed as, such as the name of a Deployment.
+    pub workload_owner: Option<String>,
+    /// The version of the application.
+    pub workload_version: Option<String>,
     /// The workload's region. Without a region and zone, the gateway's locality applies.
     pub region: Option<String>,
     /// The zone in that region.

@@ -5,6 +5,7 @@ mod balance;
 mod client_limits;
 mod close_and_reset;
 mod deadlines;
+mod descriptions;
 mod first_requests;
 mod gateway_loss;
 mod http1;

@@ -143,6 +143,13 @@ pub(crate) struct Args {
     /// services to it
     #[arg(long, value_name = "NAME", help_heading = "Settings")]
     instance: Option<String>,
+    /// What the workload's replicas are deployed as, such as orders-canary; a label of the traffic
+    /// metrics
+    #[arg(long, value_name = "NAME", env = "CAUSEWAY_WORKLOAD_OWNER", help_heading = "Settings")]
+    workload_owner: Option<String>,
+    /// The version of the application; a label of the traffic metrics
+    #[arg(long, value_name = "NAME", env = "CAUSEWAY_WORKLOAD_VERSION", help_heading = "Settings")]
+    workload_version: Option<String>,
     /// The region the workload runs in; requires --zone [default: its gateway's region]
     #[arg(long, value_name = "REGION", help_heading = "Settings")]
     region: Option<String>,
@@ -257,6 +264,8 @@ impl Args {
             },
             telemetry: self.telemetry,
             instance: self.instance,
+            workload_owner: self.workload_owner,
+            workload_version: self.workload_version,
             region: self.region,
             zone: self.zone,
             weight: self.weight,
@@ -299,6 +308,7 @@ mod tests {
     fn flags_become_a_configuration_that_can_be_read_back() {
         let line = "--state-dir /s --overlay 10.0.0.1:0 --serve payments.shop:80=127.0.0.1:9000 \
             --listen 127.0.0.1:8080=orders.shop:80 --health payments.shop=http:/up --no-handover \
+            --workload-owner payments-canary --workload-version 1.10 \
             --region r --zone z --drain 1m --log-format json --metrics-naming istio \
             --otlp-endpoint http://c:4318 --trace-sampling 0.5 --access-log-format combined \
             --access-log-sampling failed=1,all=0.1 --access-log-rate 50 --probe-from gateway \

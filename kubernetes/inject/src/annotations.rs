@@ -10,13 +10,16 @@ use std::ops::RangeInclusive;
 const PREFIX: &str = "causeway.mesh/";
 
 /// The annotations that stand for the sidecar setting of the same name.
-const SHORTHANDS: [&str; 11] = [
+const SHORTHANDS: [&str; 14] = [
     "log",
     "drain",
     "otlp-endpoint",
+    "otlp-protocol",
     "otlp-interval",
     "trace-sampling",
     "trace-slow",
+    "workload-owner",
+    "workload-version",
     "metrics-naming",
     "report-paths",
     "access-log-format",

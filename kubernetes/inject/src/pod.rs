@@ -1,5 +1,9 @@
 //! Builds the sidecar's containers and volumes and adds them to a pod.
 
+mod owner;
+
+pub(crate) use owner::PodOwner;
+
 use crate::annotations::PodAnnotations;
 use crate::capture::{capture_flags, redirected_ports};
 use crate::config::SECRETS_DIR;
@@ -29,13 +33,15 @@ pub fn inject_pod(
     namespace: &str,
     settings: &InjectionSettings,
 ) -> Result<Result<(), SkipReason>, Error> {
-    add(pod, namespace, &[], settings)
+    let owner = PodOwner::of_pod(pod);
+    add(pod, namespace, &owner, &[], settings)
 }
 
 /// Adds the sidecar to `pod`, an object with `metadata` and `spec` in `namespace`.
 pub(crate) fn add(
     pod: &mut Value,
     namespace: &str,
+    owner: &PodOwner,
     services: &[ServiceManifest],
     settings: &InjectionSettings,
 ) -> PodInjectionResult {
@@ -59,8 +65,11 @@ pub(crate) fn add(
     let (init, own) = (containers("initContainers"), containers("containers"));
     let first = own.first().and_then(name).ok_or(Error::Malformed("spec.containers"))?.to_owned();
     if init.iter().chain(&own).any(|container| name(container) == Some(SIDECAR_CONTAINER)) {
+        let sidecar = init.iter().position(|one| name(one) == Some(SIDECAR_CONTAINER));
+        let is_corrected =
+            sidecar.is_some_and(|at| owner.correct(&mut pod["spec"]["initContainers"][at]));
         // Another webhook may have added containers since.
-        let is_changed = route_probes(&mut pod["spec"]);
+        let is_changed = route_probes(&mut pod["spec"]) || is_corrected;
         return Ok(if is_changed { Ok(()) } else { Err(SkipReason::Present) });
     }
     let of_namespace = settings.namespaces.get(namespace).cloned().unwrap_or_default();
@@ -73,11 +82,13 @@ pub(crate) fn add(
     let capture = capture_flags(&options, &config, user, settings);
     let args = sidecar_args(&capture, &config, settings);
     let mut sidecar = sidecar_container(&args, &options, user, settings);
+    owner.apply_to(&mut sidecar);
     let secrets = mount_secrets(&mut sidecar, &config);
     let is_privileged = settings.capture == CaptureInstaller::Privileged;
     let installer = is_privileged.then(|| init_container(capture, settings));
     let all: Vec<Value> = installer.into_iter().chain([sidecar]).chain(init).collect();
 
+    crate::unset_fields::remove_null_collections(pod);
     let spec =
         pod.get_mut("spec").and_then(Value::as_object_mut).ok_or(Error::Malformed("spec"))?;
     spec.insert("initContainers".to_owned(), all.into());

@@ -1,5 +1,6 @@
 //! Finds the pod or pod template in each manifest.
 
+use crate::pod::PodOwner;
 use crate::{Error, InjectionSettings, ServiceManifest, SkipReason, pod};
 use serde_json::Value;
 
@@ -13,10 +14,11 @@ pub struct InjectionResult {
 }
 
 /// JSON pointer to the pod in a manifest of this kind.
-fn pod_pointer(kind: &str) -> Option<&'static str> {
+pub fn pod_pointer(kind: &str) -> Option<&'static str> {
     match kind {
         "Pod" => Some(""),
         "Deployment"
+        | "Rollout"
         | "StatefulSet"
         | "DaemonSet"
         | "ReplicaSet"
@@ -47,18 +49,20 @@ pub fn inject(
         let text =
             |path| manifest.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
         let (kind, name) = (text("/kind"), text("/metadata/name"));
-        let own = manifest
-            .pointer("/metadata/namespace")
-            .and_then(Value::as_str)
-            .unwrap_or(namespace)
-            .to_owned();
+        let own = crate::namespace_of(manifest, namespace).to_owned();
         let Some(place) = pod_pointer(&kind) else { return };
+        // Other projects have a kind of this name, and Argo's may refer to a Deployment's template.
+        if kind == "Rollout" && !manifest["spec"]["template"]["spec"]["containers"].is_array() {
+            return;
+        }
         let workload = format!("{}/{name}", kind.to_lowercase());
         let Some(pod) = manifest.pointer_mut(place) else {
             failed.get_or_insert((workload, Error::Malformed("spec.template")));
             return;
         };
-        match pod::add(pod, &own, &services, settings) {
+        let owner =
+            if kind == "Pod" { PodOwner::of_pod(pod) } else { PodOwner::new(&kind, &name, pod) };
+        match pod::add(pod, &own, &owner, &services, settings) {
             Ok(added) => all.push(InjectionResult { workload, skipped: added.err() }),
             Err(error) => drop(failed.get_or_insert((workload, error))),
         }
@@ -119,7 +123,7 @@ mod tests {
         });
         let settings =
             InjectionSettings { image: "causeway:1".into(), ..InjectionSettings::default() };
-        for kind in ["Pod", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob"] {
+        for kind in ["Pod", "Deployment", "Rollout", "StatefulSet", "DaemonSet", "Job", "CronJob"] {
             let list = json!({ "kind": "List", "items": [workload(kind, &template), service] });
             let mut manifests = [list, json!({ "kind": "ConfigMap" })];
             let injected = inject(&mut manifests, "shop", &settings).unwrap();
@@ -133,7 +137,16 @@ mod tests {
             let pod =
                 manifests[0]["items"][0].pointer(pod_pointer(kind).unwrap()).unwrap().to_string();
             assert!(pod.contains("--serve=orders.shop:80/http=127.0.0.1:8080"), "{kind}: {pod}");
+            let owner = json!({ "name": "CAUSEWAY_WORKLOAD_OWNER", "value": "orders" });
+            assert_eq!(pod.contains(&owner.to_string()), kind != "Pod", "{kind}: {pod}");
+            assert_eq!(pod.contains("rollouts-pod-template-hash"), kind == "Rollout", "{pod}");
         }
+    }
+
+    #[test]
+    fn a_rollout_without_a_template_is_left_alone() {
+        let mut manifests = [json!({ "kind": "Rollout", "spec": { "workloadRef": {} } })];
+        assert_eq!(inject(&mut manifests, "shop", &InjectionSettings::default()), Ok(Vec::new()));
     }
 
     #[test]

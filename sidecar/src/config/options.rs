@@ -3,6 +3,7 @@
 use super::access_log::AccessLogConfig;
 use super::balance::BalanceConfig;
 use super::capture::{CaptureFlags, CaptureSpec};
+use super::description::read_name;
 use super::health::{HealthSpec, read_checks};
 use super::inbound::{InboundConfig, InboundFlags};
 use super::join::JoinWith;
@@ -53,6 +54,10 @@ pub struct SidecarOptions {
     pub telemetry: Option<SocketAddr>,
     /// The platform's name for this workload.
     pub instance: Option<String>,
+    /// What the workload's replicas are deployed as.
+    pub workload_owner: Option<String>,
+    /// The version of the application.
+    pub workload_version: Option<String>,
     /// The region that the workload runs in.
     pub region: Option<String>,
     /// The zone in that region.
@@ -136,6 +141,8 @@ fn merge(file: &ConfigReader, flags: SidecarOptions) -> SidecarConfig {
         capture: CaptureSpec::read(file, flags.capture),
         telemetry: file.merged("telemetry", flags.telemetry),
         instance: file.merged("instance", flags.instance),
+        workload_owner: read_name(file, "workload-owner", flags.workload_owner),
+        workload_version: read_name(file, "workload-version", flags.workload_version),
         region: file.merged("region", flags.region),
         zone: file.merged("zone", flags.zone),
         weight: file.merged("weight", flags.weight).unwrap_or(100),

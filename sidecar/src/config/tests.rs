@@ -94,6 +94,15 @@ fn the_overlay_binds_all_families_by_default() {
 }
 
 #[test]
+fn the_owner_and_the_version_must_be_fit_for_labels() {
+    let text = format!("{STATE}workload-owner = \"\"\nworkload-version = \"1.2.0-rc_1+7\"");
+    let description = load(&text).unwrap().description();
+    assert_eq!([description.owner, description.version], ["", "1.2.0-rc_1+7"]);
+    let said = report("workload-owner = \"my app\"");
+    assert!(said.contains("workload-owner = \"my app\": expected at most 253 ASCII"), "{said}");
+}
+
+#[test]
 fn several_errors_are_reported_together() {
     let said = report("weigth = 3\noverlay = \"here\"\n[limits]\nconnect-timeout = \"1h\"\n");
     assert!(said.contains("side.toml:1: weigth: unknown key, did you mean \"weight\"?"), "{said}");

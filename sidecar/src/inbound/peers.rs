@@ -80,7 +80,7 @@ impl InboundProxy {
             never = discard_datagrams(&connection) => match never {},
         };
         match hello {
-            Ok((hello, locality)) => {
+            Ok((hello, details)) => {
                 let until = valid_until(&connection);
                 endpoint.share_path(&connection, hello.cluster);
                 let peer = PeerConnection::new(
@@ -91,9 +91,7 @@ impl InboundProxy {
                     until,
                     &self.spare_windows,
                 );
-                if let Some(locality) = locality {
-                    peer.locality.get_or_init(|| Arc::new(locality));
-                }
+                peer.set_details(details);
                 resuming.into_iter().for_each(|handshake| peer.set_handshake(handshake));
                 self.serve(&Arc::new(peer), &hello.direct).await;
             }

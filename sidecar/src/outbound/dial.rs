@@ -7,7 +7,7 @@ use super::candidates::OfferCandidate;
 use super::error::OutboundError;
 use super::sessions::{ResumableSession, ResumableSessions};
 use crate::metrics::SidecarMetrics;
-use crate::peer::hello::DataHelloError;
+use crate::peer::hello::{DataHelloError, HelloDetails};
 use crate::peer::{
     LocalClose, MeshMembership, PeerConnection, PeerTarget, SpareWindows, TIMED_OUT, TrustGuard,
     hello, valid_until,
@@ -201,10 +201,10 @@ impl PeerConnector {
         let mut stream = initiated.await.map_err(failed)?;
         let is_remote = dial.target.cluster() != self.membership.cluster;
         let mut reply = pin!(hello::receive_reply(&connection, &mut stream, self.timeout));
-        let (early, first) = tokio::select! {
+        let (early, (first, details)) = tokio::select! {
             biased;
             Some(early) = hello::receive_early(&connection),
-            if is_remote => (Some(early.early_data), early.hello),
+            if is_remote => (Some(early.early_data), (early.hello, HelloDetails::default())),
             reply = &mut reply => (None, reply.map_err(failed)?),
             // no stream waits on this connection, so another endpoint can be tried
             error = hello::overdue(&connection) => return Err(failed(error)),
@@ -213,14 +213,18 @@ impl PeerConnector {
         // half the slack, so that this side reconnects before the peer refuses streams
         let until = valid_until(&connection).min(own.not_after() + MAX_CLOCK_SKEW / 2);
         let peer = self.peer(&connection, &first, identity, trust_guard, until);
+        peer.set_details(details);
         let Some(early_data) = early else { return Ok((peer, first)) };
         on_early(&peer, EarlyUse::Unsafe);
-        let hello = reply.await.map_err(|error| hello_error(dial, peer.local_close(), &error))?;
+        let (hello, details) =
+            reply.await.map_err(|error| hello_error(dial, peer.local_close(), &error))?;
+        peer.set_details(details.clone());
         if early_data != EarlyDataPolicy::Off {
             self.sessions.insert(ResumableSession {
                 tls,
                 server_name,
                 early: EarlyHello { hello: first, early_data },
+                details,
                 identity: peer.identity.clone(),
                 chain: peer_chain(&connection).unwrap_or_default(),
                 own: Arc::downgrade(&own),
@@ -267,6 +271,7 @@ impl PeerConnector {
             trust_guard,
             session.valid_until,
         );
+        peer.set_details(session.details.clone());
         let failed = |error| hello_error(dial, peer.local_close(), &error);
         let mut stream =
             hello::initiate(&connection, &self.membership, known.cluster).await.map_err(failed)?;
@@ -285,7 +290,7 @@ impl PeerConnector {
         }
         self.metrics.peers_resumed.inc();
         on_early(&peer, EarlyUse::Unsafe);
-        let hello =
+        let (hello, _) =
             hello::receive_reply(&connection, &mut stream, self.timeout).await.map_err(failed)?;
         self.sessions.insert(session);
         Ok((peer, hello))

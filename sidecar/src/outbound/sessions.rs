@@ -1,5 +1,6 @@
 //! The TLS sessions with endpoints in other clusters, kept for resumption with 0-RTT data.
 
+use crate::peer::hello::HelloDetails;
 use causeway_identity::{Svid, TICKET_LIFETIME};
 use causeway_model::{ClusterId, SpiffeId, WorkloadId};
 use causeway_wire::data::EarlyHello;
@@ -20,6 +21,8 @@ pub(super) struct ResumableSession {
     /// The name under which it holds the ticket.
     pub(super) server_name: String,
     pub(super) early: EarlyHello,
+    /// Still true on resumption, because only the process that issued a ticket accepts it.
+    pub(super) details: HelloDetails,
     pub(super) identity: SpiffeId,
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// The certificate that this side presented. A resumed session keeps it.

@@ -2,19 +2,24 @@
 //! accepted it.
 //!
 //! The server also sends an early hello with its handshake flight, so that a client need not wait a
-//! round trip for the reply before it opens streams.
+//! round trip for the reply before it opens streams. The client is not authenticated by then, so
+//! only the reply describes the workload.
 
 use super::direct_paths::MAX_DIRECT_ADDRS;
 use super::membership::MeshMembership;
+use crate::config::sanitize_description;
 use causeway_model::{ClusterId, Locality, TrustDomain};
 use causeway_transport::{
     Connection, ConnectionError, FrameError, RecvStream, SendStream, TransportSettings, close,
     close_reason, close_reason_text, read_frame,
 };
-use causeway_wire::data::{ClientLocality, DataHello, DataMessage, EarlyHello, MAX_STREAM_HEADER};
+use causeway_wire::data::{
+    ClientLocality, DataHello, DataMessage, EarlyHello, MAX_STREAM_HEADER, WorkloadDescription,
+};
 use causeway_wire::{CloseCode, Message};
 use futures_util::FutureExt;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -25,6 +30,13 @@ const MIN_CLIENT_TIMEOUT: Duration = Duration::from_millis(500);
 const MIN_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum length of a peer's release string, in bytes.
 const MAX_RELEASE_LEN: usize = 64;
+
+/// What follows a peer's hello on its stream. Older releases send less.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HelloDetails {
+    pub(crate) locality: Option<Arc<Locality>>,
+    pub(crate) description: Option<Arc<WorkloadDescription>>,
+}
 
 /// Why the hello exchange failed.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +80,7 @@ impl From<FrameError> for DataHelloError {
     }
 }
 
-/// Client side: sends the hello for a server in `cluster` and the locality on the connection's
+/// Client side: sends the hello for a server in `cluster` and its details on the connection's
 /// first stream, and returns that stream for [`receive_reply`].
 pub(crate) async fn initiate(
     connection: &Connection,
@@ -78,7 +90,8 @@ pub(crate) async fn initiate(
     let exchange = async {
         let (mut send, recv) = connection.open_bi().await?;
         let locality = ClientLocality { locality: own.locality.clone() };
-        send_all(&mut send, &[own.hello(cluster).into(), locality.into()]).await?;
+        let messages = [own.hello(cluster).into(), locality.into(), own.description.clone().into()];
+        send_all(&mut send, &messages).await?;
         Ok(recv)
     };
     with_timeout(connection, MIN_CLIENT_TIMEOUT, exchange).await
@@ -89,8 +102,13 @@ pub(crate) async fn receive_reply(
     connection: &Connection,
     recv: &mut RecvStream,
     limit: Duration,
-) -> Result<DataHello, DataHelloError> {
-    with_timeout(connection, limit, receive_hello(recv)).await
+) -> Result<(DataHello, HelloDetails), DataHelloError> {
+    let reply = async {
+        let hello = receive_hello(recv).await?;
+        // the registry says where a server runs
+        Ok((hello, HelloDetails { locality: None, ..receive_details(recv).await }))
+    };
+    with_timeout(connection, limit, reply).await
 }
 
 /// Client side: closes the connection when a server should have sent some hello.
@@ -120,13 +138,13 @@ pub(crate) fn send_early(connection: &Connection, early: EarlyHello) {
 }
 
 /// Server side: receives and validates the client's hello, raises its limits to those of
-/// `transport`, and replies. Returns the client's locality too. Closes the connection on error.
+/// `transport`, and replies. Closes the connection on error.
 pub(crate) async fn respond(
     connection: &Connection,
     peer: &TrustDomain,
     own: &MeshMembership,
     transport: &TransportSettings,
-) -> Result<(DataHello, Option<Locality>), DataHelloError> {
+) -> Result<(DataHello, HelloDetails), DataHelloError> {
     let exchange = async {
         let (mut send, mut recv) = connection.accept_bi().await?;
         let theirs = receive_hello(&mut recv).await?;
@@ -136,11 +154,13 @@ pub(crate) async fn respond(
                 theirs.cluster
             )));
         }
+        let details = receive_details(&mut recv).await;
         // raise the limits first so that they share the reply's packet; if a separate packet were
         // lost, the client could open no stream until its retransmission
         transport.admit(connection);
-        send_all(&mut send, &[own.hello(theirs.cluster).into()]).await?;
-        Ok((theirs, received_locality(&mut recv)))
+        send_all(&mut send, &[own.hello(theirs.cluster).into(), own.description.clone().into()])
+            .await?;
+        Ok((theirs, details))
     };
     with_timeout(connection, MIN_SERVER_TIMEOUT, exchange).await
 }
@@ -160,15 +180,20 @@ async fn with_timeout<T>(
     result
 }
 
-/// The locality that arrived with a client's hello. Older releases send none, and it is not worth
-/// waiting for.
-fn received_locality(recv: &mut RecvStream) -> Option<Locality> {
-    let DataMessage::Locality(ClientLocality { locality }) =
-        read_frame(recv, MAX_STREAM_HEADER).now_or_never()?.ok()?
-    else {
-        return None;
-    };
-    (locality.region.len().max(locality.zone.len()) <= Locality::MAX_LEN).then_some(locality)
+/// Reads the messages after a hello, which may be in a later packet. Every release finishes the
+/// stream, so this does not wait for messages that the peer does not have.
+async fn receive_details(recv: &mut RecvStream) -> HelloDetails {
+    let mut details = HelloDetails::default();
+    let mut next = read_frame(recv, MAX_STREAM_HEADER).await;
+    if let Ok(DataMessage::Locality(ClientLocality { locality })) = next {
+        let fits = locality.region.len().max(locality.zone.len()) <= Locality::MAX_LEN;
+        details.locality = fits.then(|| Arc::new(locality));
+        next = read_frame(recv, MAX_STREAM_HEADER).await;
+    }
+    if let Ok(DataMessage::Description(description)) = next {
+        details.description = Some(Arc::new(sanitize_description(description)));
+    }
+    details
 }
 
 /// Sends `messages` in one write, and finishes the stream.

@@ -4,7 +4,7 @@ use super::direct_paths::DirectPaths;
 use super::trust::TrustMonitor;
 use causeway_identity::{BundleStore, SvidSource};
 use causeway_model::{ClusterId, Locality, TrustDomain, WorkloadId};
-use causeway_wire::data::{DataHello, own_version};
+use causeway_wire::data::{DataHello, WorkloadDescription, own_version};
 use std::fmt;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -30,6 +30,8 @@ pub(crate) struct MeshMembership {
     pub(crate) instance: WorkloadId,
     /// Where it runs.
     pub(crate) locality: Locality,
+    /// What it tells authenticated peers about its workload.
+    pub(crate) description: WorkloadDescription,
     /// Addresses at which sidecars of the same cluster can reach it directly.
     pub(crate) direct_addrs: Vec<SocketAddr>,
     /// Its certificate.

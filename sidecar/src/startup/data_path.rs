@@ -154,6 +154,7 @@ impl DataPathBuilder<'_> {
             trust_domain: cluster.trust_domain,
             instance,
             locality: self.control.locality(),
+            description: self.config.description(),
             direct_addrs: self.direct.clone(),
             svid: self.control.svid(),
             bundles: self.control.bundles(),

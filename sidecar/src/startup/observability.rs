@@ -20,6 +20,7 @@ pub(super) fn configure(config: &SidecarConfig, metrics: &SidecarMetrics, all: &
     logs::register_metrics(all);
     all.registry(|registry| metrics.register(registry));
     metrics.traffic.register(all, config.metrics_naming);
+    metrics.traffic.set_description(config.description());
     metrics.traffic.set_report_paths(config.report_paths);
 }
 

@@ -125,6 +125,21 @@ async fn a_server_can_allow_all_early_data_and_issues_a_new_ticket_each_time() {
 }
 
 #[tokio::test]
+async fn a_server_is_described_after_an_early_hello_and_after_resumption() {
+    let (pair, listener) = known_endpoint("workload-owner = \"pay-canary\"").await;
+    // The first connection is resumed, and the second falls back to a full handshake.
+    for _ in 0..2 {
+        let mut client = send(&pair, GET).await;
+        succeeds(&mut client, &mut received(&listener, GET).await).await;
+        until("the dial ends", || connection(&pair).is_some()).await;
+        assert_eq!(connection(&pair).unwrap().description.get().unwrap().owner, "pay-canary");
+        assert_eq!(pair.client.metric(RESUMED), 1);
+        disconnect(&pair).await;
+        pair.server.forget_tickets();
+    }
+}
+
+#[tokio::test]
 async fn a_request_survives_a_ticket_that_the_server_has_forgotten() {
     let (pair, listener) = known_endpoint("").await;
     pair.server.forget_tickets();

@@ -111,7 +111,7 @@ async fn the_hello_reply_raises_the_stream_limit() {
         hello::respond(&server, &domain, member, room),
     );
     said.unwrap();
-    assert_eq!(heard.unwrap().1.as_ref(), Some(&member.locality));
+    assert_eq!(heard.unwrap().1.locality.as_deref(), Some(&member.locality));
     // Streams must open without waiting. Open more than are allowed before the hello.
     let mut open = Vec::new();
     for count in 1..=causeway_transport::EARLY_STREAMS + 4 {

@@ -224,6 +224,7 @@ impl Setup<'_> {
             trust_domain: self.cluster.facts.trust_domain.clone(),
             instance,
             locality: self.cluster.facts.locality.clone(),
+            description: config.description(),
             direct_addrs: self.direct.then(|| overlay.local_addr()).into_iter().collect(),
             svid: svid.clone(),
             trust: TrustMonitor::new(bundles.clone(), svid.clone()),

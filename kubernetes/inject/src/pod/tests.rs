@@ -4,7 +4,7 @@ use super::*;
 
 fn add_to(mut pod: Value) -> (PodInjectionResult, Value) {
     let settings = InjectionSettings { image: "causeway:1".into(), ..InjectionSettings::default() };
-    (add(&mut pod, "shop", &[], &settings), pod)
+    (inject_pod(&mut pod, "shop", &settings), pod)
 }
 
 fn pod(spec: &Value) -> Value {
@@ -54,7 +54,7 @@ fn with_a_node_agent_the_sidecar_needs_no_privileges() {
         ..InjectionSettings::default()
     };
     let mut pod = pod(&json!({}));
-    add(&mut pod, "shop", &[], &settings).unwrap().unwrap();
+    inject_pod(&mut pod, "shop", &settings).unwrap().unwrap();
     let sidecar_container = &pod["spec"]["initContainers"][0];
     assert_eq!(sidecar_container["name"], SIDECAR_CONTAINER);
     let args = sidecar_container["args"].as_array().unwrap();
@@ -68,9 +68,13 @@ fn with_a_node_agent_the_sidecar_needs_no_privileges() {
 fn a_sidecar_is_dual_stack_and_gets_the_service_ips() {
     let service_ips = ["10.96.3.4", "fd00:10:96::7"].map(|ip| ip.parse().unwrap()).to_vec();
     let mut pod = pod(&json!({}));
-    add(&mut pod, "shop", &[], &InjectionSettings { service_ips, ..InjectionSettings::default() })
-        .unwrap()
-        .unwrap();
+    inject_pod(
+        &mut pod,
+        "shop",
+        &InjectionSettings { service_ips, ..InjectionSettings::default() },
+    )
+    .unwrap()
+    .unwrap();
     let sidecar_container = &pod["spec"]["initContainers"][1];
     let has =
         |list: &str, wanted: Value| sidecar_container[list].as_array().unwrap().contains(&wanted);
@@ -156,4 +160,58 @@ fn a_sidecar_gets_only_the_flags_that_its_installation_supports() {
         let flags = ["--addresses=registry", "--inbound.", "--inbound=refuse"];
         assert_eq!(flags.map(|flag| pod.to_string().contains(flag)), expected, "{pod}");
     }
+}
+
+fn owned_by(kind: &str, name: &str, labels: &Value) -> Value {
+    let mut pod = pod(&json!({}));
+    pod["metadata"] = json!({ "labels": labels, "ownerReferences": [
+        { "kind": "StatefulSet", "name": "not-the-controller" },
+        { "kind": kind, "name": name, "controller": true },
+    ] });
+    pod
+}
+
+/// The owner and the version that the kubelet would pass to the sidecar.
+fn described(pod: &Value) -> [&str; 2] {
+    ["CAUSEWAY_WORKLOAD_OWNER", "CAUSEWAY_WORKLOAD_VERSION"].map(|name| {
+        let env = pod["spec"]["initContainers"][1]["env"].as_array().unwrap();
+        let Some(variable) = env.iter().rfind(|one| one["name"] == name) else { return "" };
+        let path = variable["valueFrom"]["fieldRef"]["fieldPath"].as_str();
+        let label =
+            path.and_then(|path| path.strip_prefix("metadata.labels['")?.strip_suffix("']"));
+        label.map_or(&variable["value"], |key| &pod["metadata"]["labels"][key]).as_str().unwrap()
+    })
+}
+
+#[test]
+fn a_sidecar_learns_its_owner_and_version_without_new_flags() {
+    let deployment = json!({ "pod-template-hash": "7d4b9c", "version": "v1" });
+    let rollout = json!({ "rollouts-pod-template-hash": "6cb88c", "version": "v1" });
+    let chart = json!({ "app.kubernetes.io/version": "16.2", "version": "v1" });
+    let none = json!({});
+    for (kind, name, labels, expected) in [
+        ("ReplicaSet", "orders-primary-7d4b9c", &deployment, ["orders-primary", "v1"]),
+        ("ReplicaSet", "orders-6cb88c", &rollout, ["orders", "6cb88c"]),
+        ("ReplicaSet", "orders-blue", &none, ["orders-blue", ""]),
+        ("StatefulSet", "db-2", &chart, ["db-2", "16.2"]),
+        ("DaemonSet", "logs", &none, ["logs", ""]),
+        ("Job", "daily-report-29473920", &none, ["daily-report", ""]),
+        ("Job", "migrate-x7k2p", &none, ["migrate", ""]),
+        ("Job", "migrate-users", &none, ["migrate-users", ""]),
+        ("Workflow", "build-1f3a", &none, ["", ""]),
+    ] {
+        let injected = add_to(owned_by(kind, name, labels)).1;
+        assert_eq!(described(&injected), expected, "{kind}/{name}");
+        assert_eq!(args_of(&injected, 1), args_of(&add_to(pod(&none)).1, 1));
+        assert_eq!(add_to(injected).0, Ok(Err(SkipReason::Present)));
+    }
+}
+
+#[test]
+fn a_copy_of_an_injected_template_gets_its_own_owner() {
+    let labels = json!({ "pod-template-hash": "7d4b9c" });
+    let mut primary = owned_by("ReplicaSet", "orders-primary-7d4b9c", &labels);
+    primary["spec"] = add_to(owned_by("ReplicaSet", "orders-7d4b9c", &labels)).1["spec"].take();
+    let (outcome, primary) = add_to(primary);
+    assert_eq!((outcome, described(&primary)), (Ok(Ok(())), ["orders-primary", ""]));
 }

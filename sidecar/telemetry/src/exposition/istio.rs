@@ -4,7 +4,7 @@
 
 use super::labels::{PartyLabels, missing, text_or};
 use super::{SeriesLabels, encode_histograms, encode_values};
-use crate::failure::FailureReason;
+use crate::failure_reason::FailureReason;
 use crate::histogram::{ISTIO_BYTES, ISTIO_MILLISECONDS};
 use crate::pairs::{IstioHistograms, LabeledPair, OTHER, PairCounts, TrafficOutcome, UNKNOWN};
 use crate::tables::{ObservingWorkload, SharedTables};
@@ -45,21 +45,21 @@ fn labels(pair: &LabeledPair, local: &ObservingWorkload) -> SeriesLabels {
     let host = service.map(|service| format!("{service}.svc.cluster.local"));
     vec![
         ("reporter", reporter.to_owned()),
-        ("source_workload", source.workload.clone()),
+        ("source_workload", known_or(&source.owner, &source.workload)),
         ("source_workload_namespace", source.namespace),
         ("source_principal", source.identity),
         ("source_app", source.workload.clone()),
-        ("source_version", UNKNOWN.to_owned()),
+        ("source_version", known_or(&source.version, UNKNOWN)),
         ("source_canonical_service", source.workload),
-        ("source_canonical_revision", "latest".to_owned()),
+        ("source_canonical_revision", known_or(&source.version, "latest")),
         ("source_cluster", source.cluster),
-        ("destination_workload", destination.workload.clone()),
+        ("destination_workload", known_or(&destination.owner, &destination.workload)),
         ("destination_workload_namespace", destination.namespace),
         ("destination_principal", destination.identity),
         ("destination_app", destination.workload.clone()),
-        ("destination_version", UNKNOWN.to_owned()),
+        ("destination_version", known_or(&destination.version, UNKNOWN)),
         ("destination_canonical_service", destination.workload),
-        ("destination_canonical_revision", "latest".to_owned()),
+        ("destination_canonical_revision", known_or(&destination.version, "latest")),
         ("destination_cluster", destination.cluster),
         ("destination_service", text_or(host, missing)),
         ("destination_service_name", text_or(service.map(ServiceName::service), missing)),
@@ -67,6 +67,10 @@ fn labels(pair: &LabeledPair, local: &ObservingWorkload) -> SeriesLabels {
         ("request_protocol", pair.protocol.to_owned()),
         ("connection_security_policy", security.to_owned()),
     ]
+}
+
+fn known_or(value: &str, fallback: &str) -> String {
+    if value.is_empty() { fallback } else { value }.to_owned()
 }
 
 /// Envoy's closest response flag.
@@ -86,6 +90,7 @@ fn response_flags(outcome: &TrafficOutcome) -> &'static str {
         "rate-limited" => "RL",
         "upstream-closed" | "stream-closed" | "timed-out" | "instance-gone" => "UC",
         "stream-reset" | "tcp-reset" => "UR",
+        "cancelled" | "no-response" => "DC",
         "upstream-invalid" => "UPE",
         "bad-request" | "head-too-large" => "DPE",
         _ => NO_FLAGS,

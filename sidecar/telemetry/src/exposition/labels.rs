@@ -10,6 +10,11 @@ pub(super) struct PartyLabels {
     pub(super) identity: String,
     /// The service account.
     pub(super) workload: String,
+    /// Empty if unknown. A peer could send any other placeholder, which would give two pairs the
+    /// same labels.
+    pub(super) owner: String,
+    /// Empty if unknown, too.
+    pub(super) version: String,
     pub(super) namespace: String,
     pub(super) cluster: String,
     pub(super) region: String,
@@ -19,8 +24,17 @@ pub(super) struct PartyLabels {
 impl PartyLabels {
     /// The source and the destination of `pair`.
     pub(super) fn of_pair(pair: &LabeledPair, local: &ObservingWorkload) -> [Self; 2] {
-        let own = Self::new(Some(&local.identity), Some(&local.locality), local, UNKNOWN);
-        let peer = Self::new(pair.peer.as_ref(), pair.peer_locality.as_ref(), local, missing(pair));
+        let own = Self {
+            owner: local.description.owner.clone(),
+            version: local.description.version.clone(),
+            ..Self::new(Some(&local.identity), Some(&local.locality), local, UNKNOWN)
+        };
+        let of_peer = |value: &str| if pair.is_overflow { OTHER } else { value }.to_owned();
+        let peer = Self {
+            owner: of_peer(&pair.peer_owner),
+            version: of_peer(&pair.peer_version),
+            ..Self::new(pair.peer.as_ref(), pair.peer_locality.as_ref(), local, missing(pair))
+        };
         match pair.side {
             ObservedBy::Client => [own, peer],
             ObservedBy::Server => [peer, own],
@@ -41,6 +55,8 @@ impl PartyLabels {
         Self {
             identity: text_or(identity, missing),
             workload: text_or(account, missing),
+            owner: String::new(),
+            version: String::new(),
             namespace: text_or(namespace, missing),
             cluster: text_or(cluster, missing),
             region: text_or(locality.map(|locality| &locality.region), missing),
