@@ -27,8 +27,8 @@ groups:
             {{ $value | humanizePercentage }} of the connections to
             {{ $labels.destination_service }} fail
           description: >-
-            Run `causeway diagnose`. The label failure of causeway_traffic_connections_total has the
-            reason.
+            Run `causeway diagnose`. The label failure of causeway_traffic_connections_total or
+            causeway_traffic_broken_connections_total has the reason.
       - alert: CausewayServiceSlow
         expr: >-
           service:causeway_response_seconds:p99_5m > 1
@@ -217,6 +217,8 @@ groups:
           rate(causeway_otlp_failed_pushes_total[5m]) > 0
           or rate(causeway_otlp_failed_spans_total[5m]) > 0
           or rate(causeway_otlp_dropped_spans_total[5m]) > 0
+          or rate(causeway_otlp_rejected_spans_total[5m]) > 0
+          or rate(causeway_otlp_rejected_points_total[5m]) > 0
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -1,7 +1,7 @@
 # Recording rules. alerts.yaml needs them. See docs/alerts.md.
 #
 # Both sides count every request. The callers' side (outbound) is used here, because it also has
-# the requests that reached no endpoint.
+# the requests that reached no endpoint. A caller that cancels early is no fault of the service.
 groups:
   - name: causeway-recording
     rules:
@@ -13,18 +13,24 @@ groups:
         expr: >-
           (
             sum by (destination_service)
-            (rate(causeway_traffic_requests_total{direction="outbound",failure!=""}[5m]))
+            (rate(causeway_traffic_requests_total{
+              direction="outbound",failure!="",failure!="cancelled"}[5m]))
             or 0 * service:causeway_requests:rate5m
           ) / (service:causeway_requests:rate5m > 0)
       - record: service:causeway_connections:rate5m
         expr: >-
           sum by (destination_service)
           (rate(causeway_traffic_connections_total{direction="outbound"}[5m]))
+      # The added label keeps `or` from dropping a reason that both counters have.
       - record: service:causeway_connection_failures:ratio_rate5m
         expr: >-
           (
-            sum by (destination_service)
-            (rate(causeway_traffic_connections_total{direction="outbound",failure!=""}[5m]))
+            sum by (destination_service) (
+              rate(causeway_traffic_connections_total{
+                direction="outbound",failure!="",failure!="cancelled"}[5m])
+              or label_replace(rate(causeway_traffic_broken_connections_total{
+                direction="outbound",failure!="cancelled"}[5m]), "broken", "true", "", "")
+            )
             or 0 * service:causeway_connections:rate5m
           ) / (service:causeway_connections:rate5m > 0)
       - record: service_le:causeway_response_seconds_bucket:rate5m

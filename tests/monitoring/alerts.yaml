@@ -12,7 +12,7 @@ tests:
         values: 0+540x30
       - series: >-
           causeway_traffic_requests_total{
-          direction="outbound",destination_service="bad",failure="denied"}
+          direction="outbound",destination_service="bad",failure="no-response"}
         values: 0+60x30
       - series: >-
           causeway_traffic_requests_total{
@@ -22,6 +22,10 @@ tests:
           causeway_traffic_requests_total{
           direction="outbound",destination_service="good",failure="denied"}
         values: 0+6x30
+      - series: >-
+          causeway_traffic_requests_total{
+          direction="outbound",destination_service="impatient",failure="cancelled"}
+        values: 0+600x30
       - series: >-
           causeway_traffic_requests_total{
           direction="outbound",destination_service="idle",failure="denied"}
@@ -41,7 +45,11 @@ tests:
       - series: >-
           causeway_traffic_connections_total{
           direction="outbound",destination_service="bad",failure="denied"}
-        values: 0+60x30
+        values: 0+20x30
+      - series: >-
+          causeway_traffic_broken_connections_total{
+          direction="outbound",destination_service="bad",failure="denied"}
+        values: 0+20x30
       - series: >-
           causeway_traffic_connections_total{
           direction="outbound",destination_service="good",failure=""}
@@ -50,6 +58,10 @@ tests:
           causeway_traffic_connections_total{
           direction="outbound",destination_service="good",failure="denied"}
         values: 0+6x30
+      - series: >-
+          causeway_traffic_connections_total{
+          direction="outbound",destination_service="impatient",failure="cancelled"}
+        values: 0+600x30
       - series: >-
           causeway_traffic_connections_total{
           direction="outbound",destination_service="idle",failure="denied"}
