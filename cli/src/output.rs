@@ -5,6 +5,7 @@ mod error_report;
 mod progress;
 mod table;
 mod units;
+mod yaml;
 
 pub(crate) use color::{Palette, Tone, is_capable_terminal};
 pub(crate) use error_report::report_error;
@@ -13,8 +14,10 @@ pub(crate) use table::TextTable;
 pub(crate) use units::{
     duration, instant, list, optional, or_dash, relative, rtt, seconds, yes_no,
 };
+pub(crate) use yaml::{to_yaml, yaml_escape};
 
 use anyhow::{Context, Result};
+use causeway_runtime::logs::{escape_invisible, is_invisible};
 use clap::ValueEnum;
 use serde::Serialize;
 use std::io::{ErrorKind, Write};
@@ -49,11 +52,9 @@ impl OutputArgs {
         match self.format {
             OutputFormat::Table => print(&table(value)),
             OutputFormat::Json => {
-                print_json(&serde_json::to_string_pretty(value).context("cannot write JSON")?)
+                print(&serde_json::to_string_pretty(value).context("cannot write JSON")?)
             }
-            OutputFormat::Yaml => {
-                print(&serde_saphyr::to_string(value).context("cannot write YAML")?)
-            }
+            OutputFormat::Yaml => print(&to_yaml(value).context("cannot write YAML")?),
         }
     }
 }
@@ -84,24 +85,12 @@ pub(crate) struct ListOutputArgs {
 
 /// Prints `value` as one line of JSON.
 pub(crate) fn print_json_line(value: &impl Serialize) -> Result<()> {
-    print_json(&serde_json::to_string(value).context("cannot write JSON")?)
-}
-
-/// Prints `json`, and escapes the control characters that JSON allows in strings.
-fn print_json(json: &str) -> Result<()> {
-    let mut text = String::with_capacity(json.len());
-    for c in json.chars() {
-        match c {
-            '\u{7f}'..='\u{9f}' => text.push_str(&format!("\\u{:04x}", u32::from(c))),
-            _ => text.push(c),
-        }
-    }
-    print(&text)
+    print(&serde_json::to_string(value).context("cannot write JSON")?)
 }
 
 /// Prints `value` as one document of a YAML stream.
 pub(crate) fn print_yaml_document(value: &impl Serialize) -> Result<()> {
-    print(&format!("---\n{}", serde_saphyr::to_string(value).context("cannot write YAML")?))
+    print(&format!("---\n{}", to_yaml(value).context("cannot write YAML")?))
 }
 
 /// The reader closed standard output. The command stops without reporting an error.
@@ -109,8 +98,10 @@ pub(crate) fn print_yaml_document(value: &impl Serialize) -> Result<()> {
 #[error("standard output is closed")]
 pub(crate) struct OutputClosed;
 
-/// Prints `text` to standard output, adding a trailing newline if needed.
+/// Prints `text` to standard output, adding a trailing newline if needed. Invisible characters are
+/// escaped as in JSON, so YAML must have its own escapes already: see [`to_yaml`].
 pub(crate) fn print(text: &str) -> Result<()> {
+    let text = escape_invisible(text, Palette::for_stdout().sequences());
     let mut stdout = std::io::stdout().lock();
     let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
     match write!(stdout, "{text}{end}").and_then(|()| stdout.flush()) {
@@ -122,6 +113,7 @@ pub(crate) fn print(text: &str) -> Result<()> {
 
 /// Prints `text` to standard error, ignoring write errors.
 pub(crate) fn note(text: &str) {
+    let text = escape_invisible(text, Palette::default().sequences());
     let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
     let mut stderr = std::io::stderr().lock();
     progress::erase(&mut stderr);
@@ -133,10 +125,9 @@ pub(crate) fn warn(text: &str) {
     note(&format!("warning: {}", printable(text)));
 }
 
-/// Replaces control characters other than newlines, so that text from another cluster cannot inject
-/// terminal escapes.
+/// Replaces invisible characters other than newlines, for text that is then aligned or coloured.
 pub(crate) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() && c != '\n' { '?' } else { c }).collect()
+    text.chars().map(|c| if is_invisible(c) && c != '\n' { '?' } else { c }).collect()
 }
 
 /// Prefixes `text` with `label` and indents continuation lines to match.

@@ -1,13 +1,15 @@
 //! Logging to standard error as text or JSON lines.
 //!
-//! Selects the log filter, and queues access log lines so that a blocked standard error cannot
-//! stall traffic.
+//! Selects the log filter, escapes invisible characters, and queues access log lines so that a
+//! blocked standard error cannot stall traffic.
 
 mod access_log_queue;
+mod escape;
 mod filter_override;
 mod line_format;
 
 pub use access_log_queue::{flush_access_lines, register_metrics, write_access_line};
+pub use escape::{escape_invisible, is_invisible};
 pub use filter_override::{check_filter, current_filter, override_filter};
 pub use line_format::set_access_format;
 
@@ -15,7 +17,6 @@ use access_log_queue::STDERR;
 use derive_more::Display;
 use line_format::SelectedFormat;
 use serde::{Deserialize, Serialize};
-use std::io::IsTerminal;
 use std::str::FromStr;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
@@ -120,8 +121,10 @@ pub fn init_logs(filter: Option<&str>, format: LogFormat) -> Result<(), LogError
     let (filter, handle) = reload::Layer::new(parse_filter(from, &given)?);
     // otherwise a failed write is reported with `eprintln!`, which panics in the task that logs
     let text = fmt::layer().with_writer(STDERR.clone()).log_internal_errors(false);
-    let text = text.with_ansi(std::io::stderr().is_terminal()).map_event_format(|formatter| {
-        SelectedFormat { formatter, format: LogFormat::Text, default: format }
+    let text = text.with_ansi(STDERR.has_colors).map_event_format(|formatter| SelectedFormat {
+        formatter,
+        format: LogFormat::Text,
+        default: format,
     });
     let json = fmt::layer().with_writer(STDERR.clone()).log_internal_errors(false);
     let json = json.json().flatten_event(true).map_event_format(|formatter| SelectedFormat {

@@ -9,6 +9,7 @@ use crate::error::CliError;
 use crate::output::{self, OutputArgs, instant, with_progress};
 use anyhow::{Context, Result};
 use causeway_api::ServicePage;
+use causeway_runtime::logs::escape_invisible;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -79,7 +80,7 @@ impl Args {
         let mut bundle =
             json!({ "created": now, "client_release": release, "errors": errors, "parts": parts });
         masking::mask(&mut bundle, &api.current().access().file.credential);
-        let text = format!("{bundle:#}\n");
+        let text = escape_invisible(&format!("{bundle:#}\n"), &["\n"]).into_owned();
         create(&path, text.as_bytes())?;
         errors.iter().for_each(|(name, why)| output::warn(&format!("cannot read {name}: {why}")));
         let file = path.display().to_string();

@@ -2,6 +2,12 @@
 
 use std::io::IsTerminal;
 
+const BOLD: &str = "\u{1b}[1m";
+const GREEN: &str = "\u{1b}[32m";
+const YELLOW: &str = "\u{1b}[33m";
+const BOLD_RED: &str = "\u{1b}[1;31m";
+const RESET: &str = "\u{1b}[0m";
+
 /// What a piece of output means to the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tone {
@@ -28,13 +34,21 @@ impl Palette {
     /// Colours `text`, which must not contain control characters.
     pub(crate) fn paint(self, tone: Tone, text: &str) -> String {
         let code = match tone {
-            Tone::Heading if self.is_enabled => "1",
-            Tone::Good if self.is_enabled => "32",
-            Tone::Warning if self.is_enabled => "33",
-            Tone::Bad if self.is_enabled => "1;31",
+            Tone::Heading if self.is_enabled => BOLD,
+            Tone::Good if self.is_enabled => GREEN,
+            Tone::Warning if self.is_enabled => YELLOW,
+            Tone::Bad if self.is_enabled => BOLD_RED,
             _ => return text.to_owned(),
         };
-        format!("\u{1b}[{code}m{text}\u{1b}[0m")
+        format!("{code}{text}{RESET}")
+    }
+
+    /// The control sequences that output with this palette may contain.
+    pub(super) fn sequences(self) -> &'static [&'static str] {
+        match self.is_enabled {
+            true => &["\n", "\t", BOLD, GREEN, YELLOW, BOLD_RED, RESET],
+            false => &["\n", "\t"],
+        }
     }
 }
 

@@ -5,10 +5,11 @@
 //! They are queued only while that thread is writing, because they would have to wait for it.
 //! Part of the queue is reserved for them.
 
+use super::escape::escape_line;
 use crate::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;
 use std::cell::Cell;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock};
@@ -29,6 +30,11 @@ const MAX_WRITE_BYTES: usize = 4096;
 /// The pause after the queue runs empty. Lines that arrive in it need no system call to wake the
 /// thread, and share writes.
 const BATCH_PAUSE: Duration = Duration::from_millis(5);
+/// The escape sequences that the text format uses on a terminal.
+const COLORS: [&str; 9] = [
+    "\x1b[0m", "\x1b[1m", "\x1b[2m", "\x1b[3m", "\x1b[31m", "\x1b[32m", "\x1b[33m", "\x1b[34m",
+    "\x1b[35m",
+];
 
 /// The sink for standard error. Its thread runs until the process exits.
 pub(super) static STDERR: LazyLock<LogSink> = LazyLock::new(LogSink::start);
@@ -41,7 +47,7 @@ thread_local! {
 /// the log filter.
 pub fn write_access_line(mut line: Vec<u8>) {
     line.push(b'\n');
-    STDERR.enqueue(line, LineKind::Access);
+    STDERR.enqueue(escape_line(line, &[]), LineKind::Access);
 }
 
 /// Blocks until the queued lines are written, for at most `timeout`.
@@ -66,6 +72,7 @@ pub(super) struct LogSink {
     queue: Option<SyncSender<Vec<u8>>>,
     /// The number of pending lines from which access log lines are dropped.
     access_limit: usize,
+    pub(super) has_colors: bool,
     state: Arc<LogQueueState>,
 }
 
@@ -89,12 +96,14 @@ pub(super) struct LogLineWriter<'a> {
     /// The sink that receives the line on drop. `None` writes synchronously.
     sink: Option<&'a LogSink>,
     kind: LineKind,
+    has_colors: bool,
     text: Vec<u8>,
 }
 
 impl LogSink {
     fn start() -> Self {
-        let (lines, queued) = Self::new(QUEUE_CAPACITY);
+        let (mut lines, queued) = Self::new(QUEUE_CAPACITY);
+        lines.has_colors = io::stderr().is_terminal();
         let state = Arc::clone(&lines.state);
         let thread = std::thread::Builder::new().name("access-log".to_owned());
         match thread.spawn(move || write_out(&queued, &state, io::stderr())) {
@@ -105,14 +114,22 @@ impl LogSink {
 
     fn new(access_limit: usize) -> (Self, Receiver<Vec<u8>>) {
         let (queue, queued) = sync_channel(access_limit + RESERVED_LINES);
-        (Self { queue: Some(queue), access_limit, state: Arc::default() }, queued)
+        (
+            Self { queue: Some(queue), access_limit, has_colors: false, state: Arc::default() },
+            queued,
+        )
     }
 
     fn line(&self, target: &str) -> LogLineWriter<'_> {
         let kind = if target == QUEUED_TARGET { LineKind::Access } else { LineKind::Other };
         let queued =
             kind == LineKind::Access || (self.state.writing.load(Relaxed) && !IS_WRITER.get());
-        LogLineWriter { sink: queued.then_some(self), kind, text: Vec::new() }
+        LogLineWriter {
+            sink: queued.then_some(self),
+            kind,
+            has_colors: self.has_colors,
+            text: Vec::new(),
+        }
     }
 
     fn enqueue(&self, line: Vec<u8>, kind: LineKind) {
@@ -177,9 +194,6 @@ impl<'a> MakeWriter<'a> for LogSink {
 
 impl Write for LogLineWriter<'_> {
     fn write(&mut self, part: &[u8]) -> io::Result<usize> {
-        if self.sink.is_none() {
-            return io::stderr().write(part);
-        }
         self.text.extend_from_slice(part);
         Ok(part.len())
     }
@@ -191,8 +205,14 @@ impl Write for LogLineWriter<'_> {
 
 impl Drop for LogLineWriter<'_> {
     fn drop(&mut self) {
-        if let Some(sink) = self.sink.filter(|_| !self.text.is_empty()) {
-            sink.enqueue(std::mem::take(&mut self.text), self.kind);
+        if self.text.is_empty() {
+            return;
+        }
+        let kept = if self.has_colors { &COLORS[..] } else { &[] };
+        let line = escape_line(std::mem::take(&mut self.text), kept);
+        match self.sink {
+            Some(sink) => sink.enqueue(line, self.kind),
+            None => drop(io::stderr().write_all(&line)),
         }
     }
 }
@@ -236,5 +256,20 @@ mod tests {
         assert!(lines.line(QUEUED_TARGET).sink.is_some());
         lines.state.writing.store(true, Relaxed);
         assert!(lines.line("causeway_sidecar").sink.is_some());
+    }
+
+    #[test]
+    fn a_field_cannot_forge_a_line_and_the_formatters_colours_stay() {
+        for has_colors in [false, true] {
+            let (lines, queued) = LogSink::new(2);
+            let format = tracing_subscriber::fmt().with_ansi(has_colors);
+            let subscriber = format.with_writer(LogSink { has_colors, ..lines }).finish();
+            tracing::subscriber::with_default(subscriber, || {
+                tracing::info!(target: "access", path = %"/\n\u{202e}\x1b[8m");
+            });
+            let line = String::from_utf8(queued.try_recv().unwrap()).unwrap();
+            let start = line.strip_suffix("/\\n\\u202e\\u001b[8m\n").unwrap();
+            assert!(!start.contains('\\') && start.contains('\x1b') == has_colors, "{line:?}");
+        }
     }
 }
