@@ -6,12 +6,15 @@ use crate::output::{
     OutputArgs, Palette, Tone, duration, instant, labeled, printable, with_progress,
 };
 use anyhow::Result;
-use causeway_api::diagnosis::{DiagnosedCause, Diagnosis};
+use causeway_api::diagnosis::{CauseLocation, DiagnosedCause, Diagnosis};
 use causeway_api::text::{join_limited, pluralize};
+use causeway_model::WorkloadId;
 use std::process::ExitCode;
 
 /// Affected callers that are named before the rest are only counted.
 const MAX_LISTED_CALLERS: usize = 10;
+/// The same for symptoms.
+const MAX_LISTED_SYMPTOMS: usize = 5;
 
 const AFTER_HELP: &str = "Examines this cluster, its links and the services that it uses, and \
     lists the most important cause first. A cause is critical if traffic or changes fail. The exit \
@@ -63,12 +66,14 @@ fn describe(rank: usize, cause: &DiagnosedCause, now: u64, palette: Palette) -> 
     let tone = if is_critical(cause) { Tone::Bad } else { Tone::Warning };
     let title = printable(&format!("{rank}. {}: {}", cause.severity, cause.summary));
     let since = |at| format!("{} ({} ago)", instant(at), duration(now.saturating_sub(at)));
-    let place = &cause.location;
+    let symptoms: Vec<_> = cause.symptoms.iter().map(|symptom| symptom.summary.clone()).collect();
     let fields = [
-        ("where", format!("{} {} in {}", place.kind, place.name, place.cluster)),
+        ("where", place(&cause.location)),
+        ("party", cause.party.clone()),
         ("since", cause.since.map(since).unwrap_or_default()),
         ("affects", join_limited(&cause.affected, MAX_LISTED_CALLERS, ", ")),
         ("cause", cause.detail.clone()),
+        ("effects", join_limited(&symptoms, MAX_LISTED_SYMPTOMS, "\n")),
         ("reason", cause.reason.clone()),
         ("try", cause.remedy.clone()),
     ];
@@ -77,6 +82,17 @@ fn describe(rank: usize, cause: &DiagnosedCause, now: u64, palette: Palette) -> 
         lines.push(labeled(&format!("   {:9}", format!("{name}:")), text));
     }
     lines.join("\n")
+}
+
+/// A workload ID follows its host, because commands need it and a host can have several.
+fn place(CauseLocation { kind, name, cluster, host, .. }: &CauseLocation) -> String {
+    match host.as_ref().filter(|host| *host != name) {
+        Some(host) if name.parse::<WorkloadId>().is_ok() => {
+            format!("{kind} {host} ({name}) in {cluster}")
+        }
+        Some(host) => format!("{kind} {name} in {cluster} (on {host})"),
+        None => format!("{kind} {name} in {cluster}"),
+    }
 }
 
 #[cfg(test)]
@@ -109,5 +125,26 @@ iad: 1 problem, 1 critical
         diagnosis.causes.clear();
         let healthy = "iad is healthy: 12 checks found no problem";
         assert_eq!(report(&diagnosis, Palette::default()), healthy);
+    }
+
+    #[test]
+    fn a_cause_names_its_host_party_and_symptoms() {
+        let location = serde_json::json!({
+            "kind": "sidecar", "name": "94cacdcfb721554e", "cluster": "phx", "host": "pay-0",
+        });
+        let symptoms = ["a.b fails", "c.d is slow"]
+            .map(|text| serde_json::json!({ "reason": "", "location": location, "summary": text }));
+        let cause = serde_json::json!({
+            "reason": "", "severity": "warning", "party": "mesh", "location": location,
+            "summary": "frozen", "detail": "", "remedy": "", "affected": [], "symptoms": symptoms,
+        });
+        let expected = "\
+1. warning: frozen
+   where:   sidecar pay-0 (94cacdcfb721554e) in phx
+   party:   mesh
+   effects: a.b fails
+            c.d is slow";
+        let cause = serde_json::from_value(cause).unwrap();
+        assert_eq!(describe(1, &cause, 0, Palette::default()), expected);
     }
 }

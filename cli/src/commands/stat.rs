@@ -11,17 +11,20 @@ use causeway_model::ServiceName;
 
 const AFTER_HELP: &str = "Shows the services of this cluster and those that linked clusters export \
     to it. RATE counts requests, and connections that carry no HTTP. Latency is the time until the \
-    response starts. A service is failing if less than 99% succeed, and slow if the median is \
+    response starts. A service is failing if less than 99% succeed, or has client-errors if that \
+    is only because callers gave up early or sent malformed requests. It is overdue if a request \
+    has waited 5 s, and twice as long as earlier ones for its path. It is slow if the median is \
     500 ms or more, or if at least two requests, and 1 in 500, take that long and five times the \
     median. It is unreachable while the link to its cluster is down or paused. FAILURE is the most \
-    frequent reason.\n\nExamples:\n  causeway stat\n  \
+    frequent reason, and PARTY is responsible for it. WAITING counts the requests that have no \
+    response yet, and OLDEST is their highest age.\n\nExamples:\n  causeway stat\n  \
     causeway stat -n shop --sort p99 --window 10m\n  \
-    causeway stat payments.shop      with callers, endpoints and failures";
+    causeway stat payments.shop      with routes, paths, callers and endpoints";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
-    /// Show this service with its callers, endpoints and failure reasons
+    /// Show this service with its failures, routes, paths, callers and endpoints
     #[arg(value_name = "SERVICE", conflicts_with_all = ["namespace", "cluster"])]
     service: Option<ServiceName>,
     #[command(flatten)]
@@ -83,6 +86,8 @@ impl Args {
 fn details(activity: &ServiceActivity, palette: Palette) -> String {
     let sections = [
         ("Failures", failures(&activity.clusters)),
+        ("Routes, for callers in this cluster", tables::request_groups("ROUTE", &activity.routes)),
+        ("Paths", tables::request_groups("REQUEST", &activity.paths)),
         ("Callers", tables::edges(&activity.callers)),
         ("Calls to other services", tables::edges(&activity.callees)),
         ("Endpoints, over at most the last minute", endpoints(&activity.endpoints)),
@@ -103,12 +108,12 @@ fn details(activity: &ServiceActivity, palette: Palette) -> String {
 fn has_other_callers(activity: &ServiceActivity) -> bool {
     let total: f64 = activity.clusters.iter().map(|stats| per_second(&stats.traffic)).sum();
     let known: f64 = activity.callers.iter().map(|edge| per_second(&edge.traffic)).sum();
-    let is_served_here = activity.endpoints.iter().any(|endpoint| endpoint.host.is_some());
+    let is_served_here = activity.endpoints.iter().any(|endpoint| endpoint.zone.is_some());
     !is_served_here && known < 0.8 * total
 }
 
 fn failures(clusters: &[ServiceStats]) -> TextTable {
-    let mut table = TextTable::new(["REASON", "CLUSTER", "COUNT", "EXAMPLE"]);
+    let mut table = TextTable::new(["REASON", "CLUSTER", "COUNT", "PARTY", "EXAMPLE"]);
     for stats in clusters {
         let total = stats.traffic.requests.saturating_add(stats.traffic.connections);
         for failure in &stats.traffic.failures {
@@ -117,6 +122,7 @@ fn failures(clusters: &[ServiceStats]) -> TextTable {
                 &failure.reason,
                 &optional(stats.cluster.as_ref()),
                 &count,
+                &failure.party,
                 &failure.example,
             ]);
         }

@@ -70,7 +70,7 @@ impl TrafficFilter {
 /// The order of services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum TrafficOrder {
-    /// Failing and slow services first, then the busiest
+    /// Services with problems first, then the busiest
     #[default]
     State,
     /// By name

@@ -5,7 +5,7 @@ use crate::output::{self, OutputFormat, Palette, TextTable, Tone, instant, optio
 use anyhow::Result;
 use causeway_api::tap::TapEventInfo;
 
-const HEADER: [&str; 11] = [
+const HEADER: [&str; 12] = [
     "TIME(UTC)",
     "SIDE",
     "CALLER",
@@ -16,6 +16,7 @@ const HEADER: [&str; 11] = [
     "DURATION",
     "BYTES",
     "FAILURE",
+    "PARTY",
     "REQUEST",
 ];
 
@@ -60,7 +61,7 @@ impl TapPrinter {
     }
 }
 
-fn cells(event: &TapEventInfo) -> [String; 11] {
+fn cells(event: &TapEventInfo) -> [String; 12] {
     let time = instant(event.at_ms / 1000);
     let time = time.split(['T', 'Z']).nth(1).unwrap_or_default();
     let request = match (&event.method, &event.path) {
@@ -79,6 +80,7 @@ fn cells(event: &TapEventInfo) -> [String; 11] {
         latency(event.duration_ms),
         scaled(event.bytes_to_server.saturating_add(event.bytes_to_client) as f64, "B"),
         optional(event.failure.as_ref()),
+        optional(event.party.as_ref()),
         request,
     ]
 }
@@ -92,14 +94,15 @@ mod tests {
         let event = serde_json::json!({
             "at_ms": 1_700_000_000_042_u64, "observed_by": "client", "caller_name": "a.b",
             "service": "c.d", "port": 80, "protocol": "http", "method": "GET", "status": 500,
-            "path": "/\u{1b}[2J\n\u{9b}", "duration_ms": 1.5, "bytes_to_server": 1,
-            "bytes_to_client": 2, "failure": "http-500",
+            "path": "/\u{1b}[2J\n\u{9b}\u{202e}", "duration_ms": 1.5, "bytes_to_server": 1,
+            "bytes_to_client": 2, "failure": "http-500", "party": "application",
         });
         let events = [serde_json::from_value(event).unwrap()];
         let mut printer = TapPrinter::new(OutputFormat::Table);
         assert_eq!(printer.table(&events).to_string().lines().count(), 2);
         let line = printer.table(&events).to_string();
-        let expected = "22:13:20.042 client a.b - c.d:80 - 500 1.5ms 3B http-500 GET /?[2J ?";
+        let expected =
+            "22:13:20.042 client a.b - c.d:80 - 500 1.5ms 3B http-500 application GET /?[2J ??";
         assert_eq!(line.split_whitespace().collect::<Vec<_>>().join(" "), expected);
     }
 }

@@ -1,7 +1,7 @@
 //! Judges and formats the figures of some traffic.
 
 use crate::output::{Tone, optional};
-use causeway_api::stats::{ServiceStats, TrafficSummary};
+use causeway_api::stats::{FailureInfo, ServiceStats, TrafficSummary};
 
 /// Traffic with a lower share of successes is failing.
 const MIN_SUCCESS_RATIO: f64 = 0.99;
@@ -23,10 +23,16 @@ pub(in crate::commands) enum TrafficState {
     FailingAndSlow,
     #[display("failing")]
     Failing,
+    #[display("overdue")]
+    Overdue,
     #[display("slow")]
     Slow,
+    #[display("client-errors")]
+    ClientErrors,
     #[display("ok")]
     Ok,
+    #[display("waiting")]
+    Waiting,
     #[display("no-endpoints")]
     NoEndpoints,
     #[display("idle")]
@@ -35,15 +41,20 @@ pub(in crate::commands) enum TrafficState {
 
 impl TrafficState {
     pub(in crate::commands) fn of(traffic: &TrafficSummary) -> Self {
-        let is_failing = traffic.success_ratio.is_some_and(|ratio| ratio < MIN_SUCCESS_RATIO);
+        let success = traffic.success_ratio.unwrap_or(1.0);
+        let is_failing = success_without_client_errors(traffic) < MIN_SUCCESS_RATIO;
         let is_slow = traffic.slow_requests >= traffic.requests.div_ceil(SLOW_ONE_IN).max(2)
             || traffic.p50_ms.is_some_and(|median| median >= SLOW_MS);
         match (is_failing, is_slow) {
             (true, true) => Self::FailingAndSlow,
             (true, false) => Self::Failing,
+            _ if traffic.overdue_requests > 0 => Self::Overdue,
             (false, true) => Self::Slow,
-            _ if traffic.success_ratio.is_none() && traffic.bytes_per_second == 0.0 => Self::Idle,
-            _ => Self::Ok,
+            _ if success < MIN_SUCCESS_RATIO => Self::ClientErrors,
+            _ if traffic.success_ratio.is_some() => Self::Ok,
+            _ if traffic.waiting_requests > 0 => Self::Waiting,
+            _ if traffic.bytes_per_second > 0.0 => Self::Ok,
+            _ => Self::Idle,
         }
     }
 
@@ -57,11 +68,27 @@ impl TrafficState {
 
     pub(in crate::commands) fn tone(self) -> Tone {
         match self {
-            Self::Unreachable | Self::FailingAndSlow | Self::Failing => Tone::Bad,
-            Self::Slow | Self::NoEndpoints => Tone::Warning,
-            Self::Ok | Self::Idle => Tone::Plain,
+            Self::Unreachable | Self::FailingAndSlow | Self::Failing | Self::Overdue => Tone::Bad,
+            Self::Slow | Self::ClientErrors | Self::NoEndpoints => Tone::Warning,
+            Self::Ok | Self::Waiting | Self::Idle => Tone::Plain,
         }
     }
+}
+
+/// The share of successes among the calls that did not fail because of their caller.
+fn success_without_client_errors(traffic: &TrafficSummary) -> f64 {
+    let own = traffic.failures.iter().filter(|failure| is_client_error(failure));
+    let own: f64 = own.map(|failure| failure.count as f64).sum();
+    let all = traffic.requests as f64 + traffic.connections as f64;
+    match traffic.success_ratio {
+        Some(ratio) if own < all => (ratio * all).round() / (all - own),
+        _ => 1.0,
+    }
+}
+
+/// An unknown service, port or address does not count, because it may just have been removed.
+fn is_client_error(failure: &FailureInfo) -> bool {
+    failure.party == "client" && !failure.reason.ends_with("-unknown")
 }
 
 /// The cells under [`FIGURES`].
@@ -138,5 +165,31 @@ mod tests {
         assert_eq!([state(0.99, 1), state(0.989, 1)], ["ok", "failing"]);
         assert_eq!([state(1.0, 2), state(0.9, 10)], ["slow", "failing,slow"]);
         assert_eq!(TrafficState::of(&TrafficSummary::default()), TrafficState::Idle);
+    }
+
+    #[test]
+    fn waiting_requests_are_not_idle_and_overdue_ones_stand_out() {
+        let mut traffic = TrafficSummary { waiting_requests: 3, ..Default::default() };
+        assert_eq!(TrafficState::of(&traffic), TrafficState::Waiting);
+        (traffic.requests, traffic.success_ratio) = (10, Some(1.0));
+        assert_eq!(TrafficState::of(&traffic), TrafficState::Ok);
+        traffic.overdue_requests = 1;
+        assert_eq!(TrafficState::of(&traffic), TrafficState::Overdue);
+    }
+
+    #[test]
+    fn client_errors_neither_make_a_service_fail_nor_hide_that_it_does() {
+        let state = |ratio, party: &str, count| {
+            let (reason, example) = ("cancelled".to_owned(), String::new());
+            let traffic = TrafficSummary {
+                requests: 1000,
+                success_ratio: Some(ratio),
+                failures: vec![FailureInfo { reason, party: party.to_owned(), count, example }],
+                ..Default::default()
+            };
+            TrafficState::of(&traffic).to_string()
+        };
+        assert_eq!([state(0.5, "client", 500), state(0.0, "client", 1000)], ["client-errors"; 2]);
+        assert_eq!([state(0.0, "client", 995), state(0.5, "", 500)], ["failing"; 2]);
     }
 }

@@ -1,12 +1,15 @@
 //! Tables of services and of the calls between them.
 
-use super::cells::{FIGURES, TrafficState, figures, scaled};
+use super::cells::{FIGURES, TrafficState, figures, latency, scaled};
 use crate::output::{TextTable, duration, optional};
-use causeway_api::stats::{EdgeStats, ServiceStats, StatsResponse, TrafficSummary};
+use causeway_api::stats::{
+    EdgeStats, RequestGroupStats, ServiceStats, StatsResponse, TrafficSummary,
+};
 
 /// A table with these columns, followed by those of the traffic.
 pub(in crate::commands) fn with_columns(first: &[&'static str]) -> TextTable {
-    TextTable::with_header(first.iter().copied().chain(FIGURES).chain(["BYTES", "FAILURE"]))
+    let last = ["BYTES", "FAILURE", "PARTY", "WAITING", "OLDEST"];
+    TextTable::with_header(first.iter().copied().chain(FIGURES).chain(last))
 }
 
 /// Adds a row to a table of [`with_columns`].
@@ -17,11 +20,35 @@ pub(in crate::commands) fn add_row(
     state: TrafficState,
 ) {
     let bytes = Some(traffic.bytes_per_second).filter(|bytes| *bytes > 0.0);
+    let [reason, party] = main_failure(traffic);
     let last = [
         optional(bytes.map(|bytes| scaled(bytes, "B/s"))),
-        optional(traffic.failures.first().map(|failure| &failure.reason)),
+        reason,
+        party,
+        optional(Some(traffic.waiting_requests).filter(|count| *count > 0)),
+        optional(traffic.oldest_waiting_ms.map(|ms| latency(ms as f64))),
     ];
     table.add_with_tone(state.tone(), first.into_iter().chain(figures(traffic, state)).chain(last));
+}
+
+/// The most frequent reason for failures, and the party that is responsible for it.
+fn main_failure(traffic: &TrafficSummary) -> [String; 2] {
+    let first = traffic.failures.first();
+    first.map(|failure| [failure.reason.clone(), failure.party.clone()]).unwrap_or_default()
+}
+
+/// One row per route rule or path. The name is last, because it can be long and contain spaces.
+pub(in crate::commands) fn request_groups(
+    title: &'static str,
+    groups: &[RequestGroupStats],
+) -> TextTable {
+    let mut table = TextTable::with_header(FIGURES.into_iter().chain(["FAILURE", "PARTY", title]));
+    for RequestGroupStats { name, traffic } in groups {
+        let state = TrafficState::of(traffic);
+        let cells = figures(traffic, state).into_iter().chain(main_failure(traffic));
+        table.add_with_tone(state.tone(), cells.chain([name.clone()]));
+    }
+    table
 }
 
 /// One row per service and cluster.

@@ -1,6 +1,7 @@
 //! The commands that observe traffic, against two linked clusters.
 
 mod dashboard;
+mod outcomes;
 mod support_bundle;
 
 use causeway_test_mesh::{
@@ -76,14 +77,14 @@ fn row<'a>(text: &'a str, first: &str) -> Vec<&'a str> {
     words(line.unwrap_or_else(|| panic!("no row {first} in\n{text}")))
 }
 
-/// Fails `/fail`, and takes a second for `/slow`.
+/// Fails `/fail`, takes a second for `/slow`, and never answers `/?hang`.
 fn application() -> Service {
     Service::tcp(|mut stream| {
         let mut request = String::new();
         for line in BufReader::new(stream.try_clone()?).lines() {
             let line = line?;
             request.push_str(&line);
-            if line.is_empty() {
+            if line.is_empty() && !request.starts_with("GET /?hang") {
                 if request.starts_with("GET /slow") {
                     std::thread::sleep(Duration::from_secs(1));
                 }
@@ -116,7 +117,10 @@ fn a_failing_and_slow_service_is_named_with_its_caller() {
         ran.stdout.contains("reason:  failing-service").then_some(ran)
     });
     assert_eq!(diagnosis.code, Some(1));
-    assert_eq!(row(&diagnosis.stdout, "   where:")[1..], ["service", "payments.shop", "in", "phx"]);
+    assert_eq!(
+        row(&diagnosis.stdout, "   where:")[1..5],
+        ["service", "payments.shop", "in", "phx"]
+    );
     assert_eq!(row(&diagnosis.stdout, "   affects:")[1..], ["orders.shop", "in", "iad"]);
 
     wait_until(SOON, "both sides have reported all requests", || {
@@ -133,7 +137,10 @@ fn a_failing_and_slow_service_is_named_with_its_caller() {
     assert_eq!(shop.json("stat --cluster iad")["services"].as_array().unwrap().len(), 1);
 
     let details = shop.run("stat payments.shop --window 1h").ok();
-    assert_eq!(row(&details, "http-500"), ["http-500", "phx", "10/100", "GET", "/fail"]);
+    assert_eq!(
+        row(&details, "http-500"),
+        ["http-500", "phx", "10/100", "application", "GET", "/fail"]
+    );
     for text in [details, shop.run("edges payments.shop --window 1h").ok()] {
         let cells = row(&text, "orders.shop");
         assert_eq!((&cells[1..4], cells[5]), (&["iad", "payments.shop", "phx"][..], "90.0%"));
