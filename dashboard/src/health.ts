@@ -1,7 +1,14 @@
 // Decides what is highlighted as a problem.
 
 import type { GatewayDetail, LinkInfo } from "./api/mesh";
-import type { DiagnosedCause, EdgeStats, ServiceStats, TrafficSummary } from "./api/traffic";
+import type {
+  CauseSymptom,
+  DiagnosedCause,
+  EdgeStats,
+  FailureInfo,
+  ServiceStats,
+  TrafficSummary,
+} from "./api/traffic";
 
 export type Level = "critical" | "warning" | "ok" | "idle";
 
@@ -13,6 +20,8 @@ export interface Health {
 /** Success ratios below which traffic is highlighted. */
 const CRITICAL_BELOW = 0.95;
 const WARNING_BELOW = 0.995;
+/** So is traffic in which nothing has ended while a request has waited this long. */
+const LONG_WAIT_MS = 5000;
 
 /** For sorting problems first. */
 export const RANK: Record<Level, number> = { critical: 0, warning: 1, ok: 2, idle: 3 };
@@ -25,32 +34,58 @@ export function worst(levels: Level[]): Level {
   return levels.reduce((a, b) => (RANK[b] < RANK[a] ? b : a), "idle");
 }
 
-export function successLevel(ratio: number | null): Level {
+function ratioLevel(ratio: number | null): Level {
   if (ratio === null) return "idle";
   return ratio < CRITICAL_BELOW ? "critical" : ratio < WARNING_BELOW ? "warning" : "ok";
+}
+
+/** An unknown service, port or address does not count, because it may just have been removed. */
+export function isClientError({ party, reason }: FailureInfo): boolean {
+  return party === "client" && !reason.endsWith("-unknown");
+}
+
+/** Failures that the callers caused are at most a warning. */
+export function successHealth({ success, serviceSuccess }: Totals): Health {
+  const level = ratioLevel(serviceSuccess);
+  if (isProblem(level)) return { level, text: level === "critical" ? "failing" : "some failures" };
+  if (isProblem(ratioLevel(success))) return { level: "warning", text: "client errors" };
+  return { level, text: level === "ok" ? "healthy" : "idle" };
+}
+
+export function trafficHealth(sum: Totals): Health {
+  const health = successHealth(sum);
+  if (sum.overdue > 0 && health.level !== "critical") return { level: "critical", text: "overdue" };
+  if (sum.waiting === 0 || health.level !== "idle") return health;
+  return { level: sum.oldestMs < LONG_WAIT_MS ? "ok" : "warning", text: "waiting" };
 }
 
 export function causeLevel(cause: DiagnosedCause): Level {
   return cause.severity === "critical" ? "critical" : "warning";
 }
 
-export function causeService({ location }: DiagnosedCause): string | null {
+export function causeService({ location }: CauseSymptom): string | null {
   return location.service ?? (location.kind === "service" ? location.name : null);
+}
+
+/** Whether `test` accepts the cause or one of its symptoms. */
+export function concerns(cause: DiagnosedCause, test: (part: CauseSymptom) => boolean): boolean {
+  return test(cause) || (cause.symptoms ?? []).some(test);
 }
 
 export function serviceHealth(stats: ServiceStats, causes: DiagnosedCause[]): Health {
   const { traffic, endpoints, healthy_endpoints: healthy } = stats;
-  const success = successLevel(traffic.success_ratio);
-  const cause = causes.find(
-    (cause) => causeService(cause) === stats.service && cause.location.cluster === stats.cluster,
-  );
+  const health = trafficHealth(totals([stats]));
+  const isHere = (part: CauseSymptom) =>
+    causeService(part) === stats.service && part.location.cluster === stats.cluster;
+  const cause = causes.find((cause) => concerns(cause, isHere));
   if (stats.unreachable) return { level: "critical", text: "unreachable" };
   if (endpoints > 0 && healthy === 0) return { level: "critical", text: "no healthy endpoint" };
-  if (success === "critical") return { level: success, text: "failing" };
+  if (health.level === "critical") return health;
   if (cause) return { level: causeLevel(cause), text: cause.reason.replaceAll("-", " ") };
-  if (success === "warning") return { level: success, text: "some failures" };
+  if (health.level === "warning") return health;
   if (healthy < endpoints) return { level: "warning", text: "degraded" };
-  if (success === "ok" || traffic.bytes_per_second > 0) return { level: "ok", text: "healthy" };
+  if (health.level === "ok") return health;
+  if (traffic.bytes_per_second > 0) return { level: "ok", text: "healthy" };
   return { level: "idle", text: endpoints === 0 ? "no endpoints" : "idle" };
 }
 
@@ -83,26 +118,40 @@ export function perSecond(traffic: TrafficSummary): number {
 }
 
 /** The rate's order of magnitude. Rows that are sorted by it rarely swap places. */
-export function magnitude(traffic: TrafficSummary): number {
-  return Math.floor(Math.log10(1 + perSecond(traffic)));
+export function magnitude(rate: number): number {
+  return Math.floor(Math.log10(1 + rate));
 }
 
 export interface Totals {
   perSecond: number;
-  success: number | null; /** Percentiles cannot be added up, so this is the highest one. */
+  success: number | null;
+  /** The same without the calls that failed because of their caller. */
+  serviceSuccess: number | null;
+  /** Percentiles cannot be added up, so this is the highest one. */
   p99: number | null;
+  waiting: number;
+  overdue: number;
+  oldestMs: number;
 }
 
-export function totals(items: { traffic: TrafficSummary }[]): Totals {
-  let [rate, all, failed] = [0, 0, 0];
+export function totals(items: { traffic?: TrafficSummary }[]): Totals {
+  let [rate, all, failed, clientErrors, waiting, overdue, oldestMs] = [0, 0, 0, 0, 0, 0, 0];
   let p99: number | null = null;
   for (const { traffic } of items) {
+    if (!traffic) continue;
     rate += perSecond(traffic);
     all += traffic.requests + traffic.connections;
     failed += traffic.failed_requests + traffic.failed_connections;
+    for (const failure of traffic.failures)
+      if (isClientError(failure)) clientErrors += failure.count;
     if (traffic.p99_ms !== null) p99 = Math.max(p99 ?? 0, traffic.p99_ms);
+    waiting += traffic.waiting_requests ?? 0;
+    overdue += traffic.overdue_requests ?? 0;
+    oldestMs = Math.max(oldestMs, traffic.oldest_waiting_ms ?? 0);
   }
-  return { perSecond: rate, success: all > 0 ? 1 - failed / all : null, p99 };
+  const share = (calls: number) => (calls > 0 ? (all - failed) / calls : null);
+  const [success, serviceSuccess] = [share(all), share(all - clientErrors)];
+  return { perSecond: rate, success, serviceSuccess, p99, waiting, overdue, oldestMs };
 }
 
 /** The service that stands for the caller of an edge, unless that is ambiguous. */

@@ -59,6 +59,12 @@ export async function expectNoSidewaysScrolling(page: Page): Promise<void> {
   expect.soft(excess, page.url()).toBeLessThanOrEqual(0);
 }
 
+/** With SCREENSHOTS=DIRECTORY, saves the whole page. */
+export async function capture(page: Page, name: string): Promise<void> {
+  const directory = process.env.SCREENSHOTS;
+  if (directory) await page.screenshot({ path: `${directory}/${name}.png`, fullPage: true });
+}
+
 /** Headless pages are never hidden by themselves. */
 export async function setHidden(page: Page, value: boolean): Promise<void> {
   await page.evaluate((value) => {

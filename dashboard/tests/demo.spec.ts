@@ -5,6 +5,7 @@ import { get } from "node:http";
 import { expect, type Locator, type Page } from "@playwright/test";
 import {
   allow,
+  capture,
   expectAccessible,
   expectNoSidewaysScrolling,
   expectWithin,
@@ -71,6 +72,8 @@ const PAGES: Record<string, [string, (page: Page) => Promise<void>]> = {
     "service/orders.shop",
     async (page) => {
       await expectRow(rows(page, "Callers"), "web.shop", RATE);
+      await expectRow(rows(page, "Requests by route"), "orders-retries.shop", RATE);
+      await expectRow(rows(page, "Requests by path"), /GET|POST/, RATE);
       await expectRow(rows(page, "Callees"), "payments.shop", "phx", RATE);
       await expectRow(rows(page, "Endpoints"), "healthy", "iad", RATE);
       await expectRow(rows(page, "Live requests"), "web.shop in iad", /GET|POST/, "200");
@@ -114,12 +117,6 @@ const PAGES: Record<string, [string, (page: Page) => Promise<void>]> = {
   ],
   audit: ["audit", (page) => expectRow(rows(page, "Changes"), "orders-retries.shop", "applied")],
 };
-
-/** With SCREENSHOTS=DIRECTORY, saves the whole page. */
-async function capture(page: Page, name: string): Promise<void> {
-  const directory = process.env.SCREENSHOTS;
-  if (directory) await page.screenshot({ path: `${directory}/${name}.png`, fullPage: true });
-}
 
 async function inspect(page: Page, name: string): Promise<void> {
   // Stops the updates, so that all checks see the same page.
@@ -248,7 +245,7 @@ test("a failing service is on the start page with its callers in other clusters"
 
   await cause.getByRole("link").click();
   await expect(page.getByRole("heading", { level: 1 })).toBeFocused();
-  await expectRow(rows(page, "Failures"), "http-500", "orders.shop in iad");
+  await expectRow(rows(page, "Failures"), "http-500", "application", "orders.shop in iad");
   await expectRow(rows(page, "Live requests"), "orders.shop in iad");
   await inspect(page, "failing-service");
   await open(page, demo, "map");

@@ -10,7 +10,7 @@ import {
   rows,
   setHidden,
 } from "./browser";
-import { test } from "./simulation";
+import { stats, test } from "./simulation";
 
 interface Timing {
   loadedAt?: number;
@@ -107,6 +107,7 @@ test("failed requests mark the data as stale until they work again", async ({
   simulation,
   problems,
 }) => {
+  simulation.overrides["/v1/stats"] = stats(0, 40);
   await page.goto(simulation.url);
   await expect(page.getByText("Everything is healthy")).toBeVisible();
   await expect(rows(page, "Services")).toHaveCount(25);

@@ -21,7 +21,7 @@ const clusterOf = (n: number) => CLUSTERS[Math.floor(n / 100)] ?? "";
 const numbers = (length: number) => Array.from({ length }, (_, n) => n);
 
 /** Seven services fail. All figures change with `round`. */
-function traffic(n: number, round: number): TrafficSummary {
+export function traffic(n: number, round: number): TrafficSummary {
   const rate = 5 + ((n * 37) % 400) + round;
   const failed = n % 150 === 42 ? rate * 6 : 0;
   const latency = 2 + (n % 40) + round;
@@ -43,7 +43,7 @@ function traffic(n: number, round: number): TrafficSummary {
   };
 }
 
-function stats(round: number): StatsResponse {
+export function stats(round: number, services = 1000): StatsResponse {
   const service = (n: number): ServiceStats => ({
     service: serviceName(n),
     cluster: clusterOf(n),
@@ -55,7 +55,7 @@ function stats(round: number): StatsResponse {
   return {
     at: 0,
     window_seconds: 60,
-    services: numbers(1000).map(service),
+    services: numbers(services).map(service),
     clusters: CLUSTERS.map((cluster, n) => ({
       cluster,
       region: REGIONS[Math.floor(n / 2)] ?? "",
@@ -67,7 +67,7 @@ function stats(round: number): StatsResponse {
 }
 
 /** Each service has two callers in the local cluster, which makes cycles there. */
-function edge(index: number, round: number): EdgeStats {
+export function edge(index: number, round: number): EdgeStats {
   const callee = index % 1000;
   const caller = serviceName((callee * 7 + (index < 1000 ? 1 : 12)) % 100);
   return {
@@ -81,15 +81,16 @@ function edge(index: number, round: number): EdgeStats {
   };
 }
 
+export const links = CLUSTERS.slice(1).map((cluster, n) => ({
+  cluster,
+  state: "up",
+  via: [],
+  paths: [],
+  path_choice: "",
+  gateways: [{ transport: "udp", rtt_us: 12_000 + n * 21_000, loss_in: 0, loss_out: 0 }],
+}));
+
 function responses(round: number): Record<string, string | undefined> {
-  const links = CLUSTERS.slice(1).map((cluster, n) => ({
-    cluster,
-    state: "up",
-    via: [],
-    paths: [],
-    path_choice: "",
-    gateways: [{ transport: "udp", rtt_us: 12_000 + n * 21_000, loss_in: 0, loss_out: 0 }],
-  }));
   return {
     "/v1/status": JSON.stringify({ cluster: "iad", workloads: 300, links }),
     "/v1/diagnose": JSON.stringify({ cluster: "iad", at: 0, checks: 1, causes: [] }),
@@ -101,8 +102,12 @@ function responses(round: number): Record<string, string | undefined> {
 }
 
 export interface Simulation {
-  url: string; /** The paths of all requests so far. */
-  requests: string[]; /** While set, the API fails with this message. */
+  url: string;
+  /** The paths of all requests so far. */
+  requests: string[];
+  /** Responses by path, which replace the usual ones. */
+  overrides: Record<string, unknown>;
+  /** While set, the API fails with this message. */
   failure?: string;
 }
 
@@ -110,11 +115,13 @@ export const test = base.extend<{ simulation: Simulation }>({
   // eslint-disable-next-line no-empty-pattern -- Playwright requires a pattern here
   simulation: async ({}, provide) => {
     const rounds = [responses(0), responses(1)];
-    const simulation: Simulation = { url: "", requests: [] };
+    const simulation: Simulation = { url: "", requests: [], overrides: {} };
     const server = createServer((request, response) => {
       const path = request.url?.split("?")[0] ?? "";
       simulation.requests.push(path);
-      const body = rounds[simulation.requests.filter((seen) => seen === path).length % 2]?.[path];
+      const usual = rounds[simulation.requests.filter((seen) => seen === path).length % 2]?.[path];
+      const body =
+        path in simulation.overrides ? JSON.stringify(simulation.overrides[path]) : usual;
       if (body && simulation.failure)
         response.writeHead(502).end(JSON.stringify({ message: simulation.failure }));
       else if (body) response.end(body);

@@ -32,6 +32,23 @@ export function signOut(): void {
   refusal.set("missing");
 }
 
+/** Characters that could hide or reorder the text around them. */
+const INVISIBLE = /(?![\n\t])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu;
+
+function escapeInvisible(text: string): string {
+  const escape = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return text.replace(INVISIBLE, (found) => found.split("").map(escape).join(""));
+}
+
+/** Parses a response, and turns the invisible characters of its strings and keys into text. */
+async function readJson(response: Response): Promise<unknown> {
+  // Matches whole escapes, so that an escaped backslash does not start another.
+  const text = (await response.text()).replace(/(?:\\u.{4}|\\.|[^\t-~])+/g, (part) =>
+    JSON.stringify(escapeInvisible(JSON.parse(`"${part}"`) as string)).slice(1, -1),
+  );
+  return JSON.parse(text);
+}
+
 export async function get<T>(path: string): Promise<T> {
   const credential = sessionStorage.getItem(CREDENTIAL_KEY);
   const response = await fetch(path, {
@@ -43,12 +60,12 @@ export async function get<T>(path: string): Promise<T> {
     const what = timedOut ? `no response within ${TIMEOUT_SECONDS} s` : "the connection failed";
     throw new ApiError(`${what}: check that the gateway and \`causeway dashboard\` are running`);
   });
-  if (response.ok) return (await response.json()) as T;
+  if (response.ok) return (await readJson(response)) as T;
   if (response.status === 401 && credential === sessionStorage.getItem(CREDENTIAL_KEY)) {
     sessionStorage.removeItem(CREDENTIAL_KEY);
     refusal.set(credential === null ? "missing" : "invalid");
   }
-  const problem = (await response.json().catch(() => null)) as { message?: string } | null;
+  const problem = (await readJson(response).catch(() => null)) as { message?: string } | null;
   throw new ApiError(problem?.message ?? `${path} returned ${response.status}`, response.status);
 }
 

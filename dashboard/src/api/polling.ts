@@ -1,6 +1,6 @@
 // Repeats the requests of the mounted components while the page is visible and not paused.
 
-import { useLayoutEffect } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { Observable, useObservable } from "../observable";
 import { ApiError, get } from "./client";
 
@@ -103,6 +103,28 @@ export function usePolled<T>(
     };
   }, [key, poller]);
   return useObservable(poller.state) as Polled<T>;
+}
+
+/** The time in Unix milliseconds, updated every second and when the page is shown again. */
+export function useNow(): number {
+  const [now, setNow] = useState(Date.now());
+  useEffect(() => {
+    const update = () => setNow(Date.now());
+    const timer = setInterval(update, 1000);
+    document.addEventListener("visibilitychange", update);
+    return () => {
+      clearInterval(timer);
+      document.removeEventListener("visibilitychange", update);
+    };
+  }, []);
+  return now;
+}
+
+/** Whether all `sources` have recent data, and keep getting more. */
+export function useIsCurrent(sources: Polled<unknown>[]): boolean {
+  const [now, stale, isPaused] = [useNow(), useObservable(staleness), useObservable(paused)];
+  const isRecent = ({ receivedAt = 0 }: Polled<unknown>) => now - receivedAt < NORMAL + OVERDUE;
+  return !stale && !isPaused && sources.every(isRecent);
 }
 
 export function useApi<T>(path: string, interval = NORMAL): Polled<T> {

@@ -1,4 +1,5 @@
 // The admin API's types for traffic and diagnosis. gateway/api/src documents their fields.
+// Gateways of earlier releases omit the optional ones.
 
 export interface TrafficSummary {
   requests: number;
@@ -14,11 +15,15 @@ export interface TrafficSummary {
   p95_ms: number | null;
   p99_ms: number | null;
   slow_requests: number;
+  waiting_requests?: number;
+  overdue_requests?: number;
+  oldest_waiting_ms?: number | null;
   failures: FailureInfo[];
 }
 
 export interface FailureInfo {
   reason: string;
+  party?: string;
   count: number;
   example: string;
 }
@@ -67,8 +72,15 @@ export interface ServiceActivity {
   callers: EdgeStats[];
   callees: EdgeStats[];
   endpoints: EndpointStats[];
+  routes?: RequestGroupStats[];
+  paths?: RequestGroupStats[];
   history: TrafficPoint[];
   recent: TrafficPoint[];
+}
+
+export interface RequestGroupStats {
+  name: string;
+  traffic: TrafficSummary;
 }
 
 export interface EndpointStats {
@@ -108,6 +120,7 @@ export interface TapEventInfo {
   duration_ms: number;
   bytes_to_client: number;
   failure: string | null;
+  party?: string | null;
   trace_id: string | null;
 }
 
@@ -121,10 +134,22 @@ export interface Diagnosis {
 export interface DiagnosedCause {
   reason: string;
   severity: string;
-  location: { kind: string; name: string; cluster: string; service: string | null };
+  party?: string;
+  location: CauseLocation;
   summary: string;
   detail: string;
   remedy: string;
   since: number | null;
   affected: string[];
+  symptoms?: CauseSymptom[];
+}
+
+export type CauseSymptom = Pick<DiagnosedCause, "reason" | "location" | "summary">;
+
+export interface CauseLocation {
+  kind: string;
+  name: string;
+  cluster: string;
+  service: string | null;
+  host?: string | null;
 }

@@ -2,15 +2,16 @@
 
 import { useRef, useState } from "preact/hooks";
 import { FAST, useApi } from "../api/polling";
-import type { DiagnosedCause, Diagnosis } from "../api/traffic";
+import type { CauseSymptom, DiagnosedCause, Diagnosis } from "../api/traffic";
 import { clock, dateTime, duration } from "../format";
-import { causeLevel, causeService } from "../health";
+import { causeLevel, causeService, concerns } from "../health";
 import { serviceHref } from "../router";
 import { Facts, Message, Status } from "./layout";
 
 const FIRST_CAUSES = 10;
 /** How many causes start expanded. */
 const EXPANDED_CAUSES = 2;
+const LISTED_SYMPTOMS = 5;
 const PAGES: Record<string, string | undefined> = {
   gateway: "#/gateways",
   sidecar: "#/gateways",
@@ -27,14 +28,20 @@ function Cause({ cause, now, rank }: { cause: DiagnosedCause; now: number; rank:
   // It does not close by itself, because someone may be reading it.
   const expanded = useRef(false);
   expanded.current ||= rank < EXPANDED_CAUSES;
-  const { location, since, affected } = cause;
+  const { location, since, affected, party, symptoms = [] } = cause;
   const service = causeService(cause);
   const href = service ? serviceHref(service) : (PAGES[location.kind] ?? "#/map");
   const level = causeLevel(cause);
+  const { name, host } = location;
+  const label = host && /^[0-9a-f]{16}$/.test(name) ? host : name;
   const where = (
     <>
-      {location.kind} <a href={href}>{location.name}</a>
+      {location.kind}{" "}
+      <a href={href} title={name}>
+        {label}
+      </a>
       {location.kind !== "cluster" && ` in ${location.cluster}`}
+      {host && host !== label && ` (on ${host})`}
     </>
   );
   return (
@@ -54,7 +61,22 @@ function Cause({ cause, now, rank }: { cause: DiagnosedCause; now: number; rank:
         <Facts
           facts={{
             Where: where,
+            ...(party && { Responsible: party }),
             Why: <Message text={cause.detail} />,
+            ...(symptoms.length > 0 && {
+              Effects: (
+                <ul class="symptoms">
+                  {symptoms.slice(0, LISTED_SYMPTOMS).map(({ summary }, index) => (
+                    <li key={index}>
+                      <Message text={summary} />
+                    </li>
+                  ))}
+                  {symptoms.length > LISTED_SYMPTOMS && (
+                    <li>and {symptoms.length - LISTED_SYMPTOMS} more</li>
+                  )}
+                </ul>
+              ),
+            }),
             ...(affected.length > 0 && {
               Affected: (
                 <ul class="chips">
@@ -72,11 +94,11 @@ function Cause({ cause, now, rank }: { cause: DiagnosedCause; now: number; rank:
   );
 }
 
-/** The causes that `filter` selects, most important first. */
-export function Causes({ filter }: { filter?: (cause: DiagnosedCause) => boolean }) {
+/** The causes that `filter` selects, directly or by a symptom, most important first. */
+export function Causes({ filter }: { filter?: (part: CauseSymptom) => boolean }) {
   const { data } = useDiagnosis();
   const [limit, setLimit] = useState(FIRST_CAUSES);
-  const causes = data?.causes.filter(filter ?? (() => true)) ?? [];
+  const causes = data?.causes.filter((cause) => !filter || concerns(cause, filter)) ?? [];
   if (!data || causes.length === 0) return null;
   return (
     <section class="causes" aria-label="Problems">

@@ -1,9 +1,9 @@
 // The bar above every page: navigation, whether the data is live, and the theme.
 
-import { useEffect, useLayoutEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { hasCredential, signOut } from "../api/client";
 import type { StatusResponse } from "../api/mesh";
-import { paused, staleness, useApi } from "../api/polling";
+import { paused, staleness, useApi, useNow } from "../api/polling";
 import { clock, duration, plural } from "../format";
 import { causeLevel, type Health, worst } from "../health";
 import { useObservable } from "../observable";
@@ -34,11 +34,7 @@ function ThemeSelect() {
 }
 
 function Age({ since }: { since: number }) {
-  const [now, setNow] = useState(Date.now());
-  useEffect(() => {
-    const timer = setInterval(() => setNow(Date.now()), 1000);
-    return () => clearInterval(timer);
-  }, []);
+  const now = useNow();
   // Hidden from screen readers, which would repeat the alert every second.
   return <span aria-hidden="true"> ({duration((now - since) / 1000)} ago)</span>;
 }

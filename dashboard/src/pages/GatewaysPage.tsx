@@ -7,7 +7,7 @@ import { matches, Search } from "../components/controls";
 import { Facts, Loaded, Page, Panel, Status } from "../components/layout";
 import { type Column, numberColumn, Table, textColumn } from "../components/Table";
 import { count, duration, list, micros, NONE, rate } from "../format";
-import { causeLevel, gatewayHealth, worst } from "../health";
+import { causeLevel, concerns, gatewayHealth, worst } from "../health";
 import { useParameter } from "../router";
 
 export const GATEWAY_COLUMNS: Column<GatewayDetail>[] = [
@@ -46,7 +46,9 @@ export const SIDECAR_COLUMNS: Column<SidecarInfo>[] = [
 
 function SidecarStatus({ sidecar }: { sidecar: SidecarInfo }) {
   const causes =
-    useDiagnosis().data?.causes.filter(({ location }) => location.name === sidecar.id) ?? [];
+    useDiagnosis().data?.causes.filter((cause) =>
+      concerns(cause, ({ location }) => location.name === sidecar.id),
+    ) ?? [];
   const reasons = new Set([...causes, ...sidecar.problems].map(({ reason }) => reason));
   if (reasons.size === 0) return <Status level="ok" text="ok" />;
   return <Status level={worst(["warning", ...causes.map(causeLevel)])} text={list([...reasons])} />;

@@ -64,7 +64,12 @@ function useFilter() {
 function useCauses(): DiagnosedCause[] {
   const causes = useDiagnosis().data?.causes ?? [];
   const key = JSON.stringify(
-    causes.map(({ reason, severity, location }) => [reason, severity, location]),
+    causes.map(({ reason, severity, location, symptoms }) => [
+      reason,
+      severity,
+      location,
+      symptoms?.map((symptom) => symptom.location),
+    ]),
   );
   // eslint-disable-next-line react-hooks/exhaustive-deps -- `key` stands for `causes`
   return useMemo(() => causes, [key]);

@@ -1,25 +1,27 @@
 // The start page: what is broken or slow, or that everything is healthy.
 
 import type { GatewayDetail, StatusResponse } from "../api/mesh";
-import { staleness, useApi } from "../api/polling";
+import { useApi, useIsCurrent } from "../api/polling";
 import type { Diagnosis, ServiceStats, StatsResponse } from "../api/traffic";
 import { Causes, useDiagnosis } from "../components/Causes";
 import { matches, Search } from "../components/controls";
 import { Figure, Figures, Loaded, Mark, Page, Panel, Status } from "../components/layout";
 import { type Column, Table, textColumn } from "../components/Table";
 import { ENDPOINTS_COLUMN, ServiceLink, trafficColumns } from "../components/traffic";
-import { clock, count, NONE, percent, plural, rate } from "../format";
+import { clock, count, list, NONE, percent, plural, rate } from "../format";
 import {
   causeLevel,
   type Health,
+  isProblem,
+  type Level,
   magnitude,
+  perSecond,
   RANK,
   serviceHealth,
-  successLevel,
+  successHealth,
   totals,
   worst,
 } from "../health";
-import { useObservable } from "../observable";
 import { useParameter } from "../router";
 
 type Row = ServiceStats & { health: Health };
@@ -40,16 +42,40 @@ const COLUMNS: Column<Row>[] = [
   ...trafficColumns<Row>(),
 ];
 
+/** What the rest of the page shows as a problem, even if the diagnosis has no cause for it. */
+function useObservedHealth(): Health {
+  const stats = useApi<StatsResponse>("/v1/stats");
+  const status = useApi<StatusResponse>("/v1/status");
+  const gateways = useApi<GatewayDetail[]>("/v1/gateways");
+  if (!useIsCurrent([useDiagnosis(), stats, status, gateways]))
+    return { level: "idle", text: "The current state is unknown" };
+  const parts: Record<string, Level[] | undefined> = {
+    service: stats.data?.services.map((row) => serviceHealth(row, []).level),
+    gateway: gateways.data?.map(({ alive }) => (alive === false ? "critical" : "ok")),
+    link: status.data?.links.map(({ state }) =>
+      ["up", "paused"].includes(state) ? "ok" : "critical",
+    ),
+  };
+  for (const [noun, levels = []] of Object.entries(parts)) {
+    const { length } = levels.filter(isProblem);
+    if (length === 0) continue;
+    const text = `${plural(length, noun)} ${length === 1 ? "needs" : "need"} attention`;
+    return { level: worst(levels), text };
+  }
+  const silent = stats.data?.clusters.filter(({ incomplete }) => incomplete !== null) ?? [];
+  if (silent.length === 0) return { level: "ok", text: "Everything is healthy" };
+  const names = list(silent.map(({ cluster }) => cluster));
+  return { level: "idle", text: `No problem found, but there is no data from ${names}` };
+}
+
 function Verdict({ diagnosis }: { diagnosis: Diagnosis }) {
   const { causes, checks, at } = diagnosis;
-  const stale = useObservable(staleness) !== null;
-  const level = causes.length > 0 ? worst(causes.map(causeLevel)) : stale ? "idle" : "ok";
-  const healthy = stale ? "The current state is unknown" : "Everything is healthy";
+  const observed = useObservedHealth();
   return (
     <div class="verdict">
-      <Mark level={level} />
+      <Mark level={worst([observed.level, ...causes.map(causeLevel)])} />
       <strong role="status">
-        {causes.length > 0 ? plural(causes.length, "problem") : healthy}
+        {causes.length > 0 ? plural(causes.length, "problem") : observed.text}
       </strong>
       <span class="muted">
         {plural(checks, "check")} at {clock(at)}
@@ -70,7 +96,7 @@ function Summary({ stats }: { stats?: StatsResponse }) {
   return (
     <Figures>
       <Figure label="Requests and connections">{rate(all?.perSecond)}</Figure>
-      <Figure label="Success" level={all && successLevel(all.success)}>
+      <Figure label="Success" level={all && successHealth(all).level}>
         {percent(all?.success)}
       </Figure>
       <Figure label="Services">
@@ -98,7 +124,8 @@ export function OverviewPage() {
     .map((row) => ({ ...row, health: serviceHealth(row, diagnosis.data?.causes ?? []) }))
     .sort(
       (a, b) =>
-        RANK[a.health.level] - RANK[b.health.level] || magnitude(b.traffic) - magnitude(a.traffic),
+        RANK[a.health.level] - RANK[b.health.level] ||
+        magnitude(perSecond(b.traffic)) - magnitude(perSecond(a.traffic)),
     );
   return (
     <Page title="Overview">

@@ -10,7 +10,7 @@ import { causeService } from "../health";
 import { Policies, Routes } from "./service/configuration";
 import { History } from "./service/History";
 import { LiveRequests } from "./service/LiveRequests";
-import { Callees, Callers, Clusters, Endpoints, Failures } from "./service/tables";
+import { Callees, Callers, Clusters, Endpoints, Failures, RequestGroups } from "./service/tables";
 
 export function ServicePage({ service }: { service: string }) {
   const activity = useApi<ServiceActivity>(`/v1/stats/${service}?window=${useWindow()}`);
@@ -29,6 +29,8 @@ export function ServicePage({ service }: { service: string }) {
             <History activity={data} />
             <Clusters activity={data} detail={detail.data} />
             <Failures callers={data.callers} />
+            <RequestGroups by="Route" note="of callers in this cluster" groups={data.routes} />
+            <RequestGroups by="Path" note="from, to and within this cluster" groups={data.paths} />
             <Callers edges={data.callers} />
             <Callees edges={data.callees} />
             <Endpoints activity={data} detail={detail.data} />

@@ -11,20 +11,23 @@ import {
   isProblem,
   type Level,
   magnitude,
-  perSecond,
   RANK,
-  successLevel,
+  type Totals,
+  totals,
+  trafficHealth,
   worst,
 } from "../../health";
 import { serviceHref } from "../../router";
 import { type Arrow, layOut, NODE_HEIGHT, NODE_WIDTH } from "./layers";
-import { type MapFilter, type MapService, selects } from "./model";
+import { groupBy, type MapFilter, type MapService, selects } from "./model";
 
 const MAX_CALLS = 30;
 const MAX_NODES = 16;
 
 interface Call extends Arrow {
+  /** One of the edges between the two nodes. */
   edge: EdgeStats;
+  sum: Totals;
   caller: string;
   level: Level;
   /** The worse of its own level and that of the called service. */
@@ -34,15 +37,20 @@ interface Call extends Arrow {
 
 const nodeId = (name: string, cluster: string | null) => `${name} in ${cluster ?? "no cluster"}`;
 
-/** The calls between different nodes, most important first. */
+/** One call for each pair of different nodes, most important first. */
 function rankedCalls(edges: EdgeStats[], services: Map<string, MapService>): Call[] {
-  const calls = edges.map((edge) => {
+  const arrows = edges.map((edge) => {
     const caller = callerService(edge) ?? edge.caller_name;
     const [from, to] = [nodeId(caller, edge.caller_cluster), nodeId(edge.service, edge.cluster)];
-    const level = successLevel(edge.traffic.success_ratio);
+    return { from, to, caller, edge, traffic: edge.traffic };
+  });
+  const pairs = groupBy(arrows, ({ from, to }) => `${from} ${to}`);
+  const calls = [...pairs.values()].map((pair) => {
+    const [{ from, to, caller, edge }, sum] = [pair[0], totals(pair)];
+    const { level } = trafficHealth(sum);
     const concern = worst([level, services.get(to)?.health.level ?? "idle"]);
-    const priority = RANK[concern] * 100 - magnitude(edge.traffic);
-    return { from, to, caller, edge, level, concern, priority };
+    const priority = RANK[concern] * 100 - magnitude(sum.perSecond);
+    return { from, to, caller, edge, sum, level, concern, priority };
   });
   return calls.filter(({ from, to }) => from !== to).sort((a, b) => a.priority - b.priority);
 }
@@ -66,14 +74,16 @@ function mostImportant(calls: Call[]): Call[] {
   return chosen;
 }
 
-function describe({ from, to, edge: { traffic } }: Call): string {
-  const quality = `${percent(traffic.success_ratio)} success, p99 ${millis(traffic.p99_ms)}`;
-  return `${from} calls ${to}: ${rate(perSecond(traffic))}, ${quality}`;
+function describe({ from, to, sum }: Call): string {
+  const quality = `${percent(sum.success)} success, p99 ${millis(sum.p99)}`;
+  const waiting =
+    sum.waiting > 0 ? `, ${count(sum.waiting)} waiting, oldest ${millis(sum.oldestMs)}` : "";
+  return `${from} calls ${to}: ${rate(sum.perSecond)}, ${quality}${waiting}`;
 }
 
 function NodeText({ id, service }: { id: string; service?: MapService }) {
   const [name, cluster] = id.split(" in ");
-  const traffic = service?.traffic;
+  const sum = service && totals([service]);
   return (
     <>
       <span class="node-name">
@@ -81,10 +91,14 @@ function NodeText({ id, service }: { id: string; service?: MapService }) {
         <strong title={name}>{name}</strong> <span class="muted">{cluster}</span>
       </span>
       <span class="node-numbers">
-        {traffic ? (
+        {sum?.overdue ? (
           <>
-            <span>{rate(perSecond(traffic))}</span> <Success ratio={traffic.success_ratio} />{" "}
-            <span>{millis(traffic.p99_ms)}</span>
+            <span class="value critical">{count(sum.waiting)} waiting</span>{" "}
+            <span>{millis(sum.oldestMs)}</span>
+          </>
+        ) : sum ? (
+          <>
+            <span>{rate(sum.perSecond)}</span> <Success of={sum} /> <span>{millis(sum.p99)}</span>
           </>
         ) : (
           "client"
@@ -125,7 +139,7 @@ function Drawing({ calls, services }: { calls: Call[]; services: Map<string, Map
               d={paths[index]}
               class={`call ${call.level} ${isDimmed(call) ? "dimmed" : ""}`}
               marker-end={`url(#arrow-${call.level})`}
-              stroke-width={Math.min(3, 1 + Math.log10(1 + perSecond(call.edge.traffic)) / 2)}
+              stroke-width={Math.min(3, 1 + Math.log10(1 + call.sum.perSecond) / 2)}
             >
               <title>{describe(call)}</title>
             </path>

@@ -13,14 +13,14 @@ const FIRST_NAMESPACES = 12;
 const FIRST_SERVICES = 50;
 
 function Numbers({ services }: { services: MapService[] }) {
-  const { perSecond, success, p99 } = totals(services);
+  const sum = totals(services);
   return (
     <>
-      <td class="number">{rate(perSecond)}</td>
+      <td class="number">{rate(sum.perSecond)}</td>
       <td class="number">
-        <Success ratio={success} />
+        <Success of={sum} />
       </td>
-      <td class="number">{millis(p99)}</td>
+      <td class="number">{millis(sum.p99)}</td>
     </>
   );
 }

@@ -6,6 +6,8 @@ const COLUMN_GAP = 48;
 const ROW_GAP = 12;
 /** The height that an arrow takes in a column that it crosses. */
 const LANE_HEIGHT = 4;
+/** Arrows that point left start and end this much lower, so that they do not cover others. */
+const RETURN_OFFSET = 12;
 
 export interface Arrow {
   from: string;
@@ -80,13 +82,16 @@ function stack(columns: Slot[][]): number {
 const left = (slot: Slot) => slot.column * (NODE_WIDTH + COLUMN_GAP);
 
 function pathThrough(slots: Slot[]): string {
+  const pointsLeft = (slots[0]?.column ?? 0) > (slots[1]?.column ?? 0);
+  const y = (slot: Slot) =>
+    slot.y + (pointsLeft && slot.height === NODE_HEIGHT ? RETURN_OFFSET : 0);
   return slots
     .map((slot, index) => {
       const [previous, next] = [slots[index - 1], slots[index + 1]];
       const side = (other: Slot) => left(slot) + (other.column > slot.column ? NODE_WIDTH : 0);
-      if (!previous) return next ? `M${side(next)} ${slot.y}` : "";
+      if (!previous) return next ? `M${side(next)} ${y(slot)}` : "";
       const middle = (left(slot) + left(previous) + NODE_WIDTH) / 2;
-      const curve = `C${middle} ${previous.y} ${middle} ${slot.y} ${side(previous)} ${slot.y}`;
+      const curve = `C${middle} ${y(previous)} ${middle} ${y(slot)} ${side(previous)} ${y(slot)}`;
       return next ? `${curve}H${side(next)}` : curve;
     })
     .join("");

@@ -59,7 +59,12 @@ const COLUMNS: Column<Row>[] = [
   },
   {
     title: "Status",
-    cell: (row) => <span class={row.failure ? "value critical" : ""}>{outcome(row)}</span>,
+    cell: (row) => (
+      <span class={row.failure ? "value critical" : ""}>
+        {outcome(row)}
+        {row.party && ` (${row.party})`}
+      </span>
+    ),
   },
   { title: "Duration", kind: "number", cell: (row) => millis(row.duration_ms) },
   { title: "Response", kind: "number", cell: (row) => bytes(row.bytes_to_client) },

@@ -1,9 +1,10 @@
-// A service's traffic by cluster, caller, callee, endpoint and cause of failure.
+// A service's traffic by cluster, route, path, caller, callee, endpoint and cause of failure.
 
 import type { ServiceDetail } from "../../api/mesh";
 import type {
   EdgeStats,
   FailureInfo,
+  RequestGroupStats,
   ServiceActivity,
   ServiceStats,
   TrafficSummary,
@@ -11,9 +12,22 @@ import type {
 import { useDiagnosis } from "../../components/Causes";
 import { Empty, Panel, Status } from "../../components/layout";
 import { type Column, numberColumn, Table, textColumn } from "../../components/Table";
-import { ENDPOINTS_COLUMN, ServiceLink, trafficColumns } from "../../components/traffic";
+import {
+  ENDPOINTS_COLUMN,
+  requestColumns,
+  ServiceLink,
+  trafficColumns,
+} from "../../components/traffic";
 import { duration, list, NONE } from "../../format";
-import { callerService, type Level, RANK, serviceHealth, successLevel } from "../../health";
+import {
+  callerService,
+  isClientError,
+  type Level,
+  RANK,
+  serviceHealth,
+  totals,
+  trafficHealth,
+} from "../../health";
 
 interface Props {
   activity: ServiceActivity;
@@ -22,8 +36,7 @@ interface Props {
 
 const edgeKey = (edge: EdgeStats) =>
   `${edge.caller} ${edge.caller_cluster} ${edge.service} ${edge.cluster ?? ""}`;
-const rank = (row: { traffic?: TrafficSummary }) =>
-  RANK[successLevel(row.traffic?.success_ratio ?? null)];
+const rank = (row: { traffic?: TrafficSummary }) => RANK[trafficHealth(totals([row])).level];
 
 export function Clusters({ activity, detail }: Props) {
   const causes = useDiagnosis().data?.causes ?? [];
@@ -54,6 +67,38 @@ export function Clusters({ activity, detail }: Props) {
           The offer of {cluster} is not used: {why}
         </Empty>
       ))}
+    </Panel>
+  );
+}
+
+function mainFailure({ traffic }: RequestGroupStats): string {
+  const [first] = traffic.failures;
+  return first?.party ? `${first.reason} (${first.party})` : (first?.reason ?? NONE);
+}
+
+export function RequestGroups(props: { by: string; note: string; groups?: RequestGroupStats[] }) {
+  const { by, note, groups = [] } = props;
+  const title = `Requests by ${by.toLowerCase()}`;
+  const columns: Column<RequestGroupStats>[] = [
+    {
+      title: by,
+      kind: "long",
+      cell: (row) => <span class="mono">{row.name}</span>,
+      order: (row) => row.name,
+    },
+    textColumn("Failure", mainFailure),
+    ...requestColumns<RequestGroupStats>(),
+  ];
+  return groups.length === 0 ? null : (
+    <Panel title={title} note={note}>
+      <Table
+        label={title}
+        columns={columns}
+        rows={groups.toSorted((a, b) => rank(a) - rank(b))}
+        rowKey={(row) => row.name}
+        empty=""
+        limit={10}
+      />
     </Panel>
   );
 }
@@ -135,9 +180,12 @@ export function failureRows(callers: EdgeStats[]): FailureRow[] {
 const FAILURE_COLUMNS: Column<FailureRow>[] = [
   {
     title: "Reason",
-    cell: (row) => <span class="value critical">{row.reason}</span>,
+    cell: (row) => (
+      <span class={`value ${isClientError(row) ? "warning" : "critical"}`}>{row.reason}</span>
+    ),
     order: (row) => row.reason,
   },
+  textColumn("Responsible", (row) => row.party ?? NONE),
   {
     title: "Caller",
     cell: ({ edge }) => (
@@ -188,14 +236,22 @@ const endpointLevel = (row: EndpointRow) => ENDPOINT_LEVELS[row.health ?? ""] ??
 const endpointKey = (row: EndpointRow) => `${row.cluster} ${row.id}`;
 
 const ENDPOINT_COLUMNS: Column<EndpointRow>[] = [
-  { title: "Workload", cell: (row) => <span class="mono">{row.id}</span> },
+  {
+    title: "Workload",
+    kind: "long",
+    cell: (row) => (
+      <>
+        {row.host} <span class={row.host ? "mono muted" : "mono"}>{row.id}</span>
+      </>
+    ),
+    order: (row) => row.host ?? row.id,
+  },
   {
     title: "Health",
     cell: (row) => <Status level={endpointLevel(row)} text={row.health ?? "unknown"} />,
   },
   textColumn("Cluster", (row) => row.cluster),
   textColumn("Zone", (row) => row.zone ?? NONE),
-  textColumn("Host", (row) => row.host ?? NONE),
   ...trafficColumns<EndpointRow>(),
 ];
 
