@@ -3,28 +3,34 @@
 //! When an entry is dropped, it becomes metrics and reports (`record`), a span (`span`) and an
 //! access log line (`line`, `combined`), each at most once.
 
+mod abandonment;
 mod combined;
 mod dry_run;
 mod http_fields;
 mod line;
 mod meter;
 mod record;
+mod request_wait;
 mod span;
+mod timeline;
 
 pub(crate) use dry_run::DryRunDenial;
 pub(crate) use http_fields::{HttpLogFields, grpc_status};
 pub(crate) use meter::{ByteMeter, wait_unchanged};
+pub(crate) use request_wait::{AwaitedStep, CallerExit, RequestWait};
 
 use crate::load_balancing::EndpointPick;
 use crate::metrics::{DirectionMetrics, FlowCounters, SidecarMetrics, TrafficDirection};
 use crate::peer::{PeerConnection, PeerTarget};
 use crate::quic_stream::RelayEnd;
 use crate::trace::RecordTrace;
-use causeway_http::{HttpRefusal, RefusingHop};
+use causeway_http::{BodyProgress, HttpRefusal, RefusingHop, WatchedBody};
 use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, WorkloadId};
 use causeway_runtime::DrainGuard;
 use causeway_wire::CloseCode;
+use causeway_wire::data::WorkloadDescription;
 use http::{HeaderMap, StatusCode};
+use hyper::body::Body;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use std::net::SocketAddr;
@@ -86,6 +92,8 @@ pub(crate) struct AccessLogEntry {
     pub(crate) dst_identity: Option<SpiffeId>,
     /// Where the other sidecar runs.
     pub(crate) peer_locality: Option<Arc<Locality>>,
+    /// What it says about its workload.
+    pub(crate) peer_description: Option<Arc<WorkloadDescription>>,
     /// The original destination of an intercepted connection.
     pub(crate) dst_addr: Option<SocketAddr>,
     /// The protocol, as far as it is declared.
@@ -105,6 +113,8 @@ pub(crate) struct AccessLogEntry {
     connect_time: Option<Duration>,
     /// Why it ended.
     reason: &'static str,
+    /// Whether the `tcp-reset` of a connection came from the called application.
+    is_reset_by_server: bool,
     /// Details about the end for the operator; may be empty.
     detail: String,
     /// Why dry-run access policies would refuse it.
@@ -121,7 +131,9 @@ impl AccessLogEntry {
         metrics: &SidecarMetrics,
         drain_guard: DrainGuard,
     ) -> Self {
-        Self::new(LogEntryKind::Connection, direction, metrics, drain_guard)
+        let mut entry = Self::new(LogEntryKind::Connection, direction, metrics, drain_guard);
+        entry.meter.timed_from = Some(entry.started);
+        entry
     }
 
     /// Starts an entry for a request.
@@ -172,6 +184,8 @@ impl AccessLogEntry {
             dst: None,
             dst_identity: None,
             peer_locality: None,
+            peer_description: None,
+            is_reset_by_server: false,
             dst_addr: None,
             protocol: Protocol::default(),
             datagrams: None,
@@ -213,6 +227,42 @@ impl AccessLogEntry {
         if let Some(http) = &mut self.http {
             http.sent_after = Some(at.saturating_duration_since(self.started));
         }
+    }
+
+    /// What the caller of a request is waiting for.
+    pub(crate) fn wait(&mut self) -> Option<&mut RequestWait> {
+        self.http.as_mut().map(|http| &mut http.wait)
+    }
+
+    /// Records the next step of a request, unless its caller has left.
+    pub(crate) fn await_step(&mut self, step: AwaitedStep) {
+        if let Some(wait) = self.wait().filter(|wait| wait.exit_time().is_none()) {
+            wait.step = step;
+        }
+    }
+
+    /// Counts a request as waiting until its response head.
+    pub(crate) fn mark_waiting(&mut self) {
+        let Some(http) = self.http.as_ref().filter(|_| self.role == AttemptRole::Used) else {
+            return;
+        };
+        let is_sent = http.wait.request_body.as_ref().is_none_or(|body| body.state().is_complete);
+        let guard = self.metrics.traffic.wait(&self.to_record(self.age()), self.started, is_sent);
+        if let Some(wait) = self.wait() {
+            wait.guard = Some(guard);
+        }
+    }
+
+    /// Observes whether the request's `body` keeps the application waiting.
+    pub(crate) fn watch_upload<B: Body>(&mut self, body: B) -> WatchedBody<B, Arc<BodyProgress>> {
+        let wait = self.wait().filter(|_| !body.is_end_stream());
+        let progress = wait.map(|wait| Arc::clone(wait.request_body.get_or_insert_default()));
+        WatchedBody { body, progress }
+    }
+
+    /// Observes whether the response's `body` keeps the caller waiting.
+    pub(crate) fn watch_download<B>(&self, body: B) -> WatchedBody<B, &BodyProgress> {
+        WatchedBody { body, progress: self.http.as_ref().map(|http| &http.wait.response_body) }
     }
 
     /// Time since it started.
@@ -272,6 +322,12 @@ impl AccessLogEntry {
         if let Some(pick) = self.pick() {
             pick.record_end(end, self.meter.bytes());
         }
+        self.is_reset_by_server = match self.direction {
+            TrafficDirection::Outbound => {
+                end == RelayEnd::Stream(CloseCode::TcpReset.code().into())
+            }
+            TrafficDirection::Inbound => end == RelayEnd::TcpReset,
+        };
         match (end, peer.local_close()) {
             (RelayEnd::Connection(_), Some(close)) => {
                 self.record_failure(close.code.reason(), &close.text)
@@ -300,7 +356,7 @@ impl AccessLogEntry {
         for (kind, step) in [(self.kind, -1), (LogEntryKind::Request, 1)] {
             kind.counters(&self.meter.totals).1.inc_by(step);
         }
-        self.kind = LogEntryKind::Request;
+        (self.kind, self.meter.timed_from) = (LogEntryKind::Request, None);
         self.meter.totals.requests.inc();
     }
 
@@ -316,9 +372,9 @@ impl AccessLogEntry {
         if let Some(http) = &mut self.http {
             http.read_response(status, headers);
             http.response_time = Some(self.started.elapsed());
-        }
-        if let Some(pick) = self.pick() {
-            pick.record_response();
+            let RequestWait { has_length, timeout, .. } = http.wait;
+            let may_be_endless = !has_length && timeout.is_none() && http.peer_refusal.is_none();
+            self.meter.pick.iter().for_each(|pick| pick.record_head(may_be_endless));
         }
     }
 
@@ -383,6 +439,9 @@ impl Drop for AccessLogEntry {
             AttemptRole::Mirror => record.failure(),
             AttemptRole::Used | AttemptRole::Unused => self.metrics.traffic.record(&record),
         };
+        if let Some(pick) = self.pick().filter(|_| record.parties.protocol != Protocol::Udp) {
+            pick.record_outcome(failure, self.reason == CloseCode::Done.reason());
+        }
         self.export_span(failure, duration);
         self.write_line(failure, duration);
     }

@@ -3,7 +3,7 @@
 //! This has no side effects. A test connection could use up the only one an application accepts
 //! (`nc -l`), and a test bind could block the application's own bind.
 
-mod sock_diag;
+pub(crate) mod sock_diag;
 
 use causeway_model::Transport;
 use std::collections::BTreeSet;

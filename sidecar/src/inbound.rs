@@ -41,6 +41,7 @@ use crate::relay::{RelayContext, RelayPrelude, relay, reset_tcp};
 use crate::routing::ClientRateLimits;
 use crate::udp::FlowLimits;
 use crate::wake_filter::poll_when_woken;
+use application::AppPoolKey;
 use authorization::{PortPolicies, authorize_connection, wait_revoked};
 use causeway_model::{PortKey, Protocol, ServiceName, ServicePort};
 use causeway_policy::InboundPolicy;
@@ -152,8 +153,13 @@ pub(crate) async fn serve_stream(
     (send, mut recv): StreamHalves,
 ) {
     let first = timeout(HEADER_TIMEOUT, read_frame(&mut recv, MAX_STREAM_HEADER)).await;
-    if let Ok(Ok(DataMessage::HalfClosed(half))) = &first {
-        return peer.half_closed.insert(half.stream);
+    match &first {
+        Ok(Ok(DataMessage::HalfClosed(half))) => return peer.half_closed.insert(half.stream),
+        Ok(Ok(DataMessage::Unpin(pin))) => {
+            let Some(addr) = inbound.app.addr(&pin.service, pin.port) else { return };
+            return inbound.app.pool().close(&AppPoolKey::Pinned(addr, pin.id));
+        }
+        _ => {}
     }
     let mut access = AccessLogEntry::for_connection(
         TrafficDirection::Inbound,
@@ -163,6 +169,7 @@ pub(crate) async fn serve_stream(
     access.src = Some(peer.identity.clone());
     access.src_instance = Some((peer.cluster, peer.instance));
     access.peer_locality = peer.locality.get().cloned();
+    access.peer_description = peer.description.get().cloned();
     access.dst_identity = Some(inbound.membership.svid.current().id().clone());
     let Ok(Ok(DataMessage::Header(header))) = &first else {
         return refuse_without_header(RelayStream::new((send, recv)), first, peer, &mut access);

@@ -10,6 +10,7 @@
 //! share. Most other modules are building blocks of both directions.
 
 mod access_log;
+mod caller_exit;
 pub mod config;
 mod descriptors;
 mod health;

@@ -49,7 +49,7 @@ pub(crate) use protocol_detection::{
 };
 pub(crate) use udp::{FlowRoutes, UdpListener};
 
-use crate::access_log::AccessLogEntry;
+use crate::access_log::{AccessLogEntry, AwaitedStep};
 use crate::config::SidecarLimits;
 use crate::descriptors::DescriptorBudget;
 use crate::load_balancing::{ByteCounting, LoadBalancers, PortBalancer};
@@ -238,6 +238,7 @@ impl OutboundProxy {
         access: &mut AccessLogEntry,
     ) -> Result<O::Opened, OutboundError> {
         let deadline = Instant::now() + self.admission.limits.connect_timeout.get();
+        access.await_step(AwaitedStep::Local("no-endpoint"));
         self.wait_for_endpoints(route, deadline).await?;
         let mut pause = ROUND_BACKOFF;
         loop {
@@ -246,6 +247,7 @@ impl OutboundProxy {
                 Err(FailedAttempts { failure, all_absent: true }) => failure,
                 ended => return ended.map_err(|failed| failed.failure),
             };
+            access.await_step(AwaitedStep::Local(failure.reason()));
             if O::UDP || !self.wait_for_next_round(route, pause, deadline).await {
                 return Err(failure);
             }
@@ -263,6 +265,7 @@ impl OutboundProxy {
     ) -> Result<O::Opened, FailedAttempts> {
         let balancer = self.balancers.for_port(&route.service, route.port);
         let mut round = AttemptRound::new(balancer, opener.avoided(), deadline);
+        round.pinned = opener.pinned();
         let counting = if O::UDP { ByteCounting::Batched } else { ByteCounting::Live };
         while let Some((peer_access, attempt)) =
             self.pick_endpoint(&mut round, opener.session(), counting, route, access)

@@ -23,8 +23,8 @@ use causeway_identity::{MAX_CLOCK_SKEW, not_after};
 use causeway_model::{ClusterId, Locality, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
 use causeway_transport::{Connection, ConnectionError, ZeroRttAccepted, close_reason, peer_chain};
-use causeway_wire::CloseCode;
-use causeway_wire::data::{DataHello, HTTP_SIGNALS, STRIPES};
+use causeway_wire::data::{DataHello, DataMessage, HTTP_SIGNALS, STRIPES, WorkloadDescription};
+use causeway_wire::{CloseCode, Message};
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use half_closed::HalfClosedStreams;
@@ -66,6 +66,8 @@ pub(crate) struct PeerConnection {
     pub(crate) identity: SpiffeId,
     /// Where it runs: what a client says, or what the registry says about a server.
     pub(crate) locality: OnceLock<Arc<Locality>>,
+    /// What it says about its workload. Older releases say nothing.
+    pub(crate) description: OnceLock<Arc<WorkloadDescription>>,
     /// The address that a local client says it has.
     pub(crate) claimed_ip: Option<IpAddr>,
     /// What the registry says about that, and when it was asked.
@@ -107,6 +109,16 @@ pub(crate) struct PeerConnection {
 pub(crate) struct StreamLease(Arc<PeerConnection>);
 
 impl PeerConnection {
+    /// Sends `message` on a stream of its own, in the background. It is lost if the peer is gone.
+    pub(crate) fn signal(&self, message: impl Into<DataMessage>) {
+        let (connection, frame) = (self.connection.clone(), message.into().to_frame());
+        tokio::spawn(async move {
+            let (mut send, _) = connection.open_bi().await.ok()?;
+            send.write_chunk(frame.ok()?).await.ok()?;
+            send.finish().ok()
+        });
+    }
+
     /// The client's addresses; empty if the registry has not confirmed any.
     pub(crate) fn source_ips(&self) -> &[IpAddr] {
         self.verified_ips.get().map_or(&[], Vec::as_slice)
@@ -132,6 +144,7 @@ impl PeerConnection {
             identity,
             identity_header: IdentityHeader::default(),
             locality: OnceLock::new(),
+            description: OnceLock::new(),
             claimed_ip: hello.direct.first().map(SocketAddr::ip),
             platform_answer: OnceLock::new(),
             verified_ips: OnceLock::new(),
@@ -149,6 +162,16 @@ impl PeerConnection {
             at_stream_limit: AtomicBool::new(false),
             superseded: AtomicBool::new(false),
             wake: Notify::new(),
+        }
+    }
+
+    /// Keeps what the peer sent after its hello.
+    pub(crate) fn set_details(&self, details: hello::HelloDetails) {
+        if let Some(locality) = details.locality {
+            self.locality.get_or_init(|| locality);
+        }
+        if let Some(description) = details.description {
+            self.description.get_or_init(|| description);
         }
     }
 

@@ -5,6 +5,7 @@
 //! becomes a TCP reset. Back-pressure applies in both directions. An idle relay holds no buffer: it
 //! waits for readiness, then reads into a thread-local one.
 
+mod abandoned;
 mod capsules;
 mod first_bytes;
 mod plain;
@@ -25,6 +26,7 @@ use crate::quic_stream::{
     AfterChunks, ChunkReader, ChunksResult, MAX_IO_SLICES, RelayEnd, RelayStream, is_reset,
 };
 use crate::wake_filter::poll_when_woken;
+use abandoned::wait_abandoned;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use causeway_runtime::tcp::try_read_draining;
 use causeway_transport::DataSendStream;
@@ -178,15 +180,21 @@ async fn relay_both_ways(
                 }
             }
         };
+        // boxed, so that an open relay has no room reserved for it
+        let abandoned = async { Box::pin(wait_abandoned(tcp, context.meter)).await };
+        let is_awaited =
+            !to_peer_open && state == FromPeerState::Open && context.meter.is_outbound();
         let step = tokio::select! {
             biased;
             end = &mut aborted => return end,
             end = to_peer.copy(tcp, send, context.meter), if to_peer_open => RelayStep::ToPeer(end),
             end = copy_from_peer, if state != FromPeerState::Done => RelayStep::FromPeer(end),
+            () = abandoned, if is_awaited => return RelayEnd::TcpReset,
         };
         match step {
             RelayStep::ToPeer(Ok(())) => {
                 to_peer_open = false;
+                context.meter.application_finished();
                 // fails only if the peer stopped reading, which is checked below
                 let _ = send.finish();
             }
@@ -201,9 +209,7 @@ async fn relay_both_ways(
                 state = FromPeerState::Done;
                 finish_tcp(tcp);
                 from_peer.shared.stop_check.set_peer_finished();
-                if to_peer_open {
-                    context.meter.peer_finished_first();
-                }
+                context.meter.peer_finished();
             }
         }
     }

@@ -4,17 +4,19 @@
 //! report, and the rules in its submodules are pure functions of that.
 
 mod failures;
+mod hangs;
 mod latency;
 mod onset;
 mod ranking;
 mod service_traffic;
 mod sidecars;
+mod symptoms;
 #[cfg(test)]
 mod tests;
 
 use crate::health_checks::findings::{CheckFindings, describe};
-use crate::health_checks::{self, Reason, gateway_names, scans};
-use crate::traffic;
+use crate::health_checks::{self, Reason, gateway_names, lost_sidecars, scans};
+use crate::traffic::{self, OfferIndex};
 use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -29,9 +31,9 @@ use causeway_model::NodeId;
 use causeway_runtime::clock::unix_now;
 use failures::RemovedLink;
 use onset::FirstNoticed;
-use service_traffic::{LATEST_SECS, ServiceTraffic, WINDOW_SECS};
+use service_traffic::{LATEST_SECS, ServiceTraffic, TRIAL_SECS, WINDOW_SECS};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -123,11 +125,11 @@ async fn check(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Vec<CheckResult>
             (pluralize(reported.services, "service"), pluralize(reported.sidecars, "sidecar"));
         checks.push(ok("traffic", format!("no problem reported for {services} and {sidecars}")));
     }
-    causes.retain(ranking::is_blocked_link);
+    causes.retain(symptoms::is_blocked_link);
     causes.extend(reported.causes);
     let mut causes = ranking::rank(causes, &reported.edges);
     // A link has its own check, so it is only repeated in place of the services that it stops.
-    causes.retain(|cause| !ranking::is_blocked_link(cause) || !cause.affected.is_empty());
+    causes.retain(|cause| !symptoms::is_blocked_link(cause) || !cause.affected.is_empty());
     // They are only warnings: scripts rely on the exit code being about this gateway and its peers.
     checks.extend(causes.into_iter().map(|cause| {
         let name = format!("{}, {}", cause.reason, describe(&cause.location));
@@ -159,40 +161,59 @@ async fn gather_reports(state: &GatewayState, peers: &ClusterPeers) -> ReportedC
         traffic::sibling_causes(state, peers),
         traffic::service_stats(state, WINDOW_SECS)
     );
-    let (edges, statuses) = (traffic::edges(state, WINDOW_SECS), traffic::sidecars(state));
+    let (suspects, mut offers) = (suspects(state, &services), OfferIndex::default());
+    offers.load(state, suspects.iter().filter_map(|stats| stats.service.parse().ok()).collect());
+    let edges = traffic::edges_where(state, WINDOW_SECS, &offers, |_| true);
+    let statuses = traffic::sidecars(state);
     let (cluster, now) = (state.node.cluster().name.as_str(), unix_now());
     let mut causes: Vec<_> =
         statuses.iter().flat_map(|status| sidecars::causes(status, cluster, now)).collect();
-    causes.extend(traffic_causes(state, &services, &edges, now));
+    causes.extend(lost_sidecars::causes(state));
+    causes.extend(traffic_causes(state, &suspects, &edges, now));
     ReportedCauses { views, causes, edges, services: services.len(), sidecars: statuses.len() }
+}
+
+/// The services that need a closer look, those with the most failures first.
+fn suspects<'a>(state: &GatewayState, services: &'a [ServiceStats]) -> Vec<&'a ServiceStats> {
+    let earlier = traffic::edges(state, TRIAL_SECS).into_iter();
+    let hanging: BTreeSet<_> =
+        earlier.filter(|edge| hangs::is_suspect(&edge.traffic)).map(|edge| edge.service).collect();
+    let is_suspect = |stats: &&ServiceStats| {
+        failures::is_suspect(&stats.traffic)
+            || latency::is_suspect(stats)
+            || hanging.contains(&stats.service)
+    };
+    let mut suspects: Vec<_> = services.iter().filter(is_suspect).collect();
+    suspects.sort_by_key(|ServiceStats { traffic, .. }| {
+        Reverse((service_traffic::failed(traffic), traffic.overdue_requests, traffic.slow_requests))
+    });
+    suspects.truncate(MAX_EXAMINED);
+    suspects
 }
 
 fn traffic_causes(
     state: &GatewayState,
-    services: &[ServiceStats],
+    suspects: &[&ServiceStats],
     edges: &[EdgeStats],
     now: u64,
 ) -> Vec<DiagnosedCause> {
-    let mut suspects: Vec<&ServiceStats> = services
-        .iter()
-        .filter(|stats| failures::is_suspect(&stats.traffic) || latency::is_suspect(stats))
-        .collect();
-    suspects.sort_by_key(|stats| {
-        Reverse((service_traffic::failed(&stats.traffic), stats.traffic.slow_requests))
-    });
     let mut callers: BTreeMap<_, Vec<&EdgeStats>> = BTreeMap::new();
     for edge in edges {
         callers.entry(&edge.service).or_default().push(edge);
     }
     let (own, removed) = (state.node.cluster().name.as_str(), removed_link(state, now));
     let mut causes = Vec::new();
-    for stats in suspects.into_iter().take(MAX_EXAMINED) {
+    for stats in suspects {
         let Ok(name) = stats.service.parse() else { continue };
         let cluster = stats.cluster.as_deref().unwrap_or(own);
-        let [endpoints, latest_endpoints] = [WINDOW_SECS, LATEST_SECS].map(|seconds| {
-            let all = traffic::endpoints(state, &name, seconds).into_iter();
-            all.filter(|endpoint| Some(&endpoint.cluster) == stats.cluster.as_ref()).collect()
-        });
+        let windows = [WINDOW_SECS, LATEST_SECS, TRIAL_SECS];
+        let [endpoints, latest_endpoints, mut tried_endpoints]: [Vec<_>; 3] =
+            windows.map(|seconds| {
+                let all = traffic::endpoints(state, &name, seconds).into_iter();
+                all.filter(|endpoint| Some(&endpoint.cluster) == stats.cluster.as_ref()).collect()
+            });
+        // a local endpoint without a zone is gone
+        tried_endpoints.retain(|endpoint| endpoint.cluster != own || endpoint.zone.is_some());
         let (minutes, recent) = traffic::history(state, &name);
         let mut callers = callers.get(&stats.service).cloned().unwrap_or_default();
         callers.retain(|edge| edge.cluster.is_none() || edge.cluster == stats.cluster);
@@ -202,12 +223,16 @@ fn traffic_causes(
             callers,
             endpoints,
             latest_endpoints,
+            tried_endpoints,
             minutes,
             recent,
             now,
         };
         causes.extend(failures::causes(&service));
-        causes.extend(latency::causes(&service));
+        causes.extend(hangs::causes(&service));
+        if !failures::is_timing_out(&stats.traffic) {
+            causes.extend(latency::causes(&service));
+        }
     }
     let unknown = causes.iter().filter(|cause| cause.reason == Reason::UnknownService.name());
     let unlinked = removed.and_then(|link| failures::unlinked_cluster(&link, unknown.collect()));

@@ -15,7 +15,7 @@ pub(crate) mod host;
 mod imports;
 mod link_paths;
 mod link_view;
-mod lost_sidecars;
+pub(crate) mod lost_sidecars;
 pub(crate) mod own_gateway;
 mod packet_drops;
 mod policy_bypass;
@@ -103,6 +103,7 @@ pub fn local_causes(state: &GatewayState) -> Vec<DiagnosedCause> {
             || cause.location.cluster != state.node.cluster().name.as_str()
     });
     causes.extend(own_gateway::check(state).causes);
+    causes.extend(lost_sidecars::causes(state));
     causes
 }
 
@@ -311,6 +312,7 @@ fn check_services(state: &GatewayState, found: &mut CheckFindings) {
                 workload: row.workload,
                 identity: row.identity.clone(),
                 health,
+                host: state.telemetry.status(row.workload).map(|it| it.status.host.clone()),
             });
             service_health::DownService { name: name.clone(), total, endpoints: listed.collect() }
         });

@@ -11,14 +11,16 @@ pub(crate) use services::{ServiceTotals, service_stats};
 
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::sidecars::{SidecarInfo, SidecarPathInfo, SidecarProblemInfo};
-use causeway_api::stats::{EdgeStats, EndpointTraffic, TrafficPoint};
+use causeway_api::stats::{EdgeStats, EndpointTraffic, RequestGroupStats, TrafficPoint};
 use causeway_gateway_state::telemetry::ReportedStatus;
 use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_model::{NodeId, ServiceName, WorkloadId};
 use causeway_stats::{EdgeKey, MAX_WINDOW};
 use causeway_wire::peer::PeerMessage;
+use causeway_wire::telemetry::details::GroupedBy;
 use causeway_wire::telemetry::siblings::AskCauses;
 use causeway_wire::telemetry::{ObservedBy, PeerPathStatus, SidecarProblem};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use summary::{point, summarize};
@@ -70,17 +72,37 @@ pub(crate) fn endpoints(
     let store = state.telemetry.store();
     let span = store.span(window_seconds.min(60), state.telemetry.now());
     let (all, names) = (store.endpoints(service, &span), ClusterDirectory::new(state));
+    let hosts: Vec<_> = all.iter().map(|(key, _)| store.host(key)).collect();
     drop(store);
-    let to_api = all.into_iter().map(|(key, counts)| {
+    let to_api = all.into_iter().zip(hosts).map(|((key, counts), remote_host)| {
         let local = (key.cluster == state.node.cluster().id).then_some(key.workload);
         let zone = |id| Some(state.soft().presence.get(id)?.row.locality.zone.clone());
         EndpointTraffic {
             id: key.workload.to_string(),
             cluster: names.name(key.cluster),
-            host: local.and_then(|id| Some(state.telemetry.status(id)?.status.host.clone())),
+            host: local
+                .map_or(remote_host, |id| Some(state.telemetry.status(id)?.status.host.clone())),
             zone: local.and_then(zone),
             traffic: summarize([(&counts, span.seconds())]),
         }
+    });
+    to_api.collect()
+}
+
+/// The routes or paths of `service` with traffic, the busiest first.
+pub(crate) fn groups(
+    state: &GatewayState,
+    service: &ServiceName,
+    by: GroupedBy,
+    window_seconds: u32,
+) -> Vec<RequestGroupStats> {
+    let store = state.telemetry.store();
+    let span = store.span(window_seconds, state.telemetry.now());
+    let mut all = store.groups(service, by, &span);
+    all.sort_by_key(|(_, counts)| Reverse(counts.requests));
+    let to_api = all.into_iter().map(|(name, counts)| RequestGroupStats {
+        name,
+        traffic: summarize([(&counts, span.seconds())]),
     });
     to_api.collect()
 }
@@ -106,7 +128,8 @@ pub(crate) fn history(
 
 /// The latest status of each live sidecar of this cluster.
 pub(crate) fn sidecars(state: &GatewayState) -> Vec<SidecarInfo> {
-    let (mut statuses, names) = (state.telemetry.statuses(), ClusterDirectory::new(state));
+    let (mut statuses, names) =
+        (state.telemetry.statuses().latest.clone(), ClusterDirectory::new(state));
     statuses.retain(|workload, _| state.is_alive(*workload));
     statuses.iter().map(|(id, reported)| sidecar_to_api(*id, reported, &names)).collect()
 }

@@ -22,6 +22,9 @@ pub struct DiagnosedCause {
     pub reason: String,
     /// `critical` if traffic or changes fail, or else `warning`.
     pub severity: String,
+    /// Who is responsible: `client`, `application`, `policy`, `mesh` or `network`.
+    #[serde(default)]
+    pub party: String,
     /// Where it is.
     pub location: CauseLocation,
     /// What is wrong, in one line that names the location.
@@ -34,6 +37,20 @@ pub struct DiagnosedCause {
     pub since: Option<u64>,
     /// The affected callers, as `ACCOUNT.NAMESPACE in CLUSTER`.
     pub affected: Vec<String>,
+    /// The other observations that it explains.
+    #[serde(default)]
+    pub symptoms: Vec<CauseSymptom>,
+}
+
+/// Something that would be a cause of its own if no other explained it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CauseSymptom {
+    /// As in [`DiagnosedCause`].
+    pub reason: String,
+    /// As in [`DiagnosedCause`].
+    pub location: CauseLocation,
+    /// As in [`DiagnosedCause`].
+    pub summary: String,
 }
 
 /// The part of the mesh that has a problem.
@@ -47,4 +64,7 @@ pub struct CauseLocation {
     pub cluster: String,
     /// The service that it belongs to, if any.
     pub service: Option<String>,
+    /// Its pod or host, if it has only one and that is known.
+    #[serde(default)]
+    pub host: Option<String>,
 }

@@ -21,11 +21,11 @@ pub struct StatsQuery {
 pub struct TrafficSummary {
     /// HTTP and gRPC requests.
     pub requests: u64,
-    /// Those with a 5xx status, a gRPC server error, or a refusal or reset by the mesh.
+    /// Those whose caller got an error or no complete response.
     pub failed_requests: u64,
     /// TCP connections and UDP flows that carry no HTTP.
     pub connections: u64,
-    /// Those that were refused, or reached no endpoint.
+    /// Those that were refused, reset or left unanswered. They count when they end.
     pub failed_connections: u64,
     /// Attempts after the first.
     pub retries: u64,
@@ -47,6 +47,18 @@ pub struct TrafficSummary {
     pub max_ms: Option<f64>,
     /// Requests that took at least 500 ms and five times the median.
     pub slow_requests: u64,
+    /// Requests that took at least 500 ms.
+    #[serde(default)]
+    pub requests_over_500ms: u64,
+    /// Requests that are waiting for their response now. They are in no other count yet.
+    #[serde(default)]
+    pub waiting_requests: u64,
+    /// Those that have waited 5 s, and twice as long as any earlier request for the same path.
+    #[serde(default)]
+    pub overdue_requests: u64,
+    /// The age of the oldest waiting request, in milliseconds.
+    #[serde(default)]
+    pub oldest_waiting_ms: Option<u64>,
     /// Why requests and connections failed, most frequent first.
     pub failures: Vec<FailureInfo>,
 }
@@ -56,6 +68,9 @@ pub struct TrafficSummary {
 pub struct FailureInfo {
     /// A reason of the access log, `http-STATUS` or `grpc-STATUS`.
     pub reason: String,
+    /// Who is responsible: `client`, `application`, `policy`, `mesh` or `network`.
+    #[serde(default)]
+    pub party: String,
     /// How often.
     pub count: u64,
     /// A recent one's detail, or else its method and path. May be empty.
@@ -154,10 +169,25 @@ pub struct ServiceActivity {
     pub callees: Vec<EdgeStats>,
     /// Its endpoints with traffic, over at most the last minute.
     pub endpoints: Vec<EndpointTraffic>,
+    /// The requests of this cluster's callers by route rule, the busiest first.
+    #[serde(default)]
+    pub routes: Vec<RequestGroupStats>,
+    /// The requests from, to and within this cluster by method and path, the busiest first.
+    #[serde(default)]
+    pub paths: Vec<RequestGroupStats>,
     /// The sum of `callers` for each minute of the last hour, oldest first.
     pub history: Vec<TrafficPoint>,
     /// The same for every two seconds of the last minute.
     pub recent: Vec<TrafficPoint>,
+}
+
+/// The requests to a service that have one route rule or path.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RequestGroupStats {
+    /// The rule, a pattern such as `GET /orders/{id}`, or `other` for those beyond a limit.
+    pub name: String,
+    /// Their traffic, without bytes and waiting requests.
+    pub traffic: TrafficSummary,
 }
 
 /// The traffic of one endpoint: as its sidecar saw it, or for remote ones as local callers did.
@@ -167,7 +197,7 @@ pub struct EndpointTraffic {
     pub id: String,
     /// Its cluster.
     pub cluster: String,
-    /// Its host or pod, if it is in this cluster.
+    /// Its host or pod, if known.
     pub host: Option<String>,
     /// Its zone, if it is in this cluster.
     pub zone: Option<String>,

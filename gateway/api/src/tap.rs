@@ -74,6 +74,9 @@ pub struct TapEventInfo {
     pub bytes_to_client: u64,
     /// Why it failed.
     pub failure: Option<String>,
+    /// Who is responsible for that: `client`, `application`, `policy`, `mesh` or `network`.
+    #[serde(default)]
+    pub party: Option<String>,
     /// Its trace ID, in hexadecimal.
     pub trace_id: Option<String>,
 }

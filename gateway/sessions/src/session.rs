@@ -226,6 +226,11 @@ impl SidecarSession<'_> {
                 self.state.handle_report(AttributedReport { workload, identity, report });
                 Ok(())
             }
+            ToGateway::Details(report) => {
+                let identity = self.sidecar.identity.clone();
+                self.state.handle_details(AttributedReport { workload, identity, report });
+                Ok(())
+            }
             ToGateway::DryRuns(report) => {
                 let (catalog, identity) = (self.state.catalog(), &self.sidecar.identity);
                 let serves = |service: &ServiceName| match identity.role() {

@@ -262,6 +262,10 @@ async fn reply(
             state.handle_relayed_reports(&reports);
             FactsUpdated {}.into()
         }
+        PeerMessage::Details(details) if role == GatewayRole::Gateway => {
+            state.handle_relayed_details(&details);
+            FactsUpdated {}.into()
+        }
         PeerMessage::Taps(taps) if role == GatewayRole::Gateway => {
             state.notify(StateChange::Taps(taps.into()));
             FactsUpdated {}.into()

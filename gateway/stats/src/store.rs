@@ -1,13 +1,20 @@
-//! The traffic of a cluster, by edge and by endpoint.
+//! The traffic of a cluster, by edge, by endpoint, and by route or path.
 
 use crate::series::{CountSeries, Resolution, Span};
 use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
-use causeway_wire::telemetry::{MAX_FAILURES, ObservedBy, TrafficCounts, TrafficRow, bounded_text};
+use causeway_wire::telemetry::details::{GroupRow, GroupedBy, OTHER_GROUP, TrafficDetails};
+use causeway_wire::telemetry::{
+    MAX_FAILURES, ObservedBy, TrafficCounts, TrafficRow, WaitingRequests, bounded_text,
+};
 use std::collections::{BTreeMap, HashMap};
 
-/// Maximum number of edges, and of endpoints.
+/// Maximum number of edges, of endpoints, and of routes and paths.
 pub const MAX_SERIES: usize = 16_384;
-/// Maximum number of edges and endpoints that the reports of one identity may add.
+/// Maximum number of named routes, and of named paths, of one service.
+const MAX_GROUPS_PER_SERVICE: usize = 100;
+/// Requests no longer count as waiting once their last report is older than this, in seconds.
+const WAITING_TTL: u64 = 2;
+/// Maximum number of edges and endpoints, and of routes and paths, that one identity may add.
 const MAX_SERIES_PER_IDENTITY: usize = 2_048;
 /// Maximum memory of finished intervals, in bytes. Beyond it, the oldest are dropped early.
 pub const MAX_BYTES: usize = 64 << 20;
@@ -47,7 +54,10 @@ pub struct EndpointKey {
     pub workload: WorkloadId,
 }
 
-/// The series of one edge or endpoint.
+/// The requests to a service that have one route rule or path.
+type GroupKey = (ServiceName, GroupedBy, String);
+
+/// The series of one edge, endpoint, route or path.
 #[derive(Debug)]
 struct Tracked {
     /// The identity whose limit it counts against.
@@ -58,14 +68,27 @@ struct Tracked {
     coarse: CountSeries,
     /// The latest example of each failure reason, most recent last.
     examples: Vec<(String, String)>,
+    /// The waiting requests of each reporter, and when it reported them.
+    waiting: BTreeMap<WorkloadId, (u64, WaitingRequests)>,
+    /// The host of an endpoint in another cluster.
+    host: Option<String>,
 }
 
 impl Tracked {
+    fn add(&mut self, now: u64, counts: &TrafficCounts) {
+        self.fine.add(Resolution::Fine.floor(now), counts);
+        self.coarse.add(Resolution::Coarse.floor(now), counts);
+    }
+
     fn series(&self, resolution: Resolution) -> &CountSeries {
         if resolution == Resolution::Fine { &self.fine } else { &self.coarse }
     }
 
-    fn keep_examples(&mut self, reported: &TrafficCounts) {
+    /// Keeps what is not added up over time: the waiting requests and the examples.
+    fn keep_latest(&mut self, now: u64, by: WorkloadId, reported: &TrafficCounts) {
+        if reported.waiting.count > 0 {
+            self.waiting.insert(by, (now, reported.waiting));
+        }
         for failure in reported.failures.iter().filter(|failure| !failure.example.is_empty()) {
             let reason = short_reason(&failure.reason);
             self.examples.retain(|(known, _)| *known != reason);
@@ -80,6 +103,8 @@ impl Tracked {
             let example = self.examples.iter().find(|(reason, _)| *reason == failure.reason);
             failure.example = example.map(|(_, text)| text.clone()).unwrap_or_default();
         }
+        let current = self.waiting.values().filter(|(at, _)| at + WAITING_TTL >= span.times.end);
+        current.for_each(|(_, waiting)| sum.waiting.add(*waiting));
         Some(sum)
     }
 }
@@ -92,6 +117,9 @@ pub struct TrafficStore {
     edges: BTreeMap<EdgeKey, Tracked>,
     endpoints: BTreeMap<EndpointKey, Tracked>,
     series_by_owner: HashMap<SpiffeId, usize>,
+    groups: BTreeMap<GroupKey, Tracked>,
+    /// Counted apart, so that paths never displace edges.
+    groups_by_owner: HashMap<SpiffeId, usize>,
     expired_at: u64,
     /// Nothing before this time is kept.
     start: u64,
@@ -108,6 +136,8 @@ impl TrafficStore {
             edges: BTreeMap::new(),
             endpoints: BTreeMap::new(),
             series_by_owner: HashMap::new(),
+            groups: BTreeMap::new(),
+            groups_by_owner: HashMap::new(),
             expired_at: now,
             start: now,
             bytes: 0,
@@ -126,7 +156,7 @@ impl TrafficStore {
         let mut is_dropped = false;
         if let Some(key) = edge {
             match tracked(&mut self.edges, owners, key, reporter.identity, row.key.side) {
-                Some(edge) => add_to_edge(edge, now, row, &counts),
+                Some(edge) => add_to_edge(edge, now, reporter.workload, row, &counts),
                 None => is_dropped = true,
             }
         }
@@ -134,12 +164,50 @@ impl TrafficStore {
             match tracked(&mut self.endpoints, owners, key, reporter.identity, row.key.side) {
                 Some(endpoint) => {
                     endpoint.fine.add(Resolution::Fine.floor(now), &counts);
-                    endpoint.keep_examples(&row.counts);
+                    endpoint.keep_latest(now, reporter.workload, &row.counts);
                 }
                 None => is_dropped = true,
             }
         }
         self.dropped_rows += u64::from(is_dropped);
+    }
+
+    /// Adds the second part of a report, which the caller has checked likewise.
+    pub fn add_details(&mut self, now: u64, reporter: Reporter<'_>, details: &TrafficDetails) {
+        self.expire(now);
+        for peer in &details.peers {
+            let counts = TrafficCounts { waiting: peer.waiting, ..TrafficCounts::default() };
+            let row = TrafficRow { key: peer.key.clone(), counts };
+            self.add(now, reporter, &row);
+            if let Some(key) = self.keys(reporter, &row).1.filter(|_| !peer.host.is_empty())
+                && let Some(endpoint) = self.endpoints.get_mut(&key)
+            {
+                endpoint.host = Some(bounded_text(&peer.host));
+            }
+        }
+        details.groups.iter().for_each(|row| self.add_group(now, reporter.identity, row));
+    }
+
+    fn add_group(&mut self, now: u64, owner: &SpiffeId, row: &GroupRow) {
+        let mut key = (row.service.clone(), row.by, bounded_text(&row.name));
+        if !self.groups.contains_key(&key)
+            && self.groups_of(&row.service, row.by).count() >= MAX_GROUPS_PER_SERVICE
+        {
+            OTHER_GROUP.clone_into(&mut key.2);
+        }
+        match tracked(&mut self.groups, &mut self.groups_by_owner, key, owner, row.side) {
+            Some(group) => group.add(now, &without_examples(&row.counts)),
+            None => self.dropped_rows += 1,
+        }
+    }
+
+    fn groups_of(
+        &self,
+        service: &ServiceName,
+        by: GroupedBy,
+    ) -> impl Iterator<Item = (&GroupKey, &Tracked)> {
+        let later = self.groups.range((service.clone(), by, String::new())..);
+        later.take_while(move |(key, _)| key.0 == *service && key.1 == by)
     }
 
     fn keys(&self, by: Reporter<'_>, row: &TrafficRow) -> (Option<EdgeKey>, Option<EndpointKey>) {
@@ -183,8 +251,9 @@ impl TrafficStore {
     fn drop_before(&mut self, now: u64) {
         let oldest = |at: Resolution| at.oldest(now).max(at.floor(self.start));
         let (fine, coarse) = (oldest(Resolution::Fine), oldest(Resolution::Coarse));
-        let (owners, mut bytes) = (&mut self.series_by_owner, 0);
-        let mut keep = |series: &mut Tracked| {
+        let mut bytes = 0;
+        let mut keep = |series: &mut Tracked, owners: &mut HashMap<SpiffeId, usize>| {
+            series.waiting.retain(|_, (at, _)| *at + WAITING_TTL >= now);
             series.fine.expire(fine);
             series.coarse.expire(coarse);
             bytes += series.fine.bytes() + series.coarse.bytes();
@@ -194,8 +263,10 @@ impl TrafficStore {
             }
             !is_empty
         };
-        self.edges.retain(|_, series| keep(series));
-        self.endpoints.retain(|_, series| keep(series));
+        self.edges.retain(|_, series| keep(series, &mut self.series_by_owner));
+        self.endpoints.retain(|_, series| keep(series, &mut self.series_by_owner));
+        self.groups.retain(|_, series| keep(series, &mut self.groups_by_owner));
+        self.groups_by_owner.retain(|_, count| *count > 0);
         self.series_by_owner.retain(|_, count| *count > 0);
         self.bytes = bytes;
     }
@@ -221,6 +292,22 @@ impl TrafficStore {
         all.filter_map(|(key, endpoint)| Some((key.clone(), endpoint.sum(span)?))).collect()
     }
 
+    /// The host that an endpoint of another cluster has stated to its callers.
+    pub fn host(&self, endpoint: &EndpointKey) -> Option<String> {
+        self.endpoints.get(endpoint)?.host.clone()
+    }
+
+    /// The routes or paths of `service` with traffic in `span`.
+    pub fn groups(
+        &self,
+        service: &ServiceName,
+        by: GroupedBy,
+        span: &Span,
+    ) -> Vec<(String, TrafficCounts)> {
+        let all = self.groups_of(service, by);
+        all.filter_map(|(key, group)| Some((key.2.clone(), group.sum(span)?))).collect()
+    }
+
     /// The calls to `service` in each interval of `span`, by its start.
     pub fn history(&self, service: &ServiceName, span: &Span) -> BTreeMap<u64, TrafficCounts> {
         let mut points: BTreeMap<u64, TrafficCounts> =
@@ -236,6 +323,7 @@ impl TrafficStore {
     /// Whether `service` was called in the last hour.
     pub fn has_service(&self, service: &ServiceName) -> bool {
         self.edges.keys().any(|key| key.service == *service)
+            || self.groups_of(service, GroupedBy::Route).next().is_some()
     }
 
     /// The number of edges and endpoints.
@@ -275,29 +363,36 @@ fn tracked<'a, K: Ord>(
         fine: CountSeries::default(),
         coarse: CountSeries::default(),
         examples: Vec::new(),
+        waiting: BTreeMap::new(),
+        host: None,
     }))
 }
 
-fn add_to_edge(edge: &mut Tracked, now: u64, row: &TrafficRow, counts: &TrafficCounts) {
+fn add_to_edge(
+    edge: &mut Tracked,
+    now: u64,
+    by: WorkloadId,
+    row: &TrafficRow,
+    counts: &TrafficCounts,
+) {
     match (edge.side, row.key.side) {
         (ObservedBy::Client, ObservedBy::Server) => return,
         // the server's report of the first calls arrived before the client's
         (ObservedBy::Server, ObservedBy::Client) => {
-            (edge.fine, edge.coarse) = Default::default();
+            (edge.fine, edge.coarse, edge.waiting) = Default::default();
             edge.side = ObservedBy::Client;
         }
         _ => {}
     }
-    edge.fine.add(Resolution::Fine.floor(now), counts);
-    edge.coarse.add(Resolution::Coarse.floor(now), counts);
-    edge.keep_examples(&row.counts);
+    edge.add(now, counts);
+    edge.keep_latest(now, by, &row.counts);
 }
 
-/// A copy with consistent totals, short reasons and no examples.
+/// A copy with consistent totals, short reasons, and no examples or waiting requests.
 fn without_examples(counts: &TrafficCounts) -> TrafficCounts {
-    let mut copy = TrafficCounts { failures: Vec::new(), ..counts.clone() };
+    let (failures, waiting) = Default::default();
+    let mut copy = TrafficCounts { failures, waiting, ..counts.clone() };
     copy.failed_requests = copy.failed_requests.min(copy.requests);
-    copy.failed_connections = copy.failed_connections.min(copy.connections);
     for failure in &counts.failures {
         copy.add_failure(&short_reason(&failure.reason), failure.count, "");
     }

@@ -10,6 +10,7 @@ pub use crate::evidence::{Evidence, SignedEvidence};
 
 use crate::addresses::{AddressIs, Placement, ServiceBalancing, SummaryUpdate, WatchAddresses};
 use crate::codec::{at_most, messages};
+use crate::telemetry::details::TrafficDetails;
 use crate::telemetry::{SetLogFilter, Taps, TrafficReport};
 use crate::view::{
     BundleView, CidSecret, EndpointView, ProbeSecret, Refusal, ServiceRoutes, ServiceView,
@@ -314,6 +315,8 @@ messages! {
         19 = Traffic(TrafficReport),
         /// Changes the watched addresses.
         20 = WatchAddresses(WatchAddresses),
+        /// Reports waiting requests, and traffic by route and path.
+        21 = Details(TrafficDetails),
     }
 }
 

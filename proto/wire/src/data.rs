@@ -18,9 +18,13 @@ use causeway_model::{ClusterId, Locality, Protocol, ServiceName, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::str::FromStr;
+use std::time::Duration;
 
 /// Maximum size of a stream header frame, in bytes.
 pub const MAX_STREAM_HEADER: usize = 1024;
+
+/// How long the acceptance of an HTTP request waits, to share a packet with the response.
+pub const REQUEST_ACCEPT_DELAY: Duration = Duration::from_millis(5);
 
 /// The first protocol version that supports HTTP resets with a code, `100 Continue` and
 /// [`HalfClosed`].
@@ -29,9 +33,12 @@ pub const HTTP_SIGNALS: u16 = 2;
 /// The first protocol version that supports stripes and [`RedundancyRequest`].
 pub const STRIPES: u16 = 3;
 
+/// The first protocol version that supports [`UnpinConnection`].
+pub const PINNED_CONNECTIONS: u16 = 4;
+
 /// The version that this release sends in [`DataHello`].
 pub fn own_version() -> VersionInfo {
-    VersionInfo { protocol: STRIPES, ..VersionInfo::current() }
+    VersionInfo { protocol: PINNED_CONNECTIONS, ..VersionInfo::current() }
 }
 
 /// Identifies the sender, once per connection.
@@ -53,6 +60,18 @@ pub struct DataHello {
 pub struct ClientLocality {
     /// Receivers ignore names longer than [`Locality::MAX_LEN`].
     pub locality: Locality,
+}
+
+/// What a sidecar says about its workload, for metrics and diagnosis. It is the last message on
+/// the stream of the [`DataHello`]. Nothing verifies it, and unknown values are empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkloadDescription {
+    /// What its replicas are deployed as, such as the name of a Deployment.
+    pub owner: String,
+    /// The version of the application.
+    pub version: String,
+    /// Its host name, which is the pod's name on Kubernetes.
+    pub host: String,
 }
 
 /// The server's hello, sent with its handshake flight on a unidirectional stream. The client can
@@ -128,6 +147,18 @@ pub struct HalfClosed {
     pub stream: u64,
 }
 
+/// A client has closed the connection that its requests named in `causeway-connection`. Sent on a
+/// separate stream without a header.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnpinConnection {
+    /// The service of the requests.
+    pub service: ServiceName,
+    /// Its port.
+    pub port: u16,
+    /// The value of that header.
+    pub id: u64,
+}
+
 /// Whether the server accepts the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamAnswer {
@@ -201,5 +232,9 @@ messages! {
         11 = Redundancy(RedundancyRequest),
         /// Tells where the client runs.
         12 = Locality(ClientLocality),
+        /// Describes the sender's workload.
+        13 = Description(WorkloadDescription),
+        /// Releases a pinned connection to the application.
+        14 = Unpin(UnpinConnection),
     }
 }

@@ -10,7 +10,9 @@
 use crate::codec::{at_most, messages};
 use crate::link::PairReports;
 use crate::telemetry::Taps;
-use crate::telemetry::siblings::{AskCauses, LocalCauses, RelayedLogFilter, RelayedReports};
+use crate::telemetry::siblings::{
+    AskCauses, LocalCauses, RelayedDetails, RelayedLogFilter, RelayedReports,
+};
 use crate::view::{BundleView, Refusal, VersionInfo};
 use causeway_model::{
     ClusterFacts, ClusterId, DryRunRefusal, GatewayFacts, GatewayName, GatewayRole, HostPort,
@@ -261,5 +263,7 @@ messages! {
         22 = Causes(LocalCauses),
         /// The linked clusters for which the sender needs no transit.
         23 = ReachesDirectly(ReachesDirectly),
+        /// The second parts of sidecars' reports.
+        24 = Details(RelayedDetails),
     }
 }

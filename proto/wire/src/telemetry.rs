@@ -2,12 +2,15 @@
 //!
 //! A sidecar sends each [`TrafficReport`] to one gateway, which passes it on to its siblings.
 
+pub mod details;
 mod latency;
 pub mod links;
+mod party;
 pub mod siblings;
 mod tap;
 
 pub use latency::LatencyHistogram;
+pub use party::{CANCELLED, NO_RESPONSE, ResponsibleParty, is_response_timeout};
 pub use tap::{MAX_TAP_EVENTS, MAX_TAPS, TAP_LEASE, TapEvent, TapFilter, Taps};
 
 use crate::codec::at_most;
@@ -89,11 +92,11 @@ pub struct TrafficKey {
 pub struct TrafficCounts {
     /// HTTP and gRPC requests.
     pub requests: u64,
-    /// Those with a 5xx status, a gRPC server error, or a refusal or reset by the mesh.
+    /// Those whose caller got an error or no complete response.
     pub failed_requests: u64,
     /// TCP connections and UDP flows that carry no HTTP, counted when accepted or refused.
     pub connections: u64,
-    /// Those that were refused, or reached no endpoint.
+    /// Those that were refused, reset or left unanswered. They count when they end.
     pub failed_connections: u64,
     /// Attempts after the first.
     pub retries: u64,
@@ -106,6 +109,29 @@ pub struct TrafficCounts {
     /// Why requests and connections failed; at most [`MAX_FAILURES`].
     #[serde(deserialize_with = "at_most::<_, _, MAX_FAILURES>")]
     pub failures: Vec<FailureCount>,
+    /// Requests that have not finished. They travel in [`details::PeerRow`].
+    #[serde(skip)]
+    pub waiting: WaitingRequests,
+}
+
+/// The requests that wait for their response at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitingRequests {
+    /// Their number.
+    pub count: u32,
+    /// Those that have waited much longer than any earlier request for the same path.
+    pub overdue: u32,
+    /// The age of the oldest, in milliseconds.
+    pub oldest_ms: u32,
+}
+
+impl WaitingRequests {
+    /// Adds `other`.
+    pub fn add(&mut self, other: Self) {
+        self.count = self.count.saturating_add(other.count);
+        self.overdue = self.overdue.saturating_add(other.overdue);
+        self.oldest_ms = self.oldest_ms.max(other.oldest_ms);
+    }
 }
 
 /// How often one cause made requests or connections fail.
@@ -134,6 +160,7 @@ impl TrafficCounts {
             *total = total.saturating_add(more);
         }
         self.latency.add(&other.latency);
+        self.waiting.add(other.waiting);
         for failure in &other.failures {
             self.add_failure(&failure.reason, failure.count, &failure.example);
         }

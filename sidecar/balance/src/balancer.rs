@@ -179,15 +179,16 @@ impl<K: Copy + Ord> Balancer<K> {
     /// client sent first.
     pub fn answered(&mut self, key: K, elapsed: Option<Duration>, now: Instant) {
         let Some(endpoint) = self.endpoints.get_mut(&key) else { return };
-        endpoint.outlier.answered();
+        if endpoint.outlier.answered(now) {
+            endpoint.rejoin(now);
+        }
         if let Some(elapsed) = elapsed {
             endpoint.response.sample(elapsed, endpoint.best.response, now);
         }
     }
 
-    /// Records that the caller stopped waiting for a response. `after` is measured from the
-    /// client's first byte and is a lower bound on the latency.
-    pub fn abandoned(&mut self, key: K, after: Duration, now: Instant) {
+    /// Records how long a caller waited, from its first byte, without judging the endpoint.
+    pub fn waited(&mut self, key: K, after: Duration, now: Instant) {
         if let Some(endpoint) = self.endpoints.get_mut(&key) {
             endpoint.response.sample(after, endpoint.best.response, now);
         }

@@ -3,6 +3,9 @@
 use crate::BalancerSettings;
 use std::time::{Duration, Instant};
 
+/// Each trial of a hung endpoint fails a call, so its ejections double this many times at once.
+const HUNG_DOUBLINGS: u32 = 3;
+
 /// A failure caused by an endpoint, as opposed to a gateway, a link or the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EndpointFault {
@@ -10,7 +13,10 @@ pub enum EndpointFault {
     Refused,
     /// The endpoint did not respond in time, while others in its cluster did.
     Unresponsive,
-    /// A connection failed before any response. Only consecutive failures cause an ejection.
+    /// The application accepted a call and did not respond. That ejects it at once, unless it has
+    /// answered others in the meantime, and only a response readmits it.
+    Hung,
+    /// A call ended without a complete response. Only consecutive failures cause an ejection.
     Broken,
 }
 
@@ -19,7 +25,7 @@ impl EndpointFault {
     pub fn reason(self) -> &'static str {
         match self {
             Self::Refused => "refused",
-            Self::Unresponsive => "silent",
+            Self::Unresponsive | Self::Hung => "silent",
             Self::Broken => "broken",
         }
     }
@@ -34,15 +40,18 @@ pub struct Ejection {
     pub duration: Duration,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum OutlierState {
+    #[default]
     Active,
-    Ejected { until: Instant },
+    Ejected {
+        until: Instant,
+    },
     Trial,
 }
 
 /// The failure history of one endpoint.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OutlierDetector {
     state: OutlierState,
     /// Consecutive failures.
@@ -51,12 +60,9 @@ pub(crate) struct OutlierDetector {
     ejections: u32,
     /// Attempts that started before this time are ignored.
     counts_from: Option<Instant>,
-}
-
-impl Default for OutlierDetector {
-    fn default() -> Self {
-        Self { state: OutlierState::Active, failures: 0, ejections: 0, counts_from: None }
-    }
+    answered_at: Option<Instant>,
+    /// Whether the latest ejection was for [`EndpointFault::Hung`].
+    is_hung: bool,
 }
 
 impl OutlierDetector {
@@ -94,7 +100,7 @@ impl OutlierDetector {
     /// Records an accepted connection and returns whether that readmits the endpoint. If so, one
     /// failure before a response ejects it again.
     pub(crate) fn accepted(&mut self, settings: &BalancerSettings) -> bool {
-        if self.state != OutlierState::Trial {
+        if self.state != OutlierState::Trial || self.is_hung {
             return false;
         }
         // keep counting the trial: it may still fail after being accepted
@@ -103,9 +109,14 @@ impl OutlierDetector {
         true
     }
 
-    /// Records a response, which resets the failure count.
-    pub(crate) fn answered(&mut self) {
-        self.failures = 0;
+    /// Records a response, which resets the failure count. Returns whether that readmits it.
+    pub(crate) fn answered(&mut self, now: Instant) -> bool {
+        (self.failures, self.answered_at) = (0, Some(now));
+        let is_readmitted = self.is_hung && self.state == OutlierState::Trial;
+        if is_readmitted {
+            self.state = OutlierState::Active;
+        }
+        is_readmitted
     }
 
     /// Records a failed attempt that started at `began`. `random` is from 0 to 1.
@@ -122,8 +133,12 @@ impl OutlierDetector {
             return None;
         }
         self.failures = self.failures.saturating_add(1);
-        let enough =
-            fault != EndpointFault::Broken || self.failures >= settings.consecutive_failures;
+        let is_conclusive = match fault {
+            EndpointFault::Refused | EndpointFault::Unresponsive => true,
+            EndpointFault::Hung => self.answered_at < Some(began),
+            EndpointFault::Broken => false,
+        };
+        let enough = is_conclusive || self.failures >= settings.consecutive_failures;
         if !enough && self.state == OutlierState::Active {
             return None;
         }
@@ -138,7 +153,9 @@ impl OutlierDetector {
         let duration =
             doubled.min(settings.longest_ejection).mul_f64(0.8 + 0.4 * random.clamp(0.0, 1.0));
         let until = now + duration;
-        self.ejections = self.ejections.saturating_add(1);
+        self.is_hung = fault == EndpointFault::Hung;
+        self.ejections =
+            self.ejections.saturating_add(if self.is_hung { HUNG_DOUBLINGS } else { 1 });
         (self.state, self.counts_from, self.failures) =
             (OutlierState::Ejected { until }, Some(until), 0);
         Some(Ejection { fault, duration })
@@ -176,7 +193,7 @@ mod tests {
         for _ in 0..5 {
             assert_eq!(fail(&mut outlier, EndpointFault::Broken, now), None);
             assert_eq!(fail(&mut outlier, EndpointFault::Broken, now), None);
-            outlier.answered();
+            outlier.answered(Instant::now());
         }
         for _ in 0..2 {
             assert_eq!(fail(&mut outlier, EndpointFault::Broken, now), None);
@@ -199,7 +216,7 @@ mod tests {
         }
         assert_eq!(lasted, [500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000]);
         assert!(outlier.accepted(&settings) && outlier.is_active());
-        outlier.answered();
+        outlier.answered(Instant::now());
         assert_eq!(fail(&mut outlier, EndpointFault::Refused, now + ms(30_000)), Some(ms(500)));
     }
 
@@ -235,13 +252,33 @@ mod tests {
             outlier.start_trial(ejected_until);
             assert!(outlier.accepted(&settings));
             if answers {
-                outlier.answered();
+                outlier.answered(Instant::now());
             }
             assert_eq!(
                 fail(&mut outlier, EndpointFault::Broken, ejected_until + ms(1)).is_none(),
                 answers
             );
         }
+    }
+
+    #[test]
+    fn a_hung_endpoint_gets_few_trials_and_only_a_response_readmits_it() {
+        let (settings, second) = (BalancerSettings::default(), Duration::from_secs(1));
+        let (mut outlier, mut now) = (OutlierDetector::default(), Instant::now());
+        let hang = |outlier: &mut OutlierDetector, began: Instant| {
+            outlier.failed(EndpointFault::Hung, began, began + second, 0.5, &settings)
+        };
+        outlier.answered(now + second / 2);
+        assert_eq!(hang(&mut outlier, now), None, "only this request is slow");
+        for millis in [500, 4000, 30_000] {
+            now += second;
+            let duration = hang(&mut outlier, now).unwrap().duration;
+            assert_eq!(duration.as_millis(), millis);
+            now += second + duration;
+            outlier.start_trial(now);
+            assert!(!outlier.accepted(&settings) && !outlier.is_active());
+        }
+        assert!(outlier.answered(now) && outlier.is_active());
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub struct ResponseHead {
     pub phrase: Option<HeaderValue>,
     /// The headers, without hop-by-hop headers.
     pub headers: HeaderMap,
-    /// The accepted upgrade protocol.
+    /// The accepted upgrade protocol, or those that a 426 response requires.
     pub upgrade: Option<HeaderValue>,
     /// There is no body and there are no trailers.
     pub empty: bool,
@@ -200,6 +200,13 @@ impl RequestHead {
         Ok(())
     }
 
+    /// Adds a header for the server's sidecar, unless the head has as many as it may.
+    pub fn add_mesh_header(&mut self, name: HeaderName, value: u64) {
+        if self.headers.len() < MAX_HEADER_COUNT {
+            self.headers.insert(name, value.into());
+        }
+    }
+
     /// Whether the request may be repeated (RFC 9110 section 9.2.2).
     pub fn is_idempotent(&self) -> bool {
         self.method.is_idempotent() && !self.may_tunnel()
@@ -229,11 +236,24 @@ impl ResponseHead {
     /// Takes the head from an application's `response`.
     pub fn of<B: Body>(response: &mut Response<B>) -> Self {
         let mut headers = std::mem::take(response.headers_mut());
+        // RFC 9110 section 15.5.22
+        let is_required = response.status() == StatusCode::UPGRADE_REQUIRED;
+        let required =
+            is_required.then(|| tokens(&headers, &UPGRADE).collect::<Vec<_>>().join(", "));
         let upgrade = sanitize_from_app(&mut headers);
         let upgrade = upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS);
         let empty = response.body().is_end_stream() && upgrade.is_none();
+        let upgrade = upgrade.or_else(|| required.filter(|all| !all.is_empty())?.try_into().ok());
         let phrase = response.extensions_mut().remove().map(|ReasonPhrase(phrase)| phrase);
         Self { status: response.status(), phrase, headers, upgrade, empty }
+    }
+
+    /// Moves `upgrade` back into the headers, for a client that uses HTTP/1.1.
+    pub fn restore_upgrade(&mut self) {
+        if let Some(protocol) = self.upgrade.take() {
+            let connection = HeaderValue::from_static("upgrade");
+            self.headers.extend([(UPGRADE, protocol), (CONNECTION, connection)]);
+        }
     }
 
     /// Whether this is an interim response, so that another head follows.

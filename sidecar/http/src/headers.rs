@@ -8,6 +8,10 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 pub const REASON: HeaderName = HeaderName::from_static("causeway-reason");
 /// The hop that generated a response.
 pub const HOP: HeaderName = HeaderName::from_static("causeway-hop");
+/// Between sidecars: requests with the same number share a connection to the application.
+pub const PINNED_CONNECTION: HeaderName = HeaderName::from_static("causeway-connection");
+/// Between sidecars: the request may be cancelled because another endpoint has responded.
+pub const HEDGED: HeaderName = HeaderName::from_static("causeway-hedged");
 /// The client's identity for the application, in Envoy's format: `By=SPIFFE-ID;URI=SPIFFE-ID`.
 /// Values sent by clients are dropped.
 pub const IDENTITY: HeaderName = HeaderName::from_static(IDENTITY_NAME);
@@ -37,7 +41,7 @@ pub(crate) fn parse_length(text: &[u8]) -> Option<u64> {
 }
 
 /// The Content-Length of a message, without validating it.
-pub(crate) fn content_length(headers: &HeaderMap) -> Option<u64> {
+pub fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 

@@ -5,6 +5,7 @@
 //! HTTP/1.1 and HTTP/2 toward applications. It does not select endpoints or authorize requests.
 
 mod app_error;
+mod body_progress;
 mod connection_auth;
 mod frame;
 mod head;
@@ -24,10 +25,11 @@ mod unacknowledged;
 pub const HEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub use app_error::{AppError, Http1ParseError, ResetCode, SendRequestError};
+pub use body_progress::{BodyProgress, BodyProgressState, WatchedBody};
 pub use connection_auth::binds_connection;
 pub use frame::{HeadCodec, data, encode_reset, frame, part};
 pub use head::{ReasonPhrase, RequestHead, ResponseHead, sanitize_from_peer};
-pub use headers::{HOP, IDENTITY, REASON, is_grpc};
+pub use headers::{HEDGED, HOP, IDENTITY, PINNED_CONNECTION, REASON, content_length, is_grpc};
 pub use http1::{
     HalfCloseHandle, Http1Connection, Http1Requester, Http1Tunnel, PendingUpgrade, TunnelReader,
     TunnelWriter, serve as serve_http1,

@@ -222,6 +222,13 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
         }
     }
 
+    /// Closes the idle HTTP/1.1 connections of `key`, and lets its entry expire at the next check.
+    pub fn close(&self, key: &K) {
+        if let Some(entry) = self.lock().get_mut(key) {
+            (entry.http1, entry.unused_checks) = (Vec::new(), MAX_UNUSED_CHECKS);
+        }
+    }
+
     /// The entry for `key`, marked as used. Each entry has a task that removes it.
     fn entry<'a>(&self, all: &'a mut HashMap<K, PoolEntry>, key: &K) -> &'a mut PoolEntry {
         let entry = all.entry(key.clone()).or_insert_with(|| {

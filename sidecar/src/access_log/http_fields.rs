@@ -1,6 +1,8 @@
 //! What is recorded of an HTTP request and its response.
 
-use causeway_http::{HttpRefusal, REASON, RefusingHop, RequestHead, is_grpc};
+use super::request_wait::RequestWait;
+use causeway_http::{HttpRefusal, REASON, RefusingHop, RequestHead, content_length, is_grpc};
+use causeway_model::ServiceName;
 use http::header::{HOST, REFERER, USER_AGENT};
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
@@ -31,6 +33,9 @@ pub(crate) struct HttpLogFields {
     pub(super) response_time: Option<Duration>,
     /// Whether the server broke off its response.
     pub(super) is_aborted_by_server: bool,
+    /// The service that the caller named, if it has routes.
+    pub(crate) routed_service: Option<ServiceName>,
+    pub(crate) wait: RequestWait,
 }
 
 impl HttpLogFields {
@@ -59,6 +64,8 @@ impl HttpLogFields {
     /// Reads a response head, which replaces that of an earlier attempt.
     pub(super) fn read_response(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = Some(status);
+        self.wait.end();
+        self.wait.has_length = content_length(headers).is_some_and(|length| length > 0);
         self.grpc_status = if self.is_grpc { grpc_status(headers) } else { None };
         let may_be_refusal = !status.is_success() || self.grpc_status.is_some();
         self.peer_refusal = if may_be_refusal { headers.get(REASON).cloned() } else { None };
@@ -66,6 +73,7 @@ impl HttpLogFields {
 
     /// Records a response that the mesh generated.
     pub(super) fn read_refusal(&mut self, refusal: &HttpRefusal, hop: RefusingHop) {
+        self.wait.end();
         (self.status, self.hop, self.peer_refusal) = (Some(refusal.status()), Some(hop), None);
         self.grpc_status = u8::try_from(refusal.grpc_status()).ok().filter(|_| self.is_grpc);
     }

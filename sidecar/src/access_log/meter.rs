@@ -1,12 +1,13 @@
 //! Counts the bytes of one connection or request.
 
+use super::timeline::ConnectionTimeline;
 use crate::load_balancing::EndpointPick;
 use crate::metrics::{DirectionMetrics, FlowCounters, PairMetrics, TrafficDirection};
 use causeway_telemetry::OpenTraffic;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// A response is treated as a stream from this piece of its body on. Shorter ones are only counted
@@ -21,6 +22,9 @@ pub(crate) struct ByteMeter {
     to_mesh: AtomicU64,
     from_mesh: AtomicU64,
     direction: TrafficDirection,
+    /// The start and the events of a connection. Requests have none.
+    pub(super) timed_from: Option<Instant>,
+    pub(super) timeline: ConnectionTimeline,
     /// The pieces of an HTTP response body so far.
     pieces: AtomicU32,
     /// Set once its bytes count as traffic while it is open.
@@ -38,6 +42,8 @@ impl ByteMeter {
             to_mesh: AtomicU64::new(0),
             from_mesh: AtomicU64::new(0),
             direction,
+            timed_from: None,
+            timeline: ConnectionTimeline::default(),
             pieces: AtomicU32::new(0),
             open: OnceLock::new(),
             totals,
@@ -86,6 +92,11 @@ impl ByteMeter {
 
     /// Adds bytes to the open traffic. They go to the server if this sidecar's side is `sender`.
     fn add_open(&self, sender: TrafficDirection, count: usize) {
+        match self.timed_from.filter(|_| count > 0).map(|start| start.elapsed()) {
+            Some(now) if self.direction == sender => self.timeline.caller_sent.set(now),
+            Some(now) => self.timeline.record_server_data(now),
+            None => {}
+        }
         match self.open.get() {
             Some(open) if self.direction == sender => open.add_to_server(count as u64),
             Some(open) => open.add_to_client(count as u64),
@@ -118,7 +129,7 @@ impl ByteMeter {
     pub(crate) fn add_from_mesh(&self, count: usize) {
         let before = self.from_mesh.fetch_add(count as u64, Relaxed);
         if let Some(pick) = &self.pick {
-            if before == 0 && count > 0 {
+            if before == 0 && count > 0 && !self.timeline.is_caller_gone.load(Relaxed) {
                 pick.record_response();
             }
             pick.record_progress(before, before + count as u64);
@@ -138,11 +149,35 @@ impl ByteMeter {
         self.add_from_mesh(from_mesh);
     }
 
-    /// Records that the peer finished sending before the application did.
-    pub(crate) fn peer_finished_first(&self) {
-        if let Some(pick) = &self.pick {
-            pick.peer_finished_first();
+    /// Records that the application has finished sending.
+    pub(crate) fn application_finished(&self) {
+        self.record_finish(TrafficDirection::Outbound);
+    }
+
+    /// Records that the peer has.
+    pub(crate) fn peer_finished(&self) {
+        self.record_finish(TrafficDirection::Inbound);
+    }
+
+    /// It is the caller that has finished if this sidecar's side is `caller`.
+    fn record_finish(&self, caller: TrafficDirection) {
+        let timeline = &self.timeline;
+        if self.direction == caller {
+            self.timed_from.iter().for_each(|start| timeline.caller_closed.set(start.elapsed()));
+        } else if timeline.caller_closed.get().is_none() {
+            timeline.has_server_closed_first.store(true, Relaxed);
+            self.pick.iter().for_each(EndpointPick::peer_finished_first);
         }
+    }
+
+    /// Whether the application is the caller.
+    pub(crate) fn is_outbound(&self) -> bool {
+        self.direction == TrafficDirection::Outbound
+    }
+
+    /// Records that the caller no longer reads.
+    pub(crate) fn caller_gone(&self) {
+        self.timeline.is_caller_gone.store(true, Relaxed);
     }
 }
 

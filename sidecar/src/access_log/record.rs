@@ -1,12 +1,15 @@
 //! An entry as the record that traffic metrics, reports and taps are made of.
 
+use super::abandonment::EndedRequest;
 use super::{AccessLogEntry, AttemptRole, LogEntryKind};
 use crate::metrics::TrafficDirection;
 use causeway_http::RefusingHop;
 use causeway_model::{ClusterId, Protocol, WorkloadId};
-use causeway_telemetry::{FailureReason, TrafficKind, TrafficParties, TrafficRecord};
+use causeway_telemetry::{
+    FailureReason, MissingResponse, TrafficKind, TrafficParties, TrafficRecord,
+};
 use causeway_wire::CloseCode;
-use causeway_wire::telemetry::ObservedBy;
+use causeway_wire::telemetry::{CANCELLED, NO_RESPONSE, ObservedBy};
 use std::time::Duration;
 
 impl AccessLogEntry {
@@ -51,6 +54,7 @@ impl AccessLogEntry {
             server: self.peer().and(self.dst_identity.as_ref()),
             peer: self.peer(),
             peer_locality: self.peer().and(self.peer_locality.as_deref()),
+            peer_description: self.peer().and(self.peer_description.as_deref()),
         }
     }
 
@@ -58,6 +62,8 @@ impl AccessLogEntry {
     pub(super) fn to_record(&self, duration: Duration) -> TrafficRecord<'_> {
         let (http, (bytes_to_server, bytes_to_client)) =
             (self.http.as_ref(), self.meter.bytes_to_server_and_client());
+        let timeline = Some(&self.meter.timeline).filter(|_| self.is_relayed_tcp());
+        let head_time = http.and_then(|http| http.response_time);
         TrafficRecord {
             parties: self.parties(),
             port: self.service.as_ref().map_or(0, |(_, port)| *port),
@@ -68,15 +74,41 @@ impl AccessLogEntry {
             reason: self.reason,
             detail: &self.detail,
             peer_refusal: http.and_then(|http| http.peer_refusal.as_ref()?.to_str().ok()),
-            is_aborted_by_server: http.is_some_and(|http| http.is_aborted_by_server),
+            is_aborted_by_server: http
+                .map_or(self.is_reset_by_server, |it| it.is_aborted_by_server),
+            missing: self.missing_response(duration),
+            is_idle: timeline.is_some_and(|timeline| timeline.is_idle(duration)),
+            has_sent_first: self.meter.timeline.has_caller_sent_first(),
+            route: http.and_then(|http| http.routed_service.as_ref()).zip(self.rule.as_deref()),
+            upload_time: http.map_or(Duration::ZERO, |http| http.wait.upload_time),
             attempts: self.attempts,
             duration,
-            response_time: http.and_then(|http| http.response_time),
+            response_time: timeline.map_or(head_time, |timeline| timeline.response_time.get()),
             bytes_to_server,
             bytes_to_client,
             was_opened: self.meter.is_open(),
             trace_id: Some(self.trace.id.0.to_be_bytes()),
         }
+    }
+
+    /// Whether it is an accepted TCP connection between two sidecars.
+    fn is_relayed_tcp(&self) -> bool {
+        self.kind == LogEntryKind::Connection
+            && self.protocol != Protocol::Udp
+            && self.meter.is_open()
+            && self.peer().is_some()
+    }
+
+    fn missing_response(&self, duration: Duration) -> Option<MissingResponse> {
+        let (reason, started) = (self.reason, self.started);
+        if let Some(http) = &self.http {
+            return EndedRequest { http, reason, started, duration }.missing_response();
+        }
+        let is_closed = matches!(reason, "done" | "tcp-reset") && !self.is_reset_by_server;
+        self.meter
+            .timeline
+            .missing_response(duration)
+            .filter(|_| is_closed && self.is_relayed_tcp())
     }
 
     /// The time from sending the last attempt to the head of the response that came back.
@@ -91,6 +123,8 @@ impl AccessLogEntry {
         let has_peer = self.peer().is_some() || self.direction == TrafficDirection::Inbound;
         let by_peer = if has_peer { RefusingHop::Server } else { RefusingHop::Client };
         match reason {
+            CANCELLED => "client",
+            NO_RESPONSE => "application",
             "timed-out" | "connect-timeout" | "no-gateway" | "silent" => "network",
             "tcp-reset" | "request-timeout" | "deadline-exceeded" if has_peer => "application",
             _ if reason.starts_with("upstream-") => "application",

@@ -54,6 +54,7 @@ impl AccessLogEntry {
         let name = format!("{} {}", http.method, service.as_deref().unwrap_or("unknown"));
         tracer.spans.send(FinishedSpan {
             trace_id: self.trace.id,
+            is_random: self.trace.is_random,
             span_id,
             parent: self.trace.parent,
             name: bounded_text(&name),
@@ -87,6 +88,7 @@ impl AccessLogEntry {
         attributes.number("http.response.body.size", Some(response_bytes));
         attributes.text("error.type", failure);
         attributes.text("causeway.failure_hop", failure.map(|failure| self.failure_hop(failure)));
+        attributes.text("causeway.party", failure.map(|failure| failure.party().as_str()));
         attributes.text("causeway.route", self.rule.as_ref());
         attributes.number("causeway.attempts", Some(self.attempts).filter(|count| *count > 0));
     }

@@ -1,4 +1,4 @@
-//! Asks the kernel for its listening TCP sockets; see sock_diag(7).
+//! Asks the kernel about TCP sockets; see sock_diag(7).
 //!
 //! Reading `/proc/net/tcp` also scans the hash table of all connections on the host, which takes
 //! milliseconds even if it is empty.
@@ -19,6 +19,11 @@ const NLMSG_DONE: u16 = 3;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// `NLM_F_REQUEST | NLM_F_DUMP`
 const DUMP_REQUEST: u16 = 0x301;
+/// `NLM_F_REQUEST`
+const EXACT_REQUEST: u16 = 1;
+/// The first attribute of a socket, and its value if both directions are shut down.
+const INET_DIAG_SHUTDOWN: u16 = 8;
+const SHUTDOWN_MASK: u8 = 3;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
@@ -27,16 +32,46 @@ const TCP_LISTEN: u32 = 10;
 /// The listening addresses in this thread's network namespace. `None` if the kernel lacks the
 /// interface, or a sandbox forbids it.
 pub(super) fn tcp_listeners() -> Option<Vec<SocketAddr>> {
-    // never blocks, because the kernel responds within the system calls
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket =
-        socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(SOCK_DIAG)).ok()?;
+    let socket = open()?;
     let mut found = Vec::new();
     for family in [AF_INET, AF_INET6] {
         send(&socket, &request(family), SendFlags::empty()).ok()?;
         read_dump(&socket, &mut found)?;
     }
     Some(found)
+}
+
+/// Whether the owner of the connection `from` one address `to` another can no longer read from it.
+/// `None` if that end is not in this thread's network namespace, or the kernel does not tell.
+pub(crate) fn is_closed(from: SocketAddr, to: SocketAddr) -> Option<bool> {
+    let mut request = request(if from.ip().to_canonical().is_ipv4() { AF_INET } else { AF_INET6 });
+    request[6..8].copy_from_slice(&EXACT_REQUEST.to_ne_bytes());
+    for (addr, port_at, ip_at) in [(from, 24, 28), (to, 26, 44)] {
+        request[port_at..][..2].copy_from_slice(&addr.port().to_be_bytes());
+        match addr.ip().to_canonical() {
+            IpAddr::V4(ip) => request[ip_at..][..4].copy_from_slice(&ip.octets()),
+            IpAddr::V6(ip) => request[ip_at..][..16].copy_from_slice(&ip.octets()),
+        }
+    }
+    // INET_DIAG_NOCOOKIE
+    request[64..].fill(0xff);
+    let (socket, mut buffer) = (open()?, [0; 256]);
+    send(&socket, &request, SendFlags::empty()).ok()?;
+    recv(&socket, &mut buffer, RecvFlags::empty()).ok()?;
+    let message = &buffer[HEADER_BYTES..];
+    let is_found = field(&buffer, 4) == Some(SOCK_DIAG_BY_FAMILY.to_ne_bytes())
+        && u32::from(message[1]) != TCP_LISTEN;
+    // a socket loses its inode only after `close` has sent the FIN, but is shut down before
+    let has_inode = field(message, 68) != Some([0; 4]);
+    let is_shut_down = field(message, 74) == Some(INET_DIAG_SHUTDOWN.to_ne_bytes())
+        && message[76] == SHUTDOWN_MASK;
+    is_found.then_some(!has_inode || is_shut_down)
+}
+
+fn open() -> Option<OwnedFd> {
+    // never blocks, because the kernel responds within the system calls
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(SOCK_DIAG)).ok()
 }
 
 fn request(family: u8) -> [u8; REQUEST_BYTES as usize] {

@@ -27,11 +27,11 @@ type AppUpstreams = FxHashMap<(ServiceName, PortKey), Arc<AppUpstream>>;
 
 /// What requests must have in common to share a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct AppPoolKey {
-    /// The application's address.
-    pub(crate) addr: SocketAddr,
-    /// The client's address, if the application sees it.
-    pub(crate) source: Option<IpAddr>,
+pub(crate) enum AppPoolKey {
+    /// The application's address, and the client's if the application sees it.
+    Shared(SocketAddr, Option<IpAddr>),
+    /// The application's address, and the connection on which a client has logged in.
+    Pinned(SocketAddr, u64),
 }
 
 /// Connects to the application. Clones share state.

@@ -13,7 +13,7 @@ use crate::access_log::{AccessLogEntry, DryRunDenial, HttpLogFields};
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::PeerConnection;
 use crate::routing::{ClientLimitError, RateLimitExceeded};
-use causeway_http::{IDENTITY, MessageReader, RequestHead};
+use causeway_http::{HEDGED, IDENTITY, MessageReader, PINNED_CONNECTION, RequestHead};
 use causeway_model::{PortKey, ServiceName};
 use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
 use causeway_policy::{AccessRequest, Claims, InboundPolicy, Operation};
@@ -143,6 +143,8 @@ pub(super) struct AdmittedRequest {
     began: u64,
     /// When this side ends the request, if the client set a deadline.
     pub(super) deadline: Option<Instant>,
+    /// The number of the client's connection, if that is pinned.
+    pub(super) pin: Option<u64>,
 }
 
 /// Why an inbound request is rejected.
@@ -165,7 +167,15 @@ impl AdmittedRequest {
     /// Starts a request that has yet to be authorized.
     pub(super) fn new(head: RequestHead) -> Result<Self, StreamRefusal> {
         let (target, began) = (head.target().map_err(|error| violation(&error))?, unix_now());
-        Ok(Self { head, target, user: None, port_users: Vec::new(), began, deadline: None })
+        Ok(Self {
+            head,
+            target,
+            user: None,
+            port_users: Vec::new(),
+            began,
+            deadline: None,
+            pin: None,
+        })
     }
 
     /// Verifies the request's token against the policies of `service`.
@@ -242,6 +252,10 @@ pub(super) async fn authorize_request(
     // an absolute deadline refers to another host's clock
     head.headers.remove(DEADLINE_HEADER);
     let caller_timeout = time_left(&head.headers, now);
+    let pin = head.headers.get(PINNED_CONNECTION).and_then(|id| id.to_str().ok()?.parse().ok());
+    if let Some(wait) = access.wait() {
+        (wait.timeout, wait.is_hedged) = (caller_timeout, head.headers.contains_key(HEDGED));
+    }
     // do not rely on the peer's header filtering; strip before any rule is evaluated
     causeway_http::sanitize_from_peer(&mut head.headers);
     let identity = peer.identity_header.get(inbound.membership.svid.current().id(), &peer.identity);
@@ -249,7 +263,7 @@ pub(super) async fn authorize_request(
         head.headers.insert(IDENTITY, identity);
     }
     let deadline = caller_timeout.and_then(|left| propagate_deadline(&mut head, left, now));
-    let mut admitted = AdmittedRequest { deadline, ..AdmittedRequest::new(head)? };
+    let mut admitted = AdmittedRequest { deadline, pin, ..AdmittedRequest::new(head)? };
     if inbound.policy.borrow().reads_tokens(service) {
         admitted.user = admitted.authenticate(inbound, service).await?;
     }

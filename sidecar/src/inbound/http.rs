@@ -21,7 +21,7 @@ use causeway_http::{
 };
 use causeway_transport::{DataRecvStream, VarInt};
 use causeway_wire::CloseCode;
-use causeway_wire::data::{EarlyDataPolicy, StreamHeader};
+use causeway_wire::data::{EarlyDataPolicy, REQUEST_ACCEPT_DELAY, StreamHeader};
 use half_close::HalfCloseForwarder;
 use http::{Response, Version};
 use http_body_util::BodyExt;
@@ -34,8 +34,6 @@ use std::time::Duration;
 use tokio::time::{sleep, sleep_until, timeout};
 use upstream_error::UpstreamRequestError;
 
-/// If the application responds within this time, the acceptance shares the response's packet.
-const ACCEPT_DELAY: Duration = Duration::from_millis(5);
 /// Maximum sends of a request that the application refuses unprocessed. The last one uses a new
 /// connection.
 pub(super) const MAX_SEND_ATTEMPTS: u32 = 4;
@@ -65,7 +63,7 @@ pub(super) async fn serve_request(
             let client_gone = responder.writer.peer_stopped();
             tokio::select! {
                 () = forward_request(
-                    inbound, peer, &mut responder, reader, header, &admitted.head, &half, access
+                    inbound, peer, &mut responder, reader, header, &admitted, &half, access
                 ) => None,
                 never = half.forward(peer.half_closed.wait_for(stream)) => match never {},
                 refused = admitted.revoked(inbound, peer, header) => Some(refused),
@@ -76,6 +74,7 @@ pub(super) async fn serve_request(
                 }
                 // dropping the connection tells the application to stop working on the request
                 () = client_gone => {
+                    half.record(access);
                     access.set_reason(CloseCode::TcpReset.reason());
                     return responder.writer.abort(CloseCode::Done);
                 }
@@ -93,6 +92,7 @@ pub(super) async fn serve_request(
             None
         }
     };
+    half.record(access);
     match refused {
         None => responder.writer.wait_for_ack().await,
         Some(refused) if !responder.accepted => {
@@ -125,7 +125,7 @@ async fn forward_request(
     responder: &mut PeerResponder,
     reader: MessageReader<DataRecvStream>,
     header: &StreamHeader,
-    head: &RequestHead,
+    AdmittedRequest { head, pin, .. }: &AdmittedRequest,
     half_close: &HalfCloseForwarder,
     access: &mut AccessLogEntry,
 ) {
@@ -154,7 +154,9 @@ async fn forward_request(
         false => (MeshBody::new(incoming, peer), None),
     };
     let bytes = body.bytes();
-    let key = AppPoolKey { addr, source: inbound.source_ips(peer).first().copied() };
+    let pin = pin.filter(|_| head.version != Version::HTTP_2);
+    let shared = AppPoolKey::Shared(addr, inbound.source_ips(peer).first().copied());
+    let key = pin.map_or(shared, |id| AppPoolKey::Pinned(addr, id));
     let request = UpstreamRequest { inbound, peer, header, head, key, half_close };
     match request.send(body, responder, access).await {
         Ok((response, sender))
@@ -165,7 +167,7 @@ async fn forward_request(
         Ok((response, sender)) => {
             let bound = binds_connection(&head.headers) || binds_connection(response.headers());
             send_response(response, responder, peer, access).await;
-            if !bound {
+            if !bound || pin.is_some() {
                 // a connection that is still sending the request cannot be reused
                 let _ =
                     timeout(POOL_RETURN_TIMEOUT, inbound.app.pool().release(&key, sender)).await;
@@ -231,7 +233,7 @@ async fn send_body(
     access: &mut AccessLogEntry,
 ) -> Result<(), MessageWriteError<AppError>> {
     let mut status = None;
-    let mut body = body.map_frame(|frame| {
+    let mut body = access.watch_download(body).map_frame(|frame| {
         status = frame.trailers_ref().and_then(grpc_status);
         frame
     });
@@ -309,6 +311,7 @@ impl UpstreamRequest<'_> {
             (Arc::clone(body.peer()), InterimResponses::for_request(&self.head.headers));
         // keeps the body replayable until there is a response
         let wanted = Arc::new(());
+        let body = access.watch_upload(body);
         let (mut body, mut sent, mut fresh) = (ReplayBody::new(body, &wanted), 0, false);
         loop {
             let (mut sender, reused) = self.connect(fresh).await?;
@@ -327,10 +330,16 @@ impl UpstreamRequest<'_> {
             let response = match &mut sender {
                 AppSender::Http1(connection) => {
                     let response = pin!(connection.send(request, &interim));
-                    await_response(response, &interim, responder).await
+                    await_response(response, &interim, responder, access).await
                 }
                 AppSender::Http2(stream) => {
-                    await_response(pin!(stream.send(request, &interim)), &interim, responder).await
+                    await_response(
+                        pin!(stream.send(request, &interim)),
+                        &interim,
+                        responder,
+                        access,
+                    )
+                    .await
                 }
             };
             let SendRequestError { error, unprocessed } = match response {
@@ -348,7 +357,7 @@ impl UpstreamRequest<'_> {
             body = match again {
                 Some(body) => body,
                 None if retryable && error.reset().is_none() => {
-                    ReplayBody::new(MeshBody::empty(&peer), &wanted)
+                    ReplayBody::new(access.watch_upload(MeshBody::empty(&peer)), &wanted)
                 }
                 None => return Err(error.into()),
             };
@@ -405,19 +414,22 @@ fn upstream_version(negotiated: AppHttpVersion, head: &RequestHead) -> http::Ver
 }
 
 /// Awaits the response and forwards interim responses. Sends the acceptance on its own after
-/// [`ACCEPT_DELAY`].
+/// [`REQUEST_ACCEPT_DELAY`].
 async fn await_response<T>(
     mut response: Pin<&mut impl Future<Output = T>>,
     interim: &InterimResponses,
     responder: &mut PeerResponder,
+    access: &mut AccessLogEntry,
 ) -> T {
     let response = loop {
         tokio::select! {
             biased;
             response = &mut response => break response,
             () = interim.wait() => responder.send_interim(interim.take()).await,
-            () = sleep(ACCEPT_DELAY),
-            if !responder.accepted => responder.send_interim(Vec::new()).await,
+            () = sleep(REQUEST_ACCEPT_DELAY), if !responder.accepted => {
+                access.mark_waiting();
+                responder.send_interim(Vec::new()).await;
+            }
         }
     };
     let late = interim.take();

@@ -5,6 +5,8 @@ use super::port_balancer::PortBalancer;
 use crate::peer::PeerTarget;
 use crate::quic_stream::RelayEnd;
 use causeway_balance::{BalancerChoice, EndpointCandidate, EndpointFault};
+use causeway_telemetry::FailureReason;
+use causeway_wire::telemetry::is_response_timeout;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -42,6 +44,8 @@ pub(crate) struct EndpointPick {
     responded: AtomicBool,
     /// The endpoint closed after the application had sent data and before it finished.
     closed_early: AtomicBool,
+    /// A failure has been recorded.
+    failed: AtomicBool,
 }
 
 impl EndpointPick {
@@ -53,10 +57,19 @@ impl EndpointPick {
     ) -> Option<Self> {
         let choice = balancer.choose(candidates)?;
         let timed = counting == ByteCounting::Live;
-        let (responded, closed_early) = (AtomicBool::new(false), AtomicBool::new(false));
+        let (responded, closed_early, failed) = Default::default();
         let (balancer, began, first_byte_sent) =
             (Arc::clone(balancer), Instant::now(), OnceLock::new());
-        Some(Self { balancer, choice, began, timed, first_byte_sent, responded, closed_early })
+        Some(Self {
+            balancer,
+            choice,
+            began,
+            timed,
+            first_byte_sent,
+            responded,
+            closed_early,
+            failed,
+        })
     }
 
     /// The balancer's choice.
@@ -88,10 +101,37 @@ impl EndpointPick {
         self.balancer.record_response(self.choice.key, took);
     }
 
-    /// Records that a hedge responded before this endpoint.
-    pub(crate) fn record_hedge_loss(&self) {
+    /// Records a response head. The endpoint is judged at the end of the body, except in a trial
+    /// whose response `may_be_endless`.
+    pub(crate) fn record_head(&self, may_be_endless: bool) {
+        if self.choice.trial && may_be_endless {
+            self.record_response();
+        } else if !self.responded.swap(true, Relaxed) {
+            self.record_wait();
+        }
+    }
+
+    /// Judges the endpoint by the outcome of the call. An error status is still a response.
+    pub(crate) fn record_outcome(&self, failure: Option<FailureReason>, is_complete: bool) {
+        match failure {
+            _ if self.failed.load(Relaxed) => {}
+            Some(FailureReason::Mesh("tcp-reset" | "upstream-closed" | "upstream-invalid")) => {
+                self.record_failure(EndpointFault::Broken);
+            }
+            Some(failure) if is_response_timeout(&failure.to_string()) => {
+                self.record_wait();
+                self.record_failure(EndpointFault::Hung);
+            }
+            Some(FailureReason::Mesh(_)) => {}
+            _ if is_complete => self.balancer.record_response(self.choice.key, None),
+            _ => {}
+        }
+    }
+
+    /// Records that the endpoint takes at least as long as the application has waited by now.
+    pub(crate) fn record_wait(&self) {
         if let Some(first_byte_sent) = self.first_byte_sent.get() {
-            self.balancer.record_hedge_loss(self.choice.key, first_byte_sent.elapsed());
+            self.balancer.record_wait(self.choice.key, first_byte_sent.elapsed());
         }
     }
 
@@ -111,9 +151,9 @@ impl EndpointPick {
         self.closed_early.store(self.first_byte_sent.get().is_some(), Relaxed);
     }
 
-    /// Records an endpoint failure.
+    /// Records an endpoint failure. Only the first call counts.
     pub(crate) fn record_failure(&self, fault: EndpointFault) {
-        if matches!(self.choice.key, PeerTarget::Endpoint(..)) {
+        if matches!(self.choice.key, PeerTarget::Endpoint(..)) && !self.failed.swap(true, Relaxed) {
             self.balancer.record_failure(self.choice.key, fault, self.began);
         }
     }
@@ -134,7 +174,6 @@ impl EndpointPick {
             None if end == RelayEnd::Done && self.closed_early.load(Relaxed) => {
                 self.record_failure(EndpointFault::Broken)
             }
-            None if end == RelayEnd::Done => self.balancer.record_response(self.choice.key, None),
             None => {}
         }
     }

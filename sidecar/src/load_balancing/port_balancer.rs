@@ -162,8 +162,8 @@ impl PortBalancer {
         lock(&self.balancer).answered(target, took, Instant::now());
     }
 
-    pub(super) fn record_hedge_loss(&self, target: PeerTarget, after: Duration) {
-        lock(&self.balancer).abandoned(target, after, Instant::now());
+    pub(super) fn record_wait(&self, target: PeerTarget, after: Duration) {
+        lock(&self.balancer).waited(target, after, Instant::now());
     }
 
     pub(super) fn release(&self, target: PeerTarget, trial: bool) {

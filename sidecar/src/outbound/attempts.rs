@@ -35,6 +35,8 @@ pub(super) struct AttemptRound {
     pub(super) started: u32,
     /// Targets that are not picked again.
     pub(super) tried: Vec<PeerTarget>,
+    /// The endpoint to use while it is available.
+    pub(super) pinned: Option<PeerTarget>,
     /// The most informative failure so far.
     pub(super) failure: Option<OutboundError>,
     all_absent: bool,
@@ -52,6 +54,7 @@ impl AttemptRound {
             deadline,
             started: 0,
             tried: avoided.to_vec(),
+            pinned: None,
             failure: None,
             all_absent: true,
         }

@@ -51,12 +51,13 @@ fn session_endpoint(
     weighted_rendezvous(session, near, |one| (one.key.id(), one.weight)).copied()
 }
 
-/// The endpoint that this client has affinity to, while it is usable.
+/// The `previous` endpoint, while it is usable.
 fn previous_endpoint(
+    previous: Option<PeerTarget>,
     offered: &[BalancerCandidate],
     balancer: &PortBalancer,
 ) -> Option<BalancerCandidate> {
-    let previous = balancer.affinity().filter(|previous| balancer.may_connect(*previous))?;
+    let previous = previous.filter(|previous| balancer.may_connect(*previous))?;
     let found = offered.iter().find(|one| one.key == previous)?;
     (found.healthy && found.reachable && !found.tried).then_some(*found)
 }
@@ -144,7 +145,8 @@ impl OutboundProxy {
         let bound = session.and_then(|session| session_endpoint(session, &offered, balancer));
         let affinity = Duration::from_secs(rules.affinity_seconds.into());
         let has_affinity = !affinity.is_zero() && session.is_none();
-        let bound = if has_affinity { previous_endpoint(&offered, balancer) } else { bound };
+        let previous = round.pinned.or_else(|| has_affinity.then(|| balancer.affinity())?);
+        let bound = previous_endpoint(previous, &offered, balancer).or(bound);
         let pick = EndpointPick::new(
             balancer,
             bound.as_ref().map_or(&offered[..], std::slice::from_ref),

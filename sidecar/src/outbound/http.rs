@@ -3,9 +3,9 @@
 //! `exchange` sends a request and receives its response. `route_filters`, `retry`, `hedge` and
 //! `mirror` apply only to requests that match a route. HTTP codecs are in `causeway-http`.
 
+mod client_connection;
 mod error_response;
 mod exchange;
-mod half_close;
 mod hedge;
 mod idle;
 mod interim;
@@ -25,18 +25,20 @@ use crate::metrics::TrafficDirection;
 use crate::routing::{OutboundRoute, RoutedRequest};
 use crate::wake_filter::poll_when_woken;
 use causeway_http::{
-    AppBody, HttpRefusal, PendingUpgrade, RefusingHop, RequestHead, is_denied, serve_http1,
+    AppBody, HEDGED, HttpRefusal, PendingUpgrade, RefusingHop, RequestHead, is_denied, serve_http1,
     serve_http2,
 };
 use causeway_policy::route::{Deadline, time_left};
 use causeway_runtime::clock::since_epoch;
 use causeway_wire::CloseCode;
-use error_response::{failure_response, read_denial_text, refuse_request};
+use client_connection::ClientConnection;
+use error_response::{failure_response, invalid_body_response, read_denial_text, refuse_request};
 use exchange::{HeadWithDeadline, ProxyResponseBody, RequestOpener, relay_response};
-use half_close::HalfCloseNotifier;
 use http::header::TRANSFER_ENCODING;
 use http::uri::Authority;
 use http::{Method, Request, Response, Version};
+use http_body_util::BodyExt;
+use hyper::body::Body;
 use idle::RequestTracker;
 use interim::InterimForwarder;
 use retry::with_deadline;
@@ -53,8 +55,8 @@ struct HttpClientContext {
     from: Option<SocketAddr>,
     /// Forwards interim responses to the client.
     interim: InterimForwarder,
-    /// Reports a half-close by the client, where that applies to the request.
-    half_close: Option<HalfCloseNotifier>,
+    /// Set for HTTP/1.1.
+    connection: Option<ClientConnection>,
     /// The client connection, if the request asks for a protocol upgrade.
     upgrade: Option<PendingUpgrade>,
 }
@@ -87,10 +89,10 @@ pub(super) async fn serve_http(
         }
     });
     let mut stop = pin!(poll_when_woken(stop));
-    let handle = |request, interim, half_close: Option<HalfCloseNotifier>, upgrade| {
-        let open = requests.begin(half_close.as_ref());
+    let handle = |request, interim, connection: Option<ClientConnection>, upgrade| {
+        let open = requests.begin(connection.as_ref());
         let interim = InterimForwarder::new(interim);
-        let client = HttpClientContext { from, interim, half_close, upgrade };
+        let client = HttpClientContext { from, interim, connection, upgrade };
         let (outbound, route) = (Arc::clone(outbound), route.clone());
         async move {
             let mut response = outbound.proxy_request(request, route, client).await;
@@ -112,11 +114,17 @@ pub(super) async fn serve_http(
             let text = format!("cannot parse a request: {error}");
             return Some(HttpRefusal { reason: "bad-request", text });
         }
-        let (tcp, half_close) = (Arc::new(tcp), HalfCloseNotifier::default());
+        let (tcp, connection) = (Arc::new(tcp), ClientConnection::default());
         let served = serve_http1(Arc::clone(&tcp), stop, |request, client| {
-            handle(request, client.interim, Some(half_close.clone()), client.upgrade)
+            handle(request, client.interim, Some(connection.clone()), client.upgrade)
         });
-        tokio::select! { biased; refusal = served => refusal, () = half_close.watch(&tcp) => None }
+        let refusal = tokio::select! {
+            biased;
+            refusal = served => refusal,
+            () = connection.watch(&tcp) => None,
+        };
+        connection.unpin();
+        refusal
     };
     let closed = pin!(force_close.cancelled());
     tokio::select! { biased; refusal = served => refusal, () = poll_when_woken(closed) => None }
@@ -128,13 +136,14 @@ impl OutboundProxy {
         self: Arc<Self>,
         mut request: Request<AppBody>,
         mut route: OutboundRoute,
-        HttpClientContext { from, interim, half_close, upgrade }: HttpClientContext,
+        HttpClientContext { from, interim, connection, upgrade }: HttpClientContext,
     ) -> Response<ProxyResponseBody> {
         let mut access = self.request_log_entry(&route);
         access.src_addr = from;
         access.record_request(HttpLogFields::from_request(&request), request.headers());
         let format = ErrorFormat::for_request(request.headers());
         let caller_timeout = time_left(request.headers(), since_epoch());
+        watch_caller(&mut request, caller_timeout, connection.as_ref(), &mut access);
 
         let mut routed = None;
         if let Some(table) = self.routing.table_for(&route) {
@@ -152,9 +161,7 @@ impl OutboundProxy {
             }
         }
         let routed = routed.as_ref();
-        if access.trace.is_sampled {
-            access.trace.write_headers(request.headers_mut());
-        }
+        access.trace.write_headers(request.headers_mut());
 
         let PreparedRequest { opener, method, version, until } = match self.prepare_request(
             request,
@@ -162,7 +169,7 @@ impl OutboundProxy {
             routed,
             caller_timeout,
             interim,
-            half_close,
+            connection,
         ) {
             Ok(prepared) => prepared,
             Err(local) => return local.into_response(format, &mut access),
@@ -188,6 +195,11 @@ impl OutboundProxy {
             }
         };
 
+        // an HTTP/2 body only fails together with its stream
+        let error = access.wait().and_then(|wait| wait.upload_error());
+        if let Some(error) = error.filter(|_| version != Version::HTTP_2) {
+            return invalid_body_response(&error, format, access);
+        }
         match received {
             Ok(received) if is_denied(&received.head.headers) => {
                 access.record_response(received.head.status, &received.head.headers);
@@ -217,7 +229,7 @@ impl OutboundProxy {
                     access,
                 )
             }
-            Ok(received) => relay_response(received, routed, access),
+            Ok(received) => relay_response(received, version, routed, access),
             Err(failure) => failure_response(&failure, format, access),
         }
     }
@@ -240,7 +252,7 @@ impl OutboundProxy {
         routed: Option<&RoutedRequest>,
         caller_timeout: Option<Duration>,
         mut interim: InterimForwarder,
-        half_close: Option<HalfCloseNotifier>,
+        connection: Option<ClientConnection>,
     ) -> Result<PreparedRequest, LocalResponse> {
         if let Some(missing) = self.unroutable(route) {
             return Err(LocalResponse::new(missing.reason(), &missing));
@@ -260,15 +272,34 @@ impl OutboundProxy {
             // HTTP/1.1 servers reject requests without a host
             head.authority = Authority::try_from(route.service.to_string()).ok();
         }
+        connection.iter().for_each(|connection| connection.pin(&mut head));
+        if routed.is_some_and(|routed| routed.hedge_delay(&head.method).is_some()) {
+            head.add_mesh_header(HEDGED, 1);
+        }
         // header filters apply only to the final response, and may remove headers that must not
         // leak
         if routed.is_some_and(|routed| routed.matched.edits_response()) {
             interim = interim.only_continue();
         }
-        let mut opener = RequestOpener::new(&head, request.into_body(), interim, half_close)
+        let mut opener = RequestOpener::new(&head, request.into_body(), interim, connection)
             .map_err(|error| LocalResponse::new("head-too-large", &error))?;
         let (method, version) = (head.method.clone(), head.version);
         opener.set_deadline_head(HeadWithDeadline::new(head, deadline));
         Ok(PreparedRequest { opener, method, version, until: deadline.at() })
+    }
+}
+
+/// Lets `access` see whether the caller is late with its `request`, or stops waiting.
+fn watch_caller(
+    request: &mut Request<AppBody>,
+    timeout: Option<Duration>,
+    connection: Option<&ClientConnection>,
+    access: &mut AccessLogEntry,
+) {
+    if let Some(wait) = access.wait() {
+        (wait.timeout, wait.exit) = (timeout, connection.map(ClientConnection::exit));
+    }
+    if !request.body().is_end_stream() {
+        *request.body_mut() = access.watch_upload(std::mem::take(request.body_mut())).boxed();
     }
 }

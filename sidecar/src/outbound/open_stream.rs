@@ -13,7 +13,7 @@ use super::error::{
     unresponsive,
 };
 use super::protocol_detection::{DetectedProtocol, ProtocolCell};
-use crate::access_log::{AccessLogEntry, ByteMeter};
+use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
 use crate::peer::{PeerConnection, PeerTarget, StreamLease};
 use crate::quic_stream::{RelayStream, StreamHalves};
 use crate::relay::read_tcp_up_to;
@@ -25,7 +25,9 @@ use causeway_model::{Locality, Protocol};
 use causeway_transport::{
     DataSendStream, FrameError, close_reason, close_reason_text, is_admission_refusal, read_frame,
 };
-use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
+use causeway_wire::data::{
+    DataMessage, MAX_STREAM_HEADER, REQUEST_ACCEPT_DELAY, StreamAnswer, StreamHeader,
+};
 use causeway_wire::{CloseCode, Message};
 use std::future::pending;
 use std::pin::{Pin, pin};
@@ -52,6 +54,11 @@ pub(crate) trait StreamOpener: Send {
     /// Endpoints to avoid while others are available.
     fn avoided(&self) -> &[PeerTarget] {
         &[]
+    }
+
+    /// The endpoint that the client's connection is pinned to.
+    fn pinned(&self) -> Option<PeerTarget> {
+        None
     }
 
     /// The session affinity hash.
@@ -94,6 +101,7 @@ impl OutboundProxy {
         access: &mut AccessLogEntry,
     ) -> Result<Arc<PeerConnection>, OpenAttemptError> {
         let target = attempt.target;
+        access.await_step(AwaitedStep::Local("connect-timeout"));
         // a gateway may pick another endpoint next time, and a suspect connection may recover or be
         // replaced before the deadline
         let gateway_picks =
@@ -119,6 +127,7 @@ impl OutboundProxy {
         access.dst = Some((peer.cluster, peer.instance));
         access.dst_identity = Some(peer.identity.clone());
         access.peer_locality = peer_locality(&peer, route);
+        access.peer_description = peer.description.get().cloned();
         // now that it is connected, the service target would lead to the same peer
         tried.extend([target, PeerTarget::Endpoint(peer.cluster, peer.instance)]);
         Ok(peer)
@@ -136,16 +145,21 @@ impl OutboundProxy {
     ) -> Result<O::Opened, OpenAttemptError> {
         let (began, received) = (Instant::now(), peer.received());
         access.mark_sent(began.into_std());
+        access.await_step(AwaitedStep::Acceptance(Arc::downgrade(peer), received));
         let may_abandon = attempt.may_abandon && opener.is_retryable();
-        let opened = pin!(send_header(opener, peer, attempt, began, route, access));
-        let result =
-            self.unless_unresponsive(opened, peer, received, access, may_abandon, route).await;
+        let result = {
+            let opened = pin!(send_header(opener, peer, attempt, began, route, access));
+            self.unless_unresponsive(opened, peer, received, access, may_abandon, route).await
+        };
         let result = result.map_err(|error| self.with_names(error, peer, route));
         if matches!(
             &result, Err(error) if matches!(error.failure, OutboundError::Unresponsive { .. })
         ) {
             // the next attempt replaces the connection
             tried.retain(|tried| *tried != attempt.target && Some(*tried) != access.endpoint());
+        }
+        if result.is_ok() {
+            record_acceptance(access, peer, began);
         }
         let Some(pick) = access.pick() else { return result };
         match &result {
@@ -203,6 +217,19 @@ impl OutboundProxy {
         let endpoint =
             format!("{route} of cluster {cluster} (endpoint {instance}), called by {caller},");
         OpenAttemptError { failure: OutboundError::Refused { endpoint, code }, ..attempt }
+    }
+}
+
+/// Records that `peer` has accepted a stream that was opened at `began`.
+fn record_acceptance(access: &mut AccessLogEntry, peer: &PeerConnection, began: Instant) {
+    if access.peer_description.is_none() {
+        // the first stream is opened before the peer's hello arrives
+        access.peer_description = peer.description.get().cloned();
+    }
+    access.await_step(AwaitedStep::Response);
+    // an earlier acceptance comes together with the response
+    if began.elapsed() >= REQUEST_ACCEPT_DELAY {
+        access.mark_waiting();
     }
 }
 

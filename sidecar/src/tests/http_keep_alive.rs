@@ -62,10 +62,10 @@ async fn a_connection_is_not_idle_during_a_response() {
 async fn an_authenticated_connection_is_not_pooled() {
     let (addr, connections) = web("a").await;
     let pair = http_pair(addr).await;
-    let mut sender = one(pair.listen).await;
     // The application echoes request headers in its response.
     let fields = [("authorization", "NTLM TlRM"), ("www-authenticate", "Basic, Negotiate")];
     for (count, (name, value)) in fields.into_iter().cycle().take(6).enumerate() {
+        let mut sender = one(pair.listen).await;
         let mut request = get("/");
         request.headers_mut().insert(name, value.parse().unwrap());
         sender.ready().await.unwrap();

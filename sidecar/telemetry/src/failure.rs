@@ -1,9 +1,10 @@
 //! The definition of a failed request or connection, shared by metrics, reports, logs and spans.
 
+use crate::failure_reason::FailureReason;
 use crate::record::{TrafficKind, TrafficRecord};
+use crate::response_times::ResponseTimes;
 use causeway_wire::CloseCode;
-use causeway_wire::telemetry::ObservedBy;
-use std::fmt;
+use causeway_wire::telemetry::{CANCELLED, ObservedBy, ResponsibleParty};
 
 /// The gRPC statuses that report a fault of the server: `UNKNOWN`, `DEADLINE_EXCEEDED`,
 /// `UNIMPLEMENTED`, `INTERNAL`, `UNAVAILABLE` and `DATA_LOSS`.
@@ -21,38 +22,26 @@ const PEER_REFUSALS: [&str; 8] = [
     "upstream-invalid",
 ];
 
-/// Why a request or connection failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum FailureReason {
-    /// The mesh refused it or broke it off, for this reason of the access log.
-    Mesh(&'static str),
-    /// The application responded with this 5xx status.
-    Http(u16),
-    /// The application responded with this gRPC status.
-    Grpc(u8),
-}
-
-impl fmt::Display for FailureReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Mesh(reason) => f.write_str(reason),
-            Self::Http(status) => write!(f, "http-{status}"),
-            Self::Grpc(status) => write!(f, "grpc-{status}"),
-        }
-    }
-}
-
 impl TrafficRecord<'_> {
-    /// Why it failed, if it did.
-    ///
-    /// Failures are 5xx statuses, gRPC server errors, and refusals, timeouts and resets by the
-    /// mesh. A caller that cancels and a 4xx status from the application are not.
+    /// Why it failed, if it did, for a call whose usual response time is unknown.
     pub fn failure(&self) -> Option<FailureReason> {
+        self.failure_given(ResponseTimes::default())
+    }
+
+    /// A call fails if its caller gets a server error, a refusal or no complete response. A 4xx
+    /// status from the application is a response, and so is any part of an endless stream.
+    pub(crate) fn failure_given(&self, usual: ResponseTimes) -> Option<FailureReason> {
         if self.parties.kind == TrafficKind::UnusedAttempt {
             return None;
         }
+        if let Some(missing) = self.missing.filter(|it| it.is_expected || usual.is_known()) {
+            let is_early = missing.gave_up_after.is_some_and(|time| time < usual.due_after());
+            return Some(if is_early { FailureReason::Mesh(CANCELLED) } else { missing.failure });
+        }
         if !self.has_normal_end() {
-            return Some(FailureReason::Mesh(self.reason));
+            let failure = FailureReason::Mesh(self.reason);
+            return (!self.is_idle || failure.party() == ResponsibleParty::Policy)
+                .then_some(failure);
         }
         let refusal = self.peer_refusal.and_then(known_refusal).map(FailureReason::Mesh);
         let http = self.status.filter(|status| (500..600).contains(status));

@@ -6,11 +6,15 @@
 
 mod exposition;
 mod failure;
+mod failure_reason;
+mod groups;
 mod histogram;
 mod naming;
 mod open;
 mod pairs;
+mod path_pattern;
 mod record;
+mod response_times;
 mod rows;
 mod sink;
 mod status;
@@ -19,10 +23,13 @@ mod taps;
 #[cfg(test)]
 mod tests;
 mod transfers;
+mod waiting;
 
-pub use failure::FailureReason;
+pub use failure_reason::FailureReason;
 pub use naming::MetricsNaming;
 pub use open::OpenTraffic;
-pub use record::{TrafficKind, TrafficParties, TrafficRecord};
+pub use record::{MissingResponse, TrafficKind, TrafficParties, TrafficRecord};
+pub use response_times::DEFAULT_PATIENCE;
 pub use sink::TrafficSink;
 pub use tables::{ClusterNameLookup, ObservingWorkload};
+pub use waiting::WaitingGuard;

@@ -1,9 +1,14 @@
 //! Counts the bytes of open connections and streams without taking the sink's lock.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 use tokio::sync::Notify;
+
+/// When each waiting request becomes overdue, by its start and number.
+type OverdueTimes = BTreeMap<(Instant, u64), Option<Instant>>;
 
 /// Counters that a table entry shares with its open connections. An entry whose counters are
 /// shared is never removed.
@@ -13,9 +18,14 @@ pub(crate) struct LiveCounts {
     pub(crate) to_client: AtomicU64,
     /// Connections that have ended.
     pub(crate) closed: AtomicU64,
+    waiting: Mutex<OverdueTimes>,
 }
 
 impl LiveCounts {
+    pub(crate) fn waiting(&self) -> MutexGuard<'_, OverdueTimes> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Bytes so far: to the server and to the client.
     pub(crate) fn bytes(&self) -> [u64; 2] {
         [self.to_server.load(Relaxed), self.to_client.load(Relaxed)]

@@ -1,12 +1,13 @@
 //! The bounded table behind the metrics by source and destination.
 
-use crate::failure::FailureReason;
+use crate::failure_reason::FailureReason;
 use crate::histogram::{BucketCounts, ISTIO_BYTES, ISTIO_MILLISECONDS, RESPONSE_SECONDS};
 use crate::open::LiveCounts;
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord, micros};
 use causeway_model::{Locality, ServiceName, SpiffeId};
 use causeway_wire::telemetry::ObservedBy;
 use rustc_hash::{FxBuildHasher, FxHashMap};
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,6 +34,9 @@ pub(crate) struct LabeledPair {
     pub(crate) service: Option<ServiceName>,
     pub(crate) peer: Option<SpiffeId>,
     pub(crate) peer_locality: Option<Locality>,
+    /// What the peer says about itself; empty if unknown.
+    pub(crate) peer_owner: String,
+    pub(crate) peer_version: String,
     /// Whether it stands for all pairs beyond the limit.
     pub(crate) is_overflow: bool,
 }
@@ -43,6 +47,8 @@ impl LabeledPair {
             service: parties.known_service().cloned(),
             peer: parties.peer_identity().cloned(),
             peer_locality: label_locality(parties).cloned(),
+            peer_owner: parties.peer_owner_and_version().0.to_owned(),
+            peer_version: parties.peer_owner_and_version().1.to_owned(),
             is_overflow: false,
             ..Self::overflow(parties)
         }
@@ -50,13 +56,24 @@ impl LabeledPair {
 
     fn overflow(parties: &TrafficParties<'_>) -> Self {
         let (side, protocol) = (parties.side, parties.protocol_name());
-        Self { side, protocol, service: None, peer: None, peer_locality: None, is_overflow: true }
+        let (service, peer, peer_locality, peer_owner, peer_version) = Default::default();
+        Self {
+            side,
+            protocol,
+            service,
+            peer,
+            peer_locality,
+            peer_owner,
+            peer_version,
+            is_overflow: true,
+        }
     }
 
     fn hash_of(parties: &TrafficParties<'_>) -> u64 {
         let (service, peer) = (parties.known_service(), parties.peer_identity());
         let (side, protocol) = (parties.side, parties.protocol_name());
-        FxBuildHasher.hash_one((side, protocol, service, peer, label_locality(parties)))
+        let owner = parties.peer_owner_and_version();
+        FxBuildHasher.hash_one((side, protocol, service, peer, owner, label_locality(parties)))
     }
 
     fn includes(&self, parties: &TrafficParties<'_>) -> bool {
@@ -64,6 +81,7 @@ impl LabeledPair {
             && (self.is_overflow
                 || self.service.as_ref() == parties.known_service()
                     && self.peer.as_ref() == parties.peer_identity()
+                    && (&*self.peer_owner, &*self.peer_version) == parties.peer_owner_and_version()
                     && self.peer_locality.as_ref() == label_locality(parties))
     }
 
@@ -111,6 +129,8 @@ pub(crate) struct OutcomeCounts {
 pub(crate) struct PairCounts {
     pub(crate) key: LabeledPair,
     pub(crate) outcomes: Vec<OutcomeCounts>,
+    /// Accepted connections that failed later. Their reasons are a small, fixed set.
+    pub(crate) broken: BTreeMap<FailureReason, u64>,
     pub(crate) retries: u64,
     pub(crate) response_time: BucketCounts,
     pub(crate) live: Arc<LiveCounts>,
@@ -120,8 +140,8 @@ pub(crate) struct PairCounts {
 
 impl PairCounts {
     fn new(key: LabeledPair) -> Box<Self> {
-        let (outcomes, response_time, live) = Default::default();
-        Box::new(Self { key, outcomes, retries: 0, response_time, live, idle_since: None })
+        let (outcomes, broken, response_time, live) = Default::default();
+        Box::new(Self { key, outcomes, broken, retries: 0, response_time, live, idle_since: None })
     }
 
     /// Counts `outcome`. `used` is the number of outcomes in the table.
@@ -224,6 +244,9 @@ impl PairTable {
             TrafficKind::Connection if !record.was_opened => {
                 pair.count(outcome, &mut self.outcomes);
                 pair.live.closed.fetch_add(1, Relaxed);
+            }
+            TrafficKind::Connection if pair.key.protocol == "tcp" => {
+                failure.into_iter().for_each(|it| *pair.broken.entry(it).or_default() += 1);
             }
             TrafficKind::Connection | TrafficKind::UnusedAttempt => {}
         }

@@ -1,6 +1,8 @@
 //! The record of one request or connection.
 
+use crate::failure_reason::FailureReason;
 use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, WorkloadId};
+use causeway_wire::data::WorkloadDescription;
 use causeway_wire::telemetry::ObservedBy;
 use std::time::Duration;
 
@@ -31,12 +33,14 @@ pub struct TrafficParties<'a> {
     pub is_known_service: bool,
     /// The caller's identity, which is this sidecar's own if it is the client.
     pub caller: Option<&'a SpiffeId>,
-    /// The server's identity. Only used by the client.
+    /// The server's identity, which is this sidecar's own if it is the server.
     pub server: Option<&'a SpiffeId>,
     /// The other sidecar.
     pub peer: Option<(ClusterId, WorkloadId)>,
     /// Where the other sidecar runs.
     pub peer_locality: Option<&'a Locality>,
+    /// What the other sidecar says about its workload.
+    pub peer_description: Option<&'a WorkloadDescription>,
 }
 
 impl<'a> TrafficParties<'a> {
@@ -46,6 +50,16 @@ impl<'a> TrafficParties<'a> {
             ObservedBy::Client => self.server,
             ObservedBy::Server => self.caller,
         }
+    }
+
+    /// The owner and the version of the other workload; empty if unknown.
+    pub(crate) fn peer_owner_and_version(&self) -> (&'a str, &'a str) {
+        self.peer_description.map_or(("", ""), |peer| (&peer.owner, &peer.version))
+    }
+
+    /// Whether the other side has a sidecar in the same cluster.
+    pub(crate) fn is_within_cluster(&self) -> bool {
+        self.caller.zip(self.server).is_some_and(|(a, b)| a.trust_domain() == b.trust_domain())
     }
 
     /// The service, unless the caller made up its name.
@@ -67,6 +81,17 @@ impl<'a> TrafficParties<'a> {
             _ => "http",
         }
     }
+}
+
+/// A call that ended while its caller was waiting for the response, or for more of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MissingResponse {
+    /// The failure, unless the caller gave up before a response was due.
+    pub failure: FailureReason,
+    /// How long the caller had waited, if it was the one that gave up.
+    pub gave_up_after: Option<Duration>,
+    /// Whether the protocol has a response. Otherwise only earlier connections can show that.
+    pub is_expected: bool,
 }
 
 /// A finished request or connection.
@@ -93,11 +118,21 @@ pub struct TrafficRecord<'a> {
     /// Whether the server broke off its response. Otherwise `tcp-reset` means that the caller
     /// cancelled.
     pub is_aborted_by_server: bool,
+    /// Set if the caller was still waiting at the end.
+    pub missing: Option<MissingResponse>,
+    /// Whether a connection had long been unused, so that its end interrupted nothing.
+    pub is_idle: bool,
+    /// Whether the caller sent data on a connection before the server did.
+    pub has_sent_first: bool,
+    /// The service that the caller named, and its route rule that matched.
+    pub route: Option<(&'a ServiceName, &'a str)>,
+    /// The part of the response time that was spent waiting for the request body.
+    pub upload_time: Duration,
     /// The number of endpoints tried.
     pub attempts: u32,
     /// The time from its start to its end.
     pub duration: Duration,
-    /// The time until the response head.
+    /// The time until the response head, or until a connection's first response.
     pub response_time: Option<Duration>,
     /// Application bytes, in total.
     pub bytes_to_server: u64,
@@ -125,7 +160,13 @@ impl TrafficRecord<'_> {
 
     /// The time that the caller waited for a response.
     pub(crate) fn latency(&self) -> Duration {
-        self.response_time.unwrap_or(self.duration)
+        let gave_up_after = || self.missing?.gave_up_after;
+        self.response_time.or_else(gave_up_after).unwrap_or(self.duration)
+    }
+
+    /// The same without the time that the caller took to send the request.
+    pub(crate) fn service_time(&self) -> Duration {
+        self.latency().saturating_sub(self.upload_time)
     }
 }
 

@@ -1,15 +1,18 @@
 //! The counts since the last report to a gateway.
 
-use crate::failure::FailureReason;
+use crate::failure_reason::FailureReason;
 use crate::open::LiveCounts;
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord};
-use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
+use crate::waiting;
+use causeway_model::{ClusterId, Protocol, ServiceName, SpiffeId, WorkloadId};
+use causeway_wire::telemetry::details::PeerRow;
 use causeway_wire::telemetry::{MAX_ROWS, ObservedBy, TrafficCounts, TrafficKey, TrafficRow};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use std::hash::BuildHasher;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Instant;
 
 /// The number of rows from which new ones no longer name an endpoint or a caller. The rest is left
 /// for the totals of services.
@@ -58,6 +61,8 @@ struct PendingRow {
     /// Bytes of open connections since the last report.
     live: Arc<LiveCounts>,
     is_known_service: bool,
+    /// The host of an endpoint in another cluster, until it is reported.
+    host: String,
 }
 
 /// The rows of the next report.
@@ -84,15 +89,22 @@ impl RowTable {
         let row = if has_room {
             Some(self.rows.entry(hash).or_insert_with(|| {
                 self.unknown_rows += usize::from(!is_known_service);
-                let (counts, live) = Default::default();
-                PendingRow { key: key.into_owned(), counts, live, is_known_service }
+                let (counts, live, host) = Default::default();
+                PendingRow { key: key.into_owned(), counts, live, is_known_service, host }
             }))
         } else {
             self.rows.get_mut(&hash)
         };
         let row = row.filter(|row| BorrowedRowKey::borrow(&row.key) == key);
         self.skipped += u64::from(row.is_none());
-        row
+        let row = row?;
+        if let Some(peer) = parties.peer_description.filter(|_| row.host.is_empty())
+            && key.endpoint.is_some()
+            && !parties.is_within_cluster()
+        {
+            row.host.clone_from(&peer.host);
+        }
+        Some(row)
     }
 
     /// Counts an accepted connection, and returns the counters for its bytes.
@@ -113,17 +125,35 @@ impl RowTable {
             TrafficKind::Request => {
                 counts.requests += 1;
                 counts.failed_requests += u64::from(failure.is_some());
-                counts.latency.record(record.latency());
+                counts.latency.record(record.service_time());
             }
-            TrafficKind::Connection if !record.was_opened => {
-                counts.connections += 1;
+            TrafficKind::Connection
+                if record.was_opened && record.parties.protocol == Protocol::Udp =>
+            {
+                return;
+            }
+            TrafficKind::Connection => {
+                counts.connections += u64::from(!record.was_opened);
                 counts.failed_connections += u64::from(failure.is_some());
             }
-            TrafficKind::Connection | TrafficKind::UnusedAttempt => return,
+            TrafficKind::UnusedAttempt => return,
         }
         if let Some(failure) = failure {
             counts.add_failure(&failure.to_string(), 1, &example(record));
         }
+    }
+
+    /// The waiting requests, and the hosts of the endpoints that were used since the last call.
+    pub(crate) fn take_peers(&mut self, now: Instant) -> Vec<PeerRow> {
+        let peers = self.rows.values_mut().filter_map(|row| {
+            let (waiting, host) = (waiting::summarize(&row.live, now), mem::take(&mut row.host));
+            (waiting.count > 0 || !host.is_empty()).then(|| PeerRow {
+                key: row.key.clone(),
+                waiting,
+                host,
+            })
+        });
+        peers.collect()
     }
 
     /// Returns and resets the counts. Rows without traffic or open connections are removed.

@@ -1,18 +1,22 @@
 //! The handle through which the data path adds records and the control client takes reports.
 
 use crate::exposition::{IstioCollector, TrafficCollector};
-use crate::failure::FailureReason;
+use crate::failure_reason::FailureReason;
+use crate::groups::GroupTable;
 use crate::naming::MetricsNaming;
 use crate::open::{OpenTraffic, ReportSignal};
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord};
 use crate::status::DataPathStatus;
 use crate::tables::{ObservingWorkload, SharedTables, TrafficTables};
+use crate::waiting::WaitingGuard;
 use causeway_runtime::Metrics;
-use causeway_wire::telemetry::{SidecarProblem, SidecarStatus, Taps, TrafficReport};
+use causeway_wire::data::WorkloadDescription;
+use causeway_wire::telemetry::details::TrafficDetails;
+use causeway_wire::telemetry::{ObservedBy, SidecarProblem, SidecarStatus, Taps, TrafficReport};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 /// Turns records into metrics, reports and tap events. Clones share their state.
@@ -25,6 +29,7 @@ struct SinkState {
     signal: Arc<ReportSignal>,
     status: DataPathStatus,
     hides_paths: AtomicBool,
+    description: OnceLock<WorkloadDescription>,
 }
 
 impl TrafficSink {
@@ -60,9 +65,22 @@ impl TrafficSink {
         }
     }
 
-    /// Counts a finished request or connection, and returns its [`TrafficRecord::failure`].
+    /// Counts an unfinished request that began at `start` as waiting. It can only become overdue
+    /// if it `is_sent` completely.
+    pub fn wait(&self, record: &TrafficRecord<'_>, start: Instant, is_sent: bool) -> WaitingGuard {
+        let TrafficTables { pairs, rows, groups, waits, .. } = &mut *self.0.tables.lock();
+        let overdue_after = groups.usual_times(record).overdue_after().filter(|_| is_sent);
+        let counted_in = [Some(pairs.open(&record.parties)), rows.open(&record.parties)];
+        *waits += 1;
+        self.0.signal.raise();
+        WaitingGuard::new((start, *waits), overdue_after.map(|after| start + after), counted_in)
+    }
+
+    /// Counts a finished request or connection, and returns why it failed, if it did.
     pub fn record(&self, record: &TrafficRecord<'_>) -> Option<FailureReason> {
-        let failure = record.failure();
+        let TrafficTables { local, pairs, transfers, rows, groups, taps, .. } =
+            &mut *self.0.tables.lock();
+        let failure = self.record_in_groups(groups, record);
         let without_paths;
         let record = if self.0.hides_paths.load(Relaxed) {
             without_paths = TrafficRecord { method: None, path: None, detail: "", ..*record };
@@ -70,7 +88,6 @@ impl TrafficSink {
         } else {
             record
         };
-        let TrafficTables { local, pairs, transfers, rows, taps, .. } = &mut *self.0.tables.lock();
         pairs.record(record, failure);
         rows.record(record, failure);
         if let Some(local) = local {
@@ -82,6 +99,32 @@ impl TrafficSink {
         }
         self.0.signal.raise();
         failure
+    }
+
+    /// Judges `record` by the earlier calls of its group, and adds it to them.
+    fn record_in_groups(
+        &self,
+        groups: &mut GroupTable,
+        record: &TrafficRecord<'_>,
+    ) -> Option<FailureReason> {
+        let Some(group) = groups.of_call(record) else { return record.failure() };
+        let (failure, parties) = (record.failure_given(group.times), &record.parties);
+        if failure.is_none() && record.response_time.is_some() {
+            group.times.record(record.service_time());
+        }
+        let is_reporter = parties.side == ObservedBy::Client || !parties.is_within_cluster();
+        if parties.kind == TrafficKind::Request && is_reporter {
+            if !self.0.hides_paths.load(Relaxed) {
+                group.count(record, failure);
+            }
+            groups.of_route(record).into_iter().for_each(|group| group.count(record, failure));
+        }
+        failure
+    }
+
+    /// Sets what the sidecar says about its workload. Only the first call counts.
+    pub fn set_description(&self, description: WorkloadDescription) {
+        let _ = self.0.description.set(description);
     }
 
     /// Sets the function that adds paths and CPU wait to each status. Only the first call counts.
@@ -100,6 +143,11 @@ impl TrafficSink {
     /// Sets the workload that the sidecar belongs to.
     pub fn set_workload(&self, workload: ObservingWorkload) {
         self.0.tables.lock().local = Some(Arc::new(workload));
+    }
+
+    /// What the sidecar says about its workload.
+    pub fn description(&self) -> WorkloadDescription {
+        self.0.description.get().cloned().unwrap_or_default()
     }
 
     /// Starts or renews taps.
@@ -130,6 +178,17 @@ impl TrafficSink {
         tables.pairs.expire(now);
         let (events, events_skipped) = tables.taps.take();
         TrafficReport { rows: tables.rows.take(), events, events_skipped, status: None }
+    }
+
+    /// Returns and resets the second part of a report. Call it after [`Self::take_report`].
+    pub fn take_details(&self, now: Instant) -> TrafficDetails {
+        let mut tables = self.0.tables.lock();
+        let peers = tables.rows.take_peers(now);
+        if peers.iter().any(|peer| peer.waiting.count > 0) {
+            // they are reported for as long as they wait
+            self.0.signal.raise();
+        }
+        TrafficDetails { peers, groups: tables.groups.take(now) }
     }
 
     /// Counts the traffic in a report that no gateway took.

@@ -1,10 +1,12 @@
 //! Everything that a record updates, under one lock.
 
+use crate::groups::GroupTable;
 use crate::pairs::PairTable;
 use crate::rows::RowTable;
 use crate::taps::TapBuffer;
 use crate::transfers::TransferTable;
 use causeway_model::{ClusterName, Locality, SpiffeId, TrustDomain};
+use causeway_wire::data::WorkloadDescription;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Looks up the name of the cluster with a trust domain.
@@ -16,6 +18,8 @@ pub struct ObservingWorkload {
     pub identity: SpiffeId,
     /// Where it runs.
     pub locality: Locality,
+    /// What it tells its peers about itself.
+    pub description: WorkloadDescription,
     /// The names of its own and other clusters.
     pub cluster_name: ClusterNameLookup,
 }
@@ -27,6 +31,9 @@ pub(crate) struct TrafficTables {
     pub(crate) pairs: PairTable,
     pub(crate) transfers: TransferTable,
     pub(crate) rows: RowTable,
+    pub(crate) groups: GroupTable,
+    /// The number of requests that have been counted as waiting.
+    pub(crate) waits: u64,
     pub(crate) taps: TapBuffer,
     /// Requests and connections in reports that no gateway took.
     pub(crate) discarded: u64,

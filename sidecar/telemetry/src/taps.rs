@@ -1,6 +1,6 @@
 //! The active taps, and the records that matched them since the last report.
 
-use crate::failure::FailureReason;
+use crate::failure_reason::FailureReason;
 use crate::record::{TrafficRecord, micros};
 use causeway_runtime::clock::since_epoch;
 use causeway_wire::telemetry::{

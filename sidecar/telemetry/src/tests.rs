@@ -1,6 +1,7 @@
 //! Tests of the sink through its public interface.
 
 mod failures;
+mod groups;
 mod metrics;
 mod reports;
 
@@ -51,6 +52,7 @@ impl ExampleCall {
             server: Some(&self.server),
             peer: Some((ClusterId::new(8).unwrap(), WorkloadId(1))),
             peer_locality: Some(&self.there),
+            peer_description: None,
         };
         TrafficRecord {
             parties,
@@ -63,6 +65,11 @@ impl ExampleCall {
             detail: "",
             peer_refusal: None,
             is_aborted_by_server: false,
+            missing: None,
+            is_idle: false,
+            has_sent_first: true,
+            route: None,
+            upload_time: Duration::ZERO,
             attempts: 1,
             duration: Duration::from_millis(30),
             response_time: Some(Duration::from_millis(10)),
@@ -87,6 +94,7 @@ fn sidecar(naming: MetricsNaming) -> (TrafficSink, Metrics) {
     sink.set_workload(ObservingWorkload {
         identity: ExampleCall::new().caller,
         locality: locality("east", "e1"),
+        description: sink.description(),
         cluster_name: Box::new(|domain| domain.as_str().strip_suffix(".mesh")?.parse().ok()),
     });
     (sink, metrics)

@@ -3,10 +3,11 @@
 use super::onset;
 use super::service_traffic::{ServiceTraffic, WINDOW_SECS, calls, failed, host, percent};
 use crate::health_checks::Reason;
-use crate::health_checks::findings::{CRITICAL, cause, location};
+use crate::health_checks::findings::{CRITICAL, cause, describe, location};
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::stats::{EndpointTraffic, FailureInfo, TrafficSummary};
 use causeway_api::text::join_limited;
+use causeway_wire::telemetry::{CANCELLED, ResponsibleParty, is_response_timeout};
 use std::collections::BTreeSet;
 
 /// Fewer failures than this in the window are not reported.
@@ -33,19 +34,47 @@ pub(super) fn is_suspect(traffic: &TrafficSummary) -> bool {
 
 /// The cause that a failure reason of the access log points to.
 pub(super) fn classify(failure: &FailureInfo) -> Reason {
-    match failure.reason.as_str() {
-        "denied" | "not-exported" | "not-a-workload" | "revoked" | "invalid-token" => {
+    match (failure.reason.as_str(), ResponsibleParty::of(&failure.reason)) {
+        ("service-unknown" | "port-unknown", _) => Reason::UnknownService,
+        (CANCELLED, _) => Reason::CancelledCalls,
+        (_, ResponsibleParty::Client) => Reason::InvalidRequests,
+        ("no-endpoint", _) => Reason::NoEndpoints,
+        ("upstream-refused" | "upstream-unreachable" | "draining" | "link-removed", _)
+        | (_, ResponsibleParty::Mesh | ResponsibleParty::Network) => Reason::UnreachableService,
+        (_, ResponsibleParty::Application) => Reason::FailingService,
+        ("denied" | "not-exported" | "not-a-workload" | "revoked" | "invalid-token", _) => {
             Reason::DeniedByPolicy
         }
-        "service-unknown" | "port-unknown" => Reason::UnknownService,
-        "no-endpoint" => Reason::NoEndpoints,
-        "no-route" | "rate-limited" | "fault-injected" | "circuit-open" | "max-requests"
-        | "concurrency-limit" | "max-connections" => Reason::LimitedByRoute,
-        "upstream-closed" | "upstream-invalid" | "upstream-timeout" | "request-timeout"
-        | "deadline-exceeded" => Reason::FailingService,
-        other if other.starts_with("http-") || other.starts_with("grpc-") => Reason::FailingService,
-        _ => Reason::UnreachableService,
+        (_, ResponsibleParty::Policy) => Reason::LimitedByRoute,
     }
+}
+
+/// The number of calls that failed because the application took too long.
+pub(super) fn timeouts(traffic: &TrafficSummary) -> u64 {
+    let failures = traffic.failures.iter().filter(|failure| is_response_timeout(&failure.reason));
+    failures.fold(0, |sum, failure| sum.saturating_add(failure.count))
+}
+
+/// Whether enough calls have timed out to be reported. They are also slow, which is no news.
+pub(super) fn is_timing_out(traffic: &TrafficSummary) -> bool {
+    timeouts(traffic) > 0 && is_significant(traffic, Reason::FailingService)
+}
+
+/// Words `cause` after the most frequent of its `failures`.
+fn describe_by<'a>(
+    cause: &mut DiagnosedCause,
+    mut failures: impl Iterator<Item = &'a FailureInfo>,
+) {
+    let Some(FailureInfo { reason, .. }) = failures.next() else { return };
+    ResponsibleParty::of(reason).as_str().clone_into(&mut cause.party);
+    let headline = match reason.as_str() {
+        "tcp-reset" | "upstream-closed" => "closes connections without a complete response",
+        "upstream-invalid" => "sends invalid responses",
+        "upstream-refused" => "refuses connections",
+        reason if is_response_timeout(reason) => "does not respond in time",
+        _ => return,
+    };
+    cause.summary = format!("{} {headline}", describe(&cause.location));
 }
 
 fn count(traffic: &TrafficSummary, reason: Reason) -> u64 {
@@ -101,6 +130,8 @@ fn failing_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointTraffic) ->
     );
     let at = service.endpoint_location(endpoint);
     let mut cause = cause(Reason::FailingEndpoint, at, detail, remedy);
+    let is_own = |it: &&FailureInfo| ResponsibleParty::of(&it.reason) != ResponsibleParty::Client;
+    describe_by(&mut cause, traffic.failures.iter().filter(is_own));
     cause.affected = service.affected(|traffic| failed(traffic) > 0);
     if failed(&service.stats.traffic) > 0 {
         cause.severity = CRITICAL.to_owned();
@@ -111,11 +142,18 @@ fn failing_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointTraffic) ->
 fn failing_service(service: &ServiceTraffic<'_>, reason: Reason) -> DiagnosedCause {
     let total = &service.stats.traffic;
     let failures = total.failures.iter().filter(|failure| classify(failure) == reason);
-    let detail = describe_failures(total, count(total, reason), failures);
-    let mut cause = cause(reason, service.location(), detail, remedy(service, reason));
+    let detail = describe_failures(total, count(total, reason), failures.clone());
+    let remedy = remedy(service, reason, failures.clone().next().map_or("", |it| &it.reason));
+    let mut cause = cause(reason, service.location(), detail, remedy);
+    describe_by(&mut cause, failures);
     cause.affected = service.affected(|traffic| count(traffic, reason) > 0);
-    // Refusing calls may be what the operator wants.
-    if !matches!(reason, Reason::DeniedByPolicy | Reason::LimitedByRoute) {
+    let is_critical = match reason {
+        Reason::CancelledCalls | Reason::InvalidRequests => false,
+        // Refusing some calls may be what the operator wants.
+        Reason::DeniedByPolicy | Reason::LimitedByRoute => service.is_down(),
+        _ => true,
+    };
+    if is_critical {
         cause.severity = CRITICAL.to_owned();
     }
     cause
@@ -126,10 +164,11 @@ fn describe_failures<'a>(
     count: u64,
     failures: impl Iterator<Item = &'a FailureInfo>,
 ) -> String {
-    let failures = failures.map(|FailureInfo { reason, count, example }| match example.as_str() {
-        "" => format!("{count} with {reason}"),
-        example => format!("{count} with {reason} ({example})"),
-    });
+    let failures =
+        failures.map(|FailureInfo { reason, count, example, .. }| match example.as_str() {
+            "" => format!("{count} with {reason}"),
+            example => format!("{count} with {reason} ({example})"),
+        });
     format!(
         "{count} of {} calls ({:.1} %) failed in the last {WINDOW_SECS} s: {}",
         calls(traffic),
@@ -138,9 +177,25 @@ fn describe_failures<'a>(
     )
 }
 
-fn remedy(service: &ServiceTraffic<'_>, reason: Reason) -> String {
+/// `failure` is the most frequent one of those that point to `reason`.
+fn remedy(service: &ServiceTraffic<'_>, reason: Reason, failure: &str) -> String {
     let (name, cluster) = (&service.stats.service, service.cluster);
+    let party = ResponsibleParty::of(failure);
     match reason {
+        Reason::CancelledCalls => format!(
+            "unless they no longer need the responses, raise the timeouts of the affected callers; \
+             `causeway stat {name}` shows how long each path takes"
+        ),
+        Reason::InvalidRequests => {
+            "correct the affected callers; their sidecars' access logs have the details".to_owned()
+        }
+        Reason::FailingService if is_response_timeout(failure) => service.hang_remedy(),
+        Reason::UnreachableService if party == ResponsibleParty::Application => format!(
+            "start the application of {name} in {cluster}, and read its log for why it stopped"
+        ),
+        Reason::UnreachableService if party == ResponsibleParty::Mesh => format!(
+            "read the logs of the sidecars of {name} in {cluster} and of the affected callers"
+        ),
         Reason::DeniedByPolicy => format!(
             "if the callers should have access, allow them in the access policy or export of \
              {name} in {cluster}; `causeway policy test` there shows which rule decides"
@@ -163,7 +218,7 @@ fn remedy(service: &ServiceTraffic<'_>, reason: Reason) -> String {
         ),
         _ => format!(
             "`causeway trace-path` from an affected caller to {name} shows the hop that fails; \
-             check that the application is running and that UDP reaches its sidecar"
+             check that the sidecar there is running and that UDP reaches it"
         ),
     }
 }

@@ -4,7 +4,7 @@ use super::onset;
 use super::service_traffic::{LATEST_SECS, ServiceTraffic, WINDOW_SECS, host};
 use crate::health_checks::Reason;
 use crate::health_checks::findings;
-use causeway_api::diagnosis::DiagnosedCause;
+use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
 use causeway_api::stats::{EndpointTraffic, ServiceStats, TrafficSummary};
 
 /// A median from this up is slow, unless it is usual for the service.
@@ -70,7 +70,8 @@ fn median_outlier(endpoints: &[EndpointTraffic]) -> Option<SlowOutlier<'_>> {
 /// Callers avoid an endpoint once it is slow, so its earlier requests still decide its median.
 fn tail_outlier(endpoints: &[EndpointTraffic]) -> Option<SlowOutlier<'_>> {
     let endpoint = endpoints.iter().max_by_key(|one| one.traffic.slow_requests)?;
-    let TrafficSummary { slow_requests: slow, requests, .. } = endpoint.traffic;
+    let TrafficSummary { slow_requests: slow, requests, requests_over_500ms: over, .. } =
+        endpoint.traffic;
     let is_faster = |other: &&EndpointTraffic| {
         // At the endpoint's rate, the other would have had this many slow requests.
         let expected = other.traffic.requests.saturating_mul(slow) / requests.max(1);
@@ -78,7 +79,7 @@ fn tail_outlier(endpoints: &[EndpointTraffic]) -> Option<SlowOutlier<'_>> {
     };
     let other = &endpoints.iter().filter(is_working).find(is_faster)?.traffic;
     let evidence = format!(
-        "{slow} of its {requests} requests took at least {SLOW_MS} ms, and none of the {} of \
+        "{over} of its {requests} requests took at least {SLOW_MS} ms, and none of the {} of \
          another one",
         other.requests
     );
@@ -124,8 +125,14 @@ fn slow_median(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
 
 /// Some requests take much longer than most.
 fn slow_tail(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
-    let TrafficSummary { slow_requests: slow, requests, p50_ms, max_ms, .. } =
-        service.stats.traffic;
+    let TrafficSummary {
+        slow_requests: slow,
+        requests_over_500ms: over,
+        requests,
+        p50_ms,
+        max_ms,
+        ..
+    } = service.stats.traffic;
     // With little traffic, the window often holds only one.
     let last_minute = service.recent.iter().map(|point| point.slow_requests);
     let repeats = last_minute.fold(0, u64::saturating_add).max(slow) >= MIN_SLOW;
@@ -133,7 +140,7 @@ fn slow_tail(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
         return None;
     }
     let detail = format!(
-        "{slow} of {requests} requests in the last {WINDOW_SECS} s took at least {SLOW_MS} ms and \
+        "{over} of {requests} requests in the last {WINDOW_SECS} s took at least {SLOW_MS} ms and \
          up to {:.0} ms; the median is {:.1} ms",
         max_ms?, p50_ms?
     );
@@ -149,8 +156,9 @@ fn slow_service(service: &ServiceTraffic<'_>, detail: String) -> DiagnosedCause 
         "`causeway tap {name} --min-duration 500ms` shows the slow requests; check the \
          application's load and the services that it calls, which `causeway edges` lists"
     );
+    let at = CauseLocation { host: service.only_host(), ..service.location() };
     DiagnosedCause {
         affected: service.affected(|traffic| traffic.max_ms.is_some_and(|max| max >= SLOW_MS)),
-        ..findings::cause(Reason::SlowService, service.location(), detail, remedy)
+        ..findings::cause(Reason::SlowService, at, detail, remedy)
     }
 }

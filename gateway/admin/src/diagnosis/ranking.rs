@@ -2,6 +2,7 @@
 
 use super::failures::classify;
 use super::service_traffic::caller;
+use super::symptoms::{self, is_blocked_link, reason_of};
 use crate::health_checks::Reason;
 use crate::health_checks::findings::CRITICAL;
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
@@ -13,19 +14,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of causes in a diagnosis.
 const MAX_CAUSES: usize = 100;
-/// Maximum number of affected callers of one cause.
+/// Maximum number of affected callers, and of symptoms, of one cause.
 const MAX_AFFECTED: usize = 50;
 /// Maximum number of failing services that the cause of a link names.
 const MAX_LISTED_SERVICES: usize = 5;
 
-/// Merges duplicates and orders the rest: critical ones first, root causes before their symptoms,
+/// Merges duplicates and orders the rest: critical ones first, in the order of their reasons,
 /// then by the number of affected callers.
 pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<DiagnosedCause> {
     let undelivered: Vec<&EdgeStats> = edges.iter().filter(|edge| is_undelivered(edge)).collect();
-    let mut causes = fold_into_links(merge(causes));
+    let mut causes = merge(causes);
     remove_effects_of_throttling(&mut causes);
+    let mut causes = symptoms::fold(causes, edges);
     for cause in &mut causes {
-        if Reason::from_name(&cause.reason).is_some_and(stops_calls) {
+        if is_blocked_link(cause) {
+            list_failing_services(cause);
+        }
+        cause.symptoms.reverse();
+        cause.symptoms.truncate(MAX_AFFECTED);
+        if stops_calls(reason_of(cause)) {
             let stopped = undelivered.iter().filter(|edge| depends_on(edge, &cause.location));
             let stopped: Vec<String> = stopped.map(|edge| caller(edge)).collect();
             if !stopped.is_empty() {
@@ -37,8 +44,7 @@ pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<Diag
         cause.affected.dedup();
     }
     causes.sort_by_cached_key(|cause| {
-        let reason = Reason::from_name(&cause.reason).unwrap_or(Reason::SidecarProblem);
-        (cause.severity != CRITICAL, reason, Reverse(cause.affected.len()))
+        (cause.severity != CRITICAL, reason_of(cause), Reverse(cause.affected.len()))
     });
     causes.truncate(MAX_CAUSES);
     causes.iter_mut().for_each(|cause| cause.affected.truncate(MAX_AFFECTED));
@@ -75,39 +81,15 @@ fn remove_effects_of_throttling(causes: &mut Vec<DiagnosedCause>) {
     });
 }
 
-/// Replaces the symptoms of each link that passes no traffic with a list of the failing services.
-/// Their own remedies, such as starting the application, would mislead.
-fn fold_into_links(causes: Vec<DiagnosedCause>) -> Vec<DiagnosedCause> {
-    let (mut links, mut others): (Vec<_>, Vec<_>) = causes.into_iter().partition(is_blocked_link);
-    for link in &mut links {
-        let peer = &link.location.name;
-        let symptoms: Vec<_> = others.extract_if(.., |cause| is_symptom(cause, peer)).collect();
-        let failing = symptoms.iter().filter(|cause| !cause.affected.is_empty());
-        let services: BTreeSet<_> = failing.map(|cause| &cause.location.name).collect();
-        if !services.is_empty() {
-            let services = join_limited(services, MAX_LISTED_SERVICES, ", ");
-            link.detail = format!("{}; calls to {services} fail", link.detail);
-            link.severity = CRITICAL.to_owned();
-        }
-        link.affected.extend(symptoms.into_iter().flat_map(|cause| cause.affected));
+/// Names the services that a blocked `link` makes fail.
+fn list_failing_services(link: &mut DiagnosedCause) {
+    let services: BTreeSet<_> =
+        link.symptoms.iter().filter_map(|symptom| symptom.location.service.as_ref()).collect();
+    if !services.is_empty() && !link.affected.is_empty() {
+        let services = join_limited(services, MAX_LISTED_SERVICES, ", ");
+        link.detail = format!("{}; calls to {services} fail", link.detail);
+        link.severity = CRITICAL.to_owned();
     }
-    links.into_iter().chain(others).collect()
-}
-
-/// Whether `cause` is a link that passes no traffic.
-pub(super) fn is_blocked_link(cause: &DiagnosedCause) -> bool {
-    match Reason::from_name(&cause.reason) {
-        // it is only a warning while packets get through
-        Some(Reason::LinkDown) => cause.severity == CRITICAL,
-        reason => reason == Some(Reason::LinkPaused),
-    }
-}
-
-/// Whether `cause` follows from a blocked link to `peer`.
-fn is_symptom(cause: &DiagnosedCause, peer: &str) -> bool {
-    // calls that time out are also slow
-    let follows = |reason| is_delivery_failure(reason) || reason == Reason::SlowService;
-    Reason::from_name(&cause.reason).is_some_and(follows) && cause.location.cluster == peer
 }
 
 /// Whether some calls did not reach an application although nothing forbids them.

@@ -2,7 +2,7 @@
 
 use crate::health_checks::findings::{CRITICAL, cause, location};
 use crate::health_checks::{Reason, host};
-use causeway_api::diagnosis::DiagnosedCause;
+use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
 use causeway_api::sidecars::{SidecarInfo, SidecarProblemInfo};
 use causeway_api::text::format_rough_duration;
 use causeway_model::{SpiffeId, SpiffeRole};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The causes at `sidecar`, which is in `cluster`. `now` is in Unix seconds.
 pub(super) fn causes(sidecar: &SidecarInfo, cluster: &str, now: u64) -> Vec<DiagnosedCause> {
-    let at = || location("sidecar", &sidecar.id, cluster);
+    let at = || sidecar_location(sidecar, cluster);
     let add = |reason, detail: String| cause(reason, at(), detail, remedy(reason));
     let mut causes: Vec<_> =
         sidecar.problems.iter().map(|problem| reported(problem, sidecar, cluster)).collect();
@@ -43,8 +43,12 @@ pub(super) fn causes(sidecar: &SidecarInfo, cluster: &str, now: u64) -> Vec<Diag
     causes
 }
 
+fn sidecar_location(sidecar: &SidecarInfo, cluster: &str) -> CauseLocation {
+    CauseLocation { host: Some(sidecar.host.clone()), ..location("sidecar", &sidecar.id, cluster) }
+}
+
 fn reported(problem: &SidecarProblemInfo, sidecar: &SidecarInfo, cluster: &str) -> DiagnosedCause {
-    let mut at = location("sidecar", &sidecar.id, cluster);
+    let mut at = sidecar_location(sidecar, cluster);
     at.service.clone_from(&problem.service);
     let (reason, detail) = match Reason::from_name(&problem.reason) {
         Some(reason) => (reason, problem.text.clone()),

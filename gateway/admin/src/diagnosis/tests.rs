@@ -12,7 +12,8 @@ use causeway_api::stats::{
 const NOW: u64 = 6000;
 
 fn failing(requests: u64, count: u64, reason: &str) -> TrafficSummary {
-    let failures = vec![FailureInfo { reason: reason.into(), count, example: String::new() }];
+    let (party, example) = Default::default();
+    let failures = vec![FailureInfo { reason: reason.into(), party, count, example }];
     TrafficSummary { requests, failed_requests: count, failures, ..TrafficSummary::default() }
 }
 
@@ -71,6 +72,7 @@ impl TrafficCase {
             callers: self.callers.iter().collect(),
             endpoints: endpoints.collect(),
             latest_endpoints: Vec::new(),
+            tried_endpoints: Vec::new(),
             minutes: self.minutes.clone(),
             recent: self.recent.clone(),
             now: NOW,
@@ -178,4 +180,47 @@ fn a_throttled_link_replaces_its_own_loss_and_delay() {
     let ranked = ranking::rank(causes.into(), &[]).into_iter();
     let named: Vec<_> = ranked.map(|it| format!("{} {}", it.reason, it.location.name)).collect();
     assert_eq!(named, ["packet-loss fra", "throttled-path phx"]);
+}
+
+#[test]
+fn the_count_of_slow_requests_is_that_of_the_stated_limit() {
+    let traffic =
+        TrafficSummary { slow_requests: 3, requests_over_500ms: 33, ..taking(100, 200.0) };
+    let detail = TrafficCase::default().causes(traffic).remove(0).detail;
+    assert!(detail.starts_with("33 of 100 requests"), "{detail}");
+}
+
+#[test]
+fn a_busy_host_is_one_finding() {
+    let on = |reason, kind, name, host: &str| {
+        let mut at = location(kind, name, "iad");
+        at.host = Some(host.to_owned());
+        cause(reason, at, "", "")
+    };
+    let causes = vec![
+        on(Reason::SlowService, "service", "pay.shop", "vm-1"),
+        on(Reason::SlowService, "service", "job.shop", "vm-2"),
+        on(Reason::CpuStarvation, "sidecar", "0a", "vm-1"),
+        on(Reason::CpuStarvation, "sidecar", "0b", "vm-1"),
+    ];
+    let [host, other] = ranking::rank(causes, &[]).try_into().unwrap();
+    assert_eq!(host.summary, "the sidecar on vm-1 in iad does not get enough CPU time");
+    assert_eq!((host.symptoms.len(), &*other.location.name), (2, "job.shop"));
+}
+
+#[test]
+fn a_service_that_passes_on_the_failures_of_another_is_a_symptom() {
+    let findings = |own_failures| {
+        let mut out = edge("web.shop", failing(100, 10, "http-500"));
+        out.caller_services = vec!["web.shop".into()];
+        let mut into = edge("lb.shop", failing(100, own_failures, "http-502"));
+        (into.service, into.cluster) = ("web.shop".into(), Some("iad".into()));
+        let case = TrafficCase { callers: vec![out.clone()], ..TrafficCase::default() };
+        let mut causes = case.causes(out.traffic.clone());
+        causes.push(cause(Reason::FailingService, location("service", "web.shop", "iad"), "", ""));
+        let ranked = ranking::rank(causes, &[out, into]).into_iter();
+        ranked.map(|cause| cause.location.name).collect::<Vec<_>>()
+    };
+    assert_eq!(findings(12), ["pay.shop"]);
+    assert_eq!(findings(90), ["pay.shop", "web.shop"]);
 }

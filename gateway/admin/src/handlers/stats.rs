@@ -11,6 +11,7 @@ use causeway_api::stats::{EdgesResponse, ServiceActivity, StatsQuery, StatsRespo
 use causeway_gateway_state::GatewayState;
 use causeway_model::{Label, ServiceName};
 use causeway_stats::{EdgeKey, MAX_WINDOW};
+use causeway_wire::telemetry::details::GroupedBy;
 use std::time::Duration;
 
 /// How long a response waits for a linked cluster.
@@ -108,6 +109,8 @@ pub(super) async fn show(
         callers: traffic::edges_where(&state, window, &offers, |key| key.service == service),
         callees: traffic::edges_where(&state, window, &offers, is_callee),
         endpoints: traffic::endpoints(&state, &service, window),
+        routes: traffic::groups(&state, &service, GroupedBy::Route, window),
+        paths: traffic::groups(&state, &service, GroupedBy::Path, window),
         history,
         recent,
     }))

@@ -11,7 +11,7 @@ use causeway_api::tap::{TapEventInfo, TapPage, TapQuery};
 use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_model::{ClusterId, Label, SpiffeId, account};
 use causeway_stats::LoggedEvent;
-use causeway_wire::telemetry::{MAX_TEXT, ObservedBy, TapFilter};
+use causeway_wire::telemetry::{MAX_TEXT, ObservedBy, ResponsibleParty, TapFilter};
 use data_encoding::HEXLOWER;
 
 pub(super) async fn poll(
@@ -116,6 +116,7 @@ fn to_api(logged: &LoggedEvent, own: ClusterId, names: &ClusterDirectory) -> Tap
         bytes_to_server: event.bytes_to_server,
         bytes_to_client: event.bytes_to_client,
         failure: event.failure.clone(),
+        party: event.failure.as_deref().map(|it| ResponsibleParty::of(it).as_str().to_owned()),
         trace_id: event.trace_id.map(|id| HEXLOWER.encode(&id)),
     }
 }

@@ -71,18 +71,24 @@ pub(crate) fn cause(
     DiagnosedCause {
         reason: reason.name().to_owned(),
         severity: WARNING.to_owned(),
+        party: reason.party().as_str().to_owned(),
         summary: format!("{} {}", describe(&location), reason.headline()),
         location,
         detail: detail.into(),
         remedy: remedy.into(),
         since: None,
         affected: Vec::new(),
+        symptoms: Vec::new(),
     }
 }
 
 /// Formats `location` as the subject of a sentence.
 pub(crate) fn describe(location: &CauseLocation) -> String {
-    let CauseLocation { kind, name, cluster, service } = location;
+    let CauseLocation { kind, name, cluster, service, host } = location;
+    if let Some(host) = host.as_ref().filter(|_| kind == "endpoint" || kind == "sidecar") {
+        let of_service = service.as_ref().map(|service| format!(" of {service}"));
+        return format!("the {kind}{} on {host} in {cluster}", of_service.unwrap_or_default());
+    }
     match (kind.as_str(), service) {
         ("cluster", _) => format!("cluster {name}"),
         ("link", _) => format!("the link from {cluster} to {name}"),
@@ -97,7 +103,7 @@ pub(crate) fn describe(location: &CauseLocation) -> String {
 pub(crate) fn location(kind: &str, name: impl Display, cluster: impl Display) -> CauseLocation {
     let name = name.to_string();
     let service = (kind == "service").then(|| name.clone());
-    CauseLocation { kind: kind.to_owned(), name, cluster: cluster.to_string(), service }
+    CauseLocation { kind: kind.to_owned(), name, cluster: cluster.to_string(), service, host: None }
 }
 
 /// A location in this cluster.

@@ -1,14 +1,21 @@
 //! Checks for sidecars that were killed or disconnected without deregistering.
 
-use super::MAX_LISTED;
+use super::findings::{cause, local, set_age};
+use super::{MAX_LISTED, Reason};
 use causeway_api::CheckResult;
 use causeway_api::check::{ok, warning};
+use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::text::{format_rough_duration, join_limited};
+use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::telemetry::SilentSidecar;
 use causeway_model::{ServiceName, SpiffeId, WorkloadId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 const NAME: &str = "lost sidecars";
+const REMEDY: &str = "restart it; `systemctl status 'causeway-sidecar@*'` and `journalctl` on its \
+    host show why it stopped (out of memory, for example); on Kubernetes, use `kubectl describe \
+    pod`";
 
 /// A sidecar that was attached to this gateway and disappeared without deregistering.
 pub(super) struct LostSidecarInfo {
@@ -49,10 +56,27 @@ pub(super) fn check(lost: &[LostSidecarInfo]) -> CheckResult {
         "{without_endpoints} has no healthy endpoint left in this cluster: the sidecar was killed, \
          its host failed, or the network to it is down"
     );
-    let fix = "restart it; `systemctl status 'causeway-sidecar@*'` and `journalctl` on its host \
-        show why it stopped (out of memory, for example); on Kubernetes, use `kubectl describe \
-        pod`";
-    warning(NAME, seen, cause, fix)
+    warning(NAME, seen, cause, REMEDY)
+}
+
+/// A cause for each service of a sidecar that this gateway has lost, until that is replaced.
+pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
+    let (catalog, lost) = (state.catalog(), state.telemetry.statuses().lost.clone());
+    let mut causes = Vec::new();
+    for SilentSidecar { workload, since, reported } in lost {
+        let (identity, host) = (&reported.identity, &reported.status.host);
+        let detail = format!(
+            "it went silent without shutting down: it is frozen or was killed, its host failed, or \
+             the network to it is down (workload {workload} of {identity})"
+        );
+        for service in catalog.services_of(identity).filter(|_| !state.is_alive(workload)) {
+            let mut at = local(state, "sidecar", workload);
+            (at.service, at.host) = (Some(service.name.to_string()), Some(host.clone()));
+            causes.push(cause(Reason::LostSidecar, at, &detail, REMEDY));
+            set_age(causes.last_mut(), Some(since.elapsed()));
+        }
+    }
+    causes
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::findings::{CheckFindings, local, set_age};
 use super::{Reason, certificates, disk, host};
+use causeway_api::diagnosis::CauseLocation;
 use causeway_gateway_state::GatewayState;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Instant, SystemTime};
@@ -36,7 +37,8 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
         found.add(Reason::SmallSocketBuffers, &here, check);
     }
     let cpu_wait = host::cpu_wait(state.telemetry.own_load().cpu_wait_percent);
-    found.add(Reason::CpuStarvation, &here, cpu_wait);
+    let host = Some(rustix::system::uname().nodename().to_string_lossy().into_owned());
+    found.add(Reason::CpuStarvation, &CauseLocation { host, ..here }, cpu_wait);
     found
 }
 

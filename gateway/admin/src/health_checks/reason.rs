@@ -1,7 +1,9 @@
 //! The causes that diagnosis can name, with root causes before their symptoms.
 
+use causeway_wire::telemetry::ResponsibleParty;
+
 macro_rules! reasons {
-    ($($variant:ident = $name:literal, $headline:literal;)*) => {
+    ($($variant:ident = $name:literal, $party:ident, $headline:literal;)*) => {
         /// A kind of cause. Earlier ones can lead to later ones.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub(crate) enum Reason {
@@ -16,6 +18,11 @@ macro_rules! reasons {
                 match self { $(Self::$variant => $name),* }
             }
 
+            /// Who is responsible, unless the failures that it stands for tell otherwise.
+            pub(crate) const fn party(self) -> ResponsibleParty {
+                match self { $(Self::$variant => ResponsibleParty::$party),* }
+            }
+
             /// The words that follow the location in a summary.
             pub(crate) const fn headline(self) -> &'static str {
                 match self { $(Self::$variant => $headline),* }
@@ -25,52 +32,58 @@ macro_rules! reasons {
 }
 
 reasons! {
-    FullDisk = "full-disk", "is running out of disk space";
-    FailingDisk = "failing-disk", "has a slow or failing disk";
-    WrongClock = "wrong-clock", "has a clock that differs from the others";
-    CertificateExpired = "certificate-expired", "has an expired certificate";
-    LostQuorum = "lost-quorum", "has lost its quorum";
-    DeadGateway = "dead-gateway", "does not respond";
-    RegistryUnavailable = "registry-unavailable", "accepts no changes";
-    MtuTooSmall = "mtu-too-small", "has a path whose MTU is too small";
-    UnreachableGateway = "unreachable-gateway", "is running but cannot be reached";
-    OneWayLink = "one-way-link", "loses the packets of one direction";
-    LinkDown = "link-down", "is down";
-    CutOffGateway = "cut-off-gateway", "cannot reach a linked cluster";
-    LinkPaused = "link-paused", "is paused";
-    StaleImport = "stale-import", "delivers no updates, so its services are out of date";
-    UnlinkedCluster = "unlinked-cluster", "is not linked";
-    DirectPathDown = "direct-path-down", "uses transit because its direct path has failed";
-    UdpBlocked = "udp-blocked", "uses TCP because UDP is blocked";
-    PacketLoss = "packet-loss", "loses packets";
-    ThrottledPath = "throttled-path", "has a path that limits the rate";
-    SlowPath = "slow-path", "has a path that delays packets";
-    CannotSign = "cannot-sign", "cannot sign certificates";
-    CertificateExpiring = "certificate-expiring", "has a certificate that expires soon";
-    AttestorUnavailable = "attestor-unavailable", "cannot fetch the keys of an attestor";
-    RevocationLimit = "revocation-limit", "is running out of revocations";
-    DnsLoop = "dns-loop", "forwards DNS queries to itself";
-    WrongLocalPort = "wrong-local-port", "cannot reach its application on the configured port";
-    RouteToUnknownService = "route-to-unknown-service", "does not exist, but a route uses it";
-    UnknownService = "unknown-service", "is called but not known";
-    NoEndpoints = "no-endpoints", "has no healthy endpoint";
-    CpuStarvation = "cpu-starvation", "does not get enough CPU time";
-    FailingEndpoint = "failing-endpoint", "fails more often than the other endpoints";
-    UnreachableService = "unreachable-service", "cannot be reached";
-    FailingService = "failing-service", "returns errors";
-    DeniedByPolicy = "denied-by-policy", "denies callers by policy";
-    LimitedByRoute = "limited-by-route", "refuses calls because of a route or limit";
-    SlowEndpoint = "slow-endpoint", "is slower than the other endpoints";
-    SlowService = "slow-service", "responds slowly";
-    RegistryLag = "registry-lag", "has a replica that is behind";
-    ServiceConflict = "service-conflict", "excludes conflicting service definitions";
-    ImportLimit = "import-limit", "offers more services than can be imported";
-    PolicyBypass = "policy-bypass", "has access policies that can be bypassed";
-    StalledRotation = "stalled-rotation", "has a root rotation that makes no progress";
-    SmallSocketBuffers = "small-socket-buffers", "has small socket buffers";
-    DrainedGateway = "drained-gateway", "has been drained for a long time";
-    MixedReleases = "mixed-releases", "runs or is linked with different releases";
-    SidecarProblem = "sidecar-problem", "reports a problem";
+    FullDisk = "full-disk", Mesh, "is running out of disk space";
+    FailingDisk = "failing-disk", Mesh, "has a slow or failing disk";
+    WrongClock = "wrong-clock", Mesh, "has a clock that differs from the others";
+    CertificateExpired = "certificate-expired", Mesh, "has an expired certificate";
+    LostQuorum = "lost-quorum", Mesh, "has lost its quorum";
+    DeadGateway = "dead-gateway", Mesh, "does not respond";
+    RegistryUnavailable = "registry-unavailable", Mesh, "accepts no changes";
+    MtuTooSmall = "mtu-too-small", Network, "has a path whose MTU is too small";
+    UnreachableGateway = "unreachable-gateway", Network, "is running but cannot be reached";
+    OneWayLink = "one-way-link", Network, "loses the packets of one direction";
+    LinkDown = "link-down", Network, "is down";
+    CutOffGateway = "cut-off-gateway", Network, "cannot reach a linked cluster";
+    LinkPaused = "link-paused", Policy, "is paused";
+    StaleImport = "stale-import", Network, "delivers no updates, so its services are out of date";
+    UnlinkedCluster = "unlinked-cluster", Policy, "is not linked";
+    DirectPathDown = "direct-path-down", Network,
+        "uses transit because its direct path has failed";
+    UdpBlocked = "udp-blocked", Network, "uses TCP because UDP is blocked";
+    PacketLoss = "packet-loss", Network, "loses packets";
+    ThrottledPath = "throttled-path", Network, "has a path that limits the rate";
+    SlowPath = "slow-path", Network, "has a path that delays packets";
+    CannotSign = "cannot-sign", Mesh, "cannot sign certificates";
+    CertificateExpiring = "certificate-expiring", Mesh, "has a certificate that expires soon";
+    AttestorUnavailable = "attestor-unavailable", Mesh, "cannot fetch the keys of an attestor";
+    RevocationLimit = "revocation-limit", Mesh, "is running out of revocations";
+    DnsLoop = "dns-loop", Mesh, "forwards DNS queries to itself";
+    LostSidecar = "lost-sidecar", Mesh, "has stopped responding";
+    WrongLocalPort = "wrong-local-port", Application,
+        "cannot reach its application on the configured port";
+    RouteToUnknownService = "route-to-unknown-service", Policy,
+        "does not exist, but a route uses it";
+    UnknownService = "unknown-service", Client, "is called but not known";
+    NoEndpoints = "no-endpoints", Application, "has no healthy endpoint";
+    CpuStarvation = "cpu-starvation", Mesh, "does not get enough CPU time";
+    FailingEndpoint = "failing-endpoint", Application, "fails more often than the other endpoints";
+    UnreachableService = "unreachable-service", Network, "cannot be reached";
+    FailingService = "failing-service", Application, "returns errors";
+    DeniedByPolicy = "denied-by-policy", Policy, "denies callers by policy";
+    LimitedByRoute = "limited-by-route", Policy, "refuses calls because of a route or limit";
+    SlowEndpoint = "slow-endpoint", Application, "is slower than the other endpoints";
+    SlowService = "slow-service", Application, "responds slowly";
+    CancelledCalls = "cancelled-calls", Client, "has callers that give up too early";
+    InvalidRequests = "invalid-requests", Client, "has callers that send invalid requests";
+    RegistryLag = "registry-lag", Mesh, "has a replica that is behind";
+    ServiceConflict = "service-conflict", Policy, "excludes conflicting service definitions";
+    ImportLimit = "import-limit", Mesh, "offers more services than can be imported";
+    PolicyBypass = "policy-bypass", Policy, "has access policies that can be bypassed";
+    StalledRotation = "stalled-rotation", Mesh, "has a root rotation that makes no progress";
+    SmallSocketBuffers = "small-socket-buffers", Mesh, "has small socket buffers";
+    DrainedGateway = "drained-gateway", Mesh, "has been drained for a long time";
+    MixedReleases = "mixed-releases", Mesh, "runs or is linked with different releases";
+    SidecarProblem = "sidecar-problem", Mesh, "reports a problem";
 }
 
 impl Reason {

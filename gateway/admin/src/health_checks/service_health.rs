@@ -65,18 +65,20 @@ pub(super) struct DownEndpoint {
     pub(super) workload: WorkloadId,
     pub(super) identity: SpiffeId,
     pub(super) health: Health,
+    pub(super) host: Option<String>,
 }
 
 impl DownEndpoint {
     fn cause(&self) -> String {
-        let Self { workload, identity, health } = self;
+        let Self { workload, identity, health, host } = self;
+        let host = host.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
         let cause = match health {
             Health::Draining => "it is shutting down",
             Health::Unhealthy | Health::Healthy => {
                 "its application does not accept connections, or fails its health check"
             }
         };
-        format!("workload {workload} of {identity}: {cause}")
+        format!("workload {workload} of {identity}{host}: {cause}")
     }
 }
 
@@ -131,7 +133,8 @@ mod tests {
 
     fn service(n: u64, health: Health) -> DownService {
         let identity = "spiffe://iad.mesh/ns/shop/sa/orders".parse().unwrap();
-        let endpoints = vec![DownEndpoint { workload: WorkloadId(n), identity, health }];
+        let endpoints =
+            vec![DownEndpoint { workload: WorkloadId(n), identity, health, host: None }];
         DownService { name: format!("s{n}.shop").parse().unwrap(), total: 1, endpoints }
     }
 

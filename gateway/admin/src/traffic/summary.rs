@@ -1,7 +1,7 @@
 //! Turns counts into rates, ratios and percentiles.
 
 use causeway_api::stats::{FailureInfo, TrafficPoint, TrafficSummary};
-use causeway_wire::telemetry::{LatencyHistogram, TrafficCounts};
+use causeway_wire::telemetry::{LatencyHistogram, ResponsibleParty, TrafficCounts};
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -21,9 +21,12 @@ pub(super) fn summarize<'a>(
         rates.bytes_per_second += rate(counts.bytes_to_server) + rate(counts.bytes_to_client);
         all.add(counts);
     }
+    // a connection may have begun before the window in which it fails
+    all.connections = all.connections.max(all.failed_connections);
     all.failures.sort_by_key(|failure| Reverse(failure.count));
     let failures = all.failures.iter().map(|failure| FailureInfo {
         reason: failure.reason.clone(),
+        party: ResponsibleParty::of(&failure.reason).as_str().to_owned(),
         count: failure.count,
         example: failure.example.clone(),
     });
@@ -39,6 +42,10 @@ pub(super) fn summarize<'a>(
         p99_ms: millis(&all.latency, 99),
         max_ms: millis(&all.latency, 100),
         slow_requests: slow_requests(&all.latency),
+        requests_over_500ms: count_from(&all.latency, SLOW_MINIMUM),
+        waiting_requests: all.waiting.count.into(),
+        overdue_requests: all.waiting.overdue.into(),
+        oldest_waiting_ms: (all.waiting.count > 0).then_some(all.waiting.oldest_ms.into()),
         failures: failures.collect(),
         ..rates
     }
@@ -68,6 +75,10 @@ fn millis(latency: &LatencyHistogram, percent: u8) -> Option<f64> {
 
 fn slow_requests(latency: &LatencyHistogram) -> u64 {
     let limit = (latency.percentile(50).unwrap_or_default() * SLOW_FACTOR).max(SLOW_MINIMUM);
+    count_from(latency, limit)
+}
+
+fn count_from(latency: &LatencyHistogram, limit: Duration) -> u64 {
     latency.buckets().filter(|(time, _)| *time >= limit).map(|(_, count)| count).sum()
 }
 

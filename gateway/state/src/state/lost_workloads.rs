@@ -56,19 +56,21 @@ impl LostWorkloads {
         }
     }
 
-    /// Records that no gateway reports the workload as alive.
-    pub(super) fn handle_gone(&mut self, now: Instant, workload: WorkloadId) {
+    /// Records that no gateway reports the workload as alive. Returns whether it is lost.
+    pub(super) fn handle_gone(&mut self, now: Instant, workload: WorkloadId) -> bool {
         let closed = self.closed.remove(&workload);
         let closed = closed.filter(|(_, at)| now.saturating_duration_since(*at) < CLOSED_TIMEOUT);
+        // it stays attached, because a frozen process may resume on the same connection
         let Some(identity) =
-            self.attached.remove(&workload).or(closed.map(|(identity, _)| identity))
+            self.attached.get(&workload).cloned().or(closed.map(|(identity, _)| identity))
         else {
-            return;
+            return false;
         };
         if self.recent.len() >= MAX_RECENT {
             self.recent.pop_front();
         }
         self.recent.push_back(LostWorkload { workload, identity, at: now });
+        true
     }
 
     /// Up to 100 workloads lost in the last ten minutes, oldest first.
@@ -114,7 +116,7 @@ mod tests {
         assert_eq!(recent(&lost, at(60)), [1, 4]);
         assert_eq!(lost.recent(at(60)).next().unwrap().identity, id());
         assert!(recent(&lost, at(700)).is_empty(), "it is forgotten");
-        assert!(lost.attached.is_empty() && lost.closed.is_empty());
+        assert!(lost.attached.is_empty());
     }
 
     #[test]
@@ -122,11 +124,10 @@ mod tests {
         let (mut lost, now) = (LostWorkloads::default(), Instant::now());
         for workload in 0..20_000 {
             lost.open(WorkloadId(workload), &id());
-            if workload % 2 == 0 {
-                lost.close(now, WorkloadId(workload));
-            } else {
+            if workload % 2 == 1 {
                 lost.handle_gone(now, WorkloadId(workload));
             }
+            lost.close(now, WorkloadId(workload));
         }
         assert_eq!(
             (recent(&lost, now).len(), lost.closed.len(), lost.attached.len()),

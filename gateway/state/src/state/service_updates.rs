@@ -87,8 +87,10 @@ fn publish_presence_events(state: &GatewayState) -> Option<Instant> {
         platform::apply_presence_events(state, &mut soft, &events);
         let now = Instant::now();
         for event in &events {
-            if let PresenceEvent::Gone(workload) = event {
-                soft.lost.handle_gone(now, *workload);
+            if let PresenceEvent::Gone(workload) = event
+                && soft.lost.handle_gone(now, *workload)
+            {
+                state.telemetry.statuses().mark_lost(now, *workload);
             }
         }
         let due = soft.presence.poll_timeout();

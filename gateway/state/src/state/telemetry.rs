@@ -9,48 +9,31 @@ pub mod link_queries;
 mod log_filters;
 mod own_load;
 mod relay;
+mod statuses;
 mod taps;
 
 pub use own_load::OwnLoad;
 pub(crate) use own_load::run as measure_load;
 pub(crate) use relay::run as run_relay;
+pub use statuses::{ReportedStatus, SidecarStatuses, SilentSidecar};
 pub use taps::TooManyTaps;
 
 use crate::GatewayState;
 use crate::sync::lock;
+use causeway_catalog::Catalog;
 use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
-use causeway_runtime::clock::unix_now;
 use causeway_stats::{EdgeKey, FINE_STEP, LoggedEvent, Reporter, TapLog, TrafficStore};
+use causeway_wire::telemetry::details::TrafficDetails;
 use causeway_wire::telemetry::siblings::AttributedReport;
-use causeway_wire::telemetry::{
-    ObservedBy, SidecarStatus, TrafficCounts, TrafficRow, bounded_text,
-};
+use causeway_wire::telemetry::{ObservedBy, TrafficCounts, TrafficKey};
 use link_queries::LinkQueries;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A status that is not renewed for this long is dropped.
-const STATUS_TTL: Duration = Duration::from_secs(30);
-/// Maximum number of sidecars whose status is kept.
-const MAX_STATUSES: usize = 16_384;
 /// Number of windows whose sums are cached.
 const CACHED_WINDOWS: usize = 4;
 
 type WindowAndInterval = (u32, u64);
-
-/// The latest status of a sidecar.
-#[derive(Debug)]
-pub struct ReportedStatus {
-    /// Its identity.
-    pub identity: SpiffeId,
-    /// When it arrived.
-    pub at: Instant,
-    /// Seconds by which the sidecar's clock was ahead.
-    pub clock_offset: i64,
-    /// The status.
-    pub status: SidecarStatus,
-}
 
 /// The sums of all edges over one window.
 #[derive(Debug)]
@@ -69,10 +52,11 @@ pub struct TelemetryState {
     store: Mutex<TrafficStore>,
     /// Sums by window and fine interval, since dashboards poll the same ones.
     sums: Mutex<Vec<(WindowAndInterval, Arc<EdgeSums>)>>,
-    statuses: Mutex<BTreeMap<WorkloadId, Arc<ReportedStatus>>>,
+    statuses: Mutex<SidecarStatuses>,
     events: Mutex<TapLog>,
     taps: Mutex<taps::ActiveTaps>,
     relay: relay::RelayQueue,
+    details_relay: relay::RelayQueue,
     load: Mutex<OwnLoad>,
     /// Questions to linked clusters.
     pub links: LinkQueries,
@@ -90,6 +74,7 @@ impl TelemetryState {
             events: Mutex::default(),
             taps: Mutex::default(),
             relay: relay::RelayQueue::default(),
+            details_relay: relay::RelayQueue::default(),
             load: Mutex::default(),
             links: LinkQueries::default(),
         }
@@ -138,19 +123,19 @@ impl TelemetryState {
 
     /// The latest status of `workload`.
     pub fn status(&self, workload: WorkloadId) -> Option<Arc<ReportedStatus>> {
-        lock(&self.statuses).get(&workload).cloned()
+        self.statuses().latest.get(&workload).cloned()
     }
 
-    /// The latest status of every sidecar, including those that just stopped.
-    pub fn statuses(&self) -> BTreeMap<WorkloadId, Arc<ReportedStatus>> {
-        lock(&self.statuses).clone()
+    /// Locks the statuses of all sidecars.
+    pub fn statuses(&self) -> MutexGuard<'_, SidecarStatuses> {
+        lock(&self.statuses)
     }
 
     /// Frees what is too old.
     fn expire(&self) {
         self.store().expire(self.now());
         self.events().expire(self.now_micros());
-        lock(&self.statuses).retain(|_, reported| reported.at.elapsed() < STATUS_TTL);
+        self.statuses().expire(Instant::now());
         lock(&self.sums).clear();
         self.links.expire();
     }
@@ -167,22 +152,13 @@ impl TelemetryState {
             self.events().push(LoggedEvent { position, workload, identity, event, skipped });
         }
         if let Some(status) = report.status {
-            self.set_status(workload, identity, status);
+            self.statuses().set(Instant::now(), workload, identity, status);
         }
     }
 
-    fn set_status(&self, workload: WorkloadId, identity: SpiffeId, mut status: SidecarStatus) {
-        let problems = status.problems.iter_mut().flat_map(|p| [&mut p.reason, &mut p.text]);
-        for text in problems.chain([&mut status.host, &mut status.log_filter]) {
-            *text = bounded_text(text);
-        }
-        let clock_offset = i64::try_from(status.unix_time)
-            .map_or(i64::MAX, |theirs| theirs.saturating_sub_unsigned(unix_now()));
-        let mut statuses = lock(&self.statuses);
-        if statuses.len() < MAX_STATUSES || statuses.contains_key(&workload) {
-            let reported = ReportedStatus { identity, at: Instant::now(), clock_offset, status };
-            statuses.insert(workload, Arc::new(reported));
-        }
+    fn add_details(&self, details: &AttributedReport<TrafficDetails>) {
+        let reporter = Reporter { workload: details.workload, identity: &details.identity };
+        self.store().add_details(self.now(), reporter, &details.report);
     }
 }
 
@@ -192,11 +168,7 @@ impl GatewayState {
     pub fn handle_report(&self, mut received: AttributedReport) {
         let (catalog, identity) = (self.catalog(), &received.identity);
         let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
-        let is_cluster = |id| id == self.node.cluster().id || catalog.link_by_id(id).is_some();
-        received.report.rows.retain(|TrafficRow { key, .. }| {
-            (key.side == ObservedBy::Client || serves(&key.service))
-                && key.peer_cluster.is_none_or(is_cluster)
-        });
+        received.report.rows.retain(|row| self.may_report(&catalog, identity, &row.key));
         received.report.events.retain(|event| match event.side {
             ObservedBy::Client => event.caller.as_ref().is_none_or(|caller| caller == identity),
             ObservedBy::Server => event.service.as_ref().is_none_or(serves),
@@ -204,12 +176,30 @@ impl GatewayState {
         self.telemetry.relay.push(&received);
         self.telemetry.add(received);
     }
+
+    /// The same for the second part of a report.
+    pub fn handle_details(&self, mut received: AttributedReport<TrafficDetails>) {
+        let (catalog, identity) = (self.catalog(), &received.identity);
+        received.report.peers.retain(|row| self.may_report(&catalog, identity, &row.key));
+        received.report.groups.retain(|row| {
+            row.side == ObservedBy::Client || catalog.may_serve(identity, &row.service).is_ok()
+        });
+        self.telemetry.details_relay.push(&received);
+        self.telemetry.add_details(&received);
+    }
+
+    fn may_report(&self, catalog: &Catalog, identity: &SpiffeId, key: &TrafficKey) -> bool {
+        let is_cluster = |id| id == self.node.cluster().id || catalog.link_by_id(id).is_some();
+        (key.side == ObservedBy::Client || catalog.may_serve(identity, &key.service).is_ok())
+            && key.peer_cluster.is_none_or(is_cluster)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
+    use causeway_wire::telemetry::TrafficRow;
     use causeway_wire::telemetry::{TrafficKey, TrafficReport};
 
     #[tokio::test]

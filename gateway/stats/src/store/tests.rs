@@ -1,5 +1,6 @@
 use super::*;
 use causeway_wire::telemetry::TrafficKey;
+use causeway_wire::telemetry::details::PeerRow;
 use std::time::Duration;
 
 const START: u64 = 60_000;
@@ -120,4 +121,31 @@ fn over_the_memory_limit_the_oldest_minutes_go_first() {
     let minutes = store.span(3600, end).seconds() / 60;
     assert!((30..50).contains(&minutes), "{minutes}");
     assert_eq!(requests(&store, 3600, end)[0], u64::from(minutes) + 1);
+}
+
+#[test]
+fn waiting_requests_are_added_over_reporters_but_not_over_time() {
+    let (mut store, identity) = (TrafficStore::new(cluster(1), START), identity("web"));
+    let waiting = WaitingRequests { count: 3, overdue: 1, oldest_ms: 7000 };
+    let peer = PeerRow { key: client_row("pay.shop", 0).key, waiting, host: String::new() };
+    let details = TrafficDetails { peers: vec![peer], groups: Vec::new() };
+    for second in 0..6 {
+        let reporter = Reporter { workload: WorkloadId(second % 2), identity: &identity };
+        store.add_details(START + second, reporter, &details);
+    }
+    let count = |now| store.edges(&store.span(60, now))[0].2.waiting.count;
+    assert_eq!([count(START + 6), count(START + 8)], [6, 0]);
+}
+
+#[test]
+fn paths_beyond_the_limit_count_as_other() {
+    let (mut store, row) = (TrafficStore::new(cluster(1), START), client_row("pay.shop", 1));
+    let (side, service, by) = (row.key.side, row.key.service, GroupedBy::Path);
+    for number in 0..MAX_GROUPS_PER_SERVICE + 7 {
+        let (service, name, counts) = (service.clone(), number.to_string(), row.counts.clone());
+        store.add_group(START, &identity("web"), &GroupRow { side, service, by, name, counts });
+    }
+    let groups = store.groups(&service, by, &store.span(60, START + 2));
+    let (name, counts) = &groups[MAX_GROUPS_PER_SERVICE];
+    assert_eq!((name.as_str(), counts.requests), (OTHER_GROUP, 7));
 }

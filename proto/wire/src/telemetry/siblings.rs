@@ -12,13 +12,13 @@ pub const MAX_LOG_TARGETS: usize = 16_384;
 
 /// A report and its sender.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct AttributedReport {
+pub struct AttributedReport<R = TrafficReport> {
     /// The reporting workload.
     pub workload: WorkloadId,
     /// The identity in its certificate.
     pub identity: SpiffeId,
     /// The report.
-    pub report: TrafficReport,
+    pub report: R,
 }
 
 /// The reports that the sender received from its sidecars.
@@ -28,6 +28,10 @@ pub struct RelayedReports {
     #[serde(deserialize_with = "at_most::<_, _, MAX_RELAYED>")]
     pub reports: Vec<Vec<u8>>,
 }
+
+/// The same for their [`TrafficDetails`](super::details::TrafficDetails).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RelayedDetails(pub RelayedReports);
 
 /// Changes the log filter of sidecars that are attached to the receiver, or its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,6 +18,7 @@ pub(crate) fn to_gateway() -> Examples<ToGateway> {
         .with("join", Join { request: 1, token: [1; 8], proof: [2; 32], csr: vec![0x30, 0x82] })
         .with("renew", Renew { request: 2, csr: vec![0x30; 251] })
         .with("attach", Attach { request: 70_000 })
+        .with("details", telemetry::details())
         .with("traffic", telemetry::report())
         .with("register", register())
         .with("register-opaque", register_opaque())

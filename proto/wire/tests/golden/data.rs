@@ -23,6 +23,11 @@ pub(crate) fn messages() -> Examples<DataMessage> {
             },
         )
         .with("redundancy", RedundancyRequest)
+        .with("unpin", UnpinConnection { service: parsed("payments.shop"), port: 80, id: 1 << 60 })
+        .with(
+            "description",
+            WorkloadDescription { owner: "web".into(), version: "v2".into(), host: "web-0".into() },
+        )
         .with("locality", ClientLocality { locality: locality("AD-1") })
         .with("hello", hello)
         .with("header-tcp", header(Protocol::Tcp))

@@ -39,6 +39,7 @@ pub(crate) fn messages() -> Examples<PeerMessage> {
             "reaches-directly",
             ReachesDirectly(Reaches { clusters: vec![crate::values::cluster_id(3)] }),
         )
+        .with("details", telemetry::relayed_details())
         .with("reports", telemetry::relayed_reports())
         .with("taps", telemetry::taps())
         .with(

@@ -3,6 +3,7 @@
 use crate::messages::Examples;
 use crate::values::*;
 use causeway_model::{PortKey, WorkloadId};
+use causeway_wire::telemetry::details::*;
 use causeway_wire::telemetry::links::*;
 use causeway_wire::telemetry::siblings::*;
 use causeway_wire::telemetry::*;
@@ -38,6 +39,22 @@ pub(crate) fn report() -> TrafficReport {
     };
     let rows = vec![TrafficRow { key, counts: counts() }];
     TrafficReport { rows, events: vec![event()], events_skipped: 5, status: Some(status()) }
+}
+
+pub(crate) fn details() -> TrafficDetails {
+    let key = report().rows.remove(0).key;
+    let (side, service, name) = (key.side, key.service.clone(), "GET /pay/{id}".into());
+    let waiting = WaitingRequests { count: 3, overdue: 2, oldest_ms: 9000 };
+    TrafficDetails {
+        peers: vec![PeerRow { key, waiting, host: "pay-0".into() }],
+        groups: vec![GroupRow { side, service, by: GroupedBy::Path, name, counts: counts() }],
+    }
+}
+
+pub(crate) fn relayed_details() -> RelayedDetails {
+    let sent =
+        AttributedReport { workload: WorkloadId(8), identity: parsed(CALLER), report: details() };
+    RelayedDetails(RelayedReports { reports: vec![causeway_wire::codec::to_vec(&sent).unwrap()] })
 }
 
 fn event() -> TapEvent {

@@ -7,6 +7,8 @@ use super::shared_state::ClientState;
 use causeway_runtime::clock::{unix_now, unix_secs};
 use causeway_runtime::logs;
 use causeway_telemetry::ObservingWorkload;
+use causeway_wire::control::ToGateway;
+use causeway_wire::telemetry::details::TrafficDetails;
 use causeway_wire::telemetry::{
     REPORT_INTERVAL, STATUS_INTERVAL, SidecarStatus, TrafficReport, bounded_text,
 };
@@ -25,6 +27,7 @@ pub(super) fn describe_workload(shared: &ClientState) {
     shared.traffic.set_workload(ObservingWorkload {
         identity: shared.svid.current().id().clone(),
         locality: shared.locality(),
+        description: shared.traffic.description(),
         cluster_name: Box::new(move |domain| names.get(domain)),
     });
 }
@@ -61,26 +64,32 @@ pub(super) async fn run(shared: Arc<ClientState>, stop: CancellationToken) {
         }
         last_status = Instant::now();
         if let Some(queue) = reserve(&shared) {
-            queue.send(TrafficReport { status: Some(status_of(&shared)), ..Default::default() });
+            let status = Some(status_of(&shared));
+            queue.send(TrafficReport { status, ..Default::default() }.into());
         }
     }
 }
 
 /// Queues the traffic since the last report, if there was any.
 pub(super) fn report_traffic(shared: &ClientState) {
-    let report = shared.traffic.take_report(std::time::Instant::now());
-    if report == TrafficReport::default() {
-        return;
+    let now = std::time::Instant::now();
+    let (report, details) = (shared.traffic.take_report(now), shared.traffic.take_details(now));
+    if report != TrafficReport::default() {
+        match reserve(shared) {
+            Some(queue) => drop(queue.send(report.into())),
+            None => shared.traffic.count_discarded(&report),
+        }
     }
-    match reserve(shared) {
-        Some(queue) => drop(queue.send(report)),
-        None => shared.traffic.count_discarded(&report),
+    if details != TrafficDetails::default()
+        && let Some(queue) = reserve(shared)
+    {
+        queue.send(details.into());
     }
 }
 
 /// Reserves a place in the queue of the oldest session whose gateway responds to probes. Reports to
 /// a stalled gateway would arrive all at once later.
-fn reserve(shared: &ClientState) -> Option<mpsc::OwnedPermit<TrafficReport>> {
+fn reserve(shared: &ClientState) -> Option<mpsc::OwnedPermit<ToGateway>> {
     let paths = shared.overlay.gateways();
     shared.report_queues.reserve(|node| paths.iter().any(|path| path.node == node && path.alive))
 }

@@ -18,6 +18,7 @@ fn refuse(traffic: &TrafficSink, service: &str) {
         caller: None,
         server: None,
         peer: None,
+        peer_description: None,
         peer_locality: None,
     };
     traffic.record(&TrafficRecord {
@@ -31,6 +32,11 @@ fn refuse(traffic: &TrafficSink, service: &str) {
         detail: "",
         peer_refusal: None,
         is_aborted_by_server: false,
+        missing: None,
+        is_idle: false,
+        has_sent_first: true,
+        route: None,
+        upload_time: std::time::Duration::ZERO,
         attempts: 0,
         duration: Duration::ZERO,
         response_time: None,

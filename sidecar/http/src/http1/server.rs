@@ -223,13 +223,15 @@ where
     let framing = framing(&head, &body, &exchange);
     exchange.keep_alive &=
         framing != BodyFraming::UntilClose && !is_tunnel && !exchange.lacks_body();
+    let says_close = has_token(&head.headers, &CONNECTION, "close");
+    exchange.keep_alive &= !says_close;
     let connection = match (exchange.keep_alive, exchange.version) {
         (true, Version::HTTP_10) => Some("keep-alive"),
-        (false, Version::HTTP_11) if !is_tunnel => Some("close"),
+        (false, Version::HTTP_11) if !is_tunnel && !says_close => Some("close"),
         _ => None,
     };
     if let Some(connection) = connection {
-        head.headers.insert(CONNECTION, HeaderValue::from_static(connection));
+        head.headers.append(CONNECTION, HeaderValue::from_static(connection));
     }
     if head.status.is_informational() || head.status == StatusCode::NO_CONTENT {
         head.headers.remove(CONTENT_LENGTH);

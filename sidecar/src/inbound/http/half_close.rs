@@ -1,9 +1,11 @@
 //! Passes a client's half-close on to the application.
 
+use crate::access_log::AccessLogEntry;
 use causeway_http::HalfCloseHandle;
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Instant;
 use tokio::sync::Notify;
 
 /// Knows the connection that a request was last sent on.
@@ -11,6 +13,8 @@ use tokio::sync::Notify;
 pub(crate) struct HalfCloseForwarder {
     connection: Mutex<Option<HalfCloseHandle>>,
     changed: Notify,
+    /// When the client half-closed.
+    closed_at: OnceLock<Instant>,
 }
 
 impl HalfCloseForwarder {
@@ -20,9 +24,15 @@ impl HalfCloseForwarder {
         self.changed.notify_one();
     }
 
+    /// Tells `access` when the client half-closed, if it has.
+    pub(crate) fn record(&self, access: &mut AccessLogEntry) {
+        access.wait().into_iter().for_each(|wait| wait.half_closed = self.closed_at.get().copied());
+    }
+
     /// Half-closes the application's connection once the client has `closed` its own.
     pub(crate) async fn forward(&self, closed: impl Future) -> Infallible {
         closed.await;
+        self.closed_at.get_or_init(Instant::now);
         loop {
             let connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner).clone();
             let ended = async {

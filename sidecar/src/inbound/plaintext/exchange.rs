@@ -71,7 +71,12 @@ impl PlaintextSession {
         let mut exchange = PlaintextExchange::new(Arc::clone(&self), access);
         match self.forward(request, interim, &mut exchange).await {
             Ok((response, request)) => exchange.relay(response, &request.head, upgrade),
-            Err(failure) => failure.into_response(format, &mut exchange.access),
+            Err(failure) => {
+                let error = exchange.access.wait().and_then(|wait| wait.upload_error());
+                let text = error.map(|error| format!("invalid request body: {error}"));
+                let invalid = text.map(|it| PlaintextFailure::new("bad-request", &it, it.clone()));
+                invalid.unwrap_or(failure).into_response(format, &mut exchange.access)
+            }
         }
     }
 
@@ -98,6 +103,7 @@ impl PlaintextSession {
         let watch = tokio::spawn(Arc::clone(self).watch_policies(Arc::clone(&admitted)));
         exchange.watch = Some(AbortOnDropHandle::new(watch));
         let body = inspect(request.into_body(), Arc::clone(&exchange.received));
+        let body = exchange.access.watch_upload(body).boxed();
         let interim = InterimResponses::for_request(&admitted.head.headers).forwarded_to(interim);
         Ok((self.send(&admitted.head, body, &interim, exchange).await?, admitted))
     }
@@ -126,6 +132,7 @@ impl PlaintextSession {
             let (mut sender, reused) = self.connect(head.version).await?;
             if sent == 0 {
                 exchange.access.mark_connected();
+                exchange.access.mark_waiting();
             }
             sent += 1;
             self.half_close.set_connection(sender.half_close());

@@ -3,6 +3,7 @@
 use super::exchange::PlaintextSession;
 use super::{DialedApplication, PlaintextCall};
 use crate::access_log::{AccessLogEntry, wait_unchanged};
+use crate::caller_exit::{DELIVERY_TIMEOUT, wait_caller_gone};
 use crate::outbound::{LATE_REQUEST_TIMEOUT, is_http2};
 use crate::relay::reset_tcp;
 use causeway_http::{HEADER_TIMEOUT, HttpRefusal, serve_http1, serve_http2};
@@ -64,6 +65,7 @@ async fn serve(
         invalid = served => invalid,
         // this interest fires only on close, regardless of unread data
         never = session.half_close.forward(tcp.ready(Interest::PRIORITY)) => match never {},
+        () = wait_abandoned(tcp) => None,
     };
     if let Ok(tunnel) = upgraded.try_recv()
         && tunnel.relay().await.is_none()
@@ -71,6 +73,13 @@ async fn serve(
         reset_tcp(tcp);
     }
     invalid
+}
+
+/// Resolves once the caller has left, and its request has had time to reach the application.
+async fn wait_abandoned(tcp: &TcpStream) {
+    let _ = tcp.ready(Interest::PRIORITY).await;
+    Box::pin(wait_caller_gone(tcp)).await;
+    sleep(DELIVERY_TIMEOUT).await;
 }
 
 /// Serves HTTP/2 on a duplicate of `tcp`, because that server needs exclusive access.

@@ -10,7 +10,8 @@ use crate::outbound::protocol_detection::{
 };
 use causeway_http::{AppBody, HttpRefusal, RefusingHop, ResetStream, serve_http1, serve_http2};
 use causeway_wire::CloseCode;
-use http::{Request, Response};
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt, Limited};
 use std::pin::pin;
 use std::sync::Arc;
@@ -39,6 +40,18 @@ pub(super) fn failure_response(
     if let OutboundError::ResetStream { code, .. } = failure {
         response.extensions_mut().insert(ResetStream(*code));
     }
+    response
+}
+
+/// The response to an HTTP/1.1 request whose body is malformed or incomplete.
+pub(super) fn invalid_body_response(
+    error: &str,
+    format: ErrorFormat,
+    access: AccessLogEntry,
+) -> Response<ProxyResponseBody> {
+    let text = format!("invalid request body: {error}");
+    let mut response = refuse_request("bad-request", text, RefusingHop::Client, format, access);
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }
 

@@ -7,7 +7,7 @@ mod upload;
 pub(super) use replay::{BufferedRequest, HeadWithDeadline};
 pub(super) use upload::upload;
 
-use super::half_close::HalfCloseNotifier;
+use super::client_connection::ClientConnection;
 use super::idle::OpenRequestGuard;
 use super::interim::InterimForwarder;
 use super::response_error::{
@@ -50,6 +50,8 @@ use upload::{UploadFuture, send_before_tunnel, upload_remainder};
 /// How long an upload may continue after the response is complete. Stopping at once would reset a
 /// client that is still sending, which can lose the response. Servers linger as long.
 const UPLOAD_LINGER: Duration = Duration::from_secs(30);
+/// How long a short request body may take to reach the application after its head.
+const BODY_DELIVERY: Duration = Duration::from_secs(2);
 
 impl OutboundProxy {
     /// Sends the request and awaits the response. If the endpoint fails first and a resend is safe,
@@ -116,8 +118,8 @@ pub(crate) struct RequestOpener {
     pub(super) interim: InterimForwarder,
     /// The application waits for `100 Continue` before sending the body.
     expects_continue: bool,
-    /// Notifies the peer of a half-close by the application.
-    half_close: Option<HalfCloseNotifier>,
+    /// The application's connection, if it uses HTTP/1.1.
+    connection: Option<ClientConnection>,
     /// The head, if the request has a deadline.
     deadline_head: Option<HeadWithDeadline>,
 }
@@ -138,7 +140,7 @@ impl RequestOpener {
         head: &RequestHead,
         body: AppBody,
         interim: InterimForwarder,
-        half_close: Option<HalfCloseNotifier>,
+        connection: Option<ClientConnection>,
     ) -> Result<Self, HeadError> {
         // over HTTP/2, tunneled bytes are an ordinary body
         let tunnel = head.may_tunnel() && head.version != Version::HTTP_2;
@@ -155,8 +157,7 @@ impl RequestOpener {
             session: None,
             interim,
             expects_continue: head.headers.contains_key(EXPECT),
-            // in a tunnel, a half-close is relayed as the end of the data
-            half_close: half_close.filter(|_| !tunnel),
+            connection,
             deadline_head: None,
         })
     }
@@ -181,9 +182,10 @@ impl RequestOpener {
         self.tunnel
     }
 
-    /// A buffered copy, if the request is complete.
+    /// A buffered copy, if the request is complete and may go to any endpoint.
     pub(super) fn buffered(&self) -> Option<BufferedRequest> {
-        (self.complete && !self.tunnel)
+        let is_pinned = self.connection.as_ref().is_some_and(ClientConnection::is_pinned);
+        (self.complete && !self.tunnel && !is_pinned)
             .then(|| BufferedRequest::new(&self.sent, self.idempotent, self.deadline_head.clone()))
     }
 
@@ -270,6 +272,10 @@ impl StreamOpener for RequestOpener {
         self.session
     }
 
+    fn pinned(&self) -> Option<PeerTarget> {
+        self.connection.as_ref()?.pinned_endpoint()
+    }
+
     fn early_use(&self) -> EarlyUse {
         if self.is_safe && self.complete && !self.tunnel {
             EarlyUse::Safe
@@ -292,9 +298,9 @@ impl StreamOpener for RequestOpener {
         may_abandon: bool,
     ) -> Result<AcceptedRequest, OpenAttemptError> {
         let peer = lease.peer();
-        self.half_close.iter().for_each(|half_close| {
-            half_close.set_upstream(peer, VarInt::from(send.id()).into_inner())
-        });
+        // in a tunnel, a half-close is relayed as the end of the data
+        let stream = (!self.tunnel).then(|| VarInt::from(send.id()).into_inner());
+        self.connection.iter().for_each(|connection| connection.set_upstream(peer, header, stream));
         if self.expects_continue && !peer.supports_http_signals() {
             // older releases do not forward the server's `100 Continue`
             self.interim.send_continue();
@@ -321,6 +327,11 @@ impl StreamOpener for RequestOpener {
             writer.abort(CloseCode::Done);
         }
         check_reply(peer, reply?, self.may_repeat())?;
+        if let Some(connection) =
+            self.connection.as_ref().filter(|_| self.complete && rest.is_empty())
+        {
+            connection.set_delivered(if self.bytes == 0 { Duration::ZERO } else { BODY_DELIVERY });
+        }
         Ok(AcceptedRequest { writer, reader: MessageReader::new(recv), lease, rest })
     }
 }
@@ -394,10 +405,14 @@ pub(super) enum RequestRemainder {
 /// Builds the response for the application. Its body keeps the request in flight.
 pub(super) fn relay_response(
     received: ReceivedResponse,
+    version: Version,
     routed: Option<&RoutedRequest>,
     mut access: AccessLogEntry,
 ) -> Response<ProxyResponseBody> {
-    let ReceivedResponse { head, reader, lease, rest, guards } = received;
+    let ReceivedResponse { mut head, reader, lease, rest, guards } = received;
+    if version != Version::HTTP_2 {
+        head.restore_upgrade();
+    }
     access.record_response(head.status, &head.headers);
     let body = MeshBody::new(reader.body(&head.headers, head.empty), lease.peer());
     let peer = Box::new(PeerResponseBody::new(body, rest, access, lease, guards));
@@ -484,7 +499,7 @@ impl PeerResponseBody {
         if let Some(error) = open.poll_deadline(cx) {
             return Poll::Ready(Some(Err(error)));
         }
-        let next = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        let next = ready!(Pin::new(&mut open.access.watch_download(&mut self.body)).poll_frame(cx));
         open.record_frame(&next, &self.body);
         Poll::Ready(next)
     }

@@ -69,7 +69,7 @@ impl OutboundProxy {
                     record_response_failure(error, &loser);
                     loser.record_failure(error.reason(), error);
                 } else {
-                    loser.pick().into_iter().for_each(EndpointPick::record_hedge_loss);
+                    loser.pick().into_iter().for_each(EndpointPick::record_wait);
                     loser.set_reason("outrun");
                 }
                 HedgeWinner::Second(Box::new(accepted), head)

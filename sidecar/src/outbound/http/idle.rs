@@ -1,7 +1,7 @@
 //! Idle detection for HTTP connections. A connection is idle only while no request is open, however
 //! slow the response.
 
-use super::half_close::{HalfCloseGuard, HalfCloseNotifier};
+use super::client_connection::{ClientConnection, ClientRequestGuard};
 use crate::access_log::wait_unchanged;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -22,15 +22,15 @@ pub(super) struct RequestTracker(Arc<RequestCounts>);
 #[derive(Debug)]
 pub(super) struct OpenRequestGuard {
     counts: Arc<RequestCounts>,
-    _half_close: Option<HalfCloseGuard>,
+    _connection: Option<ClientRequestGuard>,
 }
 
 impl RequestTracker {
     /// Starts a request.
-    pub(super) fn begin(&self, half_close: Option<&HalfCloseNotifier>) -> OpenRequestGuard {
+    pub(super) fn begin(&self, connection: Option<&ClientConnection>) -> OpenRequestGuard {
         self.0.begun.fetch_add(1, Relaxed);
-        let _half_close = half_close.map(HalfCloseNotifier::request);
-        OpenRequestGuard { counts: Arc::clone(&self.0), _half_close }
+        let _connection = connection.map(ClientConnection::request);
+        OpenRequestGuard { counts: Arc::clone(&self.0), _connection }
     }
 
     /// Resolves once no request has been open for `limit`, up to an eighth of it late. Zero

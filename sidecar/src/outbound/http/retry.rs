@@ -5,7 +5,7 @@ use super::exchange::{
 };
 use super::hedge::HedgeWinner;
 use super::response_error::{record_response_failure, response_error};
-use crate::access_log::AccessLogEntry;
+use crate::access_log::{AccessLogEntry, AwaitedStep};
 use crate::outbound::OutboundProxy;
 use crate::outbound::error::{OutboundError, is_retryable_refusal};
 use crate::routing::{BackendOutcome, OutboundRoute, RoutedRequest};
@@ -39,6 +39,7 @@ impl OutboundProxy {
         opener.set_session(routed.session);
         let mut prior_attempts = 0;
         loop {
+            access.await_step(AwaitedStep::Local("max-requests"));
             let acquired = async { routed.acquire().await.map_err(OutboundError::from) };
             let mut permit = with_deadline(routed.deadline.at(), acquired).await?;
             let began = Instant::now();
@@ -76,6 +77,7 @@ impl OutboundProxy {
             let Some(pause) = pause else {
                 let response = finish(opener, attempt?, until, access).await;
                 let end = match &response {
+                    _ if access.wait().is_some_and(|wait| wait.upload_error().is_some()) => None,
                     Ok(response) => classify_response(&response.head).1,
                     // the client's slow upload may have caused the timeout
                     Err(OutboundError::RequestTimeout { .. })
@@ -209,7 +211,7 @@ fn classify_attempt(
         Err(OutboundError::RequestTimeout { .. }) => {
             // the endpoint accepted the request but did not respond
             if let Some(pick) = access.pick().filter(|_| access.dst.is_some()) {
-                pick.record_failure(EndpointFault::Unresponsive);
+                pick.record_failure(EndpointFault::Hung);
             }
             (vec![Cause::TimedOut], Some(BackendOutcome::Lost))
         }

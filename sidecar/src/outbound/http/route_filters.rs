@@ -1,7 +1,7 @@
 //! Applies route rules to a request before it is sent: matching, rate limits, faults, redirects and
 //! backend selection.
 
-use crate::access_log::AccessLogEntry;
+use crate::access_log::{AccessLogEntry, AwaitedStep};
 use crate::local_response::LocalResponse;
 use crate::outbound::OutboundProxy;
 use crate::routing::{OutboundRoute, PortRouteTable, RoutedRequest};
@@ -30,11 +30,13 @@ impl OutboundProxy {
             || LocalResponse::new("no-route", &"no route rule of the service matches this request");
         let matched = table.find(&mut parts)?.ok_or_else(no_route)?;
         access.rule = Some(matched.rule.id().to_string());
+        access.http.iter_mut().for_each(|http| http.routed_service = Some(route.service.clone()));
         if let Some(headers) = matched.preflight(&parts) {
             return Err(LocalResponse::preflight(headers));
         }
         table.admit(&matched).map_err(LocalResponse::rate_limited)?;
         let deadline = Deadline::new(matched.rule.spec().timeouts, caller_timeout, arrived);
+        access.await_step(AwaitedStep::Local("fault-injected"));
         fault(&matched, &parts, &deadline).await?;
         if let Some(redirect) = matched.redirect(&parts)? {
             return Err(LocalResponse::redirected(redirect));

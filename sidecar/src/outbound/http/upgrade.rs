@@ -7,8 +7,7 @@ use crate::relay::relay_tunnel;
 use bytes::Bytes;
 use causeway_http::PendingUpgrade;
 use causeway_wire::CloseCode;
-use http::header::{CONNECTION, UPGRADE};
-use http::{HeaderValue, Response};
+use http::Response;
 
 impl OutboundProxy {
     /// Returns the upgrade response and then relays the tunnel.
@@ -18,15 +17,12 @@ impl OutboundProxy {
         upgrade: Option<PendingUpgrade>,
         mut access: AccessLogEntry,
     ) -> Response<ProxyResponseBody> {
-        let ReceivedResponse { head, reader, lease, rest, guards } = received;
+        let ReceivedResponse { mut head, reader, lease, rest, guards } = received;
         let mut response = Response::new(ProxyResponseBody::local(Bytes::new()));
         *response.status_mut() = head.status;
         let body = reader.body(&head.headers, false);
+        head.restore_upgrade();
         *response.headers_mut() = head.headers;
-        if let Some(protocol) = head.upgrade {
-            response.headers_mut().insert(UPGRADE, protocol);
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
-        }
         access.record_response(head.status, response.headers());
         access.count_while_open();
         let force_close = self.admission.force_close.clone();

@@ -2,10 +2,12 @@
 
 use super::labels::{PartyLabels, missing, text_or};
 use super::{SeriesLabels, encode_histograms, encode_values};
+use crate::failure_reason::FailureReason;
 use crate::histogram::RESPONSE_SECONDS;
 use crate::pairs::{LabeledPair, OTHER, PairCounts, TrafficOutcome};
 use crate::tables::{ObservingWorkload, SharedTables};
 use crate::transfers::TransferTable;
+use crate::waiting;
 use causeway_model::Locality;
 use causeway_wire::telemetry::ObservedBy;
 use prometheus_client::collector::Collector;
@@ -14,6 +16,7 @@ use prometheus_client::metrics::MetricType::{Counter, Gauge};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;
+use std::time::Instant;
 
 #[derive(Debug)]
 pub(crate) struct TrafficCollector(pub(crate) SharedTables);
@@ -31,6 +34,7 @@ impl Collector for TrafficCollector {
         let Some(local) = local else { return Ok(()) };
         let series: Vec<_> = pairs.iter().map(|pair| (labels(&pair.key, &local), pair)).collect();
         encode_requests(&mut encoder, &series)?;
+        encode_waiting(&mut encoder, &series)?;
         encode_connections(&mut encoder, &series)?;
         encode_totals(&mut encoder, &series)?;
         encode_transfers(&mut encoder, &local.locality, &transfers)
@@ -77,17 +81,31 @@ fn labels(pair: &LabeledPair, local: &ObservingWorkload) -> SeriesLabels {
         ("destination_cluster", destination.cluster),
         ("destination_region", destination.region),
         ("destination_zone", destination.zone),
+        ("source_owner", source.owner),
+        ("source_version", source.version),
+        ("destination_owner", destination.owner),
+        ("destination_version", destination.version),
     ]
 }
 
-fn status_labels(outcome: &TrafficOutcome) -> [(&'static str, String); 4] {
+fn failure_labels(failure: Option<FailureReason>) -> [(&'static str, String); 2] {
+    let party = failure.map(|failure| match failure {
+        FailureReason::Mesh(OTHER) => OTHER,
+        _ => failure.party().as_str(),
+    });
+    [("failure", text_or(failure, "")), ("party", text_or(party, ""))]
+}
+
+fn status_labels(outcome: &TrafficOutcome) -> [(&'static str, String); 5] {
+    let [failure, party] = failure_labels(outcome.failure);
     let [no_class, no_code] = if outcome.is_overflow { [OTHER, OTHER] } else { ["none", ""] };
     let class = outcome.status.map(|status| format!("{}xx", status / 100));
     [
         ("status_class", text_or(class, no_class)),
         ("status_code", text_or(outcome.status, no_code)),
         ("grpc_status", text_or(outcome.grpc_status, "")),
-        ("failure", text_or(outcome.failure, "")),
+        failure,
+        party,
     ]
 }
 
@@ -102,15 +120,33 @@ fn encode_requests(encoder: &mut DescriptorEncoder<'_>, all: &[PairSeries<'_>]) 
     encode_histograms(encoder, heading, &RESPONSE_SECONDS, times)
 }
 
+fn encode_waiting(encoder: &mut DescriptorEncoder<'_>, all: &[PairSeries<'_>]) -> fmt::Result {
+    let (pairs, now) = (all.iter().filter(|(_, pair)| pair.key.has_requests()), Instant::now());
+    let pairs: Vec<_> = pairs
+        .map(|(labels, pair)| (labels.as_slice(), waiting::summarize(&pair.live, now)))
+        .collect();
+    let counts = pairs.iter().map(|(labels, waiting)| (*labels, waiting.count.into()));
+    let heading = ("waiting_requests", "Requests that are waiting for their response.");
+    encode_values(encoder, heading, Gauge, counts)?;
+    let ages = pairs.iter().map(|(labels, waiting)| (*labels, (waiting.oldest_ms / 1000).into()));
+    encode_values(encoder, ("oldest_waiting_seconds", "Age of the oldest of them."), Gauge, ages)
+}
+
 fn encode_connections(encoder: &mut DescriptorEncoder<'_>, all: &[PairSeries<'_>]) -> fmt::Result {
     let pairs = || all.iter().filter(|(_, pair)| !pair.key.has_requests());
     let connections = pairs().flat_map(|(labels, pair)| {
-        pair.outcomes.iter().map(|of| {
-            ((labels.as_slice(), [("failure", text_or(of.outcome.failure, ""))]), of.count)
-        })
+        pair.outcomes
+            .iter()
+            .map(|of| ((labels.as_slice(), failure_labels(of.outcome.failure)), of.count))
     });
     let heading = ("connections", "Accepted and refused TCP connections and UDP flows.");
     encode_values(encoder, heading, Counter, connections)?;
+    let broken = pairs().flat_map(|(labels, pair)| {
+        let counts = pair.broken.iter();
+        counts.map(|(failure, count)| ((labels.as_slice(), failure_labels(Some(*failure))), *count))
+    });
+    let heading = ("broken_connections", "Accepted TCP connections that failed later.");
+    encode_values(encoder, heading, Counter, broken)?;
     let open = pairs().map(|(labels, pair)| (labels.as_slice(), pair.open_connections()));
     encode_values(encoder, ("open_connections", "Open TCP connections and UDP flows."), Gauge, open)
 }

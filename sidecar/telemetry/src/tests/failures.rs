@@ -1,6 +1,7 @@
 //! What counts as a failure.
 
 use super::*;
+use crate::{FailureReason, MissingResponse};
 
 #[track_caller]
 fn check(record: &TrafficRecord<'_>, expected: &str) {
@@ -41,7 +42,7 @@ fn refusals_by_the_mesh_fail_whatever_their_status() {
 }
 
 #[test]
-fn a_caller_that_goes_away_is_not_a_failure() {
+fn a_caller_that_leaves_a_stream_is_not_a_failure() {
     let call = ExampleCall::new();
     for reason in ["cut-short", "tcp-reset", "idle-timeout"] {
         check(&TrafficRecord { reason, status: None, ..call.request() }, "");
@@ -55,4 +56,39 @@ fn a_caller_that_goes_away_is_not_a_failure() {
         record.parties.side = ObservedBy::Server;
         check(&record, "");
     }
+}
+
+#[test]
+fn a_caller_is_responsible_if_it_gives_up_before_a_response_is_due() {
+    let call = ExampleCall::new();
+    for (usual_ms, waited_ms, is_expected, party) in [
+        (None, 100, true, "client"),
+        (None, 200, true, "application"),
+        (Some(1), 20, true, "client"),
+        (Some(1), 50, true, "application"),
+        (Some(30_000), 20_000, true, "client"),
+        (Some(800), 2000, true, "application"),
+        // a protocol without responses, such as syslog
+        (None, 60_000, false, ""),
+        (Some(1), 500, false, "application"),
+    ] {
+        let sink = TrafficSink::default();
+        let response_time = usual_ms.map(Duration::from_millis);
+        sink.record(&TrafficRecord { response_time, ..call.request() });
+        sink.record(&TrafficRecord { path: Some("/unrelated"), ..call.request() });
+        let gave_up_after = Some(Duration::from_millis(waited_ms));
+        let failure = FailureReason::Mesh("no-response");
+        let missing = Some(MissingResponse { failure, gave_up_after, is_expected });
+        let failure = sink.record(&TrafficRecord { missing, ..call.request() });
+        assert_eq!(failure.map_or("", |it| it.party().as_str()), party, "{usual_ms:?} {waited_ms}");
+    }
+}
+
+#[test]
+fn the_loss_of_an_idle_connection_is_not_a_failure() {
+    let call = ExampleCall::new();
+    let lost = TrafficRecord { reason: "going-away", ..call.connection() };
+    check(&lost, "going-away");
+    check(&TrafficRecord { is_idle: true, ..lost }, "");
+    check(&TrafficRecord { is_idle: true, reason: "denied", ..lost }, "denied");
 }

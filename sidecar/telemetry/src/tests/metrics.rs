@@ -25,7 +25,8 @@ fn requests_are_counted_with_both_ends_and_their_outcome() {
         source_zone=\"e1\",destination_service=\"pay.shop\",\
         destination_identity=\"spiffe://phx.mesh/ns/shop/sa/pay\",destination_workload=\"pay\",\
         destination_namespace=\"shop\",destination_cluster=\"phx\",destination_region=\"west\",\
-        destination_zone=\"w1\"";
+        destination_zone=\"w1\",source_owner=\"\",source_version=\"\",\
+        destination_owner=\"\",destination_version=\"\"";
     for (name, labels, value) in [
         ("requests_total", r#",status_class="2xx",status_code="200",grpc_status="","#, 2.0),
         ("requests_total", r#",status_class="5xx",status_code="500""#, 1.0),

@@ -1,8 +1,10 @@
 //! `causeway diagnose` names the cause and location of real faults, and `check` reports them too.
 
 mod applications;
+mod hangs;
 mod hosts;
 mod network;
+mod outcomes;
 mod services;
 
 use causeway_test_mesh::{Mesh, SOON, Sidecar, get, wait_for, wait_until, within};
@@ -52,11 +54,12 @@ fn wait_causes(
     causes
 }
 
-/// Whether `cause` is `REASON KIND NAME CLUSTER`.
+/// Whether `cause` or one of its symptoms is `REASON KIND NAME CLUSTER`.
 fn is(cause: &Value, wanted: &str) -> bool {
     let at = &cause["location"];
     let found = [&cause["reason"], &at["kind"], &at["name"], &at["cluster"]];
     found.map(|part| part.as_str().unwrap()).join(" ") == wanted
+        || cause["symptoms"].as_array().is_some_and(|all| all.iter().any(|one| is(one, wanted)))
 }
 
 /// Waits for the cause `REASON KIND NAME CLUSTER`, and returns it.
@@ -79,7 +82,7 @@ fn wait_affecting(mesh: &Mesh, context: &str, wanted: &str, callers: &[&str]) ->
     cause
 }
 
-/// Waits until `root` is the first cause, and `symptom` a later one.
+/// Waits until `root` is the first cause, and `symptom` a later one or one of its symptoms.
 #[track_caller]
 fn wait_ranked(mesh: &Mesh, context: &str, root: &str, symptom: &str) {
     wait_causes(mesh, context, NAMED, &format!("{root}, then {symptom}"), |causes| {

@@ -24,6 +24,7 @@ const AFTER_OTHER_EVENTS: &[&str] = &[
     "causeway_dns_upstream_failures_total",
     "causeway_sidecar_balance_ejections_total",
     "causeway_sidecar_balance_retries_total",
+    "causeway_traffic_broken_connections_total",
     "causeway_sidecar_connect_failures_total",
     "causeway_sidecar_key_fetches_total",
     "causeway_sidecar_peers_refused_total",

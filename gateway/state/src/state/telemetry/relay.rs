@@ -5,8 +5,11 @@ use crate::{ClusterPeers, GatewayState};
 use causeway_model::{GatewayRole, NodeId};
 use causeway_wire::codec::{from_slice, to_vec};
 use causeway_wire::peer::PeerMessage;
-use causeway_wire::telemetry::siblings::{AttributedReport, MAX_RELAYED, RelayedReports};
+use causeway_wire::telemetry::siblings::{
+    AttributedReport, MAX_RELAYED, RelayedDetails, RelayedReports,
+};
 use futures_util::future::join_all;
+use serde::Serialize;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -36,7 +39,7 @@ struct WaitingReports {
 }
 
 impl RelayQueue {
-    pub(super) fn push(&self, report: &AttributedReport) {
+    pub(super) fn push(&self, report: &AttributedReport<impl Serialize>) {
         let Ok(encoded) = to_vec(report) else { return };
         let mut waiting = lock(&self.waiting);
         if encoded.len() <= MAX_BATCH_BYTES && waiting.bytes + encoded.len() <= MAX_QUEUED_BYTES {
@@ -58,26 +61,39 @@ impl RelayQueue {
         waiting.bytes -= bytes;
         (!reports.is_empty()).then_some(RelayedReports { reports })
     }
+
+    /// Sends each batch as a `message`, until the future is dropped.
+    async fn send(
+        &self,
+        state: &GatewayState,
+        peers: &ClusterPeers,
+        message: fn(RelayedReports) -> PeerMessage,
+    ) {
+        loop {
+            self.added.notified().await;
+            tokio::time::sleep(BATCH_DELAY).await;
+            while let Some(batch) = self.next_batch() {
+                state.tell_gateways(peers, message(batch)).await;
+            }
+        }
+    }
 }
 
 /// Sends the queued reports, and frees old telemetry.
 pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
-    let (stop, queue) = (state.tasks.token(), &state.telemetry.relay);
-    let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
-    let work = async {
+    let (stop, telemetry) = (state.tasks.token(), &state.telemetry);
+    let expire = async {
         loop {
-            tokio::select! {
-                _ = expiry.tick() => state.telemetry.expire(),
-                () = queue.added.notified() => {
-                    tokio::time::sleep(BATCH_DELAY).await;
-                    while let Some(batch) = queue.next_batch() {
-                        state.tell_gateways(&peers, batch.into()).await;
-                    }
-                }
-            }
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            telemetry.expire();
         }
     };
-    stop.run_until_cancelled(work).await;
+    tokio::select! {
+        () = stop.cancelled() => {}
+        () = expire => {}
+        () = telemetry.relay.send(&state, &peers, Into::into) => {}
+        () = telemetry.details_relay.send(&state, &peers, |it| RelayedDetails(it).into()) => {}
+    }
 }
 
 impl GatewayState {
@@ -95,5 +111,11 @@ impl GatewayState {
     pub fn handle_relayed_reports(&self, relayed: &RelayedReports) {
         let reports = relayed.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
         reports.for_each(|report| self.telemetry.add(report));
+    }
+
+    /// The same for their second parts.
+    pub fn handle_relayed_details(&self, relayed: &RelayedDetails) {
+        let reports = relayed.0.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
+        reports.for_each(|details| self.telemetry.add_details(&details));
     }
 }

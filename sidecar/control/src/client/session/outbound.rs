@@ -15,7 +15,6 @@ use causeway_wire::control::{
     ACCESS_POLICIES, ADDRESSES, ASSIGNMENTS, Deregister, Exposed, MAX_PENDING_VIP_REQUESTS, Renew,
     RunsAs, Subscribe, TELEMETRY, ToGateway, TrustReport, WatchInstances,
 };
-use causeway_wire::telemetry::TrafficReport;
 use causeway_wire::view::Refusal;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -85,10 +84,10 @@ pub(super) struct SessionWriter {
     supports_assignments: bool,
     /// Timer for dry-run reports. `None` if the gateway does not support access policies.
     dry_runs: Option<Interval>,
-    reports: mpsc::Receiver<TrafficReport>,
+    reports: mpsc::Receiver<ToGateway>,
     /// The sender for `reports`, until the gateway has responded to the registration. `None` if the
     /// gateway does not support reports.
-    report_queue: Option<mpsc::Sender<TrafficReport>>,
+    report_queue: Option<mpsc::Sender<ToGateway>>,
 }
 
 impl SessionWriter {

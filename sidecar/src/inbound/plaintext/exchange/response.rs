@@ -9,8 +9,7 @@ use causeway_http::{
     TunnelReader, TunnelWriter,
 };
 use causeway_wire::CloseCode;
-use http::header::{CONNECTION, UPGRADE};
-use http::{HeaderValue, Response};
+use http::{Response, Version};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use std::io;
@@ -50,7 +49,10 @@ impl PlaintextExchange {
         request: &RequestHead,
         upgrade: Option<RequestedUpgrade>,
     ) -> Response<AppBody> {
-        let head = ResponseHead::of(&mut response);
+        let mut head = ResponseHead::of(&mut response);
+        if request.version != Version::HTTP_2 {
+            head.restore_upgrade();
+        }
         self.access.record_response(head.status, &head.headers);
         let upgrade = upgrade.filter(|_| request.may_tunnel() && head.is_tunnel(&request.method));
         *response.headers_mut() = head.headers;
@@ -64,10 +66,6 @@ impl PlaintextExchange {
             }
             return response.map(|_| self.boxed());
         };
-        if let Some(protocol) = head.upgrade {
-            let connection = HeaderValue::from_static("upgrade");
-            response.headers_mut().extend([(UPGRADE, protocol), (CONNECTION, connection)]);
-        }
         // a connection is upgraded at most once, so there is room
         let _ = tunnels.try_send(PlaintextTunnel { caller, exchange: Box::new(self) });
         response
@@ -83,7 +81,7 @@ impl Body for PlaintextExchange {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, AppError>>> {
         let Self { body, access, .. } = &mut *self;
-        let next = ready!(Pin::new(&mut *body).poll_frame(cx));
+        let next = ready!(Pin::new(&mut access.watch_download(&mut *body)).poll_frame(cx));
         match &next {
             Some(Ok(frame)) => {
                 frame.data_ref().iter().for_each(|data| access.record_response_piece(data.len()));
@@ -110,6 +108,7 @@ impl Body for PlaintextExchange {
 impl Drop for PlaintextExchange {
     fn drop(&mut self) {
         self.access.meter.add_from_mesh(self.received.load(Relaxed));
+        self.session.half_close.record(&mut self.access);
         if let Some(detail) = self.session.revoked.get() {
             return self.access.record_failure(CloseCode::Denied.reason(), detail);
         }

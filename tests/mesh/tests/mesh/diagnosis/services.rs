@@ -79,8 +79,6 @@ fn a_stale_import_and_a_removed_link_are_named() {
     let addr = web.addr("pay.shop:80");
 
     phx.gateways[0].process.signal(Signal::STOP);
-    let cause = wait_cause(&mesh, "iad", "stale-import link phx iad");
-    assert_eq!(checked_state(&mesh, "iad", &cause), "warning");
     wait_ranked(&mesh, "iad", "link-down link phx iad", "stale-import link phx iad");
     phx.gateways[0].process.signal(Signal::CONT);
     wait_healthy(&mesh, "iad");

@@ -1,0 +1,74 @@
+//! Rules for hangs that cause few failures: callers are still waiting, or avoid the endpoint.
+
+use super::failures::timeouts;
+use super::service_traffic::{LATEST_SECS, ServiceTraffic, TRIAL_SECS, host, succeeded};
+use crate::health_checks::Reason;
+use crate::health_checks::findings::{CRITICAL, cause, describe};
+use causeway_api::diagnosis::DiagnosedCause;
+use causeway_api::stats::{EndpointTraffic, TrafficSummary};
+use causeway_api::text::pluralize;
+
+/// Requests to a service that has never responded are reported from this age.
+const NEVER_ANSWERED_MS: u64 = 10_000;
+/// Fewer overdue requests are not reported while others succeed.
+const MIN_OVERDUE: u64 = 3;
+/// With this many successes at another endpoint, a working one would have had some too.
+const MIN_SUCCESSES: u64 = 10;
+
+/// Whether the service needs a closer look, given some traffic of the last [`TRIAL_SECS`].
+pub(super) fn is_suspect(traffic: &TrafficSummary) -> bool {
+    traffic.overdue_requests > 0
+        || traffic.oldest_waiting_ms >= Some(NEVER_ANSWERED_MS)
+        || timeouts(traffic) > 0
+}
+
+/// The endpoints that hang while another one works, and the service if requests pile up.
+pub(super) fn causes(service: &ServiceTraffic<'_>) -> Vec<DiagnosedCause> {
+    let working = || service.latest_endpoints.iter().filter(|it| succeeded(&it.traffic) > 0);
+    let hung = service.tried_endpoints.iter().filter(|endpoint| {
+        (endpoint.traffic.overdue_requests > 0 || timeouts(&endpoint.traffic) > 0)
+            && working().any(|other| succeeded(&other.traffic) >= MIN_SUCCESSES)
+            && working().all(|other| other.id != endpoint.id)
+    });
+    let found = hung.map(|endpoint| hung_endpoint(service, endpoint)).chain(hung_service(service));
+    let complete = |cause: DiagnosedCause| DiagnosedCause {
+        summary: format!("{} does not respond", describe(&cause.location)),
+        affected: service.affected(is_suspect),
+        ..cause
+    };
+    found.map(complete).collect()
+}
+
+fn hung_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointTraffic) -> DiagnosedCause {
+    let detail = format!(
+        "it has answered nothing for {LATEST_SECS} s, so callers use the other endpoints; timeouts \
+         in the last {TRIAL_SECS} s: {}, requests still waiting: {}",
+        timeouts(&endpoint.traffic),
+        endpoint.traffic.waiting_requests
+    );
+    let remedy =
+        format!("look for a deadlock in the application {}, and restart it", host(endpoint));
+    cause(Reason::FailingEndpoint, service.endpoint_location(endpoint), detail, remedy)
+}
+
+fn hung_service(service: &ServiceTraffic<'_>) -> Option<DiagnosedCause> {
+    let TrafficSummary { waiting_requests, overdue_requests, oldest_waiting_ms, .. } =
+        service.stats.traffic;
+    let is_stopped = overdue_requests > 0 && !service.has_recent_success();
+    let is_silent = oldest_waiting_ms? >= NEVER_ANSWERED_MS
+        && !service.minutes.iter().any(|point| point.success_ratio > Some(0.0));
+    let comparison = match () {
+        () if is_stopped || overdue_requests >= MIN_OVERDUE => "earlier ones took much less",
+        () if is_silent => "none has been answered yet, which is normal only for long polls",
+        () => return None,
+    };
+    let (count, age) = (usize::try_from(waiting_requests).ok()?, oldest_waiting_ms? / 1000);
+    let detail = format!("{} waiting for up to {age} s; {comparison}", pluralize(count, "request"));
+    let mut cause =
+        cause(Reason::FailingService, service.location(), detail, service.hang_remedy());
+    cause.since = Some(service.now.saturating_sub(age));
+    if is_stopped {
+        cause.severity = CRITICAL.to_owned();
+    }
+    Some(cause)
+}

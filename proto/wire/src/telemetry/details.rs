@@ -1,0 +1,57 @@
+//! The second part of a sidecar's report. It is a message of its own, which older gateways skip.
+
+use super::{MAX_ROWS, ObservedBy, TrafficCounts, TrafficKey, WaitingRequests};
+use crate::codec::at_most;
+use causeway_model::ServiceName;
+use serde::{Deserialize, Serialize};
+
+/// The name of the group for requests beyond a limit.
+pub const OTHER_GROUP: &str = "other";
+/// Maximum number of groups in one [`TrafficDetails`].
+pub const MAX_GROUP_ROWS: usize = 1024;
+
+/// What a [`TrafficReport`](super::TrafficReport) has no room for.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TrafficDetails {
+    /// At most [`MAX_ROWS`].
+    #[serde(deserialize_with = "at_most::<_, _, MAX_ROWS>")]
+    pub peers: Vec<PeerRow>,
+    /// At most [`MAX_GROUP_ROWS`].
+    #[serde(deserialize_with = "at_most::<_, _, MAX_GROUP_ROWS>")]
+    pub groups: Vec<GroupRow>,
+}
+
+/// The current state of the traffic with one peer.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PeerRow {
+    /// Whose traffic it is.
+    pub key: TrafficKey,
+    /// Its requests without a response.
+    pub waiting: WaitingRequests,
+    /// The host name that an endpoint of another cluster has stated; may be empty.
+    pub host: String,
+}
+
+/// What the requests of a group have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum GroupedBy {
+    /// The route rule that matched.
+    Route,
+    /// The method and the pattern of the path.
+    Path,
+}
+
+/// The finished requests of one group.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct GroupRow {
+    /// The reporting sidecar's side. A server leaves out the callers that report for themselves.
+    pub side: ObservedBy,
+    /// The service.
+    pub service: ServiceName,
+    /// The kind of the group.
+    pub by: GroupedBy,
+    /// The rule, the pattern, or [`OTHER_GROUP`].
+    pub name: String,
+    /// The requests, without bytes and examples.
+    pub counts: TrafficCounts,
+}

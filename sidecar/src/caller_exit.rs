@@ -1,0 +1,61 @@
+//! Tells a caller that has closed its connection from one that has only finished sending.
+//!
+//! Both send a FIN, and only data sent to the first would cause a reset. But callers are usually on
+//! this host, whose kernel knows the difference.
+
+use crate::host_ports::sock_diag::is_closed;
+use causeway_capture::original_destination;
+use socket2::{SockRef, TcpKeepalive};
+use std::time::Duration;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// A caller may leave as soon as it has sent its request. Delivery may take this long after that.
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a half-closed caller is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Another host answers keepalives with a reset once it has forgotten a closed socket.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Resolves when the caller of `tcp`, which has finished sending, no longer reads either.
+pub(crate) async fn wait_caller_gone(tcp: &TcpStream) {
+    // these fail after a reset
+    let (Ok(from), Ok(to)) = (tcp.peer_addr(), tcp.local_addr()) else { return };
+    let to = original_destination(tcp).unwrap_or(to);
+    while let Some(is_closed) = is_closed(from, to) {
+        if is_closed || timeout(CHECK_INTERVAL, tcp.ready(Interest::ERROR)).await.is_ok() {
+            return;
+        }
+    }
+    let probes =
+        TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
+    // without them, the idle timeout or the application ends the connection
+    let _ = SockRef::from(tcp).set_tcp_keepalive(&probes);
+    let _ = tcp.ready(Interest::ERROR).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use std::net::{IpAddr, Shutdown};
+    use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn a_half_close_is_told_from_a_close() {
+        for ip in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
+            let bound = TcpListener::bind((ip.parse::<IpAddr>().unwrap(), 0)).await;
+            if bound.is_err() && ip.contains(':') {
+                continue;
+            }
+            let listener = bound.unwrap();
+            let caller = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let (tcp, _) = listener.accept().await.unwrap();
+            caller.shutdown(Shutdown::Write).unwrap();
+            assert_eq!(wait_caller_gone(&tcp).now_or_never(), None, "{ip}");
+            drop(caller);
+            timeout(CHECK_INTERVAL * 10, wait_caller_gone(&tcp)).await.expect(ip);
+        }
+    }
+}

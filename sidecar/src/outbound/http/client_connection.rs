@@ -1,0 +1,157 @@
+//! What an HTTP/1.1 client's connection means for its requests, which travel on separate streams.
+//!
+//! A half-close is passed on to the server, and a request whose client has left is released. A
+//! connection that logs in with NTLM or Negotiate is pinned to one connection to the application.
+
+use crate::access_log::CallerExit;
+use crate::caller_exit::{DELIVERY_TIMEOUT, wait_caller_gone};
+use crate::peer::{PeerConnection, PeerTarget};
+use causeway_http::{PINNED_CONNECTION, RequestHead, binds_connection};
+use causeway_wire::data::{HalfClosed, PINNED_CONNECTIONS, StreamHeader, UnpinConnection};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+#[derive(Debug, Default)]
+struct ClientConnectionShared {
+    state: Mutex<ClientConnectionState>,
+    changed: Notify,
+    exit: CallerExit,
+}
+
+#[derive(Debug, Default)]
+struct ClientConnectionState {
+    is_half_closed: bool,
+    /// The peer and QUIC stream of the open request, until it has been told of the half-close.
+    upstream: Option<(Arc<PeerConnection>, u64)>,
+    /// Whether that peer is too old to be told.
+    is_unsupported: bool,
+    /// When the open request has reached the application, if that is known.
+    delivered_at: Option<Instant>,
+    /// The value of [`PINNED_CONNECTION`]. It is random, so that no other client can name it.
+    pin: Option<u64>,
+    pinned: Option<PinnedEndpoint>,
+}
+
+/// The endpoint that has a pinned connection.
+#[derive(Debug)]
+struct PinnedEndpoint {
+    target: PeerTarget,
+    peer: Weak<PeerConnection>,
+    release: UnpinConnection,
+}
+
+/// The connection of an HTTP/1.1 client. Clones share state.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ClientConnection(Arc<ClientConnectionShared>);
+
+/// Clears the state of a request when it ends.
+#[derive(Debug)]
+pub(super) struct ClientRequestGuard(ClientConnection);
+
+impl Drop for ClientRequestGuard {
+    fn drop(&mut self) {
+        self.0.update(|state| (state.upstream, state.delivered_at) = (None, None));
+    }
+}
+
+impl ClientConnection {
+    /// Returns a guard that lives as long as the request.
+    pub(super) fn request(&self) -> ClientRequestGuard {
+        ClientRequestGuard(self.clone())
+    }
+
+    /// Set when the client has left.
+    pub(super) fn exit(&self) -> CallerExit {
+        Arc::clone(&self.0.exit)
+    }
+
+    /// Marks `head` for the pinned connection, if it or an earlier request logs in.
+    pub(super) fn pin(&self, head: &mut RequestHead) {
+        let mut state = self.state();
+        if state.pin.is_some() || binds_connection(&head.headers) {
+            head.add_mesh_header(PINNED_CONNECTION, *state.pin.get_or_insert_with(rand::random));
+        }
+    }
+
+    pub(super) fn is_pinned(&self) -> bool {
+        self.state().pin.is_some()
+    }
+
+    /// The endpoint that has the pinned connection.
+    pub(super) fn pinned_endpoint(&self) -> Option<PeerTarget> {
+        self.state().pinned.as_ref().map(|pinned| pinned.target)
+    }
+
+    /// Records that the open request goes to `peer`. A half-close is signalled for `stream`.
+    pub(super) fn set_upstream(
+        &self,
+        peer: &Arc<PeerConnection>,
+        header: &StreamHeader,
+        stream: Option<u64>,
+    ) {
+        self.update(|state| {
+            state.upstream = stream.map(|stream| (Arc::clone(peer), stream));
+            state.pinned = state.pin.map(|id| PinnedEndpoint {
+                target: PeerTarget::Endpoint(peer.cluster, peer.instance),
+                peer: Arc::downgrade(peer),
+                release: UnpinConnection { service: header.service.clone(), port: header.port, id },
+            });
+        });
+    }
+
+    /// Records that the application will have the whole request `after` this time.
+    pub(super) fn set_delivered(&self, after: Duration) {
+        self.update(|state| state.delivered_at = Some(Instant::now() + after));
+    }
+
+    /// Passes a half-close of `tcp` on. Resolves when the open request should be released.
+    pub(super) async fn watch(&self, tcp: &TcpStream) {
+        // this interest fires only on close, regardless of unread data
+        let _ = tcp.ready(Interest::PRIORITY).await;
+        self.update(|state| state.is_half_closed = true);
+        // the client then counts as gone, so that the server does no useless work
+        let unsupported = async {
+            while !self.state().is_unsupported {
+                self.0.changed.notified().await;
+            }
+        };
+        tokio::select! {
+            () = unsupported => return,
+            () = Box::pin(wait_caller_gone(tcp)) => {}
+        }
+        let left = *self.0.exit.get_or_init(std::time::Instant::now);
+        let release_at = || self.state().delivered_at.unwrap_or((left + DELIVERY_TIMEOUT).into());
+        while timeout_at(release_at(), self.0.changed.notified()).await.is_ok() {}
+    }
+
+    /// Releases the pinned connection, after the last request.
+    pub(super) fn unpin(&self) {
+        let Some(PinnedEndpoint { peer, release, .. }) = self.state().pinned.take() else { return };
+        if let Some(peer) = peer.upgrade().filter(|peer| peer.protocol >= PINNED_CONNECTIONS) {
+            peer.signal(release);
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut ClientConnectionState)) {
+        let mut state = self.state();
+        change(&mut state);
+        if !state.is_half_closed {
+            return;
+        }
+        match state.upstream.take() {
+            Some((peer, stream)) if peer.supports_http_signals() => {
+                peer.signal(HalfClosed { stream });
+            }
+            upstream => state.is_unsupported |= upstream.is_some(),
+        }
+        self.0.changed.notify_one();
+    }
+
+    fn state(&self) -> MutexGuard<'_, ClientConnectionState> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
