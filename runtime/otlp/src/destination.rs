@@ -52,6 +52,9 @@ impl ExportDestination {
             })
         };
         let inherited = || variable("PROTOCOL").and_then(|(name, value)| protocol(&name, &value));
+        // the variable may be meant for an application that shares the environment
+        let is_http_endpoint = endpoint.ends_with(":4318") || endpoint.matches('/').count() > 2;
+        let inherited = || inherited().filter(|_| !is_http_endpoint);
         let protocol = config.protocol.or_else(inherited).unwrap_or(OtlpProtocol::Http);
         let (path, content_type) = match protocol {
             OtlpProtocol::Http => (signal.http_path, "application/x-protobuf"),
@@ -133,6 +136,16 @@ mod tests {
             config.protocol = setting;
             let found = both(&config, &[("PROTOCOL", general), ("METRICS_PROTOCOL", of_metrics)]);
             assert_eq!(found.map(|destination| destination.protocol), expected);
+        }
+    }
+
+    #[test]
+    fn an_inherited_protocol_does_not_apply_to_an_http_endpoint() {
+        let grpc = |name: &str| name.ends_with("PROTOCOL").then(|| "grpc".to_owned());
+        for endpoint in ["http://a:4318", "https://a/otlp"] {
+            let to =
+                ExportDestination::new(&OtlpConfig::default(), endpoint, OtlpSignal::TRACES, grpc);
+            assert_eq!(to.protocol, OtlpProtocol::Http);
         }
     }
 
