@@ -2,11 +2,13 @@
 
 mod files;
 mod limit;
+mod manifests;
 mod send;
 mod whitespace;
 mod yaml_tree;
 
 pub(super) use files::FileArgs;
+pub(super) use manifests::write_manifests;
 pub(super) use send::{ApplyMode, apply, check};
 
 use causeway_api::ResourceDocument;
@@ -25,6 +27,13 @@ impl SourceDocument {
     /// The content as JSON.
     pub(super) fn value(&self) -> Value {
         self.node.value()
+    }
+
+    /// The objects in this manifest: itself, or the items if it is a list.
+    pub(super) fn into_objects(mut self) -> Vec<Self> {
+        let Some(items) = self.node.items_mut().map(std::mem::take) else { return vec![self] };
+        let objects = |node| Self { file: self.file.clone(), node }.into_objects();
+        items.into_iter().flat_map(objects).collect()
     }
 
     /// The kind and name, if both are present.
@@ -47,6 +56,6 @@ pub(super) fn resource_label(kind: &str, name: &str) -> String {
 
 /// Serializes documents as YAML that can be applied.
 pub(super) fn yaml(documents: &[ResourceDocument]) -> Result<String, serde_saphyr::ser::Error> {
-    let texts: Result<Vec<String>, _> = documents.iter().map(serde_saphyr::to_string).collect();
+    let texts: Result<Vec<String>, _> = documents.iter().map(crate::output::to_yaml).collect();
     Ok(texts?.join("---\n"))
 }

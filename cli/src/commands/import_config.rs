@@ -1,11 +1,11 @@
 //! `causeway import-config`: converts another mesh's configuration to documents, without contacting
 //! a gateway.
 
-use super::documents::{FileArgs, SourceDocument};
+use super::documents::{FileArgs, SourceDocument, write_manifests};
 use super::usage_error;
 use crate::error::CliError;
 use crate::output;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use causeway_istio::{Conversion, ConvertedDocument, FindingEffect, IstioSettings, convert};
 use clap::ValueEnum;
 use serde_json::Value;
@@ -80,13 +80,13 @@ impl IstioImportArgs {
         if self.files.is_empty() {
             return Err(usage_error("no objects given: use -f FILE, or -f - for standard input"));
         }
-        let found = self.files.read_with_hint(INPUT_HINT)?;
+        let found = self.objects()?;
         let conversion = self.convert(&found);
         if conversion.objects == 0 && conversion.findings.is_empty() {
             let failure = CliError::new("no-documents", "no Istio objects found in these files");
             return Err(failure.fix(INPUT_HINT).into());
         }
-        output::print(&render(&conversion.documents, self.format)?)?;
+        output::print(&render(&conversion.documents, self.format))?;
         finding_lines(&conversion, &found).iter().for_each(|line| output::note(line));
         if self.cluster.is_none() && conversion.documents.iter().any(allows_named_callers) {
             output::note(
@@ -98,6 +98,11 @@ impl IstioImportArgs {
         let complete =
             conversion.findings.iter().all(|finding| finding.effect == FindingEffect::Note);
         Ok(if complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    fn objects(&self) -> Result<Vec<SourceDocument>> {
+        let manifests = self.files.read_manifests(INPUT_HINT)?;
+        Ok(manifests.into_iter().flat_map(SourceDocument::into_objects).collect())
     }
 
     fn convert(&self, found: &[SourceDocument]) -> Conversion {
@@ -113,22 +118,18 @@ impl IstioImportArgs {
 }
 
 /// Renders the documents in `format`.
-fn render(documents: &[ConvertedDocument], format: ImportFormat) -> Result<String> {
+fn render(documents: &[ConvertedDocument], format: ImportFormat) -> String {
     let value = match format {
         ImportFormat::Yaml => ConvertedDocument::to_document,
         ImportFormat::Kubernetes => ConvertedDocument::to_object,
     };
-    let texts: Result<Vec<String>, _> =
-        documents.iter().map(|document| serde_saphyr::to_string(&value(document))).collect();
-    Ok(texts.context("cannot write YAML")?.join("---\n"))
+    write_manifests(&documents.iter().map(value).collect::<Vec<_>>())
 }
 
 /// Formats each finding with its file and line.
 fn finding_lines(conversion: &Conversion, found: &[SourceDocument]) -> Vec<String> {
     let line = |finding: &causeway_istio::ConversionFinding| {
-        let location = found
-            .get(finding.location.manifest)
-            .map(|found| found.location(&finding.location.path(&finding.path)));
+        let location = found.get(finding.index).map(|found| found.location(&finding.path));
         output::printable(&format!("{}: {finding}", location.unwrap_or_default()))
     };
     conversion.findings.iter().map(line).collect()
@@ -174,18 +175,58 @@ mod tests {
         assert_eq!(examples.len(), 10);
         for path in examples {
             let args = parse(&["-f", path.to_str().unwrap()]);
-            let conversion = args.convert(&args.files.read().unwrap());
+            let conversion = args.convert(&args.objects().unwrap());
             let documents: Vec<Value> =
                 conversion.documents.iter().map(ConvertedDocument::to_document).collect();
             assert_eq!(check_documents(&documents), [], "{}", path.display());
 
             let findings: String =
                 conversion.findings.iter().map(|finding| format!("# {finding}\n")).collect();
-            let text = findings + &render(&conversion.documents, ImportFormat::Yaml).unwrap();
+            let text = findings + &render(&conversion.documents, ImportFormat::Yaml);
             let expected = path.parent().unwrap().join("expected").join(path.file_name().unwrap());
             let known = std::fs::read_to_string(&expected).unwrap_or_default();
             assert_eq!(text, known, "{}", expected.display());
         }
+    }
+
+    /// The JSON pointers of everything inside `value`.
+    fn pointers(value: &Value) -> Vec<String> {
+        let items = value.as_array().into_iter().flatten().enumerate();
+        let fields = value.as_object().into_iter().flatten();
+        let children = items
+            .map(|(index, item)| (index.to_string(), item))
+            .chain(fields.map(|(key, field)| (key.replace('/', "~1"), field)));
+        let below = |(step, child): (String, &Value)| {
+            let all = pointers(child).into_iter().chain([String::new()]);
+            all.map(move |rest| format!("/{step}{rest}"))
+        };
+        children.flat_map(below).collect()
+    }
+
+    #[test]
+    fn a_wrongly_typed_field_never_changes_the_result_silently() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let args = parse(&["-f", file.path().to_str().unwrap()]);
+        let mut silent = Vec::new();
+        for path in examples() {
+            let found = parse(&["-f", path.to_str().unwrap()]).objects().unwrap();
+            let before = args.convert(&found);
+            let original: Value = found.iter().map(SourceDocument::value).collect();
+            for pointer in pointers(&original) {
+                let mut changed = original.clone();
+                let field = changed.pointer_mut(&pointer).unwrap();
+                *field = if field.is_string() { true.into() } else { field.to_string().into() };
+                std::fs::write(file.path(), changed.to_string()).unwrap();
+                let Ok(after) = args.objects().map(|found| args.convert(&found)) else { continue };
+                let mut new = after.findings.iter().filter(|one| !before.findings.contains(one));
+                if after.documents != before.documents
+                    && new.all(|finding| finding.effect == FindingEffect::Note)
+                {
+                    silent.push(format!("{}: {pointer}", path.display()));
+                }
+            }
+        }
+        assert!(silent.is_empty(), "{silent:#?}");
     }
 
     #[test]
@@ -203,7 +244,7 @@ spec:
 ";
         std::fs::write(file.path(), text).unwrap();
         let args = parse(&["-f", file.path().to_str().unwrap(), "-n", "shop"]);
-        let found = args.files.read().unwrap();
+        let found = args.objects().unwrap();
         let conversion = args.convert(&found);
         let [line] = &finding_lines(&conversion, &found)[..] else { panic!("{conversion:?}") };
         let start = format!(
@@ -223,7 +264,7 @@ spec:
             namespace: "shop".to_owned(),
             spec: serde_json::json!({}),
         };
-        let text = render(&[document], ImportFormat::Kubernetes).unwrap();
+        let text = render(&[document], ImportFormat::Kubernetes);
         assert!(
             text.contains("apiVersion: causeway.mesh/v1\n") && text.contains("namespace: shop\n"),
             "{text}"

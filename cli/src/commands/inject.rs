@@ -3,7 +3,7 @@
 pub(super) mod installation;
 mod namespaces;
 
-use super::documents::{FileArgs, SourceDocument};
+use super::documents::{FileArgs, SourceDocument, write_manifests};
 use crate::error::CliError;
 use crate::kube::Kubectl;
 use crate::output;
@@ -62,12 +62,14 @@ impl Args {
                 "no manifests given: use -f FILE, or -f - for standard input",
             ));
         }
-        let found = self.files.read_with_hint(
+        let found = self.files.read_manifests(
             "pass Kubernetes manifests, such as the output of `kubectl get deploy,svc -o yaml`",
         )?;
         let mut manifests: Vec<Value> = found.iter().map(SourceDocument::value).collect();
         let mut settings = self.settings()?;
-        settings.namespaces = namespaces::settings(&manifests, &self.namespace, self.kubectl())?;
+        let objects = found.into_iter().flat_map(SourceDocument::into_objects);
+        let objects: Vec<Value> = objects.map(|object| object.value()).collect();
+        settings.namespaces = namespaces::settings(&objects, &self.namespace, self.kubectl())?;
         let inject = if self.kube_context.is_some() { inject_without_services } else { inject };
         let injected =
             inject(&mut manifests, &self.namespace, &settings).map_err(|(workload, error)| {
@@ -82,8 +84,7 @@ impl Args {
         if injected.is_empty() {
             output::note("no pods found in these manifests: printing them unchanged");
         }
-        let texts: Result<Vec<String>, _> = manifests.iter().map(serde_saphyr::to_string).collect();
-        output::print(texts?.join("---\n").trim_end())
+        output::print(&write_manifests(&manifests))
     }
 
     fn kubectl(&self) -> Option<Kubectl<'_>> {

@@ -12,14 +12,17 @@ mod pod;
 mod probes;
 mod profile;
 mod services;
+mod unset_fields;
 mod workloads;
 
 pub use config::LayeredConfig;
 pub use namespace::NamespaceSettings;
 pub use pod::inject_pod;
+pub use probes::PROBE_HANDLERS;
 pub use profile::MeshProfile;
 pub use services::{ServiceManifest, port_protocol};
-pub use workloads::{InjectionResult, inject};
+pub use unset_fields::namespace_of;
+pub use workloads::{InjectionResult, inject, pod_pointer};
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -7,7 +7,7 @@
 use serde_json::{Value, json};
 
 /// The places in a container that hold a handler.
-const HANDLERS: [&str; 5] = [
+pub const PROBE_HANDLERS: [&str; 5] = [
     "/startupProbe",
     "/readinessProbe",
     "/livenessProbe",
@@ -28,7 +28,7 @@ pub(crate) fn rewrite_probes(
     let lists = lists.filter(|(key, _)| ["initContainers", "containers"].contains(&key.as_str()));
     for container in lists.filter_map(|(_, list)| list.as_array_mut()).flatten() {
         let ports = container.get("ports").cloned().unwrap_or_default();
-        for place in HANDLERS {
+        for place in PROBE_HANDLERS {
             let Some(handler) = container.pointer_mut(place) else { continue };
             let Some(probe) = declared_probe(handler, &ports, &is_captured) else { continue };
             redirect(handler, first + flags.len(), telemetry_port);

@@ -1,5 +1,6 @@
 //! Maps a Service's ports to pod ports and protocols.
 
+use crate::unset_fields::namespace_of;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -30,11 +31,9 @@ impl ServiceManifest {
         }
         let selector = manifest.pointer("/spec/selector")?.as_object()?.clone();
         let ports = manifest.pointer("/spec/ports")?.as_array()?;
-        let namespace =
-            manifest.pointer("/metadata/namespace").and_then(Value::as_str).unwrap_or(namespace);
         Some(Self {
             name: manifest.pointer("/metadata/name")?.as_str()?.to_owned(),
-            namespace: namespace.to_owned(),
+            namespace: namespace_of(manifest, namespace).to_owned(),
             selector,
             ports: ports.iter().filter_map(port).collect(),
         })
@@ -91,7 +90,8 @@ fn target(port: &ServiceManifestPort, spec: &Value) -> Option<u64> {
 
 fn port(port: &Value) -> Option<ServiceManifestPort> {
     let number = port.get("port")?;
-    let target = port.get("targetPort").unwrap_or(number).clone();
+    let is_set = |target: &&Value| !target.is_null() && **target != 0 && **target != "";
+    let target = port.get("targetPort").filter(is_set).unwrap_or(number).clone();
     Some(ServiceManifestPort { port: number.as_u64()?, target, protocol: protocol(port)? })
 }
 

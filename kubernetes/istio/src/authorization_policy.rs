@@ -139,8 +139,7 @@ fn read<'a>(
         .into_iter()
         .map(|(path, rule)| (path, rule.clone()))
         .collect();
-    // Read by target.rs.
-    for name in ["selector", "targetRef", "targetRefs"] {
+    for name in target::TARGET_FIELDS {
         spec.take(name);
     }
     spec.refuse_rest("unknown field", findings);

@@ -1,6 +1,6 @@
 //! Findings about objects that were not converted exactly.
 
-use crate::object::{ManifestObject, ObjectLocation};
+use crate::object::ManifestObject;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::fmt;
@@ -25,8 +25,8 @@ pub enum FindingEffect {
 /// A finding about one field, displayed as `KIND NAMESPACE/NAME: PATH VALUE: EFFECT: ADVICE`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConversionFinding {
-    /// The object's location in the input.
-    pub location: ObjectLocation,
+    /// The object's position in the input.
+    pub index: usize,
     /// The kind of the object.
     pub kind: String,
     /// The object, as NAMESPACE/NAME.
@@ -83,7 +83,7 @@ impl<'a> ObjectFindings<'a> {
 
     fn add(&mut self, effect: FindingEffect, path: &str, value: &impl Serialize, advice: String) {
         self.list.push(ConversionFinding {
-            location: self.object.location,
+            index: self.object.index,
             kind: self.object.kind.to_owned(),
             name: format!("{}/{}", self.object.namespace, self.object.name),
             path: path.to_owned(),

@@ -184,7 +184,8 @@ fn service(spec: &Value) -> InventoryService<'_> {
     let headless = spec.get("clusterIP").is_some_and(|address| address == "None");
     let numbers = ports().filter_map(|port| {
         let number = port.get("port")?;
-        let target = port.get("targetPort").filter(|target| !target.is_null()).unwrap_or(number);
+        let is_set = |target: &&Value| !target.is_null() && **target != 0 && **target != "";
+        let target = port.get("targetPort").filter(is_set).unwrap_or(number);
         Some((u16::try_from(number.as_u64()?).ok().filter(|_| !headless), target))
     });
     let selector =
@@ -240,7 +241,8 @@ mod tests {
             "spec": { "containers": [container] },
         });
         let ports = json!([
-            { "port": 80, "targetPort": "web" }, { "port": 81 }, { "port": 82, "targetPort": 8080 }
+            { "port": 80, "targetPort": "web" }, { "port": 81, "targetPort": 0 },
+            { "port": 82, "targetPort": 8080 }
         ]);
         vec![
             service("orders", &json!({ "app": "orders" }), &ports),
@@ -318,6 +320,7 @@ mod tests {
         let inventory = ManifestInventory::new(&objects(&manifests, "default"));
         let ports = |service: &str, target| inventory.ports_to(&service.parse().unwrap(), target);
         assert_eq!(ports("orders.shop", 8080), Some(vec![80, 82]));
+        assert_eq!(ports("orders.shop", 81), Some(vec![81]));
         assert_eq!(ports("orders.shop", 80), Some(vec![]));
         assert_eq!(ports("db.shop", 5432), Some(vec![5432]));
         // The target port is unknown.

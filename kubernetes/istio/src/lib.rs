@@ -20,7 +20,6 @@ mod virtual_service;
 
 pub use document::ConvertedDocument;
 pub use finding::{ConversionFinding, FindingEffect};
-pub use object::ObjectLocation;
 
 use destination_rule::DestinationRules;
 use finding::ObjectFindings;
@@ -73,7 +72,8 @@ struct ConversionContext<'a> {
 }
 
 /// Converts the Istio objects in `manifests`. Services and workloads are used to resolve selectors
-/// and subsets; other Kubernetes objects are ignored.
+/// and subsets; other Kubernetes objects are ignored. The caller unpacks lists, and checks the
+/// types of names, labels and ports.
 pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
     let all = objects(manifests, &settings.namespace);
     let inventory = ManifestInventory::new(&all);
@@ -92,7 +92,7 @@ pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
     documents.extend(authorization_policy::convert(&all, &context, &mut findings));
     findings.extend(all.iter().filter_map(unsupported_kind));
     document::rename_duplicates(&mut documents);
-    findings.sort_by_key(|finding| finding.location);
+    findings.sort_by_key(|finding| finding.index);
     let objects = all.iter().filter(|object| is_converted(object)).count();
     Conversion { documents, findings, objects }
 }

@@ -1,31 +1,12 @@
-//! Extracts the objects from manifests, including those in lists.
+//! The kind, name and namespace of each input object.
 
 use serde_json::Value;
-
-/// An object's location in the input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ObjectLocation {
-    /// The zero-based index of its manifest.
-    pub manifest: usize,
-    /// Its index in `items`, if the manifest is a list.
-    pub item: Option<usize>,
-}
-
-impl ObjectLocation {
-    /// Converts a `path` within the object to a path within its manifest.
-    pub fn path(self, path: &str) -> String {
-        match self.item {
-            Some(item) if path.is_empty() => format!("items[{item}]"),
-            Some(item) => format!("items[{item}].{path}"),
-            None => path.to_owned(),
-        }
-    }
-}
 
 /// A Kubernetes object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ManifestObject<'a> {
-    pub(crate) location: ObjectLocation,
+    /// Its position in the input.
+    pub(crate) index: usize,
     pub(crate) kind: &'a str,
     pub(crate) name: &'a str,
     pub(crate) namespace: &'a str,
@@ -33,13 +14,15 @@ pub(crate) struct ManifestObject<'a> {
 }
 
 impl<'a> ManifestObject<'a> {
-    fn new(location: ObjectLocation, value: &'a Value, namespace: &'a str) -> Self {
+    fn new(index: usize, value: &'a Value, namespace: &'a str) -> Self {
         let text = |pointer: &str| value.pointer(pointer).and_then(Value::as_str);
         Self {
-            location,
+            index,
             kind: text("/kind").unwrap_or_default(),
             name: text("/metadata/name").unwrap_or_default(),
-            namespace: text("/metadata/namespace").unwrap_or(namespace),
+            namespace: text("/metadata/namespace")
+                .filter(|own| !own.is_empty())
+                .unwrap_or(namespace),
             value,
         }
     }
@@ -61,18 +44,6 @@ impl<'a> ManifestObject<'a> {
 
 /// All objects in `manifests`, with `namespace` as the default namespace.
 pub(crate) fn objects<'a>(manifests: &'a [Value], namespace: &'a str) -> Vec<ManifestObject<'a>> {
-    let mut found = Vec::new();
-    for (manifest, value) in manifests.iter().enumerate() {
-        match value.get("items").and_then(Value::as_array) {
-            Some(items) => found.extend(items.iter().enumerate().map(|(item, value)| {
-                ManifestObject::new(ObjectLocation { manifest, item: Some(item) }, value, namespace)
-            })),
-            None => found.push(ManifestObject::new(
-                ObjectLocation { manifest, item: None },
-                value,
-                namespace,
-            )),
-        }
-    }
-    found
+    let object = |(index, value)| ManifestObject::new(index, value, namespace);
+    manifests.iter().enumerate().map(object).collect()
 }

@@ -31,13 +31,12 @@ fn documents_have_the_names_of_their_objects() {
 }
 
 #[test]
-fn the_items_of_a_list_are_converted() {
+fn findings_name_their_object_and_field() {
     let items = [virtual_service("a", "shop", "a"), virtual_service("b", "shop", "www.b.org")];
-    let list = json!({ "apiVersion": "v1", "kind": "List", "items": items });
-    let conversion = convert(&[json!({ "kind": "ConfigMap" }), list], &IstioSettings::default());
+    let conversion = convert(&items, &IstioSettings::default());
     assert_eq!((conversion.documents.len(), conversion.objects), (1, 2));
     let finding = &conversion.findings[0];
-    assert_eq!(finding.location.path(&finding.path), "items[1].spec.hosts[0]");
+    assert_eq!((finding.index, finding.path.as_str()), (1, "spec.hosts[0]"));
     assert!(
         finding
             .to_string()
@@ -87,4 +86,22 @@ fn every_istio_object_is_converted_or_reported() {
             assert!(reported, "{kind} {spec}: {conversion:?}");
         }
     }
+}
+
+#[test]
+fn misspelled_and_missing_fields_are_reported() {
+    let mut route = virtual_service("a", "", "a");
+    let rule = &mut route["spec"]["http"][0];
+    rule["mirror"] = json!({ "host": "b" });
+    rule["mirrorPercentage"] = json!({ "valeu": 5 });
+    rule["mirrors"] = json!([{ "percentage": { "valeu": 5 } }]);
+    let issuers = json!({
+        "apiVersion": "security.istio.io/v1", "kind": "RequestAuthentication",
+        "metadata": { "name": "a" }, "spec": { "selecter": {} },
+    });
+    let findings = convert(&[route, issuers], &IstioSettings::default()).findings;
+    for path in ["mirrorPercentage.valeu", "percentage.valeu", "[0].destination", "selecter"] {
+        assert!(findings.iter().any(|one| one.path.contains(path)), "{path}: {findings:?}");
+    }
+    assert_eq!(findings[0].name, "default/a");
 }

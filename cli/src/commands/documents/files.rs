@@ -1,9 +1,9 @@
 //! Reads documents from files, directories and standard input.
 
-use super::yaml_tree::read;
-use super::{SourceDocument, limit};
+use super::yaml_tree::{YamlNode, YamlSyntaxError, read};
+use super::{SourceDocument, limit, manifests, resource_label};
 use crate::error::CliError;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -15,6 +15,8 @@ const MAX_BYTES: u64 = 64 << 20;
 const MAX_DEPTH: usize = 16;
 /// File extensions searched for in directories.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
+/// Suggested fix when the input has no documents.
+const EXAMPLE_HINT: &str = "see `causeway explain export` for an example";
 
 /// The `--file` flag.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -34,26 +36,26 @@ impl FileArgs {
     /// Reads all documents in flag order, and in name order within directories. Reports all files
     /// with invalid YAML together.
     pub(crate) fn read(&self) -> Result<Vec<SourceDocument>> {
-        parse_documents(&self.texts()?)
+        parse_documents(&self.texts()?, read, EXAMPLE_HINT)
     }
 
-    /// Like [`Self::read`], but suggests `fix` if the files have no documents.
-    pub(crate) fn read_with_hint(&self, fix: &str) -> Result<Vec<SourceDocument>> {
-        self.read().map_err(|mut error| {
-            if let Some(failure) = error.downcast_mut::<CliError>()
-                && failure.reason == "no-documents"
-            {
-                failure.fixes = vec![fix.to_owned()];
-            }
-            error
-        })
+    /// Like [`Self::read`], but for Kubernetes manifests. Suggests `hint` if there are none.
+    pub(crate) fn read_manifests(&self, hint: &str) -> Result<Vec<SourceDocument>> {
+        let found = parse_documents(&self.texts()?, manifests::read, hint)?;
+        let objects = found.iter().cloned().flat_map(SourceDocument::into_objects);
+        let causes: Vec<String> = objects.flat_map(|object| invalid_fields(&object)).collect();
+        if causes.is_empty() {
+            return Ok(found);
+        }
+        let failure = CliError::new("manifest-invalid", "the manifests have invalid fields");
+        Err(failure.causes(causes).into())
     }
 
     /// Like [`Self::read`], but enforces the gateway's limit on the number of documents.
     pub(crate) fn read_to_send(&self) -> Result<Vec<SourceDocument>> {
         let texts = self.texts()?;
         limit::check(texts.iter().map(|(_, text)| limit::min_document_count(text)).sum())?;
-        let found = parse_documents(&texts)?;
+        let found = parse_documents(&texts, read, EXAMPLE_HINT)?;
         limit::check(found.len())?;
         Ok(found)
     }
@@ -83,7 +85,26 @@ impl FileArgs {
     }
 }
 
-fn parse_documents(texts: &[(String, String)]) -> Result<Vec<SourceDocument>> {
+/// Describes each invalid field of a Kubernetes object, with its file and line.
+fn invalid_fields(object: &SourceDocument) -> Vec<String> {
+    let value = object.value();
+    if !value.is_object() {
+        let place = object.location("");
+        return vec![format!("{place}: expected a mapping with apiVersion, kind and metadata")];
+    }
+    let described = manifests::check_field_types(&value).into_iter().map(|field| {
+        let label = object.kind_and_name().map(|(kind, name)| resource_label(&kind, &name) + ": ");
+        let place = object.location(&field.path);
+        format!("{place}: {}{} {}", label.unwrap_or_default(), field.path, field.message)
+    });
+    described.collect()
+}
+
+fn parse_documents(
+    texts: &[(String, String)],
+    read: fn(&str) -> Result<Vec<YamlNode>, YamlSyntaxError>,
+    hint: &str,
+) -> Result<Vec<SourceDocument>> {
     let (mut found, mut errors) = (Vec::new(), Vec::new());
     for (file, text) in texts {
         match read(text) {
@@ -107,22 +128,41 @@ fn parse_documents(texts: &[(String, String)]) -> Result<Vec<SourceDocument>> {
         let names: Vec<&str> = texts.iter().map(|(name, _)| name.as_str()).collect();
         let failure =
             CliError::new("no-documents", format!("no documents found in {}", names.join(", ")));
-        return Err(failure.fix("see `causeway explain export` for an example").into());
+        return Err(failure.fix(hint).into());
     }
     Ok(found)
 }
 
 /// Reads all of `input` and deducts its size from `remaining`.
 fn text(input: impl Read, remaining: &mut u64) -> Result<String> {
-    let mut text = String::new();
-    input.take(*remaining + 1).read_to_string(&mut text)?;
-    let len = text.len() as u64;
+    let mut bytes = Vec::new();
+    input.take(*remaining + 1).read_to_end(&mut bytes)?;
+    let len = bytes.len() as u64;
     if len > *remaining {
         let failure = CliError::new("too-large", format!("the files exceed {MAX_BYTES} bytes"));
         return Err(failure.fix("apply them in smaller batches").into());
     }
     *remaining -= len;
-    Ok(text)
+    let text = decode(bytes)?;
+    Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which is what `>` writes in Windows PowerShell.
+fn decode(bytes: Vec<u8>) -> Result<String> {
+    let unit = match bytes[..] {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => {
+            return String::from_utf8(bytes).map_err(|error| {
+                let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+                let line = valid.split(|byte| *byte == b'\n').count();
+                anyhow!("line {line} is not valid UTF-8: save the file as UTF-8")
+            });
+        }
+    };
+    let (pairs, rest) = bytes.as_chunks();
+    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
+    text.ok().filter(|_| rest.is_empty()).context("invalid UTF-16: save the file as UTF-8")
 }
 
 /// Returns `path` if it is a file, or else the document files below it, sorted by name. Skips
@@ -198,6 +238,16 @@ mod tests {
             found.iter().map(|found| found.value()["kind"].as_str().unwrap().to_owned()).collect();
         assert_eq!(kinds, ["a/a.json", "a/z.yml", "b.yaml", "c.txt"]);
         assert!(found[2].location("kind").ends_with("b.yaml:1"), "{}", found[2].location("kind"));
+    }
+
+    #[test]
+    fn unicode_is_decoded_and_other_encodings_are_refused() {
+        let read = |bytes: &[u8]| text(bytes, &mut 100).map_err(|error| error.to_string());
+        for bytes in [&b"\xef\xbb\xbf\xc3\xa9"[..], b"\xff\xfe\xe9\0", b"\xfe\xff\0\xe9"] {
+            assert_eq!(read(bytes).unwrap(), "é");
+        }
+        assert!(read(b"a\n\xe9").unwrap_err().starts_with("line 2 is not valid UTF-8"));
+        assert!(read(b"\xff\xfea").unwrap_err().starts_with("invalid UTF-16"));
     }
 
     #[test]

@@ -41,7 +41,8 @@ fn find_misplaced(line: &str) -> Option<char> {
     before.or_else(after)
 }
 
-fn space_name(c: char) -> Option<&'static str> {
+/// The name of `c`, if it is such a character.
+pub(super) fn space_name(c: char) -> Option<&'static str> {
     match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("non-breaking space"),
         '\u{200b}' | '\u{2060}' | '\u{feff}' => Some("zero-width character"),

@@ -10,12 +10,12 @@ use std::fmt;
 /// A value and its line number.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct YamlNode {
-    line: u64,
-    content: YamlContent,
+    pub(super) line: u64,
+    pub(super) content: YamlContent,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum YamlContent {
+pub(super) enum YamlContent {
     Scalar(Value),
     List(Vec<YamlNode>),
     /// Entries as key, line of the key, and value.
@@ -47,15 +47,19 @@ pub(super) struct YamlSyntaxError {
     pub(super) cause: String,
 }
 
+impl YamlSyntaxError {
+    pub(super) fn at(line: u64, cause: impl Into<String>) -> Self {
+        Self { line: Some(line), cause: cause.into() }
+    }
+}
+
 /// Parses the documents in `text`. Each item of a top-level list counts as a document.
 pub(super) fn read(text: &str) -> Result<Vec<YamlNode>, YamlSyntaxError> {
-    // A file may start with a byte order mark (YAML 1.2.2, section 5.2).
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let read: Result<Vec<YamlNode>, _> = serde_saphyr::from_multiple_with_options(text, options());
     if (read.is_err() || !has_block_scalars(text))
         && let Some((line, cause)) = find_unusual_space(text)
     {
-        return Err(YamlSyntaxError { line: Some(line), cause });
+        return Err(YamlSyntaxError::at(line, cause));
     }
     let nodes = read.map_err(|error| YamlSyntaxError {
         line: error.location().map(|at| at.line()).filter(|line| *line > 0),
@@ -81,6 +85,23 @@ impl YamlNode {
                 let fields = fields.iter().map(|(key, _, node)| (key.clone(), node.value()));
                 Value::Object(fields.collect::<Map<_, _>>())
             }
+        }
+    }
+
+    /// The string in the field `key`.
+    pub(super) fn text(&self, key: &str) -> Option<&str> {
+        match &self.step(key)?.0.content {
+            YamlContent::Scalar(value) => value.as_str(),
+            _ => None,
+        }
+    }
+
+    /// The list in the field `items`. For kubectl, it makes an object of any kind a list.
+    pub(super) fn items_mut(&mut self) -> Option<&mut Vec<Self>> {
+        let YamlContent::Map(fields) = &mut self.content else { return None };
+        match &mut fields.iter_mut().find(|(key, ..)| key == "items")?.2.content {
+            YamlContent::List(items) => Some(items),
+            _ => None,
         }
     }
 

@@ -1,26 +1,26 @@
 //! Finds the sidecar settings of the namespaces that manifests use.
 
-use crate::kube::{Kubectl, items, text};
+use crate::kube::{Kubectl, text};
 use crate::output;
 use anyhow::Result;
-use causeway_inject::NamespaceSettings;
+use causeway_inject::{NamespaceSettings, namespace_of};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The settings by namespace, from the cluster and from the Namespaces among `manifests`. The
+/// The settings by namespace, from the cluster and from the Namespaces among `objects`. The
 /// latter take precedence, as they do once they are applied.
 pub(super) fn settings(
-    manifests: &[Value],
+    objects: &[Value],
     default: &str,
     kubectl: Option<Kubectl<'_>>,
 ) -> Result<BTreeMap<String, NamespaceSettings>> {
     let mut given = BTreeMap::new();
-    for object in manifests.iter().flat_map(|one| items(one, "/items").chain([one])) {
+    for object in objects {
         if object["kind"] == "Namespace" {
             let annotations = object["metadata"]["annotations"].as_object();
             given.insert(text(object, "/metadata/name"), annotations);
         } else if object["spec"].is_object() {
-            given.entry(object["metadata"]["namespace"].as_str().unwrap_or(default)).or_default();
+            given.entry(namespace_of(object, default)).or_default();
         }
     }
     let mut all = BTreeMap::new();

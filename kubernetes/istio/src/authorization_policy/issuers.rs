@@ -1,6 +1,6 @@
 //! Reads the trusted issuers of end-user tokens from RequestAuthentications.
 
-use super::target::{IstioPolicyTarget, target};
+use super::target::{IstioPolicyTarget, TARGET_FIELDS, target};
 use crate::ConversionContext;
 use crate::fields::UnreadFields;
 use crate::finding::{ConversionFinding, ObjectFindings};
@@ -44,7 +44,14 @@ pub(super) fn issuers<'a>(
         let mut found = ObjectFindings::of(object);
         let target = target(object, context, &mut found);
         let mut spec = UnreadFields::new(object.spec(), "spec", &mut found);
-        for (path, rule) in spec.items("jwtRules", &mut found) {
+        let rules = spec.items("jwtRules", &mut found);
+        for name in TARGET_FIELDS {
+            spec.take(name);
+        }
+        spec.refuse_rest("unknown field", &mut found);
+        // With a misspelled selector, the whole namespace would trust the issuers.
+        let rules = if found.is_refused() { Vec::new() } else { rules };
+        for (path, rule) in rules {
             let mut fields = UnreadFields::new(rule, &path, &mut found);
             let mut value = Map::new();
             for name in ["issuer", "audiences", "jwksUri", "jwks"] {

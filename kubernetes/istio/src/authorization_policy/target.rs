@@ -60,6 +60,9 @@ impl IstioPolicyTarget {
     }
 }
 
+/// The fields of `spec` that [`target`] reads.
+pub(super) const TARGET_FIELDS: [&str; 3] = ["selector", "targetRef", "targetRefs"];
+
 /// Determines the target of `object`. If it is unclear, adds the reason to `findings`.
 pub(super) fn target(
     object: &ManifestObject<'_>,

@@ -307,20 +307,16 @@ impl FilterBuilder {
         let mut mirrors = Vec::new();
         let path = fields.path_of("mirror");
         if let Some(value) = fields.take("mirror") {
-            let share = fields
-                .fields("mirrorPercentage", findings)
-                .and_then(|mut share| share.take("value"));
-            let share = share
-                .or_else(|| fields.take("mirrorPercent"))
-                .or_else(|| fields.take("mirror_percent"));
-            mirrors.push((path, value, share.cloned()));
+            let share = percent_value(fields, "mirrorPercentage", findings)
+                .or_else(|| fields.take("mirrorPercent").cloned())
+                .or_else(|| fields.take("mirror_percent").cloned());
+            mirrors.push((path, value, share));
         }
         for (path, item) in fields.items("mirrors", findings) {
             let mut item = UnreadFields::new(item, &path, findings);
             let share = percentage(&mut item, findings);
-            mirrors.extend(
-                item.take("destination").map(|value| (item.path_of("destination"), value, share)),
-            );
+            let destination = item.take("destination").unwrap_or(&Value::Null);
+            mirrors.push((item.path_of("destination"), destination, share));
             item.refuse_rest("unknown field", findings);
         }
         for (path, value, share) in mirrors {
@@ -355,10 +351,19 @@ pub(super) fn abort_filter(status: u64) -> Value {
 
 /// Reads `percentage`, or the deprecated `percent`.
 fn percentage(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Option<Value> {
-    let share = fields
-        .fields("percentage", findings)
-        .map(|mut share| share.take("value").cloned().unwrap_or_else(|| json!(0)));
-    share.or_else(|| fields.take("percent").cloned())
+    percent_value(fields, "percentage", findings).or_else(|| fields.take("percent").cloned())
+}
+
+/// Reads `name: { value: 5 }`. Without a value, it is 0.
+fn percent_value(
+    fields: &mut UnreadFields<'_>,
+    name: &str,
+    findings: &mut ObjectFindings<'_>,
+) -> Option<Value> {
+    let mut share = fields.fields(name, findings)?;
+    let value = share.take("value").cloned().unwrap_or_else(|| json!(0));
+    share.refuse_rest("unknown field", findings);
+    Some(value)
 }
 
 /// The path modifier equivalent to rewriting `conditions` with `uri`; `None` if paths stay
