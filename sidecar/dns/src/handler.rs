@@ -287,7 +287,13 @@ impl DnsHandler {
 
     /// Waits for the answer and writes it to `out`. Returns false if there is nothing to send.
     /// Completes within [`crate::DnsLimits::question_timeout`].
-    pub(crate) async fn finish(&self, waiting: PendingQuestion, out: &mut Vec<u8>) -> bool {
+    pub(crate) async fn finish(&self, waiting: Box<PendingQuestion>, out: &mut Vec<u8>) -> bool {
+        // Keeps these 4 KiB out of the caller's task. Tasks are over-aligned, and glibc does not
+        // reuse a freed one between two cache entries, so each entry would cost a whole task.
+        Box::pin(self.await_answer(*waiting, out)).await
+    }
+
+    async fn await_answer(&self, waiting: PendingQuestion, out: &mut Vec<u8>) -> bool {
         let PendingQuestion { question, lookup, started, permit } = waiting;
         let source = lookup.source();
         let result = match lookup {

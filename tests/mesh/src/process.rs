@@ -179,12 +179,23 @@ impl Process {
 
     /// Its resident memory, in bytes.
     pub fn resident(&self) -> u64 {
-        let status =
-            fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("a running process");
-        let line = status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:"))
-            .expect("a running process has VmRSS");
+        self.memory("status", "VmRSS:")
+    }
+
+    /// The most resident memory that it ever had, in bytes.
+    pub fn peak_resident(&self) -> u64 {
+        self.memory("status", "VmHWM:")
+    }
+
+    /// Its PSS without files, whose share depends on other processes, in bytes.
+    pub fn anonymous_pss(&self) -> u64 {
+        self.memory("smaps_rollup", "Pss_Anon:")
+    }
+
+    fn memory(&self, file: &str, field: &str) -> u64 {
+        let text =
+            fs::read_to_string(format!("/proc/{}/{file}", self.pid())).expect("a running process");
+        let line = text.lines().find_map(|line| line.strip_prefix(field)).expect(field);
         let kib: u64 = line.trim().trim_end_matches(" kB").trim().parse().expect("a number of kB");
         kib << 10
     }

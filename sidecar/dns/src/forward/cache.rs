@@ -6,8 +6,10 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Approximate bytes per entry, in addition to its answer and key.
-const ENTRY_OVERHEAD: usize = 160;
+/// Approximate bytes per entry, in addition to its answer and key: up to three slots of the table,
+/// two of the queue, and the headers of four allocations.
+const ENTRY_OVERHEAD: usize =
+    3 * size_of::<(DnsCacheKey, DnsCacheEntry)>() + 2 * size_of::<DnsCacheKey>() + 4 * 32;
 
 /// What an answer depends on: name, type, class and the query's flags.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

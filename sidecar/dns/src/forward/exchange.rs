@@ -69,8 +69,10 @@ async fn query_udp(
     let socket = UdpSocket::bind(any).await?;
     socket.connect(upstream).await?;
     socket.send(query).await?;
-    let mut packet = vec![0; MAX_DATAGRAM];
     for _ in 0..MAX_STRAY_DATAGRAMS {
+        // A waiting query holds no buffer.
+        socket.peek_sender().await?;
+        let mut packet = vec![0; MAX_DATAGRAM];
         let len = socket.recv(&mut packet).await?;
         if let Ok(answer) = UpstreamAnswer::read(&packet[..len], question, id) {
             return Ok(answer);

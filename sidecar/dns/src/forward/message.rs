@@ -173,9 +173,9 @@ impl UpstreamAnswer {
     /// Its memory use in bytes.
     pub(crate) fn size(&self) -> usize {
         size_of::<Self>()
-            + self.bytes.len()
-            + self.ttls.len() * size_of::<usize>()
-            + self.options.len()
+            + self.bytes.capacity()
+            + self.ttls.capacity() * size_of::<usize>()
+            + self.options.capacity()
     }
 
     pub(crate) fn is_truncated(&self) -> bool {

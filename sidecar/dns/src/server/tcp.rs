@@ -116,7 +116,7 @@ impl DnsTcpServer {
                 DnsAction::Wait(waiting) => {
                     let (handler, answers) = (Arc::clone(&self.handler), answers.clone());
                     self.tasks.spawn(async move {
-                        if handler.finish(*waiting, &mut out).await {
+                        if handler.finish(waiting, &mut out).await {
                             // The client may have disconnected.
                             let _ = answers.send(out).await;
                         }

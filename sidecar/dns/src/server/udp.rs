@@ -69,14 +69,14 @@ impl DnsUdpServer {
             match self.handler.begin(&self.packet[..len], DnsTransport::Udp, &mut self.out) {
                 DnsAction::Send => send(&self.socket, &self.out, from).await,
                 DnsAction::Drop => {}
-                DnsAction::Wait(waiting) => self.wait(*waiting, from),
+                DnsAction::Wait(waiting) => self.wait(waiting, from),
             }
         }
         tokio::task::yield_now().await;
         Ok(())
     }
 
-    fn wait(&self, waiting: PendingQuestion, from: SocketAddr) {
+    fn wait(&self, waiting: Box<PendingQuestion>, from: SocketAddr) {
         let (handler, socket) = (Arc::clone(&self.handler), Arc::clone(&self.socket));
         self.tasks.spawn(async move {
             let mut out = Vec::new();
