@@ -17,6 +17,8 @@ const LOG_TARGET: &str = "causeway_runtime::connections";
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for reading request headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(15);
+/// Bytes buffered for a slow client. This also limits the request headers of HTTP/1.1.
+const MAX_BUFFER: usize = 64 * 1024;
 /// Interval between HTTP/2 keep-alive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// How long requests in flight may continue after shutdown begins.
@@ -27,8 +29,8 @@ pub(crate) fn with_timeouts<A>(
     mut server: Server<SocketAddr, A>,
     handle: &Handle<SocketAddr>,
 ) -> Server<SocketAddr, A> {
-    server.http_builder().http1().header_read_timeout(HEADER_TIMEOUT);
-    server.http_builder().http2().keep_alive_interval(PING_INTERVAL);
+    server.http_builder().http1().header_read_timeout(HEADER_TIMEOUT).max_buf_size(MAX_BUFFER);
+    server.http_builder().http2().keep_alive_interval(PING_INTERVAL).max_send_buf_size(MAX_BUFFER);
     server.handle(handle.clone()).first_request_timeout(FIRST_REQUEST_TIMEOUT).accept_error_handler(
         |peer, error| tracing::debug!(target: LOG_TARGET, ?peer, %error, "refused a connection"),
     )

@@ -44,6 +44,11 @@ impl ApiError {
         Self::new(StatusCode::BAD_REQUEST, "invalid-request", format!("{field}: {cause}"))
     }
 
+    /// A 413 response.
+    pub(crate) fn too_large(message: String) -> Self {
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
+    }
+
     /// Marks the error as caused by the unknown name `name`.
     pub(super) fn with_unknown_name(self, kind: NameKind, name: &str) -> Self {
         Self { unknown_name: Some((kind, name.to_owned())), ..self }

@@ -5,20 +5,20 @@ use crate::error::ApiError;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Path, Query, Request};
-use axum::http::StatusCode;
 use axum::http::request::Parts;
 use causeway_api::text::simplify_type_names;
+use causeway_documents::JsonSize;
 use causeway_model::{SpiffeId, TrustDomain};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// Default limit for request bodies.
-pub(crate) const MAX_BODY_BYTES: usize = 64 * 1024;
-/// Limit for bodies that list documents, assignments or descriptions.
-pub(crate) const MAX_BULK_BODY_BYTES: usize = 16 * 1024 * 1024;
+/// Limit for one string in a body. Error messages quote strings, at up to six times their size.
+const MAX_STRING_BYTES: usize = 1024 * 1024;
 
 /// The body, parsed as JSON regardless of its content type.
 pub(crate) struct JsonBody<T>(pub(super) T);
@@ -27,22 +27,43 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
-        let bytes =
-            Bytes::from_request(request, state).await.map_err(|rejection| {
-                match rejection.status() {
-                    StatusCode::PAYLOAD_TOO_LARGE => {
-                        let message =
-                            format!("the body exceeds the limit of {} bytes", MAX_BODY_BYTES);
-                        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
-                    }
-                    _ => ApiError::invalid("body", rejection.body_text()),
-                }
-            })?;
-        match Json::<T>::from_bytes(&bytes) {
-            Ok(Json(body)) => Ok(Self(body)),
-            Err(rejection) => Err(ApiError::invalid("body", cause(&rejection.body_text()))),
-        }
+        let bytes = Bytes::from_request(request, state).await;
+        parse_json(&bytes.map_err(|error| ApiError::invalid("body", error.body_text()))?).map(Self)
     }
+}
+
+/// Parses a body, and names the field in errors.
+pub(crate) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    match Json::<T>::from_bytes(body) {
+        Ok(Json(body)) => Ok(body),
+        Err(rejection) => Err(ApiError::invalid("body", cause(&rejection.body_text()))),
+    }
+}
+
+/// Measures a body that may be large, before anything is decoded.
+pub(crate) fn measure_body(body: &[u8]) -> Result<JsonSize, ApiError> {
+    let size = JsonSize::of(body);
+    if size.longest_string > MAX_STRING_BYTES {
+        return Err(ApiError::too_large(format!(
+            "the body has a string of {} bytes: use at most {MAX_STRING_BYTES}",
+            size.longest_string
+        )));
+    }
+    Ok(size)
+}
+
+/// Parses `field` into a type that leaves its large parts as [`RawValue`]s.
+pub(crate) fn parse_outline<'a, T: Deserialize<'a>>(
+    field: &str,
+    json: &'a [u8],
+) -> Result<T, ApiError> {
+    serde_json::from_slice(json)
+        .map_err(|error| ApiError::invalid(field, simplify_type_names(&error.to_string())))
+}
+
+/// The number of items or fields of `json`.
+pub(crate) fn count_entries(json: &RawValue) -> usize {
+    JsonSize::of(json.get().as_bytes()).entries
 }
 
 /// The parsed query string.

@@ -24,18 +24,13 @@ mod tokens;
 mod trace_path;
 mod workloads;
 
-use crate::extract::{MAX_BODY_BYTES, MAX_BULK_BODY_BYTES};
-use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request};
-use axum::http::header::CONTENT_LENGTH;
-use axum::middleware::{self, Next};
-use axum::response::Response;
+use crate::action_log::ActionLog;
 use axum::routing::{delete, get, post, put};
+use axum::{Extension, Router};
 use causeway_gateway_state::{ClusterPeers, GatewayState};
 
 /// Returns all routes, without authorization. `peers` is used to query other gateways.
 pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<GatewayState> {
-    let bulk = DefaultBodyLimit::max(MAX_BULK_BODY_BYTES);
     let with_peers = (state.clone(), peers);
     Router::new()
         .route("/v1/status", get(status::show))
@@ -80,20 +75,10 @@ pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<Gatewa
         .route("/v1/credentials/{name}", delete(credentials::revoke))
         .route("/v1/access/test", post(access::test_access))
         .route("/v1/access/report", get(access::report).with_state(with_peers))
-        .route("/v1/apply", post(documents::apply).layer(bulk))
-        .route("/v1/assignments", put(assignments::replace).patch(assignments::update).layer(bulk))
-        .route("/v1/descriptions", get(descriptions::show).put(descriptions::replace).layer(bulk))
-        .route_layer(middleware::from_fn(release_memory))
+        .route("/v1/apply", post(documents::apply))
+        .route("/v1/assignments", put(assignments::store).patch(assignments::store))
+        .route("/v1/descriptions", get(descriptions::show).put(descriptions::replace))
         .route("/v1/resources/{kind}", get(documents::list))
         .route("/v1/resources/{kind}/{name}", get(documents::show).delete(documents::remove))
-}
-
-/// Middleware that returns memory to the system after a large request. It waits until the response
-/// has been sent, since that may be just as large.
-async fn release_memory(request: Request, next: Next) -> Response {
-    let length =
-        request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    let is_large = length.is_some_and(|length: usize| length > MAX_BODY_BYTES);
-    let response = next.run(request).await;
-    if is_large { response.map(crate::malloc_trim::trim_after) } else { response }
+        .layer(Extension(ActionLog::start(state)))
 }

@@ -1,10 +1,11 @@
 //! The admin API: HTTPS and JSON for the command line, dashboards and GitOps.
 //!
-//! Each request passes `authorize`, which checks its credential, and then reaches one of the
-//! `handlers`. They change desired state through the registry (`propose`) and read everything else
-//! from the gateway state. Request and response types are in [`causeway_api`]. The caller provides
-//! TLS.
+//! Each request passes `authorize`, which checks its credential, and `request_limits`, which bounds
+//! memory, and then reaches one of the `handlers`. They change desired state through the registry
+//! (`propose`) and read everything else from the gateway state. Request and response types are in
+//! [`causeway_api`]. The caller provides TLS.
 
+mod action_log;
 mod authorize;
 mod dashboard;
 mod diagnosis;
@@ -21,6 +22,7 @@ mod malloc_trim;
 mod name_check;
 mod path_choice;
 mod propose;
+mod request_limits;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -36,8 +38,9 @@ use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_runtime::suggest::did_you_mean;
 use causeway_wire::view::VersionInfo;
 use error::{ApiError, UnknownNameError};
-use extract::MAX_BODY_BYTES;
 use name_check::NameChecker;
+use request_limits::limit_requests;
+use std::sync::Arc;
 
 pub use authorize::shared_credential;
 pub use health_checks::local_causes;
@@ -45,6 +48,7 @@ pub use health_checks::local_causes;
 /// Builds the admin API router. `peers` is used to query other gateways. `credential` is the
 /// initial shared credential, which gateways write into contexts until it is replaced.
 pub fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> Router {
+    malloc_trim::fix_thresholds();
     let routes = handlers::routes(&state, peers)
         .layer(middleware::from_fn_with_state(state.clone(), suggest_closest_name))
         .with_state(state.clone());
@@ -52,13 +56,14 @@ pub fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> R
         .merge(dashboard::routes())
 }
 
-/// Adds authorization, the body size limit, and `ApiProblem` responses for unknown paths and
+/// Adds authorization, the request limits, and `ApiProblem` responses for unknown paths and
 /// methods.
 fn with_common_layers(routes: Router, identify: AdminAuthenticator) -> Router {
     routes
         .fallback(path_not_found)
         .method_not_allowed_fallback(method_not_allowed)
-        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(DefaultBodyLimit::disable())
+        .layer(middleware::from_fn_with_state(Arc::default(), limit_requests))
         .layer(middleware::from_fn_with_state(identify, authorize))
 }
 

@@ -19,9 +19,12 @@ use known::{KnownNames, MAX_CANDIDATES};
 use serde_json::Value;
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Maximum number of closest-match lookups per request. Each compares thousands of names.
 const MAX_COMPARISONS: u32 = 50;
+/// Longer names get no suggestion. A comparison needs memory for the product of both lengths.
+const MAX_COMPARED_LEN: usize = 512;
 
 /// The kind of object that a field or argument refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,24 +89,28 @@ impl NameKind {
 }
 
 /// Checks names for one request.
-pub(crate) struct NameChecker<'a> {
-    state: &'a GatewayState,
-    known: KnownNames<'a>,
+pub(crate) struct NameChecker {
+    state: GatewayState,
+    known: KnownNames,
     comparisons: Cell<u32>,
 }
 
-impl<'a> NameChecker<'a> {
-    pub(super) fn new(state: &'a GatewayState) -> Self {
-        Self::with_pending(state, BTreeSet::new())
+impl NameChecker {
+    pub(super) fn new(state: &GatewayState) -> Self {
+        Self::with_pending(state, Arc::default())
     }
 
     /// Like `new`, but also accepts the documents in `pending` (kind and name), which are being
     /// applied together.
     pub(super) fn with_pending(
-        state: &'a GatewayState,
-        pending: BTreeSet<(String, String)>,
+        state: &GatewayState,
+        pending: Arc<BTreeSet<(&'static str, String)>>,
     ) -> Self {
-        Self { state, known: KnownNames::new(state, pending), comparisons: Cell::new(0) }
+        Self {
+            state: state.clone(),
+            known: KnownNames::new(state, pending),
+            comparisons: Cell::new(0),
+        }
     }
 
     /// Whether documents of `kind` refer to names that may not exist.
@@ -231,7 +238,11 @@ impl<'a> NameChecker<'a> {
     /// Returns the names to compare `name` with, or none once the lookup limit is reached.
     fn candidates(&self, name_kind: NameKind, name: &str) -> Vec<String> {
         let count = self.comparisons.replace(self.comparisons.get().saturating_add(1));
-        if count < MAX_COMPARISONS { self.known.candidates(name_kind, name) } else { Vec::new() }
+        if count < MAX_COMPARISONS && name.len() <= MAX_COMPARED_LEN {
+            self.known.candidates(name_kind, name)
+        } else {
+            Vec::new()
+        }
     }
 }
 

@@ -4,6 +4,7 @@ mod end_to_end;
 
 use crate::authorize::{AdminPrincipal, bearer_token, credentials_match};
 use crate::extract::{AuditActor, JsonBody, PathParam, QueryParams};
+use crate::request_limits::MAX_BODY_BYTES;
 use crate::*;
 use axum::Json;
 use axum::http::header::AUTHORIZATION;
@@ -34,6 +35,10 @@ async fn start() -> SocketAddr {
             "/v1/links/{cluster}",
             get(async |PathParam(cluster): PathParam, by: AuditActor| Json((cluster, by.0))),
         );
+    serve(routes).await
+}
+
+async fn serve(routes: Router) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let identify: AdminAuthenticator =
@@ -153,4 +158,37 @@ async fn the_audit_actor_includes_the_client_address() {
     let addr = start().await;
     let (status, body) = send(addr, "GET /v1/links/phx", "Bearer sesame", "").await;
     assert_eq!((status, body.as_str()), (200, r#"["phx","gateways at 127.0.0.1"]"#));
+}
+
+#[tokio::test]
+async fn requests_that_wait_for_a_slow_reader_hold_no_response() {
+    /// Far more than a socket buffers.
+    const LENGTH: usize = 32 << 20;
+    struct CountedBody(Arc<Vec<u8>>);
+    impl AsRef<[u8]> for CountedBody {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    let content = Arc::new(vec![b'x'; LENGTH]);
+    let (built, mut alive) = tokio::sync::mpsc::channel(16);
+    let shared = Arc::downgrade(&content);
+    let respond = move || {
+        built.try_send(shared.strong_count() - 1).unwrap();
+        std::future::ready(bytes::Bytes::from_owner(CountedBody(shared.upgrade().unwrap())))
+    };
+    let addr = serve(Router::new().route("/v1/large", get(respond))).await;
+    let mut stalled = TcpStream::connect(addr).await.unwrap();
+    let request = b"GET /v1/large HTTP/1.1\r\nHost: test\r\nAuthorization: Bearer sesame\r\n\r\n";
+    stalled.write_all(request).await.unwrap();
+    assert_eq!(alive.recv().await, Some(0));
+    let waiting = [(); 3].map(|()| tokio::spawn(send(addr, "GET /v1/large", "Bearer sesame", "")));
+    for _ in &waiting {
+        assert_eq!(alive.recv().await, Some(1));
+    }
+    drop(stalled);
+    for request in waiting {
+        let (status, body) = request.await.unwrap();
+        assert_eq!((status, body.len()), (200, LENGTH));
+    }
 }

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use serde_path_to_error::Segment;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// A document whose spec has not been decoded yet.
@@ -44,7 +45,11 @@ struct MetadataFields {
 }
 
 /// Decodes the common fields of a document, as far as errors allow.
-pub(crate) fn envelope(document: &Value, errors: &mut FieldErrors) -> Option<DocumentEnvelope> {
+pub(crate) fn envelope(mut document: Value, errors: &mut FieldErrors) -> Option<DocumentEnvelope> {
+    // Moved out, so that decoding the envelope does not copy them.
+    let mut take = |field| document.get_mut(field)?.as_object_mut().map(std::mem::take);
+    let (spec, _) = (take("spec"), take("status"));
+    let document = &document;
     let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
     let (kind, name) = (text(document.get("kind")), text(document.pointer("/metadata/name")));
     errors.set_resource(kind.as_deref(), name.as_deref());
@@ -87,11 +92,10 @@ pub(crate) fn envelope(document: &Value, errors: &mut FieldErrors) -> Option<Doc
             "the name is required: `metadata: { name: ... }`",
         );
     }
-    let spec = document.get("spec").filter(|spec| spec.is_object()).cloned();
     Some(DocumentEnvelope {
         kind: kind?,
         name: name?,
-        spec: spec.unwrap_or_else(|| Value::Object(Map::new())),
+        spec: Value::Object(spec.unwrap_or_default()),
     })
 }
 
@@ -115,17 +119,17 @@ fn decode_with_recovery<T: DeserializeOwned>(
     root: &str,
     errors: &mut FieldErrors,
 ) -> (Option<T>, usize) {
-    let mut remaining = value.clone();
+    let mut remaining = Cow::Borrowed(value);
     let mut removed = RemovedItems::default();
     let mut reported: Vec<String> = Vec::new();
     for error_count in 0..MAX_ERRORS_PER_DOCUMENT {
-        let error = match serde_path_to_error::deserialize(&remaining) {
+        let error = match serde_path_to_error::deserialize(&*remaining) {
             Ok(decoded) => return (Some(decoded), error_count),
             Err(error) => error,
         };
         let steps: Vec<JsonPathStep> =
             error.path().iter().filter_map(JsonPathStep::from_segment).collect();
-        let (found, cut) = removed.remove(&mut remaining, &steps);
+        let (found, cut) = removed.remove(remaining.to_mut(), &steps);
         let message = error.inner().to_string();
         let path = error_path(&format_path(root, &found), &message);
         // Skip follow-on errors: removing an item can invalidate its list, and a removed field is
@@ -237,7 +241,8 @@ impl RemovedItems {
         while let Some(next) = steps.get(reach).and_then(|step| child(at, step)) {
             (at, reach) = (next, reach + 1);
         }
-        let (original_path, value) = (self.original_steps(&steps[..reach]), at.clone());
+        let original_path = self.original_steps(&steps[..reach]);
+        let value = steps[..reach].iter().try_fold(&mut *remaining, child_mut).map(Value::take);
         // An enum object is meaningless without its variant key, so remove all of it.
         let end = steps[..reach].iter().rposition(|step| !matches!(step, JsonPathStep::Variant(_)));
         let Some((last, way)) = end.and_then(|end| steps[..=end].split_last()) else {
@@ -258,7 +263,7 @@ impl RemovedItems {
             }
             _ => return (original_path, None),
         }
-        (original_path, Some(value))
+        (original_path, value)
     }
 
     /// Maps `steps` to the indexes before any removal.
@@ -381,7 +386,7 @@ mod tests {
     #[test]
     fn missing_envelope_fields_are_reported_together() {
         let (read, found) =
-            reported(|errors| envelope(&json!({ "metadata": {}, "specs": {} }), errors));
+            reported(|errors| envelope(json!({ "metadata": {}, "specs": {} }), errors));
         assert!(read.is_none());
         let mut paths: Vec<String> = found.into_iter().map(|(path, _)| path).collect();
         paths.sort();
@@ -394,7 +399,7 @@ mod tests {
             "apiVersion": "causeway/v1", "kind": "Export", "metadata": { "name": "a.b" },
             "status": { "x": 1 }
         });
-        let (read, found) = reported(|errors| envelope(&document, errors));
+        let (read, found) = reported(|errors| envelope(document, errors));
         assert!(found.is_empty(), "{found:?}");
         assert_eq!(read.map(|read| (read.kind, read.name)), Some(("Export".into(), "a.b".into())));
     }
@@ -423,7 +428,7 @@ mod tests {
             prop_assert_eq!(
                 decoded.is_some(), serde_json::from_value::<Plate>(value.clone()).is_ok()
             );
-            let _ = self::reported(|errors| envelope(&value, errors).is_some());
+            let _ = self::reported(|errors| envelope(value, errors).is_some());
         }
     }
 }

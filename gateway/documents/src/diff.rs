@@ -13,8 +13,7 @@ pub(crate) fn diff_fields(path: &str, from: Option<&Value>, to: &Value) -> Vec<F
 }
 
 fn compare(path: &str, from: Option<&Value>, to: Option<&Value>, found: &mut Vec<FieldChange>) {
-    let fields = |value: Option<&Value>| value.and_then(Value::as_object).cloned();
-    match (fields(from), fields(to)) {
+    match (from.and_then(Value::as_object), to.and_then(Value::as_object)) {
         (Some(from), Some(to)) => {
             let names: BTreeSet<&String> = from.keys().chain(to.keys()).collect();
             for name in names {
@@ -22,7 +21,7 @@ fn compare(path: &str, from: Option<&Value>, to: Option<&Value>, found: &mut Vec
             }
         }
         (None, Some(to)) if from.is_none() => {
-            for (name, value) in &to {
+            for (name, value) in to {
                 compare(&format!("{path}.{name}"), None, Some(value), found);
             }
         }

@@ -5,7 +5,10 @@ use crate::diff::diff_fields;
 use crate::plan::{DocumentPlan, PlanContext, PlanStep};
 use crate::schema;
 use crate::validation::FieldErrors;
-use causeway_api::{API_VERSION, ApplyAction, KindInfo, ResourceDocument, ResourceMetadata};
+use causeway_api::{
+    API_VERSION, AppliedDocument, ApplyAction, ApplyProgress, KindInfo, ResourceDocument,
+    ResourceMetadata,
+};
 use causeway_catalog::{Catalog, CommandBody, CommandRefusal};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -87,13 +90,13 @@ pub(crate) trait ResourceKind: 'static {
 pub trait StoredKind: Sync {
     /// Name in documents, such as `Export`.
     fn name(&self) -> &'static str;
-    /// The first `limit` resources after the name `after`.
-    fn page(
+    /// The names of the first `limit` resources after the name `after`.
+    fn names(
         &self,
         catalog: &Catalog,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<ResourceDocument>, ResourceError>;
+    ) -> Result<Vec<String>, ResourceError>;
     /// The resource `name`.
     fn read(&self, catalog: &Catalog, name: &str) -> Result<ResourceDocument, ResourceError>;
     /// The command that deletes the resource `name`.
@@ -106,13 +109,15 @@ pub(crate) trait DynResourceKind: StoredKind {
     fn info(&self) -> KindInfo;
     /// Whether the document is valid for this kind.
     fn check(&self, envelope: &DocumentEnvelope, errors: &mut FieldErrors) -> bool;
-    /// Plans the document. Returns `None` if it has errors.
+    /// Compares a valid document with `catalog`, as a dry run reports it.
+    fn compare(&self, catalog: &Catalog, envelope: &DocumentEnvelope) -> Option<AppliedDocument>;
+    /// Returns the document's plan and the resulting spec, or `None` if it has errors.
     fn plan(
         &self,
         context: &PlanContext,
         envelope: &DocumentEnvelope,
         errors: &mut FieldErrors,
-    ) -> Option<DocumentPlan>;
+    ) -> Option<(DocumentPlan, Value)>;
 }
 
 /// Implements [`DynResourceKind`] for `K`.
@@ -127,15 +132,14 @@ impl<K: ResourceKind> StoredKind for KindAdapter<K> {
         K::NAME
     }
 
-    fn page(
+    fn names(
         &self,
         catalog: &Catalog,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<ResourceDocument>, ResourceError> {
+    ) -> Result<Vec<String>, ResourceError> {
         let after: Option<K::Name> = after.map(|after| parse_name("after", after)).transpose()?;
-        let names = K::names(catalog, after.as_ref(), limit);
-        names.iter().filter_map(|name| document::<K>(catalog, name)).collect()
+        Ok(K::names(catalog, after.as_ref(), limit).iter().map(ToString::to_string).collect())
     }
 
     fn read(&self, catalog: &Catalog, name: &str) -> Result<ResourceDocument, ResourceError> {
@@ -173,27 +177,43 @@ impl<K: ResourceKind> DynResourceKind for KindAdapter<K> {
         context: &PlanContext,
         envelope: &DocumentEnvelope,
         errors: &mut FieldErrors,
-    ) -> Option<DocumentPlan> {
+    ) -> Option<(DocumentPlan, Value)> {
         let (name, to) = read::<K>(envelope, errors)?;
         let from = K::read(&context.catalog, &name);
         let before = from.as_ref().map(|spec| value(spec, errors)).transpose().ok()?;
         let after = value(&to, errors).ok()?;
-        let mut planned = DocumentPlan {
-            kind: K::NAME,
+        let action = required_action(before.as_ref(), &after);
+        let steps = match action {
+            ApplyAction::Unchanged => Vec::new(),
+            _ => K::steps(context, &name, from.as_ref(), &to, errors),
+        };
+        Some((DocumentPlan { kind: K::NAME, name: name.to_string(), action, steps }, after))
+    }
+
+    fn compare(&self, catalog: &Catalog, envelope: &DocumentEnvelope) -> Option<AppliedDocument> {
+        let name: K::Name = envelope.name.parse().ok()?;
+        let before = K::read(catalog, &name).map(serde_json::to_value).transpose().ok()?;
+        let spec: K::Spec = decode(&envelope.spec, "spec", &mut FieldErrors::new(0))?;
+        let after = serde_json::to_value(spec).ok()?;
+        Some(AppliedDocument {
+            kind: K::NAME.to_owned(),
             name: name.to_string(),
-            action: if before.is_none() { ApplyAction::Created } else { ApplyAction::Configured },
+            action: required_action(before.as_ref(), &after),
+            state: ApplyProgress::Planned,
             changes: diff_fields("spec", before.as_ref(), &after),
-            steps: Vec::new(),
+            done: Vec::new(),
             warnings: Vec::new(),
             before,
-            after,
-        };
-        if planned.changes.is_empty() && from.is_some() {
-            planned.action = ApplyAction::Unchanged;
-        } else {
-            planned.steps = K::steps(context, &name, from.as_ref(), &to, errors);
-        }
-        Some(planned)
+            after: Some(after),
+        })
+    }
+}
+
+fn required_action(before: Option<&Value>, after: &Value) -> ApplyAction {
+    match before {
+        None => ApplyAction::Created,
+        Some(before) if before == after => ApplyAction::Unchanged,
+        Some(_) => ApplyAction::Configured,
     }
 }
 

@@ -1,24 +1,29 @@
 //! Desired state as declarative documents: their kinds and schemas, validation, and planning.
 //!
-//! [`check_documents`] validates documents without a cluster. [`plan_documents`] also compares them
-//! with a catalog and returns the steps that apply them. Nothing here changes a cluster: the admin
-//! API executes the steps.
+//! [`check_documents`] validates documents without a cluster. A [`DocumentBatch`] also compares
+//! them with a catalog and returns the steps that apply them. Nothing here changes a cluster: the
+//! admin API executes the steps.
 
 mod decode;
 mod diff;
+mod encoded;
 mod format_hints;
+mod json_size;
 mod kind;
 mod kinds;
 mod plan;
 mod planner;
 mod schema;
+mod simulation;
 mod string_values;
 mod validation;
 
+pub use encoded::EncodedDocument;
+pub use json_size::JsonSize;
 pub use kind::{ResourceError, StoredKind};
 pub use kinds::{
     ALL_CLUSTERS, kinds, stored_kind, stored_kinds, target_clusters, unknown_kind_message,
 };
-pub use plan::{DocumentPlan, PlanContext, PlanStep, StepAction, document_keys};
-pub use planner::{apply_order, check_documents, plan_documents};
+pub use plan::{DocumentPlan, PlanContext, PlanStep, StepAction};
+pub use planner::{DocumentBatch, apply_order, check_documents};
 pub use validation::ValidationReport;

@@ -1,19 +1,27 @@
 //! Plans the steps for a set of documents before anything is changed.
 //!
-//! Every step is simulated on a copy of the catalog, so the registry's own rules apply and all
-//! refusals are reported at once.
+//! Documents are decoded one at a time, and again for each pass, so that memory does not grow with
+//! their decoded size.
 
 use crate::decode::{DocumentEnvelope, envelope};
+use crate::encoded::EncodedDocument;
 use crate::format_hints;
 use crate::kind::DynResourceKind;
 use crate::kinds::{find_kind, unknown_kind_message};
-use crate::plan::{DocumentPlan, PlanContext, StepAction};
+use crate::plan::{DocumentPlan, PlanContext};
+use crate::simulation::CatalogSimulation;
 use crate::validation::{FieldErrors, ValidationReport};
-use causeway_api::DocumentError;
-use causeway_catalog::{Catalog, ChangeIf, Command};
-use causeway_model::Revision;
-use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use causeway_api::{AppliedDocument, DocumentError};
+use causeway_catalog::Catalog;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// How much of a batch is simulated together during validation, by decoded size.
+const MAX_SIMULATED_BYTES: usize = 8 << 20;
+/// No valid name is longer.
+const MAX_NAME_LEN: usize = 253;
 
 /// Returns plan indexes in execution order: by kind, then in request order.
 pub fn apply_order(plans: &[DocumentPlan]) -> Vec<usize> {
@@ -22,40 +30,125 @@ pub fn apply_order(plans: &[DocumentPlan]) -> Vec<usize> {
     order
 }
 
-/// Returns the plans in document order.
-///
-/// # Errors
-/// All validation errors of all documents.
-pub fn plan_documents(
-    context: &PlanContext,
-    documents: &[Value],
-) -> Result<Vec<DocumentPlan>, ValidationReport> {
-    let mut known: BTreeMap<(String, String), usize> = BTreeMap::new();
-    let mut results: Vec<(Option<DocumentPlan>, FieldErrors)> = Vec::new();
-    for (index, document) in documents.iter().enumerate() {
-        let mut errors = FieldErrors::new(index);
-        let planned = plan_document(context, document, &mut errors);
-        if let Some(planned) = &planned
-            && let Some(first) =
-                known.insert((planned.kind.to_owned(), planned.name.clone()), index)
-        {
-            let name = Value::from(planned.name.as_str());
-            let rule = format!(
-                "document {} defines the same resource: define each resource only once",
-                first + 1
-            );
-            errors.add("metadata.name", Some(&name), "duplicate", rule);
+/// Documents that are applied together.
+pub struct DocumentBatch {
+    documents: Vec<BatchEntry>,
+    /// Kind and name of each document that has both.
+    pub keys: Arc<BTreeSet<(&'static str, String)>>,
+}
+
+struct BatchEntry {
+    document: EncodedDocument,
+    /// Position of its kind in the apply order.
+    rank: usize,
+    /// Index of the first document with the same kind and name.
+    resource: usize,
+}
+
+/// What a pass over a batch is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PlanningPass {
+    Validation,
+    Execution,
+}
+
+impl DocumentBatch {
+    /// Reads the kind and name of each document.
+    pub fn new(documents: impl Iterator<Item = EncodedDocument>) -> Self {
+        let mut seen = BTreeMap::new();
+        let entries = documents.enumerate().map(|(index, document)| {
+            let value = document.decode(&mut FieldErrors::new(index)).unwrap_or_default();
+            let kind = value["kind"].as_str().and_then(exact_kind);
+            let name = value["metadata"]["name"].as_str().filter(|name| name.len() <= MAX_NAME_LEN);
+            let key = kind.zip(name).map(|((_, kind), name)| (kind.name(), name.to_owned()));
+            let resource = key.map_or(index, |key| *seen.entry(key).or_insert(index));
+            BatchEntry { document, rank: kind.map_or(usize::MAX, |(rank, _)| rank), resource }
+        });
+        let documents = entries.collect();
+        Self { documents, keys: Arc::new(seen.into_keys().collect()) }
+    }
+
+    /// Returns the plans in document order, without their steps, in bounded memory. In a large
+    /// batch, it can miss that several documents together exceed a limit of the catalog.
+    ///
+    /// # Errors
+    /// All validation errors of all documents.
+    pub fn validate(&self, context: &PlanContext) -> Result<Vec<DocumentPlan>, ValidationReport> {
+        self.run(context, PlanningPass::Validation)
+    }
+
+    /// Returns the plans in document order. Their steps hold all that the registry will store, so a
+    /// large batch is validated first.
+    ///
+    /// # Errors
+    /// All validation errors of all documents.
+    pub fn plan(&self, context: &PlanContext) -> Result<Vec<DocumentPlan>, ValidationReport> {
+        let sizes = self.documents.iter().map(|entry| entry.document.decoded_bytes);
+        if sizes.sum::<usize>() > MAX_SIMULATED_BYTES {
+            self.validate(context)?;
         }
-        results.push((planned, errors));
+        self.run(context, PlanningPass::Execution)
     }
-    simulate(context, &mut results);
-    let (mut plans, mut found) = (Vec::new(), ValidationReport::default());
-    for (planned, errors) in results {
-        found.add(errors);
-        plans.extend(planned);
+
+    /// Compares each document of a valid batch with `catalog`, as a dry run reports it.
+    pub fn into_results(self, catalog: Arc<Catalog>) -> impl Iterator<Item = AppliedDocument> {
+        self.documents.into_iter().filter_map(move |entry| {
+            let errors = &mut FieldErrors::new(0);
+            let (kind, envelope) = read_envelope(entry.document.decode(errors)?, errors)?;
+            kind.compare(&catalog, &envelope)
+        })
     }
-    format_hints::add_to(&mut found.errors);
-    if found.count == 0 { Ok(plans) } else { Err(found) }
+
+    fn run(
+        &self,
+        context: &PlanContext,
+        pass: PlanningPass,
+    ) -> Result<Vec<DocumentPlan>, ValidationReport> {
+        let mut order: Vec<_> = self.documents.iter().enumerate().collect();
+        order.sort_by_key(|(_, entry)| entry.rank);
+        let (mut plans, mut found) = (vec![None; order.len()], ValidationReport::default());
+        let (mut simulation, mut simulated_bytes) = (CatalogSimulation::new(context), 0);
+        let mut defined_by = vec![None; order.len()];
+        for (index, entry) in order {
+            if context.is_cancelled.load(Relaxed) {
+                return Err(found);
+            }
+            let mut errors = FieldErrors::new(index);
+            if let Some((mut plan, spec)) = entry.plan(context, &mut errors) {
+                if let Some(earlier) = defined_by[entry.resource].replace(index) {
+                    report_duplicate(&plan.name, earlier, &mut errors);
+                }
+                if errors.is_empty() {
+                    simulation.run(&plan, &spec, &mut errors);
+                }
+                if !plan.steps.is_empty() && (pass == PlanningPass::Validation || found.count > 0) {
+                    plan.steps = Vec::new();
+                    simulated_bytes += entry.document.decoded_bytes;
+                }
+                plans[index] = Some(plan);
+            }
+            found.add(errors);
+            if simulated_bytes > MAX_SIMULATED_BYTES {
+                simulation.discard();
+                simulated_bytes = 0;
+            }
+        }
+        drop(simulation);
+        format_hints::add_to(&mut found.errors);
+        if found.count == 0 { Ok(plans.into_iter().flatten().collect()) } else { Err(found) }
+    }
+}
+
+impl BatchEntry {
+    /// Returns the plan and the resulting spec, if the document can be decoded.
+    fn plan(
+        &self,
+        context: &PlanContext,
+        errors: &mut FieldErrors,
+    ) -> Option<(DocumentPlan, Value)> {
+        let (kind, envelope) = read_envelope(self.document.decode(errors)?, errors)?;
+        kind.plan(context, &envelope, errors)
+    }
 }
 
 /// Validates `documents` without a cluster. Applying them may still fail because of the cluster's
@@ -64,7 +157,7 @@ pub fn check_documents(documents: &[Value]) -> Vec<DocumentError> {
     let mut found = ValidationReport::default();
     for (index, document) in documents.iter().enumerate() {
         let mut errors = FieldErrors::new(index);
-        if let Some((kind, envelope)) = read_envelope(document, &mut errors) {
+        if let Some((kind, envelope)) = read_envelope(document.clone(), &mut errors) {
             kind.check(&envelope, &mut errors);
         }
         found.add(errors);
@@ -73,61 +166,30 @@ pub fn check_documents(documents: &[Value]) -> Vec<DocumentError> {
     found.errors
 }
 
-fn plan_document(
-    context: &PlanContext,
-    document: &Value,
-    errors: &mut FieldErrors,
-) -> Option<DocumentPlan> {
-    let (kind, envelope) = read_envelope(document, errors)?;
-    kind.plan(context, &envelope, errors)
+fn report_duplicate(name: &str, earlier: usize, errors: &mut FieldErrors) {
+    let rule = format!(
+        "document {} defines the same resource: define each resource only once",
+        earlier + 1
+    );
+    errors.add("metadata.name", Some(&name.into()), "duplicate", rule);
+}
+
+fn exact_kind(name: &str) -> Option<(usize, &'static dyn DynResourceKind)> {
+    find_kind(name).filter(|(_, kind)| kind.name() == name)
 }
 
 /// Decodes a document's envelope and looks up its kind.
 fn read_envelope(
-    document: &Value,
+    document: Value,
     errors: &mut FieldErrors,
 ) -> Option<(&'static dyn DynResourceKind, DocumentEnvelope)> {
     let envelope = envelope(document, errors)?;
-    let Some((_, kind)) =
-        find_kind(&envelope.kind).filter(|(_, kind)| kind.name() == envelope.kind)
-    else {
+    let Some((_, kind)) = exact_kind(&envelope.kind) else {
         let value = Value::from(envelope.kind.as_str());
         errors.add("kind", Some(&value), "kind-unknown", unknown_kind_message(&envelope.kind));
         return None;
     };
     Some((kind, envelope))
-}
-
-/// Runs the steps of the error-free documents on a copy of the catalog.
-fn simulate(context: &PlanContext, results: &mut [(Option<DocumentPlan>, FieldErrors)]) {
-    let has_steps = |planned: &DocumentPlan| !planned.steps.is_empty();
-    let mut order: Vec<usize> = (0..results.len())
-        .filter(|&index| results[index].0.as_ref().is_some_and(has_steps))
-        .collect();
-    if order.is_empty() {
-        return;
-    }
-    order.sort_by_key(|&index| results[index].0.as_ref().map(rank));
-    let mut catalog = Catalog::clone(&context.catalog);
-    for index in order {
-        let (Some(planned), errors) = &mut results[index] else { continue };
-        if !errors.is_empty() {
-            continue;
-        }
-        for step in &planned.steps {
-            // A new link needs data from the other cluster, and later steps depend on it.
-            let StepAction::Change(change) = &step.action else { break };
-            let body = ChangeIf::clone(change).into();
-            let command = Command { at: context.now, by: context.by.clone(), body };
-            let revision = Revision(catalog.revision().0 + 1);
-            if let Err(refusal) = catalog.apply(revision, &command).outcome {
-                let document = [("spec".to_owned(), planned.after.clone())];
-                let document = Value::Object(Map::from_iter(document));
-                let value = document.pointer(&format!("/{}", step.path.replace('.', "/")));
-                errors.add(step.path, value, refusal.reason(), refusal.to_string());
-            }
-        }
-    }
 }
 
 /// Position of the plan's kind in the apply order.

@@ -9,6 +9,8 @@ pub(crate) const MAX_ERRORS_PER_DOCUMENT: usize = 64;
 const MAX_REPORTED: usize = 500;
 /// Longer values are truncated in errors.
 const MAX_VALUE_CHARS: usize = 128;
+/// Longer paths and rules are truncated. They can quote the input.
+const MAX_TEXT_CHARS: usize = 1024;
 /// Placeholder for secrets.
 const MASKED: &str = "****";
 
@@ -22,11 +24,12 @@ pub struct ValidationReport {
 }
 
 impl ValidationReport {
-    /// Adds the errors of one document.
+    /// Adds the errors of one document. Documents may be added in any order.
     pub(crate) fn add(&mut self, errors: FieldErrors) {
         self.count += errors.count();
-        let room = MAX_REPORTED.saturating_sub(self.errors.len());
-        self.errors.extend(errors.list.into_iter().take(room));
+        let at = self.errors.partition_point(|error| error.document <= errors.document);
+        self.errors.splice(at..at, errors.list);
+        self.errors.truncate(MAX_REPORTED);
     }
 }
 
@@ -75,19 +78,20 @@ impl FieldErrors {
         rule: impl Into<String>,
     ) {
         let secret = self.secrets.contains(&path);
-        let value =
-            value.map(|value| if secret { MASKED.to_owned() } else { truncated_json(value) });
+        let value = value.map(|value| {
+            if secret { MASKED.to_owned() } else { truncated(&value.to_string(), MAX_VALUE_CHARS) }
+        });
         let rule = if secret && reason == "invalid-value" {
             // Parser errors may quote the value.
             "invalid value (not shown because it may be a secret)".to_owned()
         } else {
-            rule.into()
+            truncated(&rule.into(), MAX_TEXT_CHARS)
         };
         self.list.push(DocumentError {
             document: self.document,
             kind: self.kind.clone(),
             name: self.name.clone(),
-            path: path.to_owned(),
+            path: truncated(path, MAX_TEXT_CHARS),
             value,
             reason: reason.to_owned(),
             rule,
@@ -95,10 +99,8 @@ impl FieldErrors {
     }
 }
 
-/// Formats `value` as JSON, truncated to [`MAX_VALUE_CHARS`].
-fn truncated_json(value: &Value) -> String {
-    let text = value.to_string();
-    let mut cut: String = text.chars().take(MAX_VALUE_CHARS).collect();
+fn truncated(text: &str, max_chars: usize) -> String {
+    let mut cut: String = text.chars().take(max_chars).collect();
     if cut.len() < text.len() {
         cut.push('…');
     }
@@ -127,12 +129,13 @@ mod tests {
     #[test]
     fn errors_beyond_the_limit_are_only_counted() {
         let mut found = ValidationReport::default();
-        for document in 0..MAX_REPORTED {
+        for document in (0..MAX_REPORTED).rev() {
             let mut errors = FieldErrors::new(document);
             errors.add("a", None, "invalid-value", "no");
             errors.add("b", None, "invalid-value", "no");
             found.add(errors);
         }
         assert_eq!((found.errors.len(), found.count), (MAX_REPORTED, 2 * MAX_REPORTED));
+        assert!(found.errors.iter().enumerate().all(|(n, error)| error.document == n / 2));
     }
 }

@@ -1,10 +1,15 @@
 //! `/v1/assignments`: a platform controller assigns services to workloads.
 
+use crate::action_log::ActionLog;
 use crate::error::ApiError;
-use crate::extract::{JsonBody, parse_field};
-use axum::Json;
+use crate::extract::{
+    AuditActor, count_entries, measure_body, parse_field, parse_json, parse_outline,
+};
+use crate::request_limits::{MAX_BODY_BYTES, RequestWorker};
+use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
 use causeway_api::{AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment};
 use causeway_gateway_state::{GatewayState, StateChange, platform};
 use causeway_model::inventory::{InventoryUpdate, MAX_ADDRESSES};
@@ -14,7 +19,10 @@ use causeway_wire::control::{
     Assigned, AssignedListener, AssignedPort, AssignedService, MAX_INSTANCE, MAX_LISTENERS,
     MAX_SERVED,
 };
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
@@ -26,23 +34,61 @@ const MAX_OBJECTS: usize = 250_000;
 /// A change notification lists up to this many instances. Above that, every session checks its own
 /// assignment.
 const MAX_NOTIFIED_BY_NAME: usize = 256;
+/// Maximum number of JSON values in a request. Those of a platform average over 10 bytes, so it
+/// reaches the limit of the body first.
+const MAX_VALUES: usize = 1_600_000;
 
-pub(super) async fn replace(
+/// The maps of an [`AssignmentsRequest`], not yet decoded.
+#[derive(Default, Deserialize)]
+#[serde(default, bound(deserialize = "'de: 'a"))]
+struct AssignmentsOutline<'a> {
+    instances: Option<&'a RawValue>,
+    listeners: Option<&'a RawValue>,
+    inventory: Option<InventoryOutline<'a>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, bound(deserialize = "'de: 'a"))]
+struct InventoryOutline<'a> {
+    services: Option<&'a RawValue>,
+    instances: Option<&'a RawValue>,
+    nodes: Option<&'a RawValue>,
+    namespaces: Option<&'a RawValue>,
+}
+
+/// `PUT` replaces the assignments, and `PATCH` updates them.
+pub(super) async fn store(
     State(state): State<GatewayState>,
-    JsonBody(mut request): JsonBody<AssignmentsRequest>,
+    Extension(worker): Extension<RequestWorker>,
+    Extension(actions): Extension<ActionLog>,
+    actor: AuditActor,
+    method: Method,
+    body: Bytes,
 ) -> Result<Json<Value>, ApiError> {
+    let is_small = body.len() <= MAX_BODY_BYTES;
+    let change = if method == Method::PUT { replace } else { update };
+    let work = move || {
+        check_counts(&body)?;
+        let request = parse_json(&body)?;
+        drop(body);
+        change(&state, request)?;
+        actions.record_unless_repeated(&actor, "assign-services", &state.node.id().to_string());
+        Ok(Json(json!({})))
+    };
+    // Small updates keep the assignments alive, so they do not wait for a thread.
+    if is_small { work() } else { worker.run(work).await? }
+}
+
+fn replace(state: &GatewayState, mut request: AssignmentsRequest) -> Result<(), ApiError> {
     let inventory = take_inventory(&mut request, 0)?;
     let (revision, all) = (request.revision, parse_assignments(request)?);
     state.soft().assignments.replace(Instant::now(), revision, all.into_iter());
-    platform::replace(&state, inventory);
+    platform::replace(state, inventory);
     state.notify(StateChange::Assignments(None));
-    Ok(Json(json!({})))
+    Ok(())
 }
 
-pub(super) async fn update(
-    State(state): State<GatewayState>,
-    JsonBody(mut request): JsonBody<AssignmentsRequest>,
-) -> Result<Json<Value>, ApiError> {
+fn update(state: &GatewayState, mut request: AssignmentsRequest) -> Result<(), ApiError> {
     let stored = state.soft().platform.as_ref().map_or(0, |known| known.inventory.object_count());
     let inventory = take_inventory(&mut request, stored)?;
     let (revision, changed) = (request.revision, parse_assignments(request)?);
@@ -58,11 +104,30 @@ pub(super) async fn update(
             return Err(ApiError::new(StatusCode::CONFLICT, "assignments-unknown", message));
         }
     }
-    platform::update(&state, inventory.unwrap_or_default(), &reassigned);
+    platform::update(state, inventory.unwrap_or_default(), &reassigned);
     if !reassigned.is_empty() {
         state.notify(StateChange::Assignments(names));
     }
-    Ok(Json(json!({})))
+    Ok(())
+}
+
+/// Refuses a body with more than a gateway stores, without decoding it.
+fn check_counts(body: &[u8]) -> Result<(), ApiError> {
+    let values = measure_body(body)?.values;
+    let outline: AssignmentsOutline<'_> = parse_outline("body", body)?;
+    for map in [outline.instances, outline.listeners].into_iter().flatten() {
+        check_instance_count(count_entries(map))?;
+    }
+    let InventoryOutline { services, instances, nodes, namespaces } =
+        outline.inventory.unwrap_or_default();
+    let objects = [services, instances, nodes, namespaces].into_iter().flatten().map(count_entries);
+    check(&"the platform", objects.sum(), "objects", MAX_OBJECTS)?;
+    check(&"the request", values, "values", MAX_VALUES)
+}
+
+fn check(name: &dyn Display, count: usize, what: &str, most: usize) -> Result<(), ApiError> {
+    let message = || format!("{name} has {count} {what}; the limit is {most}");
+    if count > most { Err(ApiError::invalid("inventory", message())) } else { Ok(()) }
 }
 
 /// Takes the inventory out of `request` and checks its limits, given `stored` objects.
@@ -71,10 +136,6 @@ fn take_inventory(
     stored: usize,
 ) -> Result<Option<InventoryUpdate>, ApiError> {
     let Some(update) = request.inventory.take() else { return Ok(None) };
-    let check = |name: &dyn std::fmt::Display, count: usize, what: &str, most: usize| {
-        let message = || format!("{name} has {count} {what}; the limit is {most}");
-        if count > most { Err(ApiError::invalid("inventory", message())) } else { Ok(()) }
-    };
     let InventoryUpdate { services, instances, nodes, namespaces, .. } = &update;
     let added = services.len() + instances.len() + nodes.len() + namespaces.len();
     check(&"the platform", stored + added, "objects", MAX_OBJECTS)?;

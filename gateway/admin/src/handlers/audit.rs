@@ -3,6 +3,7 @@
 
 mod credential_names;
 
+use crate::action_log::stored_action;
 use crate::error::ApiError;
 use crate::extract::{QueryParams, page_limit};
 use axum::Json;
@@ -31,12 +32,12 @@ pub(super) async fn list(
 }
 
 fn entry_to_api(entry: &causeway_catalog::AuditEntry, names: &CredentialNames) -> AuditEntryInfo {
-    AuditEntryInfo {
+    stored_action(entry).unwrap_or_else(|| AuditEntryInfo {
         revision: entry.revision.0,
         at: entry.at,
         by: names.actor(&entry.by),
         command: entry.command.clone(),
         subject: names.subject(&entry.command, &entry.subject),
         refused: entry.refused.as_ref().map(CommandRefusal::to_string),
-    }
+    })
 }

@@ -3,6 +3,8 @@
 use crate::error::ApiError;
 use crate::extract::AuditActor;
 use crate::propose::REPLICA_WAIT_TIMEOUT;
+use crate::request_limits::RequestWorker;
+use axum::Extension;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -13,14 +15,15 @@ const LOG_TARGET: &str = "causeway_gateway::admin";
 /// Returns a backup file of the registry, after catching up with the leader.
 pub(super) async fn download(
     State(state): State<GatewayState>,
+    Extension(worker): Extension<RequestWorker>,
     actor: AuditActor,
 ) -> Result<Response, ApiError> {
     let current = state.registry.current().await?;
     let _ = state.registry.wait_applied(current.revision(), REPLICA_WAIT_TIMEOUT).await;
     let registry = state.registry.clone();
-    let result = tokio::task::spawn_blocking(move || registry.backup()).await;
-    let bytes = result
-        .map_err(|error| ApiError::from_reason("internal", error))?
+    let bytes = worker
+        .run(move || registry.backup())
+        .await?
         .map_err(|error| ApiError::from_reason(error.reason(), error))?;
     tracing::info!(target: LOG_TARGET, bytes = bytes.len(), by = actor.0, "backup created");
     Ok(([(CONTENT_TYPE, "application/octet-stream")], bytes).into_response())

@@ -10,28 +10,34 @@ mod tests;
 
 use crate::authorize::AdminPrincipal;
 use crate::error::ApiError;
-use crate::extract::{AuditActor, MAX_BULK_BODY_BYTES, PathParam, QueryParams, page_limit};
+use crate::extract::{
+    AuditActor, PathParam, QueryParams, count_entries, measure_body, page_limit, parse_outline,
+};
 use crate::name_check::NameChecker;
 use crate::propose::propose_change;
+use crate::request_limits::RequestWorker;
 use axum::body::Bytes;
-use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use causeway_api::text::{pluralize, simplify_type_names};
+use causeway_api::text::pluralize;
 use causeway_api::{
-    ApplyAction, ApplyProblem, ApplyRequest, ApplyResponse, MAX_DOCUMENTS, ResourceDocument,
-    ResourcePage, ResourceQuery,
+    AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyResponse, MAX_DOCUMENTS,
+    ResourceDocument, ResourcePage, ResourceQuery,
 };
 use causeway_catalog::OperatorRole;
 use causeway_documents::{
-    DocumentPlan, PlanContext, StoredKind, ValidationReport, document_keys, plan_documents,
+    DocumentBatch, DocumentPlan, EncodedDocument, PlanContext, StoredKind, ValidationReport,
     stored_kind, unknown_kind_message,
 };
 use causeway_gateway_state::GatewayState;
+use execute::PartialApply;
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const LOG_TARGET: &str = "causeway_gateway::admin::resources";
 
@@ -56,17 +62,18 @@ fn normalize_not_found(mut error: ApiError) -> ApiError {
 
 pub(super) async fn list(
     State(state): State<GatewayState>,
+    Extension(worker): Extension<RequestWorker>,
     PathParam(kind): PathParam,
     QueryParams(query): QueryParams<ResourceQuery>,
-) -> Result<Json<ResourcePage>, ApiError> {
+) -> Result<Response, ApiError> {
     let kind = require_kind(&kind)?;
     let limit = page_limit(query.limit, DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE)?;
     let catalog = state.catalog();
-    let items = kind.page(&catalog, query.after.as_deref(), limit)?;
-    let next = (items.len() == limit)
-        .then(|| items.last().map(|last| last.metadata.name.clone()))
-        .flatten();
-    Ok(Json(ResourcePage { revision: catalog.revision().0, items, next }))
+    let names = kind.names(&catalog, query.after.as_deref(), limit)?;
+    let next = names.get(limit - 1).cloned();
+    let page = ResourcePage { revision: catalog.revision().0, items: Vec::new(), next };
+    let items = names.into_iter().filter_map(move |name| kind.read(&catalog, &name).ok());
+    worker.respond_with_list(page, "items", items).await
 }
 
 pub(super) async fn show(
@@ -96,38 +103,76 @@ pub(super) async fn apply(
     State(state): State<GatewayState>,
     actor: AuditActor,
     Extension(operator): Extension<AdminPrincipal>,
-    body: Result<Bytes, BytesRejection>,
-) -> Result<Json<ApplyResponse>, ApplyError> {
-    let request = parse_apply_request(body)?;
+    Extension(worker): Extension<RequestWorker>,
+    body: Bytes,
+) -> Result<Response, ApplyError> {
+    let ParsedApply { batch, dry_run } = worker.run(|| parse_apply_request(body)).await??;
     // Plan against the current state, or a recent change could be silently reverted.
     let catalog = state.registry.current().await.map_err(ApiError::from)?;
+    let cancellation = CancelPlanningOnDrop(Arc::default());
     let context = PlanContext {
-        catalog,
+        catalog: catalog.clone(),
         own: state.node.cluster().name.clone(),
         now: causeway_runtime::clock::unix_now(),
         by: actor.0.clone(),
-        batch: document_keys(&request.documents),
+        batch: batch.keys.clone(),
+        is_cancelled: cancellation.0.clone(),
     };
-    let dry_run = request.dry_run;
-    let known = state.clone();
-    let planning = tokio::task::spawn_blocking(move || {
-        let plans = plan_documents(&context, &request.documents)?;
-        Ok(with_warnings(&known, plans, context.batch))
+    let needs_steps = !dry_run && operator.role > OperatorRole::Viewer;
+    let planning = worker.run(move || {
+        let plans = if needs_steps { batch.plan(&context) } else { batch.validate(&context) };
+        plans.map(|plans| (batch, plans))
     });
-    let planned = planning.await.map_err(|error| ApiError::from_reason("internal", error))?;
-    let plans = planned.map_err(ApplyError::invalid_documents)?;
-    if dry_run {
-        return Ok(Json(ApplyResponse {
-            documents: plans.iter().map(DocumentPlan::to_dry_run_result).collect(),
-        }));
+    let (batch, plans) = planning.await?.map_err(ApplyError::invalid_documents)?;
+    let names = NameChecker::with_pending(&state, batch.keys.clone());
+    let results = batch.into_results(catalog).map(move |mut result| {
+        if let Some(spec) = &result.after {
+            result.warnings = names.check_document(&result.kind, &result.name, spec);
+        }
+        match dry_run {
+            true => result,
+            false => {
+                AppliedDocument { state: ApplyProgress::Done, before: None, after: None, ..result }
+            }
+        }
+    });
+    if !dry_run {
+        authorize_plans(&operator, &plans)?;
+        if let Err(partial) = execute::execute(&state, &actor, plans).await {
+            return Ok(report_failure(worker, *partial, results).await?);
+        }
     }
-    for plan in plans.iter().filter(|plan| plan.action != ApplyAction::Unchanged) {
-        operator.require_role(
-            role_for_kind(plan.kind),
-            &format!("changing {} {}", plan.kind, plan.name),
-        )?;
+    let response = ApplyResponse { documents: Vec::new() };
+    Ok(worker.respond_with_list(response, "documents", results).await?)
+}
+
+/// Ends the planning for a client that has left.
+struct CancelPlanningOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelPlanningOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
     }
-    Ok(Json(execute::execute(&state, &actor, plans).await?))
+}
+
+async fn report_failure(
+    worker: RequestWorker,
+    PartialApply { error, states, done }: PartialApply,
+    results: impl Iterator<Item = AppliedDocument> + Send + 'static,
+) -> Result<Response, ApiError> {
+    let results = results.zip(states).map(move |(result, state)| {
+        let done = if state == ApplyProgress::Failed { done.clone() } else { Vec::new() };
+        AppliedDocument { state, done, ..result }
+    });
+    let ApplyError { status, problem } = error.into();
+    Ok((status, worker.respond_with_list(problem, "documents", results).await?).into_response())
+}
+
+fn authorize_plans(operator: &AdminPrincipal, plans: &[DocumentPlan]) -> Result<(), ApiError> {
+    plans.iter().filter(|plan| plan.action != ApplyAction::Unchanged).try_for_each(|plan| {
+        let action = format!("changing {} {}", plan.kind, plan.name);
+        operator.require_role(role_for_kind(plan.kind), &action)
+    })
 }
 
 /// The role required to change documents of `kind`.
@@ -139,40 +184,36 @@ fn role_for_kind(kind: &str) -> OperatorRole {
     }
 }
 
-/// Adds name warnings to `plans`.
-fn with_warnings(
-    state: &GatewayState,
-    mut plans: Vec<DocumentPlan>,
-    batch: BTreeSet<(String, String)>,
-) -> Vec<DocumentPlan> {
-    let names = NameChecker::with_pending(state, batch);
-    for plan in &mut plans {
-        plan.warnings = names.check_document(plan.kind, &plan.name, &plan.after);
-    }
-    plans
+/// A [`causeway_api::ApplyRequest`] whose documents are not decoded yet.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ApplyOutline<'a> {
+    #[serde(borrow)]
+    documents: &'a RawValue,
+    #[serde(default)]
+    dry_run: bool,
 }
 
-fn parse_apply_request(body: Result<Bytes, BytesRejection>) -> Result<ApplyRequest, ApiError> {
-    let bytes = body.map_err(|rejection| match rejection.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => {
-            let message = format!(
-                "the documents exceed {MAX_BULK_BODY_BYTES} bytes: apply them in smaller batches"
-            );
-            ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
-        }
-        _ => ApiError::invalid("body", rejection.body_text()),
-    })?;
-    let request: ApplyRequest = serde_json::from_slice(&bytes)
-        .map_err(|error| ApiError::invalid("body", simplify_type_names(&error.to_string())))?;
-    let count = request.documents.len();
+struct ParsedApply {
+    batch: DocumentBatch,
+    dry_run: bool,
+}
+
+fn parse_apply_request(body: Bytes) -> Result<ParsedApply, ApiError> {
+    measure_body(&body)?;
+    let body = String::from_utf8(body.into()).map_err(|error| ApiError::invalid("body", error))?;
+    let body = Arc::new(body);
+    let ApplyOutline { documents, dry_run } = parse_outline("body", body.as_bytes())?;
+    let count = count_entries(documents);
     if count > MAX_DOCUMENTS {
-        let message = format!(
+        return Err(ApiError::too_large(format!(
             "{count} documents exceed the limit of {MAX_DOCUMENTS} per request: apply them in \
              smaller batches"
-        );
-        return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message));
+        )));
     }
-    Ok(request)
+    let documents: Vec<&RawValue> = parse_outline("documents", documents.get().as_bytes())?;
+    let documents = documents.iter().map(|document| EncodedDocument::new(&body, document.get()));
+    Ok(ParsedApply { batch: DocumentBatch::new(documents), dry_run })
 }
 
 /// Error response of an apply request.

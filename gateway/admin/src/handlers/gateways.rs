@@ -1,11 +1,12 @@
 //! `/v1/gateways`: lists, drains and removes the cluster's gateways.
 
 use super::revocations::CLOCK_SKEW_MARGIN;
+use crate::action_log::ActionLog;
 use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, PathParam, parse_field};
 use crate::propose::propose_change;
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use causeway_api::{AdvertiseRequest, DrainRequest, GatewayDetail};
 use causeway_catalog::{Catalog, CommandRefusal, DrainGateway, RemoveGateway};
 use causeway_forwarder::PathStatus;
@@ -62,6 +63,8 @@ pub(super) async fn drain(
 /// Sets the addresses that this gateway advertises to linked clusters.
 pub(super) async fn advertise(
     State(state): State<GatewayState>,
+    Extension(actions): Extension<ActionLog>,
+    actor: AuditActor,
     JsonBody(request): JsonBody<AdvertiseRequest>,
 ) -> Result<Json<Value>, ApiError> {
     let addrs: Vec<HostPort> =
@@ -71,6 +74,8 @@ pub(super) async fn advertise(
         return Err(ApiError::invalid("link", message));
     }
     state.node.advertise_to_links(addrs);
+    let subject = format!("{}: {}", state.node.id(), request.link.join(", "));
+    actions.record_unless_repeated(&actor, "advertise", &subject);
     Ok(Json(json!({})))
 }
 

@@ -1,11 +1,12 @@
 //! `/v1/log-level`: changes the log filter of gateways or sidecars for a while.
 
+use crate::action_log::ActionLog;
 use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, seconds};
 use crate::name_check::NameKind;
-use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use causeway_api::sidecars::{LogLevelRequest, LogLevelResponse};
 use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_model::{NodeId, ServiceName, WorkloadId};
@@ -18,22 +19,28 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn set(
     State((state, peers)): State<(GatewayState, ClusterPeers)>,
-    AuditActor(by): AuditActor,
+    Extension(actions): Extension<ActionLog>,
+    actor: AuditActor,
     JsonBody(request): JsonBody<LogLevelRequest>,
 ) -> Result<Json<LogLevelResponse>, ApiError> {
     let change = parse_change(&request)?;
     let (seconds, filter) = (change.seconds, change.filter.clone());
     let mut response = LogLevelResponse { processes: Vec::new(), skipped: Vec::new(), seconds };
     let gateways = named_gateways(&state, &request.target);
-    if gateways.is_empty() {
-        let workloads = named_workloads(&state, &request.target)?;
-        tell_sidecars(&state, &peers, workloads, change, &mut response).await;
-    } else {
-        tell_gateways(&state, &peers, gateways, change, &mut response).await;
+    let workloads = gateways.is_empty().then(|| named_workloads(&state, &request.target));
+    let workloads = workloads.transpose()?;
+    let subject = match filter.as_str() {
+        "" => format!("{}: reset", request.target),
+        filter => format!("{} for {seconds} s: {filter}", request.target),
+    };
+    // Before the change, so that neither the new filter nor a disconnect can hide it.
+    let recorded = actions.record(&actor, "log-level", &subject);
+    tracing::info!(by = actor.0, processes = request.target, filter, seconds, "log filter changed");
+    match workloads {
+        Some(workloads) => tell_sidecars(&state, &peers, workloads, change, &mut response).await,
+        None => tell_gateways(&state, &peers, gateways, change, &mut response).await,
     }
-    if !response.processes.is_empty() {
-        tracing::info!(by, processes = request.target, filter, seconds, "log filter changed");
-    }
+    recorded.await;
     Ok(Json(response))
 }
 

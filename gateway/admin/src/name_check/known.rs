@@ -13,19 +13,22 @@ use std::sync::Arc;
 pub(super) const MAX_CANDIDATES: usize = 20_000;
 
 /// Existing names, plus those created by the documents being applied.
-pub(super) struct KnownNames<'a> {
-    state: &'a GatewayState,
+pub(super) struct KnownNames {
+    state: GatewayState,
     catalog: Arc<Catalog>,
     /// Kind and name of the documents being applied.
-    pending: BTreeSet<(String, String)>,
+    pending: Arc<BTreeSet<(&'static str, String)>>,
     namespaces: OnceCell<BTreeSet<String>>,
     identities: OnceCell<BTreeSet<SpiffeId>>,
 }
 
-impl<'a> KnownNames<'a> {
-    pub(super) fn new(state: &'a GatewayState, pending: BTreeSet<(String, String)>) -> Self {
+impl KnownNames {
+    pub(super) fn new(
+        state: &GatewayState,
+        pending: Arc<BTreeSet<(&'static str, String)>>,
+    ) -> Self {
         let (namespaces, identities) = (OnceCell::new(), OnceCell::new());
-        Self { state, catalog: state.catalog(), pending, namespaces, identities }
+        Self { state: state.clone(), catalog: state.catalog(), pending, namespaces, identities }
     }
 
     /// Whether `name` exists. It may contain a `*` wildcard where [`NameKind`] allows one.
@@ -157,15 +160,15 @@ impl<'a> KnownNames<'a> {
     pub(super) fn is_local(&self, name: &str) -> bool {
         let service = name.parse().ok().and_then(|name: ServiceName| self.catalog.service(&name));
         service.is_some_and(|service| !service.is_placeholder())
-            || self.pending.contains(&("Service".to_owned(), name.to_owned()))
+            || self.pending.contains(&("Service", name.to_owned()))
     }
 
-    fn pending<'b>(&'b self, kind: &'b str) -> impl Iterator<Item = String> + 'b {
+    fn pending(&self, kind: &'static str) -> impl Iterator<Item = String> {
         // A range lookup avoids scanning all documents for each document.
-        let from = (kind.to_owned(), String::new());
+        let from = (kind, String::new());
         self.pending
             .range(from..)
-            .take_while(move |(known, _)| known == kind)
+            .take_while(move |(known, _)| *known == kind)
             .map(|(_, name)| name.clone())
     }
 

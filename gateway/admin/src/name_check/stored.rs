@@ -7,13 +7,20 @@ use causeway_documents::stored_kinds;
 use causeway_model::{RevokedSubject, SpiffeRole};
 use serde_json::Value;
 
-impl NameChecker<'_> {
+/// The scan of stored documents ends after this many warnings.
+const MAX_WARNINGS: usize = 10_000;
+
+impl NameChecker {
     /// Returns warnings for all stored documents, each with the document's kind and name.
     pub(crate) fn check_stored_documents(&self) -> Vec<(&'static str, String, ApiWarning)> {
         let (catalog, mut found) = (self.state.catalog(), Vec::new());
         for kind in stored_kinds().filter(|kind| Self::has_references(kind.name())) {
-            for document in kind.page(&catalog, None, usize::MAX).unwrap_or_default() {
-                let (name, spec) = (document.metadata.name, Value::Object(document.spec));
+            for name in kind.names(&catalog, None, usize::MAX).unwrap_or_default() {
+                if found.len() >= MAX_WARNINGS {
+                    return found;
+                }
+                let Ok(document) = kind.read(&catalog, &name) else { continue };
+                let spec = Value::Object(document.spec);
                 let warnings = self.check_document(kind.name(), &name, &spec);
                 found.extend(
                     warnings.into_iter().map(|warning| (kind.name(), name.clone(), warning)),

@@ -2,6 +2,7 @@
 
 use causeway_model::route::ValueMatch;
 use regex::bytes::{Regex, RegexBuilder};
+use std::sync::LazyLock;
 
 /// Maximum compiled size of a regular expression, in bytes. Matching takes linear time.
 const MAX_SIZE: usize = 256 * 1024;
@@ -21,9 +22,17 @@ pub struct CompileError {
 pub(super) struct RouteCompiler {
     pub(super) path: String,
     pub(super) errors: Vec<CompileError>,
+    /// Replaces each valid regular expression, if only the errors are needed.
+    placeholder: Option<Regex>,
 }
 
 impl RouteCompiler {
+    /// A compiler that frees each regular expression before it compiles the next.
+    pub(super) fn for_errors_only() -> Self {
+        static EMPTY: LazyLock<Option<Regex>> = LazyLock::new(|| build("").ok());
+        Self { placeholder: EMPTY.clone(), ..Self::default() }
+    }
+
     /// Sets the location for subsequent errors.
     pub(super) fn at(&mut self, path: String) -> &mut Self {
         self.path = path;
@@ -42,8 +51,9 @@ impl RouteCompiler {
     /// Compiles a regular expression that must match the whole value.
     pub(super) fn anchored_regex(&mut self, pattern: &str) -> Option<Regex> {
         // Compile it alone first: an invalid pattern could become valid once wrapped.
-        let alone = self.record(build(pattern));
-        alone.and_then(|_| self.record(build(&format!(r"\A(?:{pattern})\z"))))
+        self.record(build(pattern))?;
+        let anchored = self.record(build(&format!(r"\A(?:{pattern})\z")))?;
+        Some(self.placeholder.clone().unwrap_or(anchored))
     }
 
     pub(super) fn value_matcher(&mut self, value_matcher: &ValueMatch) -> Option<ValueMatcher> {

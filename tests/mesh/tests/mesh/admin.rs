@@ -19,6 +19,24 @@ pub(crate) fn admin_request(
     path: &str,
     body: &Value,
 ) -> (String, String) {
+    let mut curl = admin_curl(mesh, name, cluster, method, path);
+    if !body.is_null() {
+        curl.args(["--data", &body.to_string()]);
+    }
+    let out = curl.stderr(Stdio::inherit()).output().unwrap();
+    let text = String::from_utf8_lossy(&out.stdout);
+    let (answer, status) = text.rsplit_once('\n').unwrap_or_default();
+    (status.to_owned(), answer.to_owned())
+}
+
+/// The command for [`admin_request`]. It prints the body, and the status on a line of its own.
+pub(crate) fn admin_curl(
+    mesh: &Mesh,
+    name: &str,
+    cluster: &Cluster,
+    method: &str,
+    path: &str,
+) -> Command {
     let context =
         std::fs::read_to_string(mesh.path("contexts").join(format!("{name}.toml"))).unwrap();
     let quoted = |key: &str| {
@@ -35,11 +53,5 @@ pub(crate) fn admin_request(
     let mut curl = Command::new("curl");
     curl.args(["-sS", "-w", "\n%{http_code}", "-X", method, "--cacert", ca.to_str().unwrap()]);
     curl.args(["-H", &authorization, &url]);
-    if !body.is_null() {
-        curl.args(["--data", &body.to_string()]);
-    }
-    let out = curl.stderr(Stdio::inherit()).output().unwrap();
-    let text = String::from_utf8_lossy(&out.stdout);
-    let (answer, status) = text.rsplit_once('\n').unwrap_or_default();
-    (status.to_owned(), answer.to_owned())
+    curl
 }

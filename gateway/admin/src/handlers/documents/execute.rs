@@ -1,11 +1,10 @@
 //! Executes plans and stops at the first refusal.
 
-use super::ApplyError;
 use super::batch::{self, BatchOutcome};
 use crate::error::ApiError;
 use crate::extract::AuditActor;
 use crate::propose::REPLICA_WAIT_TIMEOUT;
-use causeway_api::{AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyResponse};
+use causeway_api::{ApplyAction, ApplyProgress};
 use causeway_catalog::ChangeIf;
 use causeway_documents::{DocumentPlan, PlanStep, StepAction, apply_order};
 use causeway_gateway_links as links;
@@ -13,12 +12,21 @@ use causeway_gateway_state::GatewayState;
 
 const LOG_TARGET: &str = "causeway_gateway::admin::resources::run";
 
+/// How far the plans got before a step failed.
+pub(super) struct PartialApply {
+    pub(super) error: ApiError,
+    /// The progress of each document.
+    pub(super) states: Vec<ApplyProgress>,
+    /// The fields of the failed document that were applied.
+    pub(super) done: Vec<String>,
+}
+
 /// Executes `plans` and briefly waits for the local replica to apply the changes.
 pub(super) async fn execute(
     state: &GatewayState,
     by: &AuditActor,
     plans: Vec<DocumentPlan>,
-) -> Result<ApplyResponse, ApplyError> {
+) -> Result<(), Box<PartialApply>> {
     let order = apply_order(&plans);
     let steps: Vec<(usize, &PlanStep)> = order
         .iter()
@@ -53,8 +61,7 @@ pub(super) async fn execute(
             "documents committed but not yet applied by this replica"
         );
     }
-    let states = vec![ApplyProgress::Done; plans.len()];
-    Ok(ApplyResponse { documents: document_results(&plans, &states) })
+    Ok(())
 }
 
 /// Returns the registry changes at the start of `steps`.
@@ -81,7 +88,7 @@ fn partial_failure(
     steps: &[(usize, &PlanStep)],
     done: usize,
     error: &ApiError,
-) -> ApplyError {
+) -> Box<PartialApply> {
     let at = steps.get(done).or(steps.last()).map_or(0, |(plan, _)| *plan);
     let parts: Vec<String> = steps
         .iter()
@@ -106,17 +113,6 @@ fn partial_failure(
         error.problem.message,
         plans.len()
     );
-    let mut documents = document_results(plans, &states);
-    documents[at].done = parts;
-    let problem = ApplyProblem {
-        reason: error.problem.reason.clone(),
-        message,
-        mistakes: Vec::new(),
-        documents,
-    };
-    ApplyError { status: error.status, problem: Box::new(problem) }
-}
-
-fn document_results(plans: &[DocumentPlan], states: &[ApplyProgress]) -> Vec<AppliedDocument> {
-    plans.iter().zip(states).map(|(plan, state)| plan.to_result(*state)).collect()
+    let error = ApiError::new(error.status, &error.problem.reason, message);
+    Box::new(PartialApply { error, states, done: parts })
 }

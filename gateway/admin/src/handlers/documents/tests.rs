@@ -11,7 +11,6 @@ mod validation;
 use super::*;
 use crate::fixture::Fixture;
 use crate::handlers::tests::{declare, link, unresponsive_address};
-use causeway_api::{AppliedDocument, ApplyAction, ApplyProgress};
 use causeway_catalog::{ExportTo, MergeRule};
 use causeway_documents::{StepAction, kinds, target_clusters};
 use causeway_model::{ClusterId, StalePolicy};
@@ -36,12 +35,24 @@ async fn post(
         State(fixture.state.clone()),
         AuditActor("test".into()),
         Extension(AdminPrincipal::shared()),
-        Ok(body),
-    )
-    .await;
-    response
-        .map(|Json(applied)| applied)
-        .map_err(|refused| (refused.status.as_u16(), *refused.problem))
+        Extension(RequestWorker::unshared()),
+        body,
+    );
+    let response = response.await.into_response();
+    match response.status().as_u16() {
+        200 => Ok(read_json(response).await),
+        status => Err((status, read_json(response).await)),
+    }
+}
+
+async fn read_json<T: serde::de::DeserializeOwned>(response: Response) -> T {
+    let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+    serde_json::from_slice(&body).unwrap()
+}
+
+async fn listed(fixture: &Fixture, kind: &str, query: ResourceQuery) -> ResourcePage {
+    let (state, worker) = (State(fixture.state.clone()), Extension(RequestWorker::unshared()));
+    read_json(list(state, worker, PathParam(kind.into()), QueryParams(query)).await.unwrap()).await
 }
 
 async fn applied(fixture: &Fixture, documents: &[Value]) -> Vec<AppliedDocument> {

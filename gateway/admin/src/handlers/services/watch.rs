@@ -15,6 +15,7 @@ mod tests;
 use super::scan::ServiceScan;
 use super::view::services;
 use super::{BATCH_SIZE, ServiceFilter};
+use crate::request_limits::WATCH_CONTENT_TYPE;
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
@@ -50,7 +51,7 @@ pub(super) fn stream(
             let lines = watcher.next().await?;
             Some((Ok::<Bytes, Infallible>(lines), watcher))
         });
-    let headers = [(CONTENT_TYPE, "application/x-ndjson"), (CACHE_CONTROL, "no-store")];
+    let headers = [(CONTENT_TYPE, WATCH_CONTENT_TYPE), (CACHE_CONTROL, "no-store")];
     (headers, Body::from_stream(lines)).into_response()
 }
 

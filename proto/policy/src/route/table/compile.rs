@@ -34,7 +34,7 @@ pub struct InvalidRouteError {
 /// Returns the errors that deserialization does not catch: invalid or oversized regular
 /// expressions.
 pub fn check_route(route: &Route) -> Vec<CompileError> {
-    let mut compiler = RouteCompiler::default();
+    let mut compiler = RouteCompiler::for_errors_only();
     if let Some(parent) = route.parent_refs.first() {
         compile(route, None, &parent.name, 0, &mut compiler);
     }

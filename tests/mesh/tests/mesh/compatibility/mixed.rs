@@ -71,6 +71,14 @@ fn share_a_cluster(first: &Release, second: &Release) {
     }
     wait_all_reachable(&sidecars, &backends);
 
+    // both releases store the audit entry of an action outside the registry
+    let (new, gateway) = if first.name == "new" { (first, 0) } else { (second, 1) };
+    let gateway = &iad.gateways[gateway];
+    cli(&new.mesh, &gateway.context, &format!("log-level {} info", gateway.node()));
+    wait_until(SOON, "log-level is audited", || {
+        cli(&new.mesh, &gateway.context, "audit").contains("log-level")
+    });
+
     // the roles are swapped: `second` leads, and `first` catches up, follows and joins
     iad.gateways[0].process.kill();
     wait_until(SOON, "another gateway leads", || iad.leader("iad-2") != 0);

@@ -4,14 +4,17 @@ use super::*;
 
 /// Plans `documents` against the current catalog.
 fn planned(fixture: &Fixture, documents: &[Value]) -> Vec<DocumentPlan> {
+    let body = json!({ "documents": documents }).to_string();
+    let batch = parse_apply_request(body.into()).unwrap().batch;
     let context = PlanContext {
         catalog: fixture.state.catalog(),
         own: fixture.state.node.cluster().name.clone(),
         now: causeway_runtime::clock::unix_now(),
         by: "test".into(),
-        batch: document_keys(documents),
+        batch: batch.keys.clone(),
+        is_cancelled: Arc::default(),
     };
-    plan_documents(&context, documents).unwrap_or_else(|found| panic!("{:?}", found.errors))
+    batch.plan(&context).unwrap_or_else(|found| panic!("{:?}", found.errors))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,7 +69,7 @@ async fn concurrent_changes_are_not_overwritten() {
         let before = fixture.state.catalog();
         let refused =
             execute::execute(&fixture.state, &AuditActor("test".into()), mine).await.err().unwrap();
-        let (status, problem) = (refused.status.as_u16(), refused.problem);
+        let (status, problem) = (refused.error.status.as_u16(), refused.error.problem);
         assert_eq!((status, problem.reason.as_str()), (409, "resource-changed"), "{problem:?}");
         for part in [resource, "was changed concurrently", "run this again", "0 of 1"] {
             assert!(problem.message.contains(part), "{part}: {}", problem.message);
@@ -93,9 +96,9 @@ async fn a_partly_applied_document_lists_its_applied_fields() {
     second.was = causeway_catalog::Precondition::Link(None);
     let refused =
         execute::execute(&fixture.state, &AuditActor("test".into()), plans).await.err().unwrap();
-    let problem = refused.problem;
+    let problem = refused.error.problem;
     assert_eq!(
-        (problem.documents[0].state, &problem.documents[0].done[..]),
+        (refused.states[0], &refused.done[..]),
         (ApplyProgress::Failed, &["spec.stale".to_owned()][..])
     );
     for part in ["Link phx: ", "already applied from it: spec.stale", "0 of 1"] {

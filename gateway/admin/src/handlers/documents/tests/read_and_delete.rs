@@ -16,10 +16,7 @@ async fn listed_documents_apply_as_unchanged() {
     applied(&fixture, &documents).await;
     let mut shown = Vec::new();
     for kind in kinds() {
-        let state = State(fixture.state.clone());
-        let Json(page) = list(state, PathParam(kind.plural), QueryParams(ResourceQuery::default()))
-            .await
-            .unwrap();
+        let page = listed(&fixture, &kind.plural, ResourceQuery::default()).await;
         shown
             .extend(page.items.into_iter().map(|document| serde_json::to_value(document).unwrap()));
     }
@@ -39,10 +36,7 @@ async fn resources_are_paged_and_deleted() {
         let (mut names, mut after) = (Vec::new(), None);
         loop {
             let query = ResourceQuery { limit: Some(2), after: after.take() };
-            let Json(page) =
-                list(State(fixture.state.clone()), PathParam(kind.into()), QueryParams(query))
-                    .await
-                    .unwrap();
+            let page = listed(&fixture, kind, query).await;
             names.extend(page.items.into_iter().map(|document| document.metadata.name));
             match page.next {
                 Some(next) => after = Some(next),

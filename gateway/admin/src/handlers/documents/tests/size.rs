@@ -1,6 +1,7 @@
 //! Size limits of an apply request.
 
 use super::*;
+use crate::request_limits::{MAX_BODY_BYTES, MAX_BULK_BODY_BYTES};
 
 #[test]
 fn ten_thousand_services_and_exports_fit_in_one_request() {
@@ -15,7 +16,49 @@ fn ten_thousand_services_and_exports_fit_in_one_request() {
     let documents: Vec<Value> = (0..10_000).flat_map(documents).collect();
     let body = serde_json::to_vec(&json!({ "documents": documents, "dry_run": false })).unwrap();
     assert!(body.len() <= MAX_BULK_BODY_BYTES, "{}", body.len());
-    assert!(parse_apply_request(Ok(body.into())).is_ok());
+    assert!(parse_apply_request(body.into()).is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_documents_that_cannot_be_valid_are_too_large() {
+    let fixture = Fixture::start().await;
+    let objects = json!(vec![json!({ "a": 0 }); 10_000]);
+    let mut with_status = doc("Service", "a.shop", json!({}));
+    with_status["status"] = json!({ "ignored": objects });
+    let rule = json!({ "action": "allow", "to": vec![json!({ "ports": [1] }); 64] });
+    let policies = (1..=64).rev().map(|rules| {
+        doc("AccessPolicy", "a.shop", json!({ "service": "a.shop", "rules": vec![&rule; rules] }))
+    });
+    let is_valid = |policy: &Value| {
+        causeway_documents::check_documents(std::slice::from_ref(policy)).is_empty()
+    };
+    let largest = policies.into_iter().find(is_valid).unwrap();
+    let errors = validation_errors(&fixture, &[with_status, largest, objects]).await;
+    let [(2, _, rule)] = &errors[..] else { panic!("{errors:?}") };
+    assert!(rule.starts_with("too-large: the document has 20000 values"), "{rule}");
+    fixture.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_that_is_validated_in_parts_is_applied_as_a_whole() {
+    let fixture = Fixture::start().await;
+    let route = |n: usize, parent: &str| {
+        let spec = json!({ "parentRefs": [{ "name": parent }], "rules": vec![json!({}); 64] });
+        doc("Route", &format!("r{n}.shop"), spec)
+    };
+    let mut documents = vec![doc("Export", "a.shop", json!({}))];
+    documents.extend((0..16).map(|n| route(n, "a.shop")));
+    documents.extend((16..250).map(|n| route(n, &format!("s{n}.shop"))));
+    documents.extend([doc("Service", "a.shop", json!({ "ports": [80] })), route(250, "a.shop")]);
+    let errors = validation_errors(&fixture, &documents).await;
+    assert!(matches!(errors[..], [(252, ..)]), "the 17th route of a service: {errors:?}");
+    assert_eq!(actions(&applied(&fixture, &documents[..252]).await), [ApplyAction::Created; 252]);
+    assert_eq!(listed(&fixture, "routes", ResourceQuery::default()).await.items.len(), 250);
+    // The first document makes room for the last.
+    let mut moved: Vec<_> = (15..250).map(|n| route(n, &format!("t{n}.shop"))).collect();
+    moved.push(route(250, "a.shop"));
+    applied(&fixture, &moved).await;
+    fixture.stop().await;
 }
 
 /// Uses HTTP, so that the router's paths and body limits apply.
@@ -36,7 +79,7 @@ async fn documents_may_be_larger_than_other_requests() {
         )
     };
     let mut document = doc("Export", "orders.shop", json!({}));
-    document["status"] = json!({ "padding": "x".repeat(crate::MAX_BODY_BYTES) });
+    document["status"] = json!({ "padding": "x".repeat(MAX_BODY_BYTES) });
     let body = json!({ "documents": [document] }).to_string();
     let (status, applied) = send("POST /v1/apply", &body).await;
     assert_eq!((status, &applied["documents"][0]["action"]), (200, &json!("created")), "{applied}");
