@@ -195,9 +195,19 @@ fn parse_instance(
             return invalid(format!("{instance} has {count} {what}; the limit is {most}"));
         }
     }
-    let services = services.iter().map(parse_service).collect::<Result<_, _>>()?;
-    let listeners = listeners.iter().map(parse_listener).collect::<Result<_, _>>()?;
+    let services = parse_each(services, parse_service)?;
+    let listeners = parse_each(listeners, parse_listener)?;
     Ok((instance, Assigned { revision: 0, services, listeners }))
+}
+
+/// Most of these lists have one element, for which `collect` would allocate room for four.
+fn parse_each<T, U>(
+    all: &[T],
+    parse: impl Fn(&T) -> Result<U, ApiError>,
+) -> Result<Vec<U>, ApiError> {
+    let mut parsed = Vec::with_capacity(all.len());
+    all.iter().try_for_each(|one| parse(one).map(|one| parsed.push(one)))?;
+    Ok(parsed)
 }
 
 fn parse_listener(request: &ListenerAssignment) -> Result<AssignedListener, ApiError> {
@@ -233,7 +243,7 @@ fn parse_service(request: &ServiceAssignment) -> Result<AssignedService, ApiErro
             target: SocketAddr::new(host, request.target),
         })
     };
-    let ports: Vec<AssignedPort> = request.ports.iter().map(port).collect::<Result<_, _>>()?;
+    let ports = parse_each(&request.ports, port)?;
     let declared: Vec<_> = ports.iter().map(|assigned| assigned.port).collect();
     PortSet::try_from(declared).map_err(|error| ApiError::invalid("ports", error))?;
     Ok(AssignedService { name, ports, health: parse_health(&request.health)? })

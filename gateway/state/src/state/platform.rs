@@ -30,6 +30,8 @@ pub struct PlatformState {
 pub fn replace(state: &GatewayState, all: Option<InventoryUpdate>) {
     let mut soft = state.soft();
     let catalog = state.catalog();
+    // freed first, so that the new indexes reuse its memory
+    soft.platform = None;
     soft.platform = all.map(|all| {
         let mut inventory = Inventory::new(state.node.cluster().trust_domain.clone());
         inventory.apply(all, |name| offers(&catalog, &soft, name));

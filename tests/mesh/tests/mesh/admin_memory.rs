@@ -1,7 +1,7 @@
 //! The memory of a gateway under concurrent admin requests that are built to need the most.
 
 use crate::admin::{admin_curl, has_curl};
-use causeway_test_mesh::{Cluster, Mesh, SOON, get, skip, wait_until};
+use causeway_test_mesh::{Cluster, Mesh, SOON, get, is_measured, skip, wait_until};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -144,6 +144,46 @@ fn twenty_costly_requests_stay_under_256_mib_while_probes_pass() {
         let found = (status_of(curl), response.matches(text).count());
         assert_eq!(found, (status.to_owned(), count), "{role}, {name}: {response:.500}");
     }
+}
+
+#[test]
+fn twenty_replacements_of_the_largest_platform_stay_under_256_mib() {
+    if !has_curl() || !is_measured() {
+        return skip("twenty_replacements", "it needs curl and CAUSEWAY_SLOW=1");
+    }
+    let (mesh, pods) = (Mesh::new("admin-platform"), 55_000);
+    let iad = start(&mesh);
+    let assigned = joined(pods, |n| {
+        let (name, ports) =
+            (format!("s{}.shop", n / 10), json!([{ "port": "80", "target": 8080 }]));
+        format!(
+            r#""shop/pod-{n}":[{}]"#,
+            json!({ "service": name, "ports": ports, "health": "healthy" })
+        )
+    });
+    let inventory = joined(pods, |n| {
+        let pod = json!({
+            "namespace": "shop", "account": format!("s{}", n / 10), "node": format!("n{}", n / 50),
+            "addresses": [format!("127.200.{}.{}", n / 256, n % 256)],
+            "labels": { "app": format!("s{}", n / 10), "pod-template-hash": "5d4b8c7f9d", "tier": "web" },
+        });
+        format!(r#""shop/pod-{n}":{pod}"#)
+    });
+    let body = format!(
+        r#"{{"revision":1,"instances":{{{assigned}}},"inventory":{{"instances":{{{inventory}}}}}}}"#
+    );
+    std::fs::write(mesh.path("platform"), &body).unwrap();
+    let running = [(); 20].map(|()| {
+        let mut curl = admin_curl(&mesh, "operator", &iad, "PUT", "/v1/assignments");
+        curl.arg("-T").arg(mesh.path("platform")).stdout(Stdio::piped()).spawn().unwrap()
+    });
+    for curl in running {
+        assert_eq!(status_of(curl), "200");
+        assert_eq!(get(iad.gateways[0].telemetry(), "/ready").unwrap().status, 200);
+    }
+    let peak = iad.gateways[0].process.peak_resident();
+    println!("{} MiB at most, with bodies of {} bytes", peak >> 20, body.len());
+    assert!(peak < MAX_MEMORY);
 }
 
 #[test]

@@ -9,8 +9,10 @@
 
 mod access;
 mod admin;
+mod admin_memory;
 mod assignments;
 mod attestation;
+mod audit;
 mod backups;
 mod ca_rotation;
 mod checks;
@@ -21,12 +23,14 @@ mod clouds;
 mod compatibility;
 mod confidentiality;
 mod connection_limits;
+mod connection_state;
 mod credentials;
 mod cross_cluster_calls;
 mod damaged_directories;
 mod descriptions;
 mod diagnosis;
 mod dig;
+mod dns_memory;
 mod dns_names;
 mod docs;
 mod documents;
