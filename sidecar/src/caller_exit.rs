@@ -13,6 +13,10 @@ use tokio::time::timeout;
 
 /// A caller may leave as soon as it has sent its request. Delivery may take this long after that.
 pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The server's socket takes this many bytes even if it does not read.
+pub(crate) const BUFFERED_BYTES: u64 = 64 << 10;
+/// How long those may take to get there.
+pub(crate) const SHORT_DELIVERY: Duration = Duration::from_secs(2);
 /// How often a half-closed caller is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Another host answers keepalives with a reset once it has forgotten a closed socket.

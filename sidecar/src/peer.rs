@@ -109,6 +109,11 @@ pub(crate) struct PeerConnection {
 pub(crate) struct StreamLease(Arc<PeerConnection>);
 
 impl PeerConnection {
+    /// Whether an expected reply from the peer is overdue.
+    pub(crate) fn is_suspect(&self) -> bool {
+        *self.suspect.borrow()
+    }
+
     /// Sends `message` on a stream of its own, in the background. It is lost if the peer is gone.
     pub(crate) fn signal(&self, message: impl Into<DataMessage>) {
         let (connection, frame) = (self.connection.clone(), message.into().to_frame());
@@ -214,7 +219,7 @@ impl PeerConnection {
 
     /// Whether the connection is open and not suspect.
     pub(crate) fn is_usable(&self) -> bool {
-        self.is_open() && !*self.suspect.borrow()
+        self.is_open() && !self.is_suspect()
     }
 
     /// UDP datagrams received on the connection.
@@ -268,7 +273,7 @@ impl PeerConnection {
     /// Keeps the suspect state up to date. `keep_alive` is the QUIC keepalive interval.
     pub(crate) async fn monitor_liveness(&self, keep_alive: Duration) -> Infallible {
         loop {
-            let suspect = *self.suspect.borrow();
+            let suspect = self.is_suspect();
             sleep(if suspect { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
             let (stats, now) = (self.connection.stats(), Instant::now());
             let now_suspect = {

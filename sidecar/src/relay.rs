@@ -188,8 +188,9 @@ async fn relay_both_ways(
             biased;
             end = &mut aborted => return end,
             end = to_peer.copy(tcp, send, context.meter), if to_peer_open => RelayStep::ToPeer(end),
-            end = copy_from_peer, if state != FromPeerState::Done => RelayStep::FromPeer(end),
+            // first, so that a response that nobody reads is not taken for a success
             () = abandoned, if is_awaited => return RelayEnd::TcpReset,
+            end = copy_from_peer, if state != FromPeerState::Done => RelayStep::FromPeer(end),
         };
         match step {
             RelayStep::ToPeer(Ok(())) => {

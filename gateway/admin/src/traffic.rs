@@ -41,16 +41,22 @@ pub(crate) fn edges_where(
     select: impl Fn(&EdgeKey) -> bool,
 ) -> Vec<EdgeStats> {
     let (sums, names) = (state.telemetry.edges(window_seconds), ClusterDirectory::new(state));
-    let selected = sums.edges.iter().filter(|(key, ..)| select(key));
-    let to_api = selected.map(|(key, side, counts)| EdgeStats {
+    let mut merged = BTreeMap::new();
+    for (key, side, counts) in sums.edges.iter().filter(|(key, ..)| select(key)) {
+        // calls that found no endpoint belong to the same edge as those that did
+        let cluster = key.cluster.or(offers.only_cluster(&key.service));
+        let edge = merged.entry(EdgeKey { cluster, ..key.clone() }).or_insert((side, Vec::new()));
+        edge.1.push((counts, sums.seconds));
+    }
+    let to_api = merged.into_iter().map(|(key, (side, parts))| EdgeStats {
         caller: key.caller.to_string(),
         caller_name: caller_name(&key.caller),
         caller_cluster: names.name(key.caller_cluster),
         caller_services: offers.served_by(&key.caller).iter().map(ToString::to_string).collect(),
         service: key.service.to_string(),
-        cluster: key.cluster.or(offers.only_cluster(&key.service)).map(|id| names.name(id)),
+        cluster: key.cluster.map(|id| names.name(id)),
         observed_by: side_name(*side).to_owned(),
-        traffic: summarize([(counts, sums.seconds)]),
+        traffic: summarize(parts),
     });
     to_api.collect()
 }

@@ -56,6 +56,12 @@ impl EndedRequest<'_> {
 
     fn is_dropped(&self) -> bool {
         self.ended_with(&["cut-short", "tcp-reset"]) && !self.http.is_aborted_by_server
+            || self.is_reset_by_caller()
+    }
+
+    /// Whether the application only broke off because the request's body did.
+    pub(super) fn is_reset_by_caller(&self) -> bool {
+        self.is_broken_off() && self.http.wait.upload_error().is_some()
     }
 
     /// Whether it ended in one of the ways in which applications react to a caller that leaves.
@@ -71,11 +77,11 @@ impl EndedRequest<'_> {
     /// Whether the caller broke off its request body, or never sent the rest.
     fn is_upload_failure(&self) -> bool {
         let Some(body) = &self.http.wait.request_body else { return false };
+        let is_given_up = self.is_dropped() || self.is_timeout();
         let body = body.state();
         // a gRPC stream stays open after its first message
         let is_unsent = !(self.http.is_grpc && body.has_data || self.has_head());
-        let is_stalled = body.waiting_since.is_some() && (self.is_dropped() || self.is_timeout());
-        is_unsent && (is_stalled || body.error.is_some() && self.is_broken_off())
+        is_given_up && is_unsent && (body.waiting_since.is_some() || body.error.is_some())
     }
 
     /// The caller, both sidecars and the server all time the deadline, and any may be first.

@@ -63,6 +63,8 @@ impl AccessLogEntry {
         let (http, (bytes_to_server, bytes_to_client)) =
             (self.http.as_ref(), self.meter.bytes_to_server_and_client());
         let timeline = Some(&self.meter.timeline).filter(|_| self.is_relayed_tcp());
+        let is_reset_by_caller =
+            self.as_request(duration).is_some_and(|it| it.is_reset_by_caller());
         let head_time = http.and_then(|http| http.response_time);
         TrafficRecord {
             parties: self.parties(),
@@ -71,7 +73,7 @@ impl AccessLogEntry {
             path: http.map(|http| http.path.as_str()),
             status: http.and_then(|http| http.status_code()),
             grpc_status: http.and_then(|http| http.grpc_status),
-            reason: self.reason,
+            reason: if is_reset_by_caller { "cut-short" } else { self.reason },
             detail: &self.detail,
             peer_refusal: http.and_then(|http| http.peer_refusal.as_ref()?.to_str().ok()),
             is_aborted_by_server: http
@@ -99,12 +101,16 @@ impl AccessLogEntry {
             && self.peer().is_some()
     }
 
-    fn missing_response(&self, duration: Duration) -> Option<MissingResponse> {
+    fn as_request(&self, duration: Duration) -> Option<EndedRequest<'_>> {
         let (reason, started) = (self.reason, self.started);
-        if let Some(http) = &self.http {
-            return EndedRequest { http, reason, started, duration }.missing_response();
+        Some(EndedRequest { http: self.http.as_deref()?, reason, started, duration })
+    }
+
+    fn missing_response(&self, duration: Duration) -> Option<MissingResponse> {
+        if let Some(request) = self.as_request(duration) {
+            return request.missing_response();
         }
-        let is_closed = matches!(reason, "done" | "tcp-reset") && !self.is_reset_by_server;
+        let is_closed = matches!(self.reason, "done" | "tcp-reset") && !self.is_reset_by_server;
         self.meter
             .timeline
             .missing_response(duration)

@@ -18,7 +18,9 @@ pub(crate) enum AwaitedStep {
     Local(&'static str),
     /// The reply of a peer, from which this many packets had arrived when the request was sent.
     Acceptance(Weak<PeerConnection>, u64),
-    /// The application's response.
+    /// The response of that peer's application.
+    PeerResponse(Weak<PeerConnection>),
+    /// The response of the local application.
     #[default]
     Response,
 }
@@ -33,7 +35,10 @@ impl AwaitedStep {
                 Some(peer) if peer.received() != *before => CloseCode::UpstreamTimeout.reason(),
                 _ => "connect-timeout",
             },
-            Self::Response => NO_RESPONSE,
+            Self::PeerResponse(peer) if peer.upgrade().is_some_and(|it| it.is_suspect()) => {
+                "silent"
+            }
+            Self::PeerResponse(_) | Self::Response => NO_RESPONSE,
         }
     }
 }

@@ -221,12 +221,12 @@ impl OutboundProxy {
 }
 
 /// Records that `peer` has accepted a stream that was opened at `began`.
-fn record_acceptance(access: &mut AccessLogEntry, peer: &PeerConnection, began: Instant) {
+fn record_acceptance(access: &mut AccessLogEntry, peer: &Arc<PeerConnection>, began: Instant) {
     if access.peer_description.is_none() {
         // the first stream is opened before the peer's hello arrives
         access.peer_description = peer.description.get().cloned();
     }
-    access.await_step(AwaitedStep::Response);
+    access.await_step(AwaitedStep::PeerResponse(Arc::downgrade(peer)));
     // an earlier acceptance comes together with the response
     if began.elapsed() >= REQUEST_ACCEPT_DELAY {
         access.mark_waiting();

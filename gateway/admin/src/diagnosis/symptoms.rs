@@ -10,6 +10,8 @@ use std::mem;
 
 /// How many causes are examined for one that explains another, which bounds the cost.
 const MAX_COMPARED: usize = 500;
+/// Causes that start within this many seconds start together.
+const SAME_START_SECS: u64 = 4;
 
 /// The kind of `cause`.
 pub(super) fn reason_of(cause: &DiagnosedCause) -> Reason {
@@ -50,11 +52,14 @@ fn explains(
         is_same_cluster && here.service.is_some() && here.service == there.service;
     let is_behind_link = here.kind == "link" && here.name == there.cluster;
     match (*reason, *effect) {
-        // calls that time out are also slow
-        (
-            LinkDown | LinkPaused,
-            UnknownService | NoEndpoints | UnreachableService | SlowService | CancelledCalls,
-        ) => is_behind_link && is_blocked_link(root),
+        (LinkDown | LinkPaused, _) if there.service.is_some() => {
+            is_behind_link && is_blocked_link(root)
+        }
+        // the calls that were open at the time
+        (LostSidecar, FailingService) => {
+            let starts = root.since.zip(other.since);
+            is_same_service && starts.is_some_and(|(a, b)| a.abs_diff(b) <= SAME_START_SECS)
+        }
         (PacketLoss | ThrottledPath | SlowPath, SlowService) => is_behind_link,
         (UnlinkedCluster, UnknownService) => {
             other.affected.iter().any(|caller| root.affected.contains(caller))
@@ -76,6 +81,7 @@ fn explains(
             FailingEndpoint | UnreachableService | FailingService | SlowService | CancelledCalls,
         )
         | (UnreachableService | SlowEndpoint, SlowService)
+        | (CancelledCalls, InvalidRequests)
         | (UnreachableService | FailingService | SlowEndpoint, CancelledCalls) => is_same_service,
         _ => false,
     }

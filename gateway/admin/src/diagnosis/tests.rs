@@ -165,7 +165,7 @@ fn a_blocked_link_replaces_the_failures_that_it_causes() {
         ranked.map(describe).collect::<Vec<_>>()
     };
     assert_eq!(rank("unknown-service"), ["phx 1", "fra 0"]);
-    assert_eq!(rank("http-500"), ["pay.shop 0", "fra 0", "phx 0"]);
+    assert_eq!(rank("no-response"), ["phx 0", "fra 0"], "calls that were open at the time");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! connection that logs in with NTLM or Negotiate is pinned to one connection to the application.
 
 use crate::access_log::CallerExit;
-use crate::caller_exit::{DELIVERY_TIMEOUT, wait_caller_gone};
+use crate::caller_exit::{BUFFERED_BYTES, DELIVERY_TIMEOUT, SHORT_DELIVERY, wait_caller_gone};
 use crate::peer::{PeerConnection, PeerTarget};
 use causeway_http::{PINNED_CONNECTION, RequestHead, binds_connection};
 use causeway_wire::data::{HalfClosed, PINNED_CONNECTIONS, StreamHeader, UnpinConnection};
@@ -61,6 +61,8 @@ impl Drop for ClientRequestGuard {
 impl ClientConnection {
     /// Returns a guard that lives as long as the request.
     pub(super) fn request(&self) -> ClientRequestGuard {
+        // the upload of the previous one may have outlasted its response
+        self.update(|state| state.delivered_at = None);
         ClientRequestGuard(self.clone())
     }
 
@@ -103,8 +105,13 @@ impl ClientConnection {
         });
     }
 
-    /// Records that the application will have the whole request `after` this time.
-    pub(super) fn set_delivered(&self, after: Duration) {
+    /// Records that the peer has accepted the request, and that its `body_bytes` are all sent.
+    pub(super) fn set_sent(&self, body_bytes: u64) {
+        let after = match body_bytes {
+            0 => Duration::ZERO,
+            1..=BUFFERED_BYTES => SHORT_DELIVERY,
+            _ => return,
+        };
         self.update(|state| state.delivered_at = Some(Instant::now() + after));
     }
 

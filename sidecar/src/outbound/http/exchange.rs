@@ -50,8 +50,6 @@ use upload::{UploadFuture, send_before_tunnel, upload_remainder};
 /// How long an upload may continue after the response is complete. Stopping at once would reset a
 /// client that is still sending, which can lose the response. Servers linger as long.
 const UPLOAD_LINGER: Duration = Duration::from_secs(30);
-/// How long a short request body may take to reach the application after its head.
-const BODY_DELIVERY: Duration = Duration::from_secs(2);
 
 impl OutboundProxy {
     /// Sends the request and awaits the response. If the endpoint fails first and a resend is safe,
@@ -327,10 +325,8 @@ impl StreamOpener for RequestOpener {
             writer.abort(CloseCode::Done);
         }
         check_reply(peer, reply?, self.may_repeat())?;
-        if let Some(connection) =
-            self.connection.as_ref().filter(|_| self.complete && rest.is_empty())
-        {
-            connection.set_delivered(if self.bytes == 0 { Duration::ZERO } else { BODY_DELIVERY });
+        if self.complete && rest.is_empty() {
+            self.connection.iter().for_each(|connection| connection.set_sent(self.bytes as u64));
         }
         Ok(AcceptedRequest { writer, reader: MessageReader::new(recv), lease, rest })
     }

@@ -58,13 +58,16 @@ pub(super) fn upload_remainder(
 ) -> (UploadFuture, Arc<AtomicU64>) {
     let (bytes, mut body) = (Arc::new(AtomicU64::new(0)), opener.body);
     let counted = Arc::clone(&bytes);
+    let (connection, total) = (opener.connection, AtomicU64::new(opener.bytes as u64));
     let upload = async move {
         let on_sent = |count| {
             counted.fetch_add(count as u64, Relaxed);
+            total.fetch_add(count as u64, Relaxed);
         };
         if writer.write_body(rest, &mut body, on_sent).await.is_err() {
-            writer.abort(CloseCode::TcpReset);
+            return writer.abort(CloseCode::TcpReset);
         }
+        connection.iter().for_each(|connection| connection.set_sent(total.load(Relaxed)));
     };
     (Box::pin(upload), bytes)
 }
@@ -106,6 +109,7 @@ impl RequestOpener {
             }
             if self.complete {
                 self.finish_if_complete(writer);
+                self.connection.iter().for_each(|it| it.set_sent(self.bytes as u64));
                 return Ok(true);
             }
             if self.bytes >= MAX_REPLAY_BYTES && !self.tunnel {

@@ -146,6 +146,9 @@ impl OutcomeScenario {
         let (began, expected) = (Instant::now(), 100.0 * counts[0] / counts[1]);
         wait_until(2 * within(SOON), "stat agrees with the client", || {
             let stat = mesh.json(&["stat", &self.service, "--window", "1h", "--context", "iad"]);
+            let [edges, clusters] =
+                ["callers", "clusters"].map(|of| stat[of].as_array().map(Vec::len));
+            assert!(edges <= clusters, "an edge is repeated: {}", stat["callers"]);
             let rows = || stat["clusters"].as_array().unwrap().iter().map(|row| &row["traffic"]);
             let sum = |key| rows().map(|row| row[key].as_f64().unwrap()).sum::<f64>();
             let calls = sum("requests") + sum("connections");
@@ -206,8 +209,11 @@ fn stat_and_diagnose_agree_with_the_clients() {
     let (mut rng, mut all) = (StdRng::seed_from_u64(seed), combinations());
     all.shuffle(&mut rng);
     all.truncate(if is_measured() { all.len() } else { BATCH / 2 });
-    all.chunks(BATCH).for_each(|batch| run_batch(batch, &mut rng));
-    if is_measured() {
-        run_batch(&PROTOCOLS.map(|protocol| [protocol, "network", "cut"]), &mut rng);
-    }
+    let cut = PROTOCOLS.map(|protocol| [protocol, "network", "cut"]);
+    let batches = all.chunks(BATCH).chain(is_measured().then_some(&cut[..]));
+    let failed = batches.filter(|batch| {
+        let seed = rng.random();
+        std::panic::catch_unwind(|| run_batch(batch, &mut StdRng::seed_from_u64(seed))).is_err()
+    });
+    assert_eq!(failed.count(), 0, "batches failed with seed {seed}");
 }

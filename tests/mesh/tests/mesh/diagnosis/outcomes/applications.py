@@ -16,7 +16,7 @@ import h2.exceptions
 
 # a gRPC message, which the other protocols use as their body too
 BODY = b"\0\0\0\0\4done"
-DELAYS = {"hang": 30, "late": 1.5, "slow": 0.7, "work": 0.3}
+DELAYS = {"hang": 30, "late": 1.5, "slow": 0.7, "work": 0.25}
 
 
 def spawn(function, *arguments):
