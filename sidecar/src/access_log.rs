@@ -372,8 +372,9 @@ impl AccessLogEntry {
         if let Some(http) = &mut self.http {
             http.read_response(status, headers);
             http.response_time = Some(self.started.elapsed());
-            let RequestWait { has_length, timeout, .. } = http.wait;
-            let may_be_endless = !has_length && timeout.is_none() && http.peer_refusal.is_none();
+            let RequestWait { length, timeout, .. } = http.wait;
+            let may_be_endless =
+                length.is_none() && timeout.is_none() && http.peer_refusal.is_none();
             self.meter.pick.iter().for_each(|pick| pick.record_head(may_be_endless));
         }
     }

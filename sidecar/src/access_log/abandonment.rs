@@ -15,6 +15,7 @@ pub(super) struct EndedRequest<'a> {
     pub(super) reason: &'static str,
     pub(super) started: Instant,
     pub(super) duration: Duration,
+    pub(super) response_bytes: u64,
 }
 
 impl EndedRequest<'_> {
@@ -118,7 +119,7 @@ impl EndedRequest<'_> {
         let body = wait.response_body.state();
         let stalled = body.waiting_since.map(|since| since.saturating_duration_since(self.started));
         let until = left.filter(|left| Some(*left) > head).unwrap_or(self.duration);
-        (wait.has_length && self.http.status_code() < Some(500))
+        (wait.length > Some(self.response_bytes) && self.http.status_code() < Some(500))
             .then(|| until.saturating_sub(stalled.unwrap_or(until)))
     }
 }

@@ -65,7 +65,7 @@ impl HttpLogFields {
     pub(super) fn read_response(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = Some(status);
         self.wait.end();
-        self.wait.has_length = content_length(headers).is_some_and(|length| length > 0);
+        self.wait.length = content_length(headers).filter(|_| self.method != Method::HEAD);
         self.grpc_status = if self.is_grpc { grpc_status(headers) } else { None };
         let may_be_refusal = !status.is_success() || self.grpc_status.is_some();
         self.peer_refusal = if may_be_refusal { headers.get(REASON).cloned() } else { None };

@@ -78,8 +78,8 @@ impl AccessLogEntry {
             upstream_ms = self.upstream_time().map(millis),
             failure = failure.map(|failure| failure.to_string()),
             failure_hop = failure.map(|failure| self.failure_hop(failure)),
-            party = failure.map(|failure| failure.party().as_str()),
             trace_id = str::from_utf8(&trace_id).ok(),
+            party = failure.map(|failure| failure.party().as_str()),
         );
     }
 }

@@ -103,7 +103,14 @@ impl AccessLogEntry {
 
     fn as_request(&self, duration: Duration) -> Option<EndedRequest<'_>> {
         let (reason, started) = (self.reason, self.started);
-        Some(EndedRequest { http: self.http.as_deref()?, reason, started, duration })
+        let (_, response_bytes) = self.meter.bytes_to_server_and_client();
+        Some(EndedRequest {
+            http: self.http.as_deref()?,
+            reason,
+            started,
+            duration,
+            response_bytes,
+        })
     }
 
     fn missing_response(&self, duration: Duration) -> Option<MissingResponse> {

@@ -60,8 +60,8 @@ pub(crate) struct RequestWait {
     pub(crate) response_body: BodyProgress,
     /// The time spent waiting for the request body before the response head.
     pub(super) upload_time: Duration,
-    /// Whether the response has stated a length, so that it is not an endless stream.
-    pub(super) has_length: bool,
+    /// The length that the response has stated. Without one, it may be an endless stream.
+    pub(super) length: Option<u64>,
     pub(super) guard: Option<WaitingGuard>,
 }
 

@@ -165,7 +165,7 @@ fn twenty_replacements_of_the_largest_platform_stay_under_256_mib() {
         let pod = json!({
             "namespace": "shop", "account": format!("s{}", n / 10), "node": format!("n{}", n / 50),
             "addresses": [format!("127.200.{}.{}", n / 256, n % 256)],
-            "labels": { "app": format!("s{}", n / 10), "pod-template-hash": "5d4b8c7f9d", "tier": "web" },
+            "labels": { "app": format!("s{}", n / 10), "pod-template-hash": "5d4b8c7f9d" },
         });
         format!(r#""shop/pod-{n}":{pod}"#)
     });

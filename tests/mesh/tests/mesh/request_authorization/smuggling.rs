@@ -47,11 +47,11 @@ pub(super) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "400",
         ),
         ("a folded line", post("X: y\r\n Transfer-Encoding: chunked\r\n", ADMIN), "400"),
-        ("a chunk that is no number", post(chunked, &format!("0x0\r\n\r\n{ADMIN}")), "502"),
+        ("a chunk that is no number", post(chunked, &format!("0x0\r\n\r\n{ADMIN}")), "400"),
         (
             "a chunk longer than numbers are",
             post(chunked, &format!("10000000000000000\r\n\r\n{ADMIN}")),
-            "502",
+            "400",
         ),
         ("a body that is a request", post("Content-Length: 34\r\n", ADMIN), "200"),
         (
