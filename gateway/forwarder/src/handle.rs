@@ -144,12 +144,14 @@ impl Forwarder {
                 responding.or_else(|| targets.iter().find(|target| target.is_draining()));
             let target = responding.or(targets.first())?;
             let mut status = PathStatus::from_target(target);
-            if tables.balanced_with(&targets[0]).iter().any(|other| other.responds()) {
+            let balanced = tables.balanced_with(&targets[0]);
+            if balanced.iter().any(|other| other.responds()) {
                 responding?;
                 status.ports = status.ports_alive + status.ports_draining;
             }
+            // a load balancer may pass UDP to one gateway and the tunnel to another
             status.drops_large_packets = (status.over_tcp || responding.is_none())
-                && targets.iter().any(|target| target.drops_large_packets());
+                && targets.iter().chain(balanced).any(|target| target.drops_large_packets());
             if status.is_return_path {
                 (status.addr, status.ports) = (targets[0].addr, 1);
             }

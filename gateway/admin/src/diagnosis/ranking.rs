@@ -76,8 +76,10 @@ fn remove_effects_of_throttling(causes: &mut Vec<DiagnosedCause>) {
     let throttled = causes.iter().filter(|cause| reason(cause) == Some(Reason::ThrottledPath));
     let links: BTreeSet<_> = throttled.map(|cause| cause.location.clone()).collect();
     causes.retain(|cause| {
-        !matches!(reason(cause), Some(Reason::PacketLoss | Reason::SlowPath))
-            || !links.contains(&cause.location)
+        // an exhausted policer still passes small packets
+        let is_effect = matches!(reason(cause), Some(Reason::PacketLoss | Reason::SlowPath))
+            || reason(cause) == Some(Reason::MtuTooSmall) && cause.severity != CRITICAL;
+        !is_effect || !links.contains(&cause.location)
     });
 }
 

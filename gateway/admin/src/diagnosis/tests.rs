@@ -173,6 +173,7 @@ fn a_throttled_link_replaces_its_own_loss_and_delay() {
     let causes = [
         (Reason::PacketLoss, "phx"),
         (Reason::SlowPath, "phx"),
+        (Reason::MtuTooSmall, "phx"),
         (Reason::ThrottledPath, "phx"),
         (Reason::PacketLoss, "fra"),
     ];
