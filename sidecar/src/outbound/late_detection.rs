@@ -9,6 +9,7 @@ use super::{OpenConnection, RemainingWork};
 use crate::access_log::AccessLogEntry;
 use crate::load_balancing::{DETECTION_TIMEOUT, PortBalancer};
 use crate::relay::{FirstSender, RelayPrelude, reset_tcp, wait_first_sender};
+use bytes::Bytes;
 use causeway_wire::CloseCode;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -54,7 +55,14 @@ pub(super) async fn wait_for_first_bytes(
     let set_timeout = |balancer: Option<Arc<PortBalancer>>, detection_timeout| {
         balancer.iter().for_each(|balancer| balancer.set_detection_timeout(detection_timeout))
     };
-    match wait_first_sender(sniff(tcp), &mut open.stream, &access.meter, idle).await {
+    let mut first = wait_first_sender(sniff(tcp), &mut open.stream, &access.meter, idle).await;
+    // an HTTP/2 server may send its settings before the client's preface
+    if matches!(&first, FirstSender::Stream(Ok(Some(chunks))) if is_http2_settings(chunks))
+        && let Ok(Ok(DetectedProtocol::Http)) = timeout(LATE_REQUEST_TIMEOUT, sniff(tcp)).await
+    {
+        first = FirstSender::Tcp(DetectedProtocol::Http);
+    }
+    match first {
         FirstSender::Tcp(protocol) => {
             set_timeout(open.undetected.take(), DETECTION_TIMEOUT);
             if protocol == DetectedProtocol::Http {
@@ -80,6 +88,11 @@ pub(super) async fn wait_for_first_bytes(
         }
     }
     None
+}
+
+/// Whether `chunks` start with a short `SETTINGS` frame (RFC 9113 section 6.5).
+fn is_http2_settings(chunks: &[Bytes]) -> bool {
+    matches!(chunks.first().map(|chunk| &chunk[..]), Some([0, 0, _, 4, 0, 0, 0, 0, 0, ..]))
 }
 
 /// Resets a connection because of `failure`. If its protocol is `undetected`, first waits briefly

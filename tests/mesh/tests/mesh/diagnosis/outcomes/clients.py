@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import http.client
+import os
 import socket
 import time
 
@@ -62,6 +63,8 @@ def call_http2(address, action, mistake, timeout, extra=()):
     head += [(":path", "/test.App/Call"), ("x-action", action), ("content-length", "9"), *extra]
     with socket.create_connection(address, timeout) as connection:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # long enough for the server's settings to overtake the preface
+        time.sleep(0.01 if "CAUSEWAY_SLOW" in os.environ else 0)
         client.initiate_connection()
         client.send_headers(1, head)
         client.send_data(1, BODY[:6])
