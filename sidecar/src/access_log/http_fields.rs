@@ -64,7 +64,7 @@ impl HttpLogFields {
     /// Reads a response head, which replaces that of an earlier attempt.
     pub(super) fn read_response(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = Some(status);
-        self.wait.end();
+        self.wait.end(self.is_grpc);
         self.wait.length = content_length(headers).filter(|_| self.method != Method::HEAD);
         self.grpc_status = if self.is_grpc { grpc_status(headers) } else { None };
         let may_be_refusal = !status.is_success() || self.grpc_status.is_some();
@@ -73,7 +73,7 @@ impl HttpLogFields {
 
     /// Records a response that the mesh generated.
     pub(super) fn read_refusal(&mut self, refusal: &HttpRefusal, hop: RefusingHop) {
-        self.wait.end();
+        self.wait.end(self.is_grpc);
         (self.status, self.hop, self.peer_refusal) = (Some(refusal.status()), Some(hop), None);
         self.grpc_status = u8::try_from(refusal.grpc_status()).ok().filter(|_| self.is_grpc);
     }

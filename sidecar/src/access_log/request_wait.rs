@@ -77,10 +77,12 @@ impl RequestWait {
     }
 
     /// Ends the wait for the response head.
-    pub(super) fn end(&mut self) {
+    pub(super) fn end(&mut self, is_grpc: bool) {
         self.guard = None;
-        self.upload_time =
-            self.request_body.as_ref().map_or(Duration::ZERO, |it| it.state().waited);
+        let Some(body) = self.request_body.as_ref().map(|body| body.state()) else { return };
+        // a gRPC stream stays open after its first message
+        let since = body.waiting_since.filter(|_| !(is_grpc && body.has_data));
+        self.upload_time = body.waited + since.map_or(Duration::ZERO, |since| since.elapsed());
     }
 }
 
