@@ -78,10 +78,12 @@ impl EndedRequest<'_> {
     /// Whether the caller broke off its request body, or never sent the rest.
     fn is_upload_failure(&self) -> bool {
         let Some(body) = &self.http.wait.request_body else { return false };
-        let is_given_up = self.is_dropped() || self.is_timeout();
+        // a gRPC server answers its own timer with a head
+        let is_expired = self.has_reached_deadline() && self.response_bytes == 0;
+        let is_given_up = is_expired || self.is_dropped() || self.is_timeout();
         let body = body.state();
         // a gRPC stream stays open after its first message
-        let is_unsent = !(self.http.is_grpc && body.has_data || self.has_head());
+        let is_unsent = !(self.http.is_grpc && body.has_data || self.has_head() && !is_expired);
         is_given_up && is_unsent && (body.waiting_since.is_some() || body.error.is_some())
     }
 
