@@ -68,7 +68,7 @@ pub(crate) fn explain(state: &GatewayState, report: &PathChoiceReport) -> String
     let fault = match fault {
         PathFault::Loss(loss) => format!("lost {} % of the packets", loss / 10),
         PathFault::Delay(delay) => format!("delayed packets by {} ms", delay.as_millis()),
-        PathFault::Throttled(_) if !report.is_fault_confirmed => {
+        PathFault::Throttled(rate) if !report.is_fault_confirmed || rate < 12_500 => {
             "dropped or queued packets under load".to_owned()
         }
         PathFault::Throttled(rate) => format!(

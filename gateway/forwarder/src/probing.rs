@@ -255,8 +255,12 @@ impl GatewayProber {
                 .srtt()
                 .zip(state.last_answer())
                 .filter(|_| *checks_size && (state.is_alive() || state.is_draining()));
-            let small =
-                small.map(|(rtt, last_answer)| SmallProbeResults { rtt, last_answer, in_use });
+            let small = small.map(|(rtt, last_answer)| SmallProbeResults {
+                rtt,
+                last_answer,
+                in_use: idle_ms < IN_USE_MS,
+                is_lossy: state.is_lossy(),
+            });
             if let Some(seq) = size.poll(now, small) {
                 counts.probes_sent += 1;
                 path.packets.fetch_add(1, Relaxed);

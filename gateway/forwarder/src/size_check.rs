@@ -3,12 +3,16 @@
 
 use std::time::{Duration, Instant};
 
-/// The time between padded probes on a path that has traffic or has failed the check.
+/// The time between padded probes on a path that has traffic.
 const ACTIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// The same on an idle path. Bytes between regions are billed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
-/// The same after one was lost.
+/// The same on a path that has failed the check.
+const FAILED_INTERVAL: Duration = Duration::from_secs(3);
+/// The same after one was lost, unless the line may be full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// An RTT that is this much above the usual one means that the line may be full.
+const LONG_QUEUE: Duration = Duration::from_millis(30);
 /// With 30% loss each way, so many in a row are lost once in 50,000 checks.
 const MAX_UNANSWERED: u64 = 16;
 
@@ -18,6 +22,8 @@ pub(super) struct SmallProbeResults {
     pub(super) rtt: Duration,
     pub(super) last_answer: Instant,
     pub(super) in_use: bool,
+    /// Whether some of them are lost too.
+    pub(super) is_lossy: bool,
 }
 
 /// The padded probes of one path. It passes until the opposite is shown.
@@ -29,6 +35,8 @@ pub(super) struct SizeCheck {
     settled: u64,
     last_sent: Option<Instant>,
     has_failed: bool,
+    /// Falls with the RTT, and rises only slowly.
+    usual_rtt: Option<Duration>,
 }
 
 impl SizeCheck {
@@ -40,14 +48,16 @@ impl SizeCheck {
     /// Returns the sequence number of a probe, if one is due. `small` is `None` on a dead path,
     /// where losses say nothing about size.
     pub(super) fn poll(&mut self, now: Instant, small: Option<SmallProbeResults>) -> Option<u64> {
-        let Some(SmallProbeResults { rtt, last_answer, in_use }) = small else {
+        let Some(SmallProbeResults { rtt, last_answer, in_use, is_lossy }) = small else {
             self.settled = self.sent;
             return None;
         };
+        let usual_rtt = self.usual_rtt.map_or(rtt, |usual| usual.min(rtt));
+        let usual = if in_use { ACTIVE_INTERVAL } else { IDLE_INTERVAL };
         let interval = match self.sent - self.settled {
-            _ if self.has_failed => ACTIVE_INTERVAL,
-            0 if in_use => ACTIVE_INTERVAL,
-            0 => IDLE_INTERVAL,
+            _ if self.has_failed => FAILED_INTERVAL,
+            0 => usual,
+            1..MAX_UNANSWERED if is_lossy || rtt > usual_rtt + LONG_QUEUE => usual,
             1 => rtt + RETRY_INTERVAL,
             2..MAX_UNANSWERED => RETRY_INTERVAL,
             _ => {
@@ -58,6 +68,7 @@ impl SizeCheck {
         if self.last_sent.is_some_and(|at| now < at + interval) {
             return None;
         }
+        self.usual_rtt = Some((usual_rtt * 31 + rtt) / 32);
         (self.sent, self.last_sent) = (self.sent + 1, Some(now));
         Some(self.sent)
     }
@@ -80,7 +91,12 @@ mod tests {
         let at = |millis| start + Duration::from_millis(millis);
         let has_changed = |&millis: &u64| {
             let (before, last_answer) = (check.has_failed(), at(millis.min(small_until)));
-            let small = SmallProbeResults { rtt: Duration::ZERO, last_answer, in_use: true };
+            let small = SmallProbeResults {
+                rtt: Duration::ZERO,
+                last_answer,
+                in_use: true,
+                is_lossy: false,
+            };
             if let Some(seq) =
                 check.poll(at(millis), Some(small)).filter(|seq| passes(millis, *seq))
             {
@@ -93,8 +109,22 @@ mod tests {
 
     #[test]
     fn a_path_fails_only_while_it_drops_all_large_probes_and_no_small_ones() {
-        assert_eq!(changes(u64::MAX, |millis, _| !(900..5000).contains(&millis)), [1810, 5250]);
+        assert_eq!(changes(u64::MAX, |millis, _| !(900..5000).contains(&millis)), [1810, 7750]);
         assert_eq!(changes(u64::MAX, |_, seq| seq % 10 == 0), [0; 0], "heavy loss");
         assert_eq!(changes(900, |millis, _| millis < 900), [0; 0], "an outage");
+    }
+
+    #[test]
+    fn lost_probes_are_not_repeated_on_an_idle_path_whose_line_is_full() {
+        for (is_lossy, queue_ms) in [(true, 0), (false, 200)] {
+            let (start, mut check) = (Instant::now(), SizeCheck::default());
+            let sent = (0..3000).filter_map(|step| {
+                let now = start + Duration::from_millis(step * 10);
+                let rtt = Duration::from_millis(40 + step.min(1) * queue_ms);
+                let small = SmallProbeResults { rtt, last_answer: now, in_use: false, is_lossy };
+                check.poll(now, Some(small))
+            });
+            assert_eq!(sent.count(), 3);
+        }
     }
 }

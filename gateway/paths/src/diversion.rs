@@ -34,8 +34,10 @@ pub(crate) struct PathDiversion {
     pub(crate) trial: Option<PathTrial>,
     next_trial: Instant,
     held_until: Instant,
-    /// Whether that path has been without a queue at some time since the last trial.
-    has_drained: bool,
+    /// The lowest extra delay of that path since the last trial. What exceeds it is a queue.
+    lowest_delay: Duration,
+    /// Whether no path responded when the last trial was due.
+    was_silent: bool,
     /// When the traffic last exceeded the rate of that path.
     needed_at: Instant,
 }
@@ -53,7 +55,8 @@ impl PathDiversion {
             trial: None,
             next_trial: now + interval(cause.cost.subsec_nanos()),
             held_until: now + hold,
-            has_drained: false,
+            lowest_delay: Duration::MAX,
+            was_silent: false,
             cause,
             needed_at: now,
         }
@@ -72,16 +75,20 @@ impl PathDiversion {
         }
         if let Some(trial) = self.trial.take_if(|trial| trial.age(paths.now) >= RETURN_TRIAL) {
             let has_passed = self.finish_trial(paths, trial).unwrap_or(false);
-            (self.is_confirmed, self.has_drained) = (!has_passed, false);
+            (self.is_confirmed, self.lowest_delay) = (!has_passed, Duration::MAX);
             return has_passed && paths.now >= self.held_until;
         }
-        let recent = paths.measure(self.cause.path, paths.ago(IDLE_CHECK));
-        self.has_drained |= recent.is_some_and(|quality| quality.is_undelayed());
+        if let Some(recent) = paths.measure(self.cause.path, paths.ago(IDLE_CHECK / 4)) {
+            self.lowest_delay = self.lowest_delay.min(recent.extra_delay);
+        }
         if paths.now >= self.next_trial {
             self.next_trial = paths.now + interval((paths.now - self.since).subsec_nanos());
             self.next_check = self.next_trial;
             let left = paths.default.iter().filter(|id| **id != self.to && !self.kept.contains(id));
-            let Some(&path) = left.max_by_key(|id| **id == self.cause.path) else { return true };
+            let path = left.max_by_key(|id| **id == self.cause.path);
+            // a full line looks dead for moments
+            let was_silent = std::mem::replace(&mut self.was_silent, path.is_none());
+            let Some(&path) = path else { return was_silent };
             let rate = self.limit().map_or(MIN_TRIAL_RATE, |limit| limit * 3 / 2);
             self.trial = Some(PathTrial::start(paths, path, rate));
         }
@@ -131,7 +138,7 @@ impl PathDiversion {
             let needed = chosen.fault().map_or(trial.rate, |_| trial.rate.min(chosen.traffic));
             return Some(tried.delivered >= needed * 2 / 3);
         }
-        let has_queued = self.has_drained && tried.has_longer_queue_than(&chosen);
+        let has_queued = tried.overflows_queue(self.lowest_delay.max(chosen.extra_delay));
         if has_queued || self.is_clean_when_idle && tried.fault().is_some() {
             self.cause.rate = tried.delivered;
             self.cause.fault = PathFault::Throttled(tried.delivered);

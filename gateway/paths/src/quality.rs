@@ -80,13 +80,14 @@ impl PathQuality {
         self.loss() < HEAVY_LOSS * 2 / 3 && self.is_undelayed()
     }
 
-    pub(crate) fn is_undelayed(&self) -> bool {
+    fn is_undelayed(&self) -> bool {
         self.extra_delay < self.delay_limit() * 2 / 3
     }
 
-    /// Whether it loses packets, and delays the rest much more than `other` does.
-    pub(crate) fn has_longer_queue_than(&self, other: &Self) -> bool {
-        self.loss() >= HEAVY_LOSS && self.extra_delay >= other.extra_delay + self.delay_limit() * 2
+    /// Whether it loses packets, and delays the rest by much more than `other_delay`.
+    pub(crate) fn overflows_queue(&self, other_delay: Duration) -> bool {
+        self.loss() >= HEAVY_LOSS
+            && self.extra_delay.saturating_sub(other_delay) >= self.delay_limit() * 2
     }
 
     /// Whether it has clearly more loss and extra delay than `other`, whatever their lengths.

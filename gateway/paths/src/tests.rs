@@ -216,3 +216,16 @@ fn traffic_returns_at_once_if_the_chosen_path_dies() {
     link.run(1);
     assert_eq!(link.current(), 0);
 }
+
+#[test]
+fn traffic_does_not_return_to_a_degraded_path_that_is_silent_for_some_seconds() {
+    for start in [4, 7, 10, 13] {
+        let mut link = with_transit(1, 40);
+        link.window = 80;
+        for (loss_percent, seconds) in [(0, 5), (30, start), (100, 7), (30, 20)] {
+            link.hops[1].loss_percent = loss_percent;
+            link.run(seconds);
+        }
+        assert_eq!(link.selector.report().moves, 1, "silent after {start} s");
+    }
+}

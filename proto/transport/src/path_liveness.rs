@@ -27,6 +27,8 @@ const GRANULARITY: Duration = Duration::from_millis(2);
 const INTERRUPTION_MARGIN: Duration = Duration::from_millis(10);
 /// After this many replies in a row, a path counts as free of loss.
 const LOSSLESS_REPLIES: u64 = 100;
+/// The number of replies for which a loss counts as recent.
+const RECENT_REPLIES: u64 = 8;
 
 /// Probe intervals and failure thresholds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,7 +213,9 @@ impl PathState {
         let last = self.last_sent.filter(|_| !self.urgent)?;
         let admission =
             self.last_answer.is_some() && !self.echoed && self.misses < self.timing.misses;
-        let suspect = self.alive && self.misses > 0 || admission;
+        // More would not bring the verdict sooner, and many idle paths would fill a slow line.
+        let needs_more = self.next_seq - self.answered <= u64::from(self.timing.misses) + 1;
+        let suspect = self.alive && self.misses > 0 && needs_more || admission;
         let interval = if in_use && !self.was_in_use {
             Duration::ZERO
         } else if in_use || suspect || self.expedited {
@@ -287,6 +291,11 @@ impl PathState {
         let tolerated = if self.answered_in_a_row < LOSSLESS_REPLIES { 2 } else { 1 };
         let late = self.sent.iter().filter(|sent| sent.seq > self.answered).nth(tolerated)?;
         Some(late.at + (self.latest_rtt + INTERRUPTION_MARGIN).max(self.timing.min_timeout))
+    }
+
+    /// Whether one of the last few probes was lost, and not just late.
+    pub fn is_lossy(&self) -> bool {
+        self.answered_in_a_row < self.answered.min(RECENT_REPLIES)
     }
 
     /// Whether the consecutive misses have reached the threshold.

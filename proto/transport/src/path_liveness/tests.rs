@@ -380,3 +380,18 @@ fn two_lost_probes_are_an_interruption_only_on_a_path_without_loss() {
     };
     assert_eq!([2000, 500, 2000].map(|time| is_interrupted_after(ms(time))), [true, false, true]);
 }
+
+#[test]
+fn a_lost_reply_on_a_long_idle_path_costs_few_probes() {
+    let mut world = World::new(ms(400), false);
+    world.run(ms(20_000));
+    world.sent.clear();
+    world.answers = false;
+    while world.sent.is_empty() {
+        world.run(ms(1));
+    }
+    world.answers = true;
+    world.run(ms(1200));
+    assert!(world.path.is_alive() && world.path.is_lossy());
+    assert_eq!(world.sent.len(), 4, "three for the verdict, and the next regular one");
+}
