@@ -61,7 +61,9 @@ impl ActionLog {
         subject: &str,
     ) -> impl Future<Output = ()> + use<> {
         let mut text = [&by.0, action, subject].join(SEPARATOR).replace(char::is_control, " ");
-        text.truncate(text.floor_char_boundary(MAX_ACTOR_LEN));
+        if text.len() > MAX_ACTOR_LEN {
+            text.replace_range(text.floor_char_boundary(MAX_ACTOR_LEN - 3).., "...");
+        }
         let (_stored, stored) = oneshot::channel();
         if self.queue.try_send(PendingAction { at: unix_now(), text, _stored }).is_err() {
             tracing::warn!(

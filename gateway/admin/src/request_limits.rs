@@ -32,7 +32,7 @@ pub(crate) const WATCH_CONTENT_TYPE: &str = "application/x-ndjson";
 /// A buffered response above this size needs a slot for large responses.
 const LARGE_RESPONSE_BYTES: u64 = 256 * 1024;
 /// Maximum number of watches per credential.
-const MAX_WATCHES: usize = 256;
+const MAX_WATCHES: usize = 1024;
 
 /// The pools of one admin API.
 #[derive(Default)]

@@ -81,15 +81,15 @@ impl ClusterInventory {
         let network = namespace.parse().ok().map(|remote_namespace| NetworkSettings {
             mode,
             remote_namespace,
-            remote_labels: [(REMOTE_LABEL.to_owned(), "true".to_owned())].into(),
+            remote_labels: BTreeMap::from([(REMOTE_LABEL.to_owned(), "true".to_owned())]).into(),
         });
         Self { network, ..Self::default() }
     }
 
-    pub(crate) fn set_namespace(&mut self, name: String, labels: Option<LabelSet>) {
+    pub(crate) fn set_namespace(&mut self, name: String, labels: Option<BTreeMap<String, String>>) {
         self.stale.insert(name.clone());
         match labels {
-            Some(labels) => self.namespace_labels.insert(name, labels),
+            Some(labels) => self.namespace_labels.insert(name, labels.into()),
             None => self.namespace_labels.remove(&name),
         };
     }

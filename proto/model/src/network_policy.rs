@@ -5,8 +5,32 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Labels by key.
-pub type LabelSet = BTreeMap<String, String>;
+/// Labels, sorted by key. A map would take over 500 bytes for each instance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "BTreeMap<String, String>")]
+pub struct LabelSet(Box<[(String, String)]>);
+
+impl LabelSet {
+    /// The value of the label `key`.
+    pub fn get(&self, key: &str) -> Option<&String> {
+        let index = self.0.binary_search_by_key(&key, |(known, _)| known).ok()?;
+        Some(&self.0[index].1)
+    }
+}
+
+impl From<BTreeMap<String, String>> for LabelSet {
+    fn from(labels: BTreeMap<String, String>) -> Self {
+        let mut sorted = Vec::with_capacity(labels.len());
+        sorted.extend(labels);
+        Self(sorted.into())
+    }
+}
+
+impl Serialize for LabelSet {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(key, value)| (key, value)))
+    }
+}
 
 /// One network policy. An instance that any policy restricts in a direction may do what at least
 /// one rule of that direction allows.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of waiting requests per credential and pool.
-const MAX_WAITING: usize = 256;
+const MAX_WAITING: usize = 1024;
 
 /// Slots for requests, granted in order. A request first takes a part of its credential's share, so
 /// the backlog of one credential never queues ahead of another.

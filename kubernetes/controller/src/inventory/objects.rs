@@ -106,7 +106,7 @@ impl PodObject {
             namespace: metadata.namespace.as_deref()?.parse().ok()?,
             account: label_of(spec.service_account_name.as_deref().unwrap_or("default")).ok()?,
             addresses: status.pod_ips.iter().filter_map(|pod| pod.ip.parse().ok()).collect(),
-            labels: metadata.labels.clone().unwrap_or_default(),
+            labels: metadata.labels.clone().unwrap_or_default().into(),
             named_ports: containers.flat_map(|one| &one.ports).filter_map(named).collect(),
             host_ports: spec
                 .containers
