@@ -101,7 +101,9 @@ impl IstioImportArgs {
     }
 
     fn objects(&self) -> Result<Vec<SourceDocument>> {
-        let manifests = self.files.read_manifests(INPUT_HINT)?;
+        let manifests = self.files.read_manifests(INPUT_HINT, |object| {
+            object["apiVersion"].as_str().is_some_and(|version| version.contains(".istio.io/"))
+        })?;
         Ok(manifests.into_iter().flat_map(SourceDocument::into_objects).collect())
     }
 

@@ -64,6 +64,7 @@ impl Args {
         }
         let found = self.files.read_manifests(
             "pass Kubernetes manifests, such as the output of `kubectl get deploy,svc -o yaml`",
+            |_| false,
         )?;
         let mut manifests: Vec<Value> = found.iter().map(SourceDocument::value).collect();
         let mut settings = self.settings()?;

@@ -161,7 +161,7 @@ kind: DestinationRule
 metadata: {}
 spec: { host: web, subsets: [{ name: v1, labels: [version] }] }
 ---
-spec: {}
+{ apiVersion: v1, spec: {} }
 ";
     let expected = [
         ":4: service/web: apiVersion is missing",
@@ -197,6 +197,23 @@ items:
 ";
     let output = causeway_on(&[IMPORT, &["--output=kubernetes"]].concat(), text).unwrap();
     for part in ["name: \"n\"", "namespace: \"010\"", "port: 80\n"] {
+        assert!(output.contains(part), "{part}: {output}");
+    }
+}
+
+#[test]
+fn placeholders_and_other_documents_pass_through() {
+    let text = "\
+{ apiVersion: v1, kind: Service, metadata: { generateName: a- }, spec: { ports: [{ port: $A }] } }
+---
+kind: Pod
+metadata: { name: web }
+spec: { containers: [{ name: web, ports: [{ containerPort: PORT }] }] }
+---
+metadata: other
+";
+    let output = causeway_on(INJECT, text).unwrap();
+    for part in ["$A", "containerPort: PORT", "metadata: other"] {
         assert!(output.contains(part), "{part}: {output}");
     }
 }

@@ -3,7 +3,9 @@
 use super::yaml_tree::{YamlNode, YamlSyntaxError, read};
 use super::{SourceDocument, limit, manifests, resource_label};
 use crate::error::CliError;
+use crate::output;
 use anyhow::{Context, Result, anyhow};
+use serde_json::Value;
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -40,10 +42,16 @@ impl FileArgs {
     }
 
     /// Like [`Self::read`], but for Kubernetes manifests. Suggests `hint` if there are none.
-    pub(crate) fn read_manifests(&self, hint: &str) -> Result<Vec<SourceDocument>> {
+    /// The objects that are `converted` may have no placeholders.
+    pub(crate) fn read_manifests(
+        &self,
+        hint: &str,
+        converted: fn(&Value) -> bool,
+    ) -> Result<Vec<SourceDocument>> {
         let found = parse_documents(&self.texts()?, manifests::read, hint)?;
         let objects = found.iter().cloned().flat_map(SourceDocument::into_objects);
-        let causes: Vec<String> = objects.flat_map(|object| invalid_fields(&object)).collect();
+        let causes: Vec<String> =
+            objects.flat_map(|object| invalid_fields(&object, converted)).collect();
         if causes.is_empty() {
             return Ok(found);
         }
@@ -85,19 +93,26 @@ impl FileArgs {
     }
 }
 
-/// Describes each invalid field of a Kubernetes object, with its file and line.
-fn invalid_fields(object: &SourceDocument) -> Vec<String> {
-    let value = object.value();
-    if !value.is_object() {
-        let place = object.location("");
-        return vec![format!("{place}: expected a mapping with apiVersion, kind and metadata")];
+/// Describes each invalid field of a Kubernetes object, with its file and line. Placeholders only
+/// cause a warning, except in the objects that are `converted`.
+fn invalid_fields(object: &SourceDocument, converted: fn(&Value) -> bool) -> Vec<String> {
+    let (value, mut invalid) = (object.value(), Vec::new());
+    let fields = manifests::check_field_types(&value);
+    if fields.is_empty() && value.get("kind").is_none() {
+        output::warn(&format!("{}: not a Kubernetes object: it has no kind", object.location("")));
     }
-    let described = manifests::check_field_types(&value).into_iter().map(|field| {
+    for field in fields {
         let label = object.kind_and_name().map(|(kind, name)| resource_label(&kind, &name) + ": ");
         let place = object.location(&field.path);
-        format!("{place}: {}{} {}", label.unwrap_or_default(), field.path, field.message)
-    });
-    described.collect()
+        let text =
+            format!("{place}: {}{} {}", label.unwrap_or_default(), field.path, field.message);
+        if field.is_placeholder && !converted(&value) {
+            output::warn(&format!("{text}; sidecar settings that depend on it are left out"));
+        } else {
+            invalid.push(text);
+        }
+    }
+    invalid
 }
 
 fn parse_documents(

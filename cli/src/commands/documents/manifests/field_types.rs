@@ -86,12 +86,25 @@ impl FieldType {
             // 0 and "" stand for the default.
             PortOrName => {
                 matches!(number, Some(0..=65535))
-                    || text.is_some_and(|text| text.parse::<i64>().is_err())
+                    || text.is_some_and(|text| {
+                        text.parse::<i64>().is_err()
+                            && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+                    })
             }
             Protocol => matches!(text, Some("" | "TCP" | "UDP" | "SCTP")),
             Self::List => value.is_array(),
             Mapping => value.is_object(),
         }
+    }
+
+    /// Whether a `value` of another type is a text that no mistake in quoting or case explains.
+    fn is_placeholder(self, value: &Value) -> bool {
+        let is_word = |text: &str| {
+            super::scalar::plain(text).is_none_or(|unquoted| unquoted.is_string())
+                && !Protocol.allows(&text.to_uppercase().into())
+        };
+        matches!(self, Boolean | Integer | Port | PortOrName | Protocol)
+            && value.as_str().is_some_and(is_word)
     }
 
     /// Says what is wrong with `value`, and how to correct it.
@@ -118,6 +131,8 @@ pub(crate) struct MistypedField {
     /// Such as `spec.ports[0].port`.
     pub(crate) path: String,
     pub(crate) message: String,
+    /// Whether a later step may fill it in, as with `${PORT}`.
+    pub(crate) is_placeholder: bool,
 }
 
 /// Finds the mistakes in `object`.
@@ -130,7 +145,9 @@ pub(crate) fn check_field_types(object: &Value) -> Vec<MistypedField> {
         }
     };
     // A directory may also hold files such as a chart's values.
-    if object.get("metadata").is_some() || object.get("spec").is_some() {
+    if object.get("apiVersion").is_some()
+        && (object.get("metadata").is_some() || object.get("spec").is_some())
+    {
         check("", &[("kind!", Name), ("apiVersion", Text)]);
     }
     let [version, kind] = ["apiVersion", "kind"].map(|key| object[key].as_str().unwrap_or(""));
@@ -160,6 +177,9 @@ pub(crate) fn check_field_types(object: &Value) -> Vec<MistypedField> {
             }
         }
     }
+    if object["metadata"]["generateName"].is_string() {
+        found.iter_mut().for_each(|field| field.is_placeholder |= field.path == "metadata.name");
+    }
     found
 }
 
@@ -179,7 +199,9 @@ fn visit(
     if !expected.allows(value) {
         let path = path.trim_start_matches('.').to_owned();
         if !found.iter().any(|known| known.path == path) {
-            found.push(MistypedField { path, message: expected.explain(value) });
+            let (message, is_placeholder) =
+                (expected.explain(value), expected.is_placeholder(value));
+            found.push(MistypedField { path, message, is_placeholder });
         }
         return;
     }
