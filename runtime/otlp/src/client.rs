@@ -82,7 +82,14 @@ impl CollectorClient {
             retry_after: Some(Duration::ZERO),
         })?;
         let status = head.status();
-        let response = connection.finish(head, deadline).map_err(|error| CollectorFailure {
+        let response = connection.finish(head, deadline);
+        if response.is_err()
+            && status.is_success()
+            && self.destination.protocol == OtlpProtocol::Http
+        {
+            return Ok(PartialSuccess::default());
+        }
+        let response = response.map_err(|error| CollectorFailure {
             cause: format!("cannot read a response with status {status}: {error}"),
             // the collector may have accepted the data
             retry_after: None,

@@ -53,8 +53,7 @@ impl ExportDestination {
         };
         let inherited = || variable("PROTOCOL").and_then(|(name, value)| protocol(&name, &value));
         // the variable may be meant for an application that shares the environment
-        let is_http_endpoint = endpoint.ends_with(":4318") || endpoint.matches('/').count() > 2;
-        let inherited = || inherited().filter(|_| !is_http_endpoint);
+        let inherited = || inherited().filter(|_| endpoint.ends_with(":4317"));
         let protocol = config.protocol.or_else(inherited).unwrap_or(OtlpProtocol::Http);
         let (path, content_type) = match protocol {
             OtlpProtocol::Http => (signal.http_path, "application/x-protobuf"),
@@ -120,7 +119,7 @@ mod tests {
             Some(variables.iter().find(|(key, _)| *key == suffix)?.1.to_owned())
         };
         [OtlpSignal::TRACES, OtlpSignal::METRICS]
-            .map(|signal| ExportDestination::new(config, "http://a", signal, environment))
+            .map(|signal| ExportDestination::new(config, "http://a:4317", signal, environment))
     }
 
     #[test]
@@ -142,7 +141,7 @@ mod tests {
     #[test]
     fn an_inherited_protocol_does_not_apply_to_an_http_endpoint() {
         let grpc = |name: &str| name.ends_with("PROTOCOL").then(|| "grpc".to_owned());
-        for endpoint in ["http://a:4318", "https://a/otlp"] {
+        for endpoint in ["http://a:4318", "https://a/otlp", "https://a"] {
             let to =
                 ExportDestination::new(&OtlpConfig::default(), endpoint, OtlpSignal::TRACES, grpc);
             assert_eq!(to.protocol, OtlpProtocol::Http);

@@ -94,9 +94,9 @@ fn export_with(protocol: &str) {
     };
     let (iad, phx) = (cluster("iad"), cluster("phx"));
     mesh.link(&iad, &phx);
-    let mesh = mesh.with_env("OTEL_EXPORTER_OTLP_PROTOCOL", protocol);
     let start = |sidecar: SidecarBuilder| {
-        let sidecar = sidecar.flag("--otlp-endpoint", &collector.url);
+        let sidecar =
+            sidecar.flag("--otlp-endpoint", &collector.url).flag("--otlp-protocol", protocol);
         sidecar.flag("--otlp-interval", "1s").flag("--metrics-naming", "istio").start()
     };
     let server = start(mesh.sidecar(&phx, "orders").serve("orders.shop:80", app.addr()));
