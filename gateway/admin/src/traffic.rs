@@ -103,7 +103,7 @@ pub(crate) fn groups(
     window_seconds: u32,
 ) -> Vec<RequestGroupStats> {
     let store = state.telemetry.store();
-    let span = store.span(window_seconds, state.telemetry.now());
+    let span = store.group_span(window_seconds, state.telemetry.now());
     let mut all = store.groups(service, by, &span);
     all.sort_by_key(|(_, counts)| Reverse(counts.requests));
     let to_api = all.into_iter().map(|(name, counts)| RequestGroupStats {

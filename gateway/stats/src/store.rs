@@ -17,6 +17,7 @@ const WAITING_TTL: u64 = 2;
 /// Maximum number of edges and endpoints, and of routes and paths, that one identity may add.
 const MAX_SERIES_PER_IDENTITY: usize = 2_048;
 /// Maximum memory of finished intervals, in bytes. Beyond it, the oldest are dropped early.
+/// Routes and paths get half as much on top.
 pub const MAX_BYTES: usize = 64 << 20;
 /// Maximum length of a failure reason, in bytes.
 const MAX_REASON: usize = 40;
@@ -109,6 +110,51 @@ impl Tracked {
     }
 }
 
+/// How much of some series is kept.
+#[derive(Debug)]
+struct SeriesRetention {
+    /// Nothing before this time.
+    start: u64,
+    bytes: usize,
+}
+
+impl SeriesRetention {
+    /// Moves the start until `drop_before` leaves at most `max_bytes`.
+    fn enforce(&mut self, now: u64, max_bytes: usize, mut drop_before: impl FnMut(u64) -> usize) {
+        self.bytes = drop_before(self.start);
+        while self.bytes > max_bytes && self.start < now {
+            let kept = now - self.start.max(Resolution::Coarse.oldest(now));
+            let resolution = if kept > 120 { Resolution::Coarse } else { Resolution::Fine };
+            self.start = resolution.floor(now - kept + (kept / 8).max(resolution.step()));
+            self.bytes = drop_before(self.start);
+        }
+    }
+}
+
+/// Drops the intervals that are too old or before `start`, and returns the bytes of the others.
+fn drop_before<K: Ord>(
+    all: &mut BTreeMap<K, Tracked>,
+    owners: &mut HashMap<SpiffeId, usize>,
+    start: u64,
+    now: u64,
+) -> usize {
+    let oldest = |at: Resolution| at.oldest(now).max(at.floor(start));
+    let mut bytes = 0;
+    all.retain(|_, series| {
+        series.waiting.retain(|_, (at, _)| *at + WAITING_TTL >= now);
+        series.fine.expire(oldest(Resolution::Fine));
+        series.coarse.expire(oldest(Resolution::Coarse));
+        bytes += series.fine.bytes() + series.coarse.bytes();
+        let is_empty = series.fine.is_empty() && series.coarse.is_empty();
+        if is_empty && let Some(count) = owners.get_mut(&series.owner) {
+            *count -= 1;
+        }
+        !is_empty
+    });
+    owners.retain(|_, count| *count > 0);
+    bytes
+}
+
 /// An hour of traffic. Each call counts once per edge: as the caller's sidecar saw it, or as the
 /// service's did if the caller sends no reports to this cluster.
 #[derive(Debug)]
@@ -121,9 +167,8 @@ pub struct TrafficStore {
     /// Counted apart, so that paths never displace edges.
     groups_by_owner: HashMap<SpiffeId, usize>,
     expired_at: u64,
-    /// Nothing before this time is kept.
-    start: u64,
-    bytes: usize,
+    retention: SeriesRetention,
+    group_retention: SeriesRetention,
     max_bytes: usize,
     dropped_rows: u64,
 }
@@ -139,8 +184,8 @@ impl TrafficStore {
             groups: BTreeMap::new(),
             groups_by_owner: HashMap::new(),
             expired_at: now,
-            start: now,
-            bytes: 0,
+            retention: SeriesRetention { start: now, bytes: 0 },
+            group_retention: SeriesRetention { start: now, bytes: 0 },
             max_bytes: MAX_BYTES,
             dropped_rows: 0,
         }
@@ -239,41 +284,23 @@ impl TrafficStore {
             return;
         }
         self.expired_at = now;
-        self.drop_before(now);
-        while self.bytes > self.max_bytes && self.start < now {
-            let kept = now - self.start.max(Resolution::Coarse.oldest(now));
-            let resolution = if kept > 120 { Resolution::Coarse } else { Resolution::Fine };
-            self.start = resolution.floor(now - kept + (kept / 8).max(resolution.step()));
-            self.drop_before(now);
-        }
+        self.retention.enforce(now, self.max_bytes, |start| {
+            drop_before(&mut self.edges, &mut self.series_by_owner, start, now)
+                + drop_before(&mut self.endpoints, &mut self.series_by_owner, start, now)
+        });
+        self.group_retention.enforce(now, self.max_bytes / 2, |start| {
+            drop_before(&mut self.groups, &mut self.groups_by_owner, start, now)
+        });
     }
 
-    fn drop_before(&mut self, now: u64) {
-        let oldest = |at: Resolution| at.oldest(now).max(at.floor(self.start));
-        let (fine, coarse) = (oldest(Resolution::Fine), oldest(Resolution::Coarse));
-        let mut bytes = 0;
-        let mut keep = |series: &mut Tracked, owners: &mut HashMap<SpiffeId, usize>| {
-            series.waiting.retain(|_, (at, _)| *at + WAITING_TTL >= now);
-            series.fine.expire(fine);
-            series.coarse.expire(coarse);
-            bytes += series.fine.bytes() + series.coarse.bytes();
-            let is_empty = series.fine.is_empty() && series.coarse.is_empty();
-            if is_empty && let Some(count) = owners.get_mut(&series.owner) {
-                *count -= 1;
-            }
-            !is_empty
-        };
-        self.edges.retain(|_, series| keep(series, &mut self.series_by_owner));
-        self.endpoints.retain(|_, series| keep(series, &mut self.series_by_owner));
-        self.groups.retain(|_, series| keep(series, &mut self.groups_by_owner));
-        self.groups_by_owner.retain(|_, count| *count > 0);
-        self.series_by_owner.retain(|_, count| *count > 0);
-        self.bytes = bytes;
+    /// Like [`Self::span`], for routes and paths.
+    pub fn group_span(&self, seconds: u32, now: u64) -> Span {
+        Span::last(seconds, self.group_retention.start, now)
     }
 
     /// The intervals of the last `seconds`, as far as they are kept.
     pub fn span(&self, seconds: u32, now: u64) -> Span {
-        Span::last(seconds, self.start, now)
+        Span::last(seconds, self.retention.start, now)
     }
 
     /// The edges with traffic in `span`, in order, each with the side that measured it.
@@ -333,7 +360,7 @@ impl TrafficStore {
 
     /// The memory of finished intervals, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.retention.bytes + self.group_retention.bytes
     }
 
     /// The number of rows that found no room.

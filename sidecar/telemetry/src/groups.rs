@@ -19,6 +19,7 @@ pub(crate) const MAX_GROUPS_PER_SERVICE: usize = 64;
 const MAX_NAMED_GROUPS: usize = MAX_GROUP_ROWS * 3 / 4;
 /// Once a directory has this many patterns, further ones in it share `DIRECTORY/*`.
 pub(crate) const MAX_PER_DIRECTORY: usize = 24;
+const GRPC_UNIMPLEMENTED: u8 = 12;
 /// The kinds of groups that each service has.
 const KINDS: [(ObservedBy, GroupedBy); 3] = [
     (ObservedBy::Client, GroupedBy::Path),
@@ -63,7 +64,9 @@ impl GroupTable {
     /// The group of a request's path, or of a connection's port.
     pub(crate) fn of_call(&mut self, record: &TrafficRecord<'_>) -> Option<&mut CallGroup> {
         // scanners must not use up the names
-        self.find_call(record, record.status != Some(404) && record.reason != "denied")
+        let is_unknown =
+            record.status == Some(404) || record.grpc_status == Some(GRPC_UNIMPLEMENTED);
+        self.find_call(record, !is_unknown && record.reason != "denied")
     }
 
     /// The response times of earlier requests for the same path.

@@ -7,7 +7,7 @@ use causeway_api::check::{ok, warning};
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::text::{format_rough_duration, join_limited};
 use causeway_gateway_state::GatewayState;
-use causeway_gateway_state::telemetry::SilentSidecar;
+use causeway_gateway_state::telemetry::LostSidecar;
 use causeway_model::{ServiceName, SpiffeId, WorkloadId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub(super) fn check(lost: &[LostSidecarInfo]) -> CheckResult {
 pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
     let (catalog, lost) = (state.catalog(), state.telemetry.statuses().lost.clone());
     let mut causes = Vec::new();
-    for SilentSidecar { workload, since, reported } in lost {
+    for LostSidecar { workload, since, reported } in lost {
         let (identity, host) = (&reported.identity, &reported.status.host);
         let detail = format!(
             "it went silent without shutting down: it is frozen or was killed, its host failed, or \

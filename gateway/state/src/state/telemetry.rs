@@ -15,7 +15,7 @@ mod taps;
 pub use own_load::OwnLoad;
 pub(crate) use own_load::run as measure_load;
 pub(crate) use relay::run as run_relay;
-pub use statuses::{ReportedStatus, SidecarStatuses, SilentSidecar};
+pub use statuses::{LostSidecar, ReportedStatus, SidecarStatuses};
 pub use taps::TooManyTaps;
 
 use crate::GatewayState;

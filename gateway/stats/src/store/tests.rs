@@ -149,3 +149,20 @@ fn paths_beyond_the_limit_count_as_other() {
     let (name, counts) = &groups[MAX_GROUPS_PER_SERVICE];
     assert_eq!((name.as_str(), counts.requests), (OTHER_GROUP, 7));
 }
+
+#[test]
+fn many_paths_do_not_shorten_the_history_of_services() {
+    let (mut store, row) = (TrafficStore::new(cluster(1), START), client_row("pay.shop", 1));
+    store.max_bytes = 50_000;
+    for now in (START..=START + 1800).step_by(60) {
+        add(&mut store, now, "web", &row);
+        for number in 0..MAX_GROUPS_PER_SERVICE {
+            let TrafficRow { key, counts } = row.clone();
+            let (by, name) = (GroupedBy::Path, format!("/{number}"));
+            let group = GroupRow { side: key.side, service: key.service, by, name, counts };
+            store.add_group(now, &identity("web"), &group);
+        }
+    }
+    assert_eq!(store.span(3600, START + 1800).seconds(), 1800);
+    assert!(store.group_span(3600, START + 1800).seconds() < 900);
+}

@@ -252,10 +252,13 @@ impl ServiceCacheEntry {
 }
 
 impl ServiceCacheEntries {
-    /// Evicts the service that has been unused the longest. Returns whether there was one.
+    /// Evicts an unknown name, or else the service that has been unused the longest. Returns
+    /// whether there was one.
     fn evict(&mut self) -> bool {
         let idle = self.by_name.iter().filter(|(_, entry)| entry.users == 0);
-        let oldest = idle.min_by_key(|(_, entry)| entry.idle_since).map(|(name, _)| name.clone());
+        let oldest = idle
+            .min_by_key(|(_, entry)| (entry.view.borrow().is_some(), entry.idle_since))
+            .map(|(name, _)| name.clone());
         oldest.is_some_and(|name| self.by_name.remove(&name).is_some())
     }
 }

@@ -44,6 +44,14 @@ struct PinnedEndpoint {
     release: UnpinConnection,
 }
 
+impl PinnedEndpoint {
+    fn unpin(self) {
+        if let Some(peer) = self.peer.upgrade().filter(|peer| peer.protocol >= PINNED_CONNECTIONS) {
+            peer.signal(self.release);
+        }
+    }
+}
+
 /// The connection of an HTTP/1.1 client. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClientConnection(Arc<ClientConnectionShared>);
@@ -97,11 +105,21 @@ impl ClientConnection {
     ) {
         self.update(|state| {
             state.upstream = stream.map(|stream| (Arc::clone(peer), stream));
-            state.pinned = state.pin.map(|id| PinnedEndpoint {
+            let pinned = state.pin.map(|id| PinnedEndpoint {
                 target: PeerTarget::Endpoint(peer.cluster, peer.instance),
                 peer: Arc::downgrade(peer),
                 release: UnpinConnection { service: header.service.clone(), port: header.port, id },
             });
+            let is_left = |old: &PinnedEndpoint| {
+                pinned
+                    .as_ref()
+                    .is_some_and(|new| (new.target, &new.release) != (old.target, &old.release))
+            };
+            // a later return must not resume the earlier login
+            if let Some(left) = state.pinned.take().filter(is_left) {
+                left.unpin();
+            }
+            state.pinned = pinned;
         });
     }
 
@@ -137,9 +155,8 @@ impl ClientConnection {
 
     /// Releases the pinned connection, after the last request.
     pub(super) fn unpin(&self) {
-        let Some(PinnedEndpoint { peer, release, .. }) = self.state().pinned.take() else { return };
-        if let Some(peer) = peer.upgrade().filter(|peer| peer.protocol >= PINNED_CONNECTIONS) {
-            peer.signal(release);
+        if let Some(pinned) = self.state().pinned.take() {
+            pinned.unpin();
         }
     }
 

@@ -35,7 +35,7 @@ pub struct ReportedStatus {
 
 /// A sidecar that went silent without deregistering, and has not been replaced.
 #[derive(Clone, Debug)]
-pub struct SilentSidecar {
+pub struct LostSidecar {
     /// Its workload.
     pub workload: WorkloadId,
     /// When that was noticed.
@@ -50,7 +50,7 @@ pub struct SidecarStatuses {
     /// Includes the sidecars that have just stopped.
     pub latest: BTreeMap<WorkloadId, Arc<ReportedStatus>>,
     /// Those that were attached to this gateway, oldest first.
-    pub lost: Vec<SilentSidecar>,
+    pub lost: Vec<LostSidecar>,
 }
 
 impl SidecarStatuses {
@@ -69,7 +69,7 @@ impl SidecarStatuses {
             .map_or(i64::MAX, |theirs| theirs.saturating_sub_unsigned(unix_now()));
         let first_at = self.latest.get(&workload).map(|known| known.first_at);
         let replaces =
-            |lost: &SilentSidecar| first_at.is_none() && lost.reported.identity == identity;
+            |lost: &LostSidecar| first_at.is_none() && lost.reported.identity == identity;
         let returned = self.lost.iter().position(|lost| lost.workload == workload);
         if let Some(index) = returned.or_else(|| self.lost.iter().position(replaces)) {
             self.lost.remove(index);
@@ -92,7 +92,7 @@ impl SidecarStatuses {
                 && other.identity == reported.identity
         };
         if self.lost.len() < MAX_LOST && !self.latest.values().any(is_replacement) {
-            self.lost.push(SilentSidecar { workload, since, reported });
+            self.lost.push(LostSidecar { workload, since, reported });
         }
     }
 

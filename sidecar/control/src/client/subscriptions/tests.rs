@@ -169,3 +169,10 @@ fn offers_outlive_an_empty_gateway_restart_for_a_grace_period() {
     );
     assert_eq!(healthy(), None);
 }
+
+#[test]
+fn unknown_names_do_not_displace_cached_services() {
+    let (views, _) = views(vec![view("pay.shop", 1)]);
+    (0..=MAX_SUBSCRIPTIONS).for_each(|n| drop(views.subscribe(&name(&format!("t{n}.shop")))));
+    assert!(views.subscribe(&name("pay.shop")).current().is_some());
+}
