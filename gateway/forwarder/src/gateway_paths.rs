@@ -82,6 +82,8 @@ pub(super) struct ForwardTarget {
     pub is_preferred: bool,
     /// Whether a tunnel to the gateway may be better than UDP.
     pub wants_tunnel: AtomicBool,
+    /// Whether this is a tunnel that this side has opened to an address where UDP works too.
+    pub has_udp: AtomicBool,
     /// If the address is one of its source ports: where its packets arrive and must leave from.
     pub return_path: Option<ProbeArrival>,
     /// The key for probes to it.
@@ -111,6 +113,7 @@ impl ForwardTarget {
             listener: 0,
             is_preferred: false,
             wants_tunnel: AtomicBool::new(false),
+            has_udp: AtomicBool::new(false),
             return_path: None,
             key,
             epoch_bits,

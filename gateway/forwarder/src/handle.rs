@@ -163,6 +163,14 @@ impl Forwarder {
         gateways.filter_map(used).collect()
     }
 
+    /// Whether there are tunnels to `cluster`, and all of them were opened although UDP works.
+    pub fn has_only_optional_tunnels(&self, cluster: ClusterId) -> bool {
+        let tables = self.shared.tables.load();
+        let all = tables.links.get(&cluster).into_iter().flatten();
+        let mut tunnels = all.filter(|it| is_tunnel_addr(it.addr) && it.responds()).peekable();
+        tunnels.peek().is_some() && tunnels.all(|tunnel| tables.is_optional_tunnel(tunnel))
+    }
+
     /// All paths to `cluster`, and why one was chosen.
     pub fn path_choice(&self, cluster: ClusterId) -> PathChoiceReport {
         self.shared.selectors().get(&cluster).map(PathSelector::report).unwrap_or_default()

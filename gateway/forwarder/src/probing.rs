@@ -41,6 +41,8 @@ pub(super) struct VerifiedProbe {
     pub(super) in_use: bool,
     /// Whether the sender asks for a tunnel.
     pub(super) wants_tunnel: bool,
+    /// Whether the sender uses this tunnel although UDP works.
+    pub(super) has_udp: bool,
 }
 
 /// What a reply reports besides the tables' state.
@@ -89,6 +91,7 @@ pub(super) fn verify_probe(
         misses_replies: probe.replies_lost,
         in_use: probe.in_use,
         wants_tunnel: probe.wants_tunnel,
+        has_udp: probe.has_udp,
     })
 }
 
@@ -400,6 +403,7 @@ fn encode_probe(
         offers_return_path: target.cluster().is_some() && target.is_listener(),
         // this gateway can dial only a listener
         wants_tunnel: !target.is_listener() && target.wants_tunnel.load(Relaxed),
+        has_udp: target.has_udp.load(Relaxed),
     };
     probe.encode(&target.key)
 }
@@ -439,6 +443,7 @@ mod tests {
                 replies_lost: false,
                 offers_return_path: false,
                 wants_tunnel: false,
+                has_udp: false,
             };
             probe.encode(&probe::link_key(&[5; 32], peer, NodeId(node)))
         };

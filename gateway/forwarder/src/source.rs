@@ -127,6 +127,8 @@ pub(super) struct AdmittedSource {
     pub confirmed_ms: AtomicU64,
     /// When a probe last asked for a tunnel.
     pub tunnel_wanted_ms: AtomicU64,
+    /// Whether it is a tunnel whose other end reaches this cluster over UDP too.
+    pub has_udp: AtomicBool,
     /// When it was admitted.
     pub admitted_ms: u64,
     /// When the source was last seen, in milliseconds since the forwarder started.
@@ -160,6 +162,7 @@ impl AdmittedSource {
             arrival,
             confirmed_ms: AtomicU64::new(now_ms),
             tunnel_wanted_ms: AtomicU64::new(0),
+            has_udp: AtomicBool::new(false),
             admitted_ms: now_ms,
             last_seen_ms: AtomicU64::new(now_ms),
             suspect: AtomicBool::new(false),

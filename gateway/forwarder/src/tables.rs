@@ -18,6 +18,7 @@ use causeway_wire::probe;
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The next hop toward a cluster reached by transit.
 #[derive(Debug)]
@@ -169,6 +170,13 @@ impl ForwardingTables {
         let gateways = all.into_iter().flat_map(|all| all.chunk_by(|a, b| a.class == b.class));
         let sharing = gateways.filter(|targets| targets[0].addr == target.addr);
         if sharing.clone().count() > 1 { sharing.flatten().collect() } else { Vec::new() }
+    }
+
+    /// Whether the side that has opened `tunnel` reaches the same address over UDP. A load balancer
+    /// may pass the two to different gateways.
+    pub(super) fn is_optional_tunnel(&self, tunnel: &ForwardTarget) -> bool {
+        let theirs = self.sources.get(&tunnel.addr);
+        tunnel.has_udp.load(Relaxed) || theirs.is_some_and(|source| source.has_udp.load(Relaxed))
     }
 
     fn has_same_paths(&self, old: &Self) -> bool {

@@ -11,6 +11,7 @@ use crate::introduction::is_reachable;
 use crate::session::{self, LinkedGateway};
 use crate::timeouts::CONNECT_TIMEOUT;
 use causeway_catalog::LinkRecord;
+use causeway_federation::path_health::PairConnectivity;
 use causeway_gateway_state::link_health::{LinkDialFailure, LinkDialFault, TARGET_CONNECTIONS};
 use causeway_gateway_state::transit_router::DirectStatus;
 use causeway_gateway_state::{GatewayState, StateChange, link_addrs};
@@ -155,6 +156,7 @@ impl LinkDialer {
         self.dial_for_peer(now, link, &mut candidates);
         if sessions.len() >= TARGET_CONNECTIONS.min(candidates.len()) {
             self.missing_since.remove(&cluster);
+            self.redial_one_way(now, link, &candidates);
             return now + POLL_INTERVAL;
         }
         let since = *self.missing_since.entry(cluster).or_insert(now);
@@ -188,6 +190,19 @@ impl LinkDialer {
             {
                 self.spawn_dial(link, gateway, DialMode::Any);
                 candidate.status = DialStatus::Busy;
+            }
+        }
+    }
+
+    /// Dials the gateways that were lost in one direction. Only a connection shows the repair.
+    fn redial_one_way(&mut self, now: Instant, link: &LinkRecord, candidates: &[DialCandidate]) {
+        for &DialCandidate { node, .. } in candidates.iter().filter(|it| it.may_dial(now)) {
+            let verdict =
+                self.state.with_peer(link.peer.id, |it| it.health.pair(now, node)?.verdict);
+            if matches!(verdict.flatten(), Some(PairConnectivity::OneWay { .. }))
+                && let Some(gateway) = link.gateways.get(&node)
+            {
+                self.spawn_dial(link, gateway, DialMode::Any);
             }
         }
     }

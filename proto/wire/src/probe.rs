@@ -99,6 +99,8 @@ pub struct Probe {
     pub offers_return_path: bool,
     /// Whether the receiver should open a tunnel to the sender, or keep it, although UDP works.
     pub wants_tunnel: bool,
+    /// In a tunnel that the sender has opened: whether UDP to the same address works too.
+    pub has_udp: bool,
 }
 
 /// Whether the responder accepts packets.
@@ -201,7 +203,8 @@ impl Probe {
         b[47] = u8::from(self.in_use)
             | u8::from(self.replies_lost) << 1
             | u8::from(self.offers_return_path) << 2
-            | u8::from(self.wants_tunnel) << 3;
+            | u8::from(self.wants_tunnel) << 3
+            | u8::from(self.has_udp) << 4;
         sign(&mut b, key);
         b
     }
@@ -223,6 +226,7 @@ impl Probe {
             replies_lost: bytes[47] & 2 != 0,
             offers_return_path: bytes[47] & 4 != 0,
             wants_tunnel: bytes[47] & 8 != 0,
+            has_udp: bytes[47] & 16 != 0,
         })
     }
 }
@@ -279,7 +283,7 @@ mod tests {
 
     fn probe(
         seq: u64,
-        [in_use, replies_lost, offers_return_path, wants_tunnel]: [bool; 4],
+        [in_use, replies_lost, offers_return_path, wants_tunnel, has_udp]: [bool; 5],
     ) -> Probe {
         Probe {
             scope: ProbeScope::Workload,
@@ -292,13 +296,14 @@ mod tests {
             replies_lost,
             offers_return_path,
             wants_tunnel,
+            has_udp,
         }
     }
 
     proptest! {
         #[test]
         fn a_probe_round_trips_and_any_change_breaks_its_tag(
-            seq: u64, flags: [bool; 4], at in 0usize..PROBE_LEN, bit in 0u8..8
+            seq: u64, flags: [bool; 5], at in 0usize..PROBE_LEN, bit in 0u8..8
         ) {
             let key = workload_key(&[1; 32], WorkloadId(5));
             let mut bytes = probe(seq, flags).encode(&key);

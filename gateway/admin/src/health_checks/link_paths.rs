@@ -34,6 +34,8 @@ pub(super) struct LinkObservation<'a> {
     pub(super) paths: &'a [&'a PathStatus],
     /// Whether the link is up, and this gateway is behind a load balancer.
     pub(super) is_load_balanced: bool,
+    /// Whether the tunnels were opened although UDP works.
+    pub(super) is_tcp_optional: bool,
     /// Whether path selection has found a fault, which is reported separately.
     pub(super) is_degraded: bool,
     /// Number of peer gateways with an open control connection.
@@ -217,7 +219,9 @@ fn classify(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, CheckRes
             gateway disappears from this list automatically";
         return (Reason::DeadGateway, warning(name, description, cause, fix));
     }
-    if let Some(path) = observed.paths.iter().find(|path| path.over_tcp) {
+    if let Some(path) =
+        observed.paths.iter().find(|path| path.over_tcp && !observed.is_tcp_optional)
+    {
         return (Reason::UdpBlocked, tcp_fallback::gateway_warning(name, description, path));
     }
     if observed.paths.iter().any(|path| path.ports_alive + path.ports_draining < path.ports) {

@@ -60,6 +60,7 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
                 || path.drops_large_packets
                 || path.ports_alive + path.ports_draining > 0
         });
+        let is_tcp_optional = state.forwarder.has_only_optional_tunnels(cluster);
         let choice = state.forwarder.path_choice(cluster);
         let observed = LinkObservation {
             cluster: &link.peer.name,
@@ -70,6 +71,7 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
             paused: (link.paused, link.peer_paused),
             paths: &of_link,
             is_load_balanced,
+            is_tcp_optional,
             is_degraded: choice.fault.is_some(),
             sessions: control.sessions,
             pairs: &control.pairs,

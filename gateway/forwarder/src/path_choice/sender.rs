@@ -101,6 +101,7 @@ impl MeasuredLink<'_> {
             replies_lost: false,
             offers_return_path: false,
             wants_tunnel: false,
+            has_udp: false,
         };
         let (path, kind) = (detour_id(detour.hop.next), PathEventKind::Probe(detour.path.sent()));
         _ = shared.path_events.try_send(PathEvent { cluster, path, at: Instant::now(), seq, kind });

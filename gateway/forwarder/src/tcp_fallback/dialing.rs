@@ -84,6 +84,8 @@ struct FallbackState {
     /// Since when only a tunnel responds, and whether that was logged.
     tcp_only_since: Option<Instant>,
     is_reported: bool,
+    /// When UDP last worked in both directions while `tunnel` existed.
+    worked_at: Option<Instant>,
     /// The address at which it last responded over UDP.
     responded_at: Option<SocketAddr>,
     /// The tunnel that this side has opened or is opening.
@@ -93,7 +95,14 @@ struct FallbackState {
 impl FallbackState {
     fn new(now: Instant) -> Self {
         let udp = UdpHistory::new(now);
-        Self { udp, tcp_only_since: None, is_reported: false, responded_at: None, tunnel: None }
+        Self {
+            udp,
+            tcp_only_since: None,
+            is_reported: false,
+            responded_at: None,
+            worked_at: None,
+            tunnel: None,
+        }
     }
 
     /// Logs lasting changes of the transport to the gateway with these `udp` addresses.
@@ -106,7 +115,7 @@ impl FallbackState {
                 addrs = ?addrs(),
                 "UDP does not reach a gateway, so traffic uses TCP: allow UDP to it and its replies"
             );
-        } else if self.udp.works && std::mem::take(&mut self.is_reported) {
+        } else if !is_tcp_only && self.udp.works && std::mem::take(&mut self.is_reported) {
             tracing::info!(addrs = ?addrs(), "traffic to a gateway uses UDP again");
         }
     }
@@ -157,8 +166,8 @@ impl TcpFallback {
         let udp = &udp[..udp.partition_point(|target| target.is_listener())];
         let listener = responding.filter(|target| target.is_listener());
         gateway.responded_at = listener.map(|target| target.addr).or(gateway.responded_at);
-        let works = self.is_udp_enough(&targets[0], responding.is_some(), now);
         gateway.tunnel.take_if(|tunnel| tunnel.is_closed());
+        let works = self.is_udp_enough(gateway, &targets[0], responding.is_some(), now);
         let has_tunnel = gateway.tunnel.is_some() || tunnels.iter().any(|target| responds(&target));
         gateway.udp.record(now, works);
         match gateway.udp.demand(now, has_tunnel) {
@@ -176,7 +185,8 @@ impl TcpFallback {
             .max_by_key(|addr| (Some(*addr) == gateway.responded_at, *addr == targets[0].addr));
         aliases.sources.extend(tunnels.iter().filter_map(|tunnel| Some((tunnel.addr, alias?))));
         let working = tunnels.iter().find(responds);
-        gateway.report(now, working.is_some() && responding.is_none(), udp);
+        let is_needed = working.is_some_and(|it| !self.shared.tables.load().is_optional_tunnel(it));
+        gateway.report(now, is_needed && responding.is_none(), udp);
         // A gateway that is joining answers no probes until Raft has brought it the keys. Its
         // control connection shows which transport works.
         let untested = || tunnels.last().filter(|_| !self.has_udp_control(udp, now));
@@ -185,15 +195,33 @@ impl TcpFallback {
     }
 
     /// Whether UDP works in both directions, and neither side's path selection wants a tunnel.
-    fn is_udp_enough(&self, first: &ForwardTarget, responds: bool, now: Instant) -> bool {
+    fn is_udp_enough(
+        &self,
+        gateway: &mut FallbackState,
+        first: &ForwardTarget,
+        responds: bool,
+        now: Instant,
+    ) -> bool {
         let since_ms = self.shared.millis(now).saturating_sub(PROBE_TIMEOUT_MS);
         let (tables, inputs) = (self.shared.tables.load(), self.shared.inputs());
         let mut balanced = tables.balanced_with(first).into_iter();
         let works = responds && inputs.sources.has_udp_probe(first.class, since_ms)
             || balanced.any(|other| other.is_listener() && other.responds());
-        works
-            && !first.wants_tunnel.load(Relaxed)
-            && !inputs.sources.wants_tunnel(first.class, since_ms)
+        gateway.worked_at =
+            works.then_some(now).or(gateway.worked_at).filter(|_| gateway.tunnel.is_some());
+        // a load balancer may have passed the tunnel to another gateway
+        let own = gateway
+            .tunnel
+            .as_ref()
+            .and_then(|own| tables.targets.iter().find(|it| it.addr == own.addr()));
+        if let Some(own) = own {
+            // a lossy path looks dead for moments
+            own.has_udp.store(gateway.worked_at.is_some_and(|at| now < at + REPORT_AFTER), Relaxed);
+        }
+        let is_wanted = |to: &ForwardTarget| {
+            to.wants_tunnel.load(Relaxed) || inputs.sources.wants_tunnel(to.class, since_ms)
+        };
+        works && !is_wanted(first) && !own.is_some_and(|own| is_wanted(own))
     }
 
     /// Whether a control connection with one of these addresses works over UDP.

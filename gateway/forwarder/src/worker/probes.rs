@@ -143,6 +143,7 @@ fn refresh(
     if probe.wants_tunnel {
         source.tunnel_wanted_ms.store(now_ms, Relaxed);
     }
+    source.has_udp.store(probe.has_udp, Relaxed);
     source.suspect.store(probe.misses_replies, Relaxed);
     if !probe.misses_replies && (source.class, source.arrival) == (probe.class, arrival) {
         source.confirmed_ms.store(now_ms, Relaxed);

@@ -173,6 +173,7 @@ impl NextHop {
                 replies_lost,
                 offers_return_path: false,
                 wants_tunnel: false,
+                has_udp: false,
             },
             key,
         )

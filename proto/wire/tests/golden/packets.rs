@@ -85,6 +85,7 @@ fn probes() -> Vec<Sample> {
             replies_lost: false,
             offers_return_path: false,
             wants_tunnel: false,
+            has_udp: false,
         };
         Sample::bytes(format!("probe.{}", name(scope)), probe.encode(&KEY), move |bytes| {
             same(&Probe::decode(datagram(bytes)?), &Some(probe))

@@ -87,6 +87,7 @@ impl Prober {
             replies_lost: false,
             offers_return_path: false,
             wants_tunnel: false,
+            has_udp: false,
         };
         // Ignore errors, because another probe follows.
         let _ = self.socket.send(&probe.encode(&self.of.secret.key));

@@ -202,6 +202,7 @@ impl MisbehavingMember {
                 replies_lost: false,
                 offers_return_path: false,
                 wants_tunnel: false,
+                has_udp: false,
             };
             socket.send_to(&probe.encode(&secret.key), gateway.overlay()).unwrap();
             let mut answer = [0; PROBE_LEN];
@@ -294,6 +295,7 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
                 replies_lost: false,
                 offers_return_path: false,
                 wants_tunnel: false,
+                has_udp: false,
             };
             let forged = probe.encode(&[9; 32]);
             counted(gateway, "bad-probe", || {

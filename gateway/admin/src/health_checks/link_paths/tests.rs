@@ -53,6 +53,7 @@ fn check_with_pairs(
         sessions: 2,
         is_load_balanced: false,
         is_degraded: false,
+        is_tcp_optional: false,
         pairs,
         via: &[],
         heard: &[],

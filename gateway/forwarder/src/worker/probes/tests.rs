@@ -43,6 +43,7 @@ async fn an_active_sidecar_learns_of_a_failover_without_another_probe() {
         replies_lost: false,
         offers_return_path: false,
         wants_tunnel: false,
+        has_udp: false,
     };
     // a notice needs the published keys, and a probe that echoes the cookie
     let notified = async {
