@@ -63,8 +63,10 @@ pub(crate) fn serve(
         .tasks
         .spawn_critical("admin API", serve_https(listener, reloads, router, state.tasks.token()));
     let here = || HostPort::from(SocketAddr::from((Ipv4Addr::LOCALHOST, local.port())));
-    let context =
+    let mut context =
         ContextWriter::new(state, config, &names.external.unwrap_or_else(here), credential);
+    // scripts use the context as soon as the gateway is ready
+    context.write_if_changed(state);
     state.tasks.spawn_critical(
         "operator access",
         run(state.clone(), names.cert_names, tls, signed_by, context),
