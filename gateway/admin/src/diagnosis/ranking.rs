@@ -24,7 +24,7 @@ const MAX_LISTED_SERVICES: usize = 5;
 pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<DiagnosedCause> {
     let undelivered: Vec<&EdgeStats> = edges.iter().filter(|edge| is_undelivered(edge)).collect();
     let mut causes = merge(causes);
-    remove_effects_of_throttling(&mut causes);
+    remove_partial_views(&mut causes);
     let mut causes = symptoms::fold(causes, edges);
     for cause in &mut causes {
         if is_blocked_link(cause) {
@@ -70,16 +70,23 @@ fn merge(causes: Vec<DiagnosedCause>) -> Vec<DiagnosedCause> {
     merged.into_values().collect()
 }
 
-/// A gateway without traffic of its own sees only the loss or the queue of a throttled line.
-fn remove_effects_of_throttling(causes: &mut Vec<DiagnosedCause>) {
+/// Each gateway sees only a part of a line's fault: without traffic of its own, the loss or the
+/// queue of a throttled line; behind a load balancer, perhaps only the tunnel that replaces UDP.
+fn remove_partial_views(causes: &mut Vec<DiagnosedCause>) {
     let reason = |cause: &DiagnosedCause| Reason::from_name(&cause.reason);
-    let throttled = causes.iter().filter(|cause| reason(cause) == Some(Reason::ThrottledPath));
-    let links: BTreeSet<_> = throttled.map(|cause| cause.location.clone()).collect();
+    let [throttled, too_small] = [Reason::ThrottledPath, Reason::MtuTooSmall].map(|wanted| {
+        let found = causes.iter().filter(|cause| reason(cause) == Some(wanted));
+        found.map(|cause| cause.location.clone()).collect::<BTreeSet<_>>()
+    });
     causes.retain(|cause| {
-        // an exhausted policer still passes small packets
-        let is_effect = matches!(reason(cause), Some(Reason::PacketLoss | Reason::SlowPath))
-            || reason(cause) == Some(Reason::MtuTooSmall) && cause.severity != CRITICAL;
-        !is_effect || !links.contains(&cause.location)
+        let is_throttled = throttled.contains(&cause.location);
+        match reason(cause) {
+            Some(Reason::PacketLoss | Reason::SlowPath) => !is_throttled,
+            // an exhausted policer still passes small packets
+            Some(Reason::MtuTooSmall) => !is_throttled || cause.severity == CRITICAL,
+            Some(Reason::UdpBlocked) => !is_throttled && !too_small.contains(&cause.location),
+            _ => true,
+        }
     });
 }
 

@@ -225,3 +225,12 @@ fn a_service_that_passes_on_the_failures_of_another_is_a_symptom() {
     assert_eq!(findings(12), ["pay.shop"]);
     assert_eq!(findings(90), ["pay.shop", "web.shop"]);
 }
+
+#[test]
+fn udp_is_not_blocked_on_a_link_that_passes_small_packets() {
+    let causes = [Reason::UdpBlocked, Reason::MtuTooSmall];
+    let causes = causes.map(|reason| cause(reason, location("link", "phx", "iad"), "", ""));
+    let ranked: Vec<_> =
+        ranking::rank(causes.into(), &[]).into_iter().map(|it| it.reason).collect();
+    assert_eq!(ranked, ["mtu-too-small"]);
+}
