@@ -183,6 +183,7 @@ fn to_cluster<'a>(
         && let Some(detour) =
             tables.detours_to(cluster).iter().find(|it| it.path.chosen.load(Relaxed))
         && let Some(path) = through_neighbor(tables, &detour.hop, dcid)
+            .or_else(|| overdue_neighbor(tables, &detour.hop, dcid))
     {
         return PacketAction::Wrap(path);
     }
@@ -289,7 +290,20 @@ pub(super) fn next_hop<'a>(
     let hop = tables.transit.get(&cluster)?;
     // a sidecar's packet for a neighbor gets to a sibling without an envelope
     let sibling = || sibling_towards(tables, hop.next, dcid).filter(|_| hop.next != cluster);
-    through_neighbor(tables, hop, dcid).or_else(sibling)
+    through_neighbor(tables, hop, dcid)
+        .or_else(sibling)
+        .or_else(|| overdue_neighbor(tables, hop, dcid))
+}
+
+/// A gateway of the next cluster whose replies are late, as when a transfer starts to fill a queue.
+fn overdue_neighbor<'a>(
+    tables: &ForwardingTables,
+    hop: &'a TransitHop,
+    dcid: &Cid,
+) -> Option<GatewayPath<'a>> {
+    select_path_where(&hop.targets, dcid.flow_hash(), tables.ports, |_, path| {
+        path.overdue.load(Relaxed)
+    })
 }
 
 /// The path to a gateway of the next cluster. Behind a load balancer, those that respond may not be

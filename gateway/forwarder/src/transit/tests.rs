@@ -386,6 +386,8 @@ fn a_chosen_path_replaces_an_avoided_one_while_it_is_alive() {
     assert_eq!(used(), [both[1], "wrap 127.0.0.20:7443"]);
     ports(NEIGHBOR).for_each(|port| port.alive.store(false, Relaxed));
     assert_eq!(used(), both);
+    ports(NEIGHBOR).for_each(|port| port.overdue.store(true, Relaxed));
+    assert_eq!(used(), [both[1], "wrap 127.0.0.20:7443"], "a queue delays its replies");
     ports(BEHIND).last().unwrap().chosen.store(true, Relaxed);
     assert_eq!(used(), [both[1]]);
 }
