@@ -214,7 +214,8 @@ mod tests {
             let found = parse(&["-f", path.to_str().unwrap()]).objects().unwrap();
             let before = args.convert(&found);
             let original: Value = found.iter().map(SourceDocument::value).collect();
-            for pointer in pointers(&original) {
+            // a whole document that is no object causes a warning
+            for pointer in pointers(&original).into_iter().filter(|it| it.rfind('/') > Some(0)) {
                 let mut changed = original.clone();
                 let field = changed.pointer_mut(&pointer).unwrap();
                 *field = if field.is_string() { true.into() } else { field.to_string().into() };
