@@ -19,9 +19,6 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Bytes buffered for a slow client. This also limits the request headers of HTTP/1.1.
 const MAX_BUFFER: usize = 64 * 1024;
-/// Requests on one HTTP/2 connection, and the unread bytes of each.
-const MAX_STREAMS: u32 = 200;
-const STREAM_WINDOW: u32 = 64 * 1024;
 /// Interval between HTTP/2 keep-alive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// How long requests in flight may continue after shutdown begins.
@@ -33,15 +30,7 @@ pub(crate) fn with_timeouts<A>(
     handle: &Handle<SocketAddr>,
 ) -> Server<SocketAddr, A> {
     server.http_builder().http1().header_read_timeout(HEADER_TIMEOUT).max_buf_size(MAX_BUFFER);
-    server
-        .http_builder()
-        .http2()
-        .keep_alive_interval(PING_INTERVAL)
-        .max_send_buf_size(MAX_BUFFER)
-        .max_concurrent_streams(MAX_STREAMS)
-        .initial_stream_window_size(STREAM_WINDOW)
-        // requests that wait with an unread body must not use up the window of the others
-        .initial_connection_window_size(2 * MAX_STREAMS * STREAM_WINDOW);
+    server.http_builder().http2().keep_alive_interval(PING_INTERVAL).max_send_buf_size(MAX_BUFFER);
     server.handle(handle.clone()).first_request_timeout(FIRST_REQUEST_TIMEOUT).accept_error_handler(
         |peer, error| tracing::debug!(target: LOG_TARGET, ?peer, %error, "refused a connection"),
     )

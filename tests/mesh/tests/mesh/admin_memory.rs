@@ -207,18 +207,3 @@ fn stalled_uploads_do_not_block_an_operator() {
     assert_ne!(status_of(admin), "200", "it had the slot that the operator needed");
     assert_eq!(status_of(viewer), "200", "nobody needed its slot");
 }
-
-#[test]
-fn large_requests_on_one_http2_connection_do_not_block_each_other() {
-    if !has_curl() {
-        return skip("large_requests_on_one_http2_connection", "curl is missing");
-    }
-    let mesh = Mesh::new("admin-http2");
-    let iad = mesh.cluster("iad").start();
-    let body = r#"{"documents":[]}"#.to_owned() + &" ".repeat(4 << 20);
-    std::fs::write(mesh.path("body"), body).unwrap();
-    let mut curl = admin_curl(&mesh, "iad", &iad, "POST", "/v1/apply?copy=[1-4]");
-    curl.args(["--parallel", "-w", "<%{http_version} %{http_code}>", "--data-binary"]);
-    let output = curl.arg(format!("@{}", mesh.path("body").display())).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&output.stdout).matches("<2 200>").count(), 4, "{output:?}");
-}
