@@ -137,7 +137,8 @@ pub(crate) struct Args {
     /// Push the metrics to this OTLP receiver, such as http://collector:4318 [default: none]
     #[arg(long, value_name = "URL", help_heading = "OpenTelemetry")]
     otlp_endpoint: Option<String>,
-    /// grpc or http/protobuf [default: $OTEL_EXPORTER_OTLP_PROTOCOL, or http/protobuf]
+    /// grpc or http/protobuf [default: $OTEL_EXPORTER_OTLP_PROTOCOL for port 4317, or
+    /// http/protobuf]
     #[arg(long, value_name = "PROTOCOL", help_heading = "OpenTelemetry")]
     otlp_protocol: Option<String>,
     /// A header for the receiver; @FILE reads the value from a file, which hides it from other

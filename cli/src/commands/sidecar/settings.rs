@@ -132,7 +132,8 @@ const SETTINGS: [(&str, &[SettingFlag]); 7] = [
             (
                 "otlp-protocol",
                 "PROTOCOL",
-                "grpc or http/protobuf [default: $OTEL_EXPORTER_OTLP_PROTOCOL, or http/protobuf]",
+                "grpc or http/protobuf [default: $OTEL_EXPORTER_OTLP_PROTOCOL for port 4317, or \
+                 http/protobuf]",
             ),
             ("otlp-ca-file", "FILE", "Root certificates (PEM) for an https:// receiver"),
             (
