@@ -22,8 +22,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const LOG_TARGET: &str = "causeway_gateway::start";
-
 /// Timeout for the first round of probes.
 const FIRST_PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 /// Timeout for the first presence sync with the other gateways.
@@ -58,13 +56,13 @@ pub fn run(config: GatewayConfig) -> Result<(), GatewayError> {
         let gateway = tokio::select! {
             gateway = Gateway::start(config) => gateway?,
             name = &mut signal => {
-                tracing::info!(target: LOG_TARGET, signal = name, "stopped during startup");
+                tracing::info!(signal = name, "stopped during startup");
                 return Ok(());
             }
         };
         let tasks = gateway.state.tasks.clone();
         tokio::select! {
-            name = signal => tracing::info!(target: LOG_TARGET, signal = name, "stopping"),
+            name = signal => tracing::info!(signal = name, "stopping"),
             () = tasks.cancelled() => {}
         }
         if let Some(failure) = tasks.failure() {
@@ -211,7 +209,7 @@ impl Gateway {
             state.forwarder.update(|inputs| inputs.ready = true);
             drop(booting);
             tracing::info!(
-                target: LOG_TARGET, cluster = %state.node.cluster().name, node = %state.node.id(),
+                cluster = %state.node.cluster().name, node = %state.node.id(),
                 "the gateway is ready"
             );
         });
@@ -229,7 +227,7 @@ impl Gateway {
         state.forwarder.update(|inputs| inputs.draining = !alone);
         let _ = self.drain.drain(Duration::from_millis(100)).await;
         let (quiet, ()) = tokio::join!(wait_until_idle(&state, grace), membership::leave(&state));
-        tracing::info!(target: LOG_TARGET, quiet, "drained");
+        tracing::info!(quiet, "drained");
         if let Some(otlp) = self.otlp {
             let _ = tokio::task::spawn_blocking(move || otlp.shutdown(OTLP_FLUSH_TIMEOUT)).await;
         }
@@ -237,7 +235,7 @@ impl Gateway {
         let _ = tokio::time::timeout(Duration::from_secs(1), state.endpoint.wait_idle()).await;
         if let Err(error) = state.registry.shutdown().await {
             tracing::warn!(
-                target: LOG_TARGET, %error,
+                %error,
                 "the registry did not close cleanly; it recovers at the next start"
             );
         }
@@ -289,7 +287,7 @@ async fn init_cluster(
     node.finish_first_start()?;
     let cluster = node.cluster();
     tracing::info!(
-        target: LOG_TARGET, cluster = %cluster.name, id = %cluster.id,
+        cluster = %cluster.name, id = %cluster.id,
         trust_domain = %cluster.trust_domain,
         "cluster created"
     );
@@ -349,7 +347,6 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
             && !std::mem::replace(&mut warned, true)
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 cause,
                 "cannot update this gateway's addresses in the registry yet; retrying"
             );
@@ -383,7 +380,7 @@ async fn record_name(state: GatewayState) {
             let command = NameGateway { node, name: name.clone() };
             if let Err(error) = state.propose(&format!("gateway {node}"), command).await {
                 tracing::debug!(
-                    target: LOG_TARGET, cause = error.to_string(),
+                    cause = error.to_string(),
                     "the registry does not have this gateway's name yet"
                 );
             }

@@ -13,8 +13,6 @@ use causeway_store::ProposeError;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::members";
-
 /// How often membership is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a departing leader waits for a successor.
@@ -39,10 +37,7 @@ pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
         }
         let now_draining = catalog.is_draining(node);
         if std::mem::replace(&mut draining, now_draining) != now_draining {
-            tracing::info!(
-                target: LOG_TARGET, draining = now_draining,
-                "this gateway's drain status changed"
-            );
+            tracing::info!(draining = now_draining, "this gateway's drain status changed");
             state.forwarder.update(|inputs| inputs.draining = now_draining);
             state.notify(StateChange::Catalog);
         }
@@ -52,7 +47,6 @@ pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
             }
             if let Err(error) = reconcile(&state, &catalog).await {
                 tracing::debug!(
-                    target: LOG_TARGET,
                     reason = error.reason(),
                     "registry membership is not up to date yet: {error}"
                 );
@@ -73,14 +67,13 @@ async fn transfer_leadership(state: &GatewayState) {
     }
     match tokio::time::timeout(HANDOVER_TIMEOUT, state.registry.transfer_leadership()).await {
         Ok(Ok(_)) => {
-            tracing::info!(target: LOG_TARGET, "transferred registry leadership to another gateway")
+            tracing::info!("transferred registry leadership to another gateway")
         }
         Ok(Err(error)) => {
-            tracing::warn!(target: LOG_TARGET, "cannot transfer registry leadership: {error}")
+            tracing::warn!("cannot transfer registry leadership: {error}")
         }
         Err(_) => {
             tracing::warn!(
-                target: LOG_TARGET,
                 "no other gateway took over registry leadership within {HANDOVER_TIMEOUT:?}"
             )
         }
@@ -96,10 +89,7 @@ async fn reconcile(state: &GatewayState, catalog: &Catalog) -> Result<(), Propos
     }
     if let Some(&node) = members.iter().find(|node| catalog.gateway(**node).is_none()) {
         state.registry.remove_member(node).await?;
-        tracing::info!(
-            target: LOG_TARGET, gateway = %node,
-            "removed a gateway from the registry's Raft group"
-        );
+        tracing::info!(gateway = %node, "removed a gateway from the registry's Raft group");
         return Ok(());
     }
     let unready = state.soft().siblings.unready(Instant::now());
@@ -112,6 +102,6 @@ async fn reconcile(state: &GatewayState, catalog: &Catalog) -> Result<(), Propos
 async fn set_voters(state: &GatewayState, voters: BTreeSet<NodeId>) -> Result<(), ProposeError> {
     let listed = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     state.registry.set_voters(voters).await?;
-    tracing::info!(target: LOG_TARGET, voters = listed, "registry voters changed");
+    tracing::info!(voters = listed, "registry voters changed");
     Ok(())
 }

@@ -24,8 +24,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
-const LOG_TARGET: &str = "causeway_gateway::operator";
-
 /// Lifetime of the admin API's certificate. It is reissued at every start, when the active root
 /// changes, and before it expires.
 const CERT_TTL: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -43,7 +41,6 @@ pub(crate) fn serve(
     let (Some(credential), GatewayRole::Gateway) = (state.node.credential(), state.node.role())
     else {
         tracing::warn!(
-            target: LOG_TARGET,
             "a forwarder holds no signing key and serves no admin API: --admin is ignored"
         );
         return Ok(());
@@ -109,11 +106,10 @@ async fn run(
             Ok(config) => {
                 tls.send_replace(config);
                 (signed_by, signed) = (signs, SystemTime::now());
-                tracing::info!(target: LOG_TARGET, "the admin API has a new certificate");
+                tracing::info!("the admin API has a new certificate");
             }
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     "cannot renew the admin API's certificate; keeping the current one: {error}"
                 )
             }
@@ -186,7 +182,7 @@ impl ContextWriter {
                 Err(error) => {
                     if !std::mem::replace(&mut self.failed, true) {
                         tracing::warn!(
-                            target: LOG_TARGET, context = name, %error,
+                            context = name, %error,
                             "cannot write the CLI context; retrying"
                         );
                     }
@@ -195,7 +191,6 @@ impl ContextWriter {
             };
         if path.starts_with(&fallback_dir) {
             tracing::warn!(
-                target: LOG_TARGET,
                 context = name, path = %path.display(),
                 "the CLI context is in the data directory, because its usual directory is not \
                  writable: copy it to the operators' ~/.config/causeway/contexts, or run \
@@ -203,10 +198,7 @@ impl ContextWriter {
                 fallback_dir.display()
             );
         } else {
-            tracing::info!(
-                target: LOG_TARGET, context = name, path = %path.display(),
-                "CLI context written"
-            );
+            tracing::info!(context = name, path = %path.display(), "CLI context written");
         }
         (self.written, self.failed) = (Some(written), false);
     }
@@ -250,7 +242,7 @@ fn merge_or_back_up(path: &Path, context: &mut ContextFile) -> Result<(), Contex
     }
     let kept = path.with_extension("toml.old");
     tracing::warn!(
-        target: LOG_TARGET, kept = %kept.display(),
+        kept = %kept.display(),
         "a CLI context with this name belonged to another cluster; saved it under another name"
     );
     old.write(&kept)

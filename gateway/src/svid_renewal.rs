@@ -10,8 +10,6 @@ use causeway_wire::peer::{PeerMessage, RenewGateway};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-const LOG_TARGET: &str = "causeway_gateway::renew";
-
 /// Delay before retrying a failed renewal of an expired SVID.
 const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before retrying any other renewal.
@@ -30,7 +28,7 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
                 // Signed by a gateway whose replica lags, or whose clock differs.
                 Ok(()) if time_until_due(&state).is_zero() => RETRY_INTERVAL,
                 Ok(()) => {
-                    tracing::info!(target: LOG_TARGET, "this gateway's SVID was renewed");
+                    tracing::info!("this gateway's SVID was renewed");
                     continue;
                 }
                 Err(cause) => report_failure(&state, &cause),
@@ -66,10 +64,7 @@ fn report_failure(state: &GatewayState, cause: &str) -> Duration {
         }
         _ => "",
     };
-    tracing::warn!(
-        target: LOG_TARGET, expires_in_seconds = left,
-        "cannot renew this gateway's SVID: {cause}{advice}"
-    );
+    tracing::warn!(expires_in_seconds = left, "cannot renew this gateway's SVID: {cause}{advice}");
     if left == 0 { EXPIRED_RETRY_INTERVAL } else { RETRY_INTERVAL }
 }
 

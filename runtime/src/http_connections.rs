@@ -11,8 +11,6 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_runtime::connections";
-
 /// Timeout for a client's first request, including the TLS handshake.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for reading request headers.
@@ -31,9 +29,10 @@ pub(crate) fn with_timeouts<A>(
 ) -> Server<SocketAddr, A> {
     server.http_builder().http1().header_read_timeout(HEADER_TIMEOUT).max_buf_size(MAX_BUFFER);
     server.http_builder().http2().keep_alive_interval(PING_INTERVAL).max_send_buf_size(MAX_BUFFER);
-    server.handle(handle.clone()).first_request_timeout(FIRST_REQUEST_TIMEOUT).accept_error_handler(
-        |peer, error| tracing::debug!(target: LOG_TARGET, ?peer, %error, "refused a connection"),
-    )
+    server
+        .handle(handle.clone())
+        .first_request_timeout(FIRST_REQUEST_TIMEOUT)
+        .accept_error_handler(|peer, error| tracing::debug!(?peer, %error, "refused a connection"))
 }
 
 /// Serves until `token` is cancelled, then lets requests in flight finish within

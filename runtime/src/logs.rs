@@ -4,11 +4,13 @@
 //! blocked standard error cannot stall traffic.
 
 mod access_log_queue;
+mod aliases;
 mod escape;
 mod filter_override;
 mod line_format;
 
 pub use access_log_queue::{flush_access_lines, register_metrics, write_access_line};
+pub use aliases::shown_target;
 pub use escape::{escape_invisible, is_invisible};
 pub use filter_override::{check_filter, current_filter, override_filter};
 pub use line_format::set_access_format;
@@ -122,7 +124,7 @@ pub fn init_logs(filter: Option<&str>, format: LogFormat) -> Result<(), LogError
     // otherwise a failed write is reported with `eprintln!`, which panics in the task that logs
     let text = fmt::layer().with_writer(STDERR.clone()).log_internal_errors(false);
     let text = text.with_ansi(STDERR.has_colors).map_event_format(|formatter| SelectedFormat {
-        formatter,
+        formatter: formatter.with_ansi(STDERR.has_colors),
         format: LogFormat::Text,
         default: format,
     });
@@ -146,7 +148,8 @@ fn select_filter(given: [Option<String>; 3]) -> (&'static str, String) {
 }
 
 fn parse_filter(from: &'static str, filter: &str) -> Result<EnvFilter, LogError> {
-    EnvFilter::builder().parse(with_libraries(filter)).map_err(|error| LogError::Filter {
+    let extended = aliases::with_aliases(&with_libraries(filter));
+    EnvFilter::builder().parse(extended).map_err(|error| LogError::Filter {
         from,
         problem: error.to_string(),
         filter: filter.to_owned(),

@@ -27,8 +27,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-const LOG_TARGET: &str = "causeway_sidecar::balance";
-
 /// Number of port balancers above which the unused ones are dropped.
 const MAX_PORT_BALANCERS: usize = 1024;
 /// Minimum number of round trips before a cluster can become suspect.
@@ -210,7 +208,7 @@ impl LoadBalancers {
         state.last_suspected.insert(cluster, now);
         self.update_suspect_count(&state);
         drop(state);
-        tracing::info!(target: LOG_TARGET, %cluster, "suspect cluster is responding again");
+        tracing::info!(%cluster, "suspect cluster is responding again");
         for (target, since) in blamed {
             self.record_endpoint_failure(target, EndpointFault::Unresponsive, since);
         }
@@ -263,10 +261,7 @@ impl LoadBalancers {
         drop(state);
         self.metrics.suspicions.inc();
         self.suspicion_notify.notify_waiters();
-        tracing::info!(
-            target: LOG_TARGET, %cluster,
-            "cluster is unresponsive: new connections prefer other clusters"
-        );
+        tracing::info!(%cluster, "cluster is unresponsive: new connections prefer other clusters");
         SuspicionOutcome::NewlySuspected
     }
 

@@ -82,7 +82,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-const CAPTURED_LOG_TARGET: &str = "causeway_sidecar::captured";
 /// Delay after a failed accept, which is usually caused by a lack of descriptors.
 pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -355,7 +354,7 @@ pub(crate) async fn accept_loop(
                         tracing::warn!(?listen, %service, %error, "cannot accept a connection")
                     }
                     None => tracing::warn!(
-                        target: CAPTURED_LOG_TARGET, listen = ?listen.ok(), %error,
+                        listen = ?listen.ok(), %error,
                         "cannot accept a connection"
                     ),
                 }

@@ -20,8 +20,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-const LOG_TARGET: &str = "causeway_sidecar::served";
-
 /// How long a removed port still accepts streams, until clients have learned of the removal.
 const REMOVAL_DELAY: Duration = Duration::from_secs(2);
 
@@ -189,7 +187,7 @@ impl AssignmentFollower {
         self.register(assignment, next);
         let names: Vec<String> = services(next).keys().map(ToString::to_string).collect();
         tracing::info!(
-            target: LOG_TARGET, services = names.join(" "),
+            services = names.join(" "),
             "the controller updated the services of this workload"
         );
         checks

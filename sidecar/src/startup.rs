@@ -63,8 +63,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_sidecar::start";
-
 /// Runs a sidecar until SIGTERM or SIGINT, then drains it. Initializes logging if needed.
 ///
 /// # Errors
@@ -77,7 +75,7 @@ pub fn run(config: SidecarConfig) -> Result<(), SidecarError> {
     }
     if let Err(error) = limits::raise_nofile() {
         tracing::warn!(
-            target: LOG_TARGET, %error,
+            %error,
             "cannot raise the open file limit, which limits the number of connections"
         );
     }
@@ -215,10 +213,7 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
 
 async fn log_when_ready(readiness: Readiness, workload: WorkloadId, end: CancellationToken) {
     tokio::select! {
-        () = readiness.wait() => tracing::info!(
-            target: LOG_TARGET, %workload,
-            "the sidecar is ready"
-        ),
+        () = readiness.wait() => tracing::info!(%workload, "the sidecar is ready"),
         () = end.cancelled() => {}
     }
 }
@@ -266,7 +261,7 @@ async fn overlay(
         Err(error) if successor && error.kind() == ErrorKind::AddrInUse => {
             let free = SocketAddr::new(addr.ip(), 0);
             tracing::info!(
-                target: LOG_TARGET, overlay = %addr,
+                overlay = %addr,
                 "the previous process still holds the overlay port; using a free one"
             );
             bind(free).await?

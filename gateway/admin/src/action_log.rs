@@ -17,8 +17,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-const LOG_TARGET: &str = "causeway_gateway::admin";
-
 const SEPARATOR: &str = " | ";
 /// How long a response waits for its entry, and the pause between attempts to store it.
 const WRITE_WAIT: Duration = Duration::from_secs(1);
@@ -67,7 +65,7 @@ impl ActionLog {
         let (_stored, stored) = oneshot::channel();
         if self.queue.try_send(PendingAction { at: unix_now(), text, _stored }).is_err() {
             tracing::warn!(
-                target: LOG_TARGET, by = by.0,
+                by = by.0,
                 "{action} is missing from the audit log: too many entries wait for the registry"
             );
         }

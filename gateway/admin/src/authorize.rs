@@ -14,8 +14,6 @@ use data_encoding::HEXLOWER;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
-const LOG_TARGET: &str = "causeway_gateway::admin";
-
 /// Name of the shared credential.
 pub(crate) const SHARED_NAME: &str = "gateways";
 /// Prefix of named credentials.
@@ -136,7 +134,7 @@ pub(crate) async fn authorize(
     let Some(operator) = bearer_token(request.headers()).and_then(|presented| identify(presented))
     else {
         tracing::debug!(
-            target: LOG_TARGET, path = request.uri().path(),
+            path = request.uri().path(),
             "admin API request without a valid credential"
         );
         return unauthorized();

@@ -7,8 +7,6 @@ use causeway_gateway_state::GatewayState;
 use causeway_store::CommittedChange;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "causeway_gateway::admin";
-
 /// How long a response waits for the local replica to apply the change it just made.
 pub(crate) const REPLICA_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -30,10 +28,7 @@ pub(crate) async fn propose_command(
     if let Err(lagging) = state.registry.wait_applied(proposed.revision, REPLICA_WAIT_TIMEOUT).await
     {
         // The change is committed; local reads just see it later.
-        tracing::debug!(
-            target: LOG_TARGET, %lagging,
-            "change committed but not yet applied by this replica"
-        );
+        tracing::debug!(%lagging, "change committed but not yet applied by this replica");
     }
     Ok(proposed)
 }

@@ -15,8 +15,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc};
 
-const LOG_TARGET: &str = "causeway_gateway::forwarder";
-
 /// A thread's request to admit a source whose probe echoed its cookie.
 pub(super) struct SourceAdmission {
     pub(super) addr: SocketAddr,
@@ -81,7 +79,7 @@ impl ForwarderShared {
     pub(super) fn record_receive_error(&self, error: &io::Error) {
         self.receive_errors.fetch_add(1, Relaxed);
         if !self.receive_failing.swap(true, Relaxed) {
-            tracing::error!(target: LOG_TARGET, %error, "receive failed on the overlay socket");
+            tracing::error!(%error, "receive failed on the overlay socket");
         }
     }
 }

@@ -32,8 +32,6 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::timeout;
 
-const LOG_TARGET: &str = "causeway_gateway::links::dial";
-
 /// How long the cluster with the higher id waits for the other to dial.
 const PASSIVE_DIAL_DELAY: Duration = Duration::from_secs(1);
 /// How often to check for missing connections.
@@ -301,7 +299,6 @@ async fn dial(
         Ok(connection) => connection,
         Err(tried) if should_warn => {
             tracing::warn!(
-                target: LOG_TARGET,
                 %cluster, %node, tried,
                 "cannot connect to a gateway of a linked cluster; retrying"
             );
@@ -309,7 +306,6 @@ async fn dial(
         }
         Err(tried) => {
             tracing::debug!(
-                target: LOG_TARGET,
                 %cluster, %node, tried,
                 "cannot connect to a gateway of a linked cluster"
             );
@@ -321,7 +317,6 @@ async fn dial(
         Err(error) => {
             peer.record_dial_failure(state, close_reason_text(&error));
             tracing::debug!(
-                target: LOG_TARGET,
                 %cluster, %node, cause = close_reason_text(&error),
                 "link connection closed immediately"
             );

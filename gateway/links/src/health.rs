@@ -8,8 +8,6 @@ use causeway_runtime::clock::unix_now_ms;
 use causeway_wire::link::PairReports;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::links::health";
-
 /// How often obsolete pairs are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -40,7 +38,6 @@ pub fn handle_sibling_reports(
     let known = catalog.gateway(node).map(|known| known.role);
     if role != GatewayRole::Gateway || known != Some(GatewayRole::Gateway) {
         tracing::debug!(
-            target: LOG_TARGET,
             gateway = %node, %role, reason = "wrong-role",
             "ignored link reports from a node that holds no links"
         );

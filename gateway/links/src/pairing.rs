@@ -26,8 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const LOG_TARGET: &str = "causeway_gateway::links::pair";
-
 /// Maximum number of addresses in a token, which must stay short enough to copy.
 const MAX_TOKEN_ADDRESSES: usize = 16;
 /// Maximum number of resolved addresses tried per name.
@@ -120,10 +118,7 @@ pub async fn accept(
             cause,
         })?;
     if let Err(lagging) = state.registry.wait_applied(proposed.revision, APPLY_TIMEOUT).await {
-        tracing::debug!(
-            target: LOG_TARGET, ?lagging,
-            "link created, but this replica has not applied it yet"
-        );
+        tracing::debug!(?lagging, "link created, but this replica has not applied it yet");
     }
     Ok(core.cluster.clone())
 }

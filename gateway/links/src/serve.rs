@@ -19,8 +19,6 @@ use causeway_wire::{CloseCode, alpn};
 use std::time::Duration;
 use tokio::time::timeout;
 
-const LOG_TARGET: &str = "causeway_gateway::links::serve";
-
 /// How long to wait for an invite to reach this replica. It may have just been created on another
 /// gateway.
 const INVITE_WAIT: Duration = Duration::from_millis(500);
@@ -43,7 +41,6 @@ pub async fn serve(state: GatewayState, connection: Connection, client: Option<S
     if let Err((code, message)) = served {
         let client = client.map_or_else(|| "nobody".to_owned(), |id| id.to_string());
         tracing::warn!(
-            target: LOG_TARGET,
             %remote, client, reason = code.reason(),
             "link connection refused: {message}"
         );
@@ -148,7 +145,6 @@ async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<
     let (reply, rejection) = match handle_pair_request(state, connection, pair).await {
         Ok(paired) => {
             tracing::info!(
-                target: LOG_TARGET,
                 %cluster, token, remote = %connection.remote_address(),
                 "link created from an invitation"
             );
@@ -156,20 +152,14 @@ async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<
         }
         Err(error) => {
             let (reason, message) = (error.reason(), error.to_string());
-            tracing::warn!(
-                target: LOG_TARGET, %cluster, token, reason,
-                "link token refused: {message}"
-            );
+            tracing::warn!(%cluster, token, reason, "link token refused: {message}");
             let refusal = Refusal { request: 0, reason: reason.to_owned(), message };
             (LinkMessage::from(refusal), Some((CloseCode::TokenRefused, reason.to_owned())))
         }
     };
     let delivered = timeout(CLOSE_TIMEOUT, send_final(send, &reply)).await;
     if !matches!(delivered, Ok(Ok(()))) {
-        tracing::warn!(
-            target: LOG_TARGET, %cluster, token,
-            "the reply to a link token may not have arrived"
-        );
+        tracing::warn!(%cluster, token, "the reply to a link token may not have arrived");
     }
     match rejection {
         Some(rejection) => Err(rejection),

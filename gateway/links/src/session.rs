@@ -42,8 +42,6 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use transit_announcer::TransitAnnouncer;
 
-const LOG_TARGET: &str = "causeway_gateway::links::session";
-
 /// Frames queued for the writer: just enough to keep it busy.
 const SEND_QUEUE: usize = 2;
 /// A connection that receives nothing for this long is closed, so that it is redialed.
@@ -135,15 +133,9 @@ pub(crate) async fn run(
     };
     let is_new = end.is_unknown_to_peer() && (others() == Some(true) || recently_linked());
     if end.is_fault() && !is_new {
-        tracing::warn!(
-            target: LOG_TARGET, %cluster, %node, %remote, dialled, reason,
-            "link connection ended: {end}"
-        );
+        tracing::warn!(%cluster, %node, %remote, dialled, reason, "link connection ended: {end}");
     } else {
-        tracing::info!(
-            target: LOG_TARGET, %cluster, %node, %remote, dialled, reason,
-            "link connection ended: {end}"
-        );
+        tracing::info!(%cluster, %node, %remote, dialled, reason, "link connection ended: {end}");
     }
     hello_done
 }
@@ -195,7 +187,6 @@ async fn session(
         return LinkCloseReason::RemovedLocally;
     };
     tracing::info!(
-        target: LOG_TARGET,
         cluster = %peer.cluster.name, node = %peer.node, remote = %connection.remote_address(),
         release = hello.version.release, dialled = peer.dialled,
         "link connection up"
@@ -300,7 +291,6 @@ fn check_hello(
     }
     if hello.unix_time.abs_diff(now) > CLOCK_SLACK_SECS {
         tracing::warn!(
-            target: LOG_TARGET,
             cluster = %link.name, node = %peer.node, here = now, there = hello.unix_time,
             "the clocks of linked gateways differ by more than 5 minutes: certificates will be \
              refused; correct the wrong clock"

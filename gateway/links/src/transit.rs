@@ -16,8 +16,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::links::transit";
-
 /// How often to check which neighbors respond. About the time of three missed probes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of clusters named in one log line.
@@ -162,7 +160,7 @@ fn log_changes(catalog: &Catalog, before: &TransitPlan, now: &TransitPlan) {
         format!("{} via {}", name(catalog, to), names(catalog, via).join(", "))
     };
     let (new, gone) = (summarize(&new, describe), summarize(&gone, |&to| name(catalog, to)));
-    tracing::info!(target: LOG_TARGET, reached, new, gone, "transit routes changed");
+    tracing::info!(reached, new, gone, "transit routes changed");
 }
 
 /// The clusters with a new transit path, and those that lost theirs.

@@ -19,8 +19,6 @@ use causeway_wire::control::Join;
 use causeway_wire::join_token::token_id_text;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "causeway_gateway::control::attest";
-
 /// A way to authenticate a workload, together with the evidence it presented.
 pub(crate) trait AttestationMethod: Sync {
     /// The verified identity and what it may register.
@@ -137,7 +135,7 @@ async fn latest_catalog(
         Ok(catalog) => Ok((catalog, None)),
         Err(error) if is_leaderless(&error) && state.catalog().cluster().is_some() => {
             tracing::warn!(
-                target: LOG_TARGET, %error,
+                %error,
                 "the registry has no leader: admitting a workload from the local replica, without \
                  an audit log entry"
             );

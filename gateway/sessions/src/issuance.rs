@@ -17,8 +17,6 @@ use causeway_transport::{Connection, FrameReader};
 use causeway_wire::control::{Attach, Attached, Attest, Evidence, Issued, Renew, ToGateway};
 use std::time::{Duration, Instant, SystemTime};
 
-const LOG_TARGET: &str = "causeway_gateway::control::issue";
-
 /// Serves a sidecar without a certificate. It gets one attempt to join.
 pub(crate) async fn join(
     state: &GatewayState,
@@ -63,10 +61,7 @@ async fn send_join_result(
         Err(error) => {
             let refused = error.into_refusal(request);
             let (remote, reason) = (connection.remote_address(), &refused.reason);
-            tracing::warn!(
-                target: LOG_TARGET, with, %remote, reason,
-                "sidecar join refused: {}", refused.message
-            );
+            tracing::warn!(with, %remote, reason, "sidecar join refused: {}", refused.message);
             out.send(refused).await
         }
     }
@@ -165,7 +160,7 @@ async fn issue(
     let ca = state.ca()?;
     let key = csr_key_id(csr)?;
     let identity = attestor.admit(state, attested, WorkloadId(key)).await?;
-    tracing::info!(target: LOG_TARGET, %identity, with = attestor.name(), "workload joined");
+    tracing::info!(%identity, with = attestor.name(), "workload joined");
     sign(state, &ca, request, csr, &identity)
 }
 
@@ -249,6 +244,6 @@ fn sign(
     identity: &SpiffeId,
 ) -> Result<Issued, RequestError> {
     let chain = ca.sign_svid(csr, identity, issue_time(&state.catalog(), identity), SVID_TTL)?;
-    tracing::info!(target: LOG_TARGET, %identity, "SVID issued");
+    tracing::info!(%identity, "SVID issued");
     Ok(Issued { request, chain, bundle: state.own_bundle(&state.catalog()) })
 }

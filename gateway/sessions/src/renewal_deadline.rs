@@ -8,8 +8,6 @@ use causeway_wire::CloseCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-const LOG_TARGET: &str = "causeway_gateway::control::issue";
-
 /// Until when the peer of a connection may renew. A connection outlives the certificate of its
 /// handshake, so certificates issued over it count too. Clones share the deadline.
 #[derive(Clone)]
@@ -47,7 +45,7 @@ impl RenewalDeadline {
             "the certificate of this connection expired {ago} s ago: reconnect with a valid one, \
              or join again"
         );
-        tracing::warn!(target: LOG_TARGET, %remote, reason, "renewal refused: {message}");
+        tracing::warn!(%remote, reason, "renewal refused: {message}");
         close(&self.connection, CloseCode::GoingAway, &message);
         Err(RequestError::new(reason, message))
     }

@@ -11,8 +11,6 @@ use causeway_transport::{Connection, FrameReader, FrameWriter, close, peer_chain
 use causeway_wire::CloseCode;
 use causeway_wire::control::{Hello, ToGateway, Welcome};
 
-const LOG_TARGET: &str = "causeway_gateway::control";
-
 /// Serves one connection until it ends. `identity` is the one in its certificate, if any.
 pub async fn serve(state: GatewayState, connection: Connection, identity: Option<SpiffeId>) {
     let name = identity
@@ -31,7 +29,6 @@ pub async fn serve(state: GatewayState, connection: Connection, identity: Option
         Ok(()) => close(&connection, CloseCode::Done, ""),
         Err(SidecarSessionError::Protocol(message)) => {
             tracing::warn!(
-                target: LOG_TARGET,
                 sidecar = name,
                 reason = "protocol-violation",
                 "control connection closed: {message}"
@@ -40,10 +37,7 @@ pub async fn serve(state: GatewayState, connection: Connection, identity: Option
         }
         Err(SidecarSessionError::ConnectionLimit(limit)) => refuse(&connection, &name, &limit),
         Err(error) => {
-            tracing::debug!(
-                target: LOG_TARGET, sidecar = name, cause = %error,
-                "control connection ended"
-            );
+            tracing::debug!(sidecar = name, cause = %error, "control connection ended");
             close(&connection, CloseCode::Done, "");
         }
     }
@@ -52,10 +46,7 @@ pub async fn serve(state: GatewayState, connection: Connection, identity: Option
 /// Closes a connection that exceeds a connection limit.
 fn refuse(connection: &Connection, sidecar: &str, limit: &ConnectionLimitError) {
     let code = CloseCode::Overloaded;
-    tracing::warn!(
-        target: LOG_TARGET, sidecar, reason = code.reason(),
-        "control connection refused: {limit}"
-    );
+    tracing::warn!(sidecar, reason = code.reason(), "control connection refused: {limit}");
     close(connection, code, &limit.to_string());
 }
 

@@ -38,9 +38,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::broadcast::error::RecvError;
 use vips::PendingVipRequests;
 
-const LOG_TARGET: &str = "causeway_gateway::control::session";
-const VIEW_LOG_TARGET: &str = "causeway_gateway::control::tell";
-
 struct SidecarSession<'h> {
     state: &'h GatewayState,
     sidecar: AttachedSidecar,
@@ -286,7 +283,6 @@ impl SidecarSession<'_> {
         if let Err(error) = registered {
             let refused = error.into_refusal(request.request);
             tracing::warn!(
-                target: LOG_TARGET,
                 workload = %self.sidecar.workload,
                 identity = %self.sidecar.identity,
                 reason = refused.reason,
@@ -335,10 +331,7 @@ impl SidecarSession<'_> {
                 self.attachment.record_renewal(peer_trust);
             }
             Err(error) => {
-                tracing::warn!(
-                    target: LOG_TARGET, %error,
-                    "a newly issued SVID fails verification on this gateway"
-                )
+                tracing::warn!(%error, "a newly issued SVID fails verification on this gateway")
             }
         }
     }
@@ -419,7 +412,7 @@ impl SidecarSession<'_> {
         }
         for conflict in &merged.conflicts {
             tracing::debug!(
-                target: VIEW_LOG_TARGET, service = %name, cluster = %conflict.cluster,
+                service = %name, cluster = %conflict.cluster,
                 reason = conflict.reason.reason(),
                 "offer ignored: {}", conflict.reason
             );

@@ -22,8 +22,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_gateway::peers::dial";
-
 /// Presence messages queued per sibling.
 const PRESENCE_QUEUE: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -71,7 +69,7 @@ async fn dial(state: GatewayState, peers: ClusterPeers, node: NodeId) {
                 if warned.is_none_or(|at| at.elapsed() > Duration::from_secs(30)) {
                     warned = Some(Instant::now());
                     tracing::warn!(
-                        target: LOG_TARGET, gateway = %node,
+                        gateway = %node,
                         "cannot connect to a gateway of this cluster: {cause}"
                     );
                 }
@@ -131,12 +129,12 @@ async fn run_connection(
     state.soft().presence.handle_peer_up(Instant::now(), node);
     let suspect = peers.insert(node, connection.clone(), sender);
     state.presence_work.notify_one();
-    tracing::info!(target: LOG_TARGET, gateway = %node, "connected to a gateway of this cluster");
+    tracing::info!(gateway = %node, "connected to a gateway of this cluster");
     let writer = tokio::spawn(write_presence(state.clone(), connection.clone(), queue));
     tokio::select! {
         error = connection.closed() => {
             tracing::info!(
-                target: LOG_TARGET, gateway = %node, cause = close_reason_text(&error),
+                gateway = %node, cause = close_reason_text(&error),
                 "lost the connection to a gateway of this cluster"
             );
             if is_revoked_close(&error) {
@@ -149,7 +147,7 @@ async fn run_connection(
         }
         () = wait_unresponsive(&connection, &suspect) => {
             tracing::info!(
-                target: LOG_TARGET, gateway = %node,
+                gateway = %node,
                 "lost the connection to a gateway of this cluster: no acknowledgments"
             );
             close(&connection, CloseCode::Superseded, "no acknowledgments received");

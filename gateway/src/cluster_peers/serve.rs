@@ -21,8 +21,6 @@ use causeway_wire::telemetry::siblings::LocalCauses;
 use causeway_wire::view::Refusal;
 use std::time::{Duration, Instant, SystemTime};
 
-const LOG_TARGET: &str = "causeway_gateway::peers::serve";
-
 /// Timeout for reading a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of addresses per gateway.
@@ -90,7 +88,7 @@ pub(crate) async fn serve_join(state: &GatewayState, connection: &Connection) {
             Err(error) => {
                 let refused = error.into_refusal(0);
                 tracing::warn!(
-                    target: LOG_TARGET, remote = %connection.remote_address(),
+                    remote = %connection.remote_address(),
                     reason = refused.reason,
                     "gateway join refused: {}", refused.message
                 );
@@ -167,10 +165,7 @@ async fn admit(
     let seal_key = (join.role == GatewayRole::Gateway)
         .then(|| state.node.seal().map(|seal| seal.to_hex().to_string()))
         .flatten();
-    tracing::info!(
-        target: LOG_TARGET, gateway = %node, role = %join.role,
-        "a gateway joined the cluster"
-    );
+    tracing::info!(gateway = %node, role = %join.role, "a gateway joined the cluster");
     Ok(GatewayJoined {
         cluster: state.cluster(),
         node,
@@ -405,7 +400,6 @@ fn handle_presence(
     };
     if let Some(error) = bad {
         tracing::warn!(
-            target: LOG_TARGET,
             gateway = %node, reason = error.reason(),
             "ignoring invalid rows from a gateway, the first error is: {error}; check whether it \
              runs another release"
@@ -459,10 +453,7 @@ async fn read_presence(
         if let Err(RequestError { reason, message: cause }) =
             handle_presence(&peers, &state, caller, &presence.body)
         {
-            tracing::debug!(
-                target: LOG_TARGET, gateway = %node, reason, cause,
-                "presence message rejected"
-            );
+            tracing::debug!(gateway = %node, reason, cause, "presence message rejected");
         }
         state.presence_work.notify_one();
     }

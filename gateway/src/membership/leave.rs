@@ -8,8 +8,6 @@ use causeway_store::{VoterCandidate, voters_after_shutdown};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::members::leave";
-
 /// Allows time for an election, or for a new gateway to catch up.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -18,7 +16,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) async fn leave(state: &GatewayState) {
     if tokio::time::timeout(HANDOVER_TIMEOUT, resign(state)).await.is_err() {
         tracing::warn!(
-            target: LOG_TARGET,
             "this gateway is stopping without handing over its registry vote: changes may be \
              refused until it is back"
         );
@@ -45,10 +42,7 @@ async fn resign(state: &GatewayState) {
         match set_voters(state, next).await {
             Ok(()) => return,
             Err(error) => {
-                tracing::debug!(
-                    target: LOG_TARGET, reason = error.reason(),
-                    "vote not handed over yet: {error}"
-                )
+                tracing::debug!(reason = error.reason(), "vote not handed over yet: {error}")
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

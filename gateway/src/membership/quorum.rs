@@ -4,8 +4,6 @@ use causeway_gateway_state::GatewayState;
 use causeway_model::NodeId;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::members::quorum";
-
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before warning. After a full restart, gateways need a moment to reconnect.
 const WARN_AFTER: Duration = Duration::from_secs(5);
@@ -23,7 +21,6 @@ pub(crate) async fn monitor(state: GatewayState) {
         let Some(missing) = missing(&state, now) else {
             if std::mem::take(&mut warned) {
                 tracing::info!(
-                    target: LOG_TARGET,
                     "the registry has a majority of its voters again and accepts changes"
                 );
             }
@@ -32,7 +29,6 @@ pub(crate) async fn monitor(state: GatewayState) {
         };
         if *since.get_or_insert(now) + WARN_AFTER <= now && !std::mem::replace(&mut warned, true) {
             tracing::warn!(
-                target: LOG_TARGET,
                 "the registry refuses changes, because {missing}; existing traffic and discovery \
                  continue. Start these gateways. If a majority of the voters is permanently lost, \
                  stop all gateways and run `{}` here",

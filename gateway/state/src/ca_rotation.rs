@@ -19,8 +19,6 @@ use causeway_store::ProposeError;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
-const LOG_TARGET: &str = "causeway_gateway::authority";
-
 /// How often the leader checks whether the next step is possible.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// SVIDs per second that a gateway signs when all its sidecars renew.
@@ -162,7 +160,6 @@ pub async fn run(state: GatewayState) {
         let stepped = match &ca.staged {
             Some(staged) if announced.observe(now, ready) => {
                 tracing::info!(
-                    target: LOG_TARGET,
                     "all gateways, sidecars and linked clusters have the announced root: \
                      activating it"
                 );
@@ -171,17 +168,14 @@ pub async fn run(state: GatewayState) {
             }
             None if unused.observe(now, ready && ca.roots.len() > 1) => {
                 let Some(old) = inactive_root(ca) else { continue };
-                tracing::info!(target: LOG_TARGET, "the old root is no longer in use: dropping it");
+                tracing::info!("the old root is no longer in use: dropping it");
                 unused = SettleTimer::default();
                 state.propose("rotation", DropRoot { root_der: old }).await
             }
             _ => continue,
         };
         if let Err(error) = stepped {
-            tracing::warn!(
-                target: LOG_TARGET, reason = error.reason(),
-                "root rotation is stalled: {error}"
-            );
+            tracing::warn!(reason = error.reason(), "root rotation is stalled: {error}");
         }
     }
 }

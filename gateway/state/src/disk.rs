@@ -16,8 +16,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_gateway::disk";
-
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// A slower probe means that the disk hangs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -178,7 +176,7 @@ impl DiskMonitor {
             Ok(took) => {
                 if let Some((_, since)) = status.failure.take() {
                     let after = now.saturating_duration_since(since);
-                    tracing::info!(target: LOG_TARGET, ?after, "the disk is writable again");
+                    tracing::info!(?after, "the disk is writable again");
                 }
                 status.latency = took;
                 readiness.recover(READINESS_KEY);
@@ -186,10 +184,7 @@ impl DiskMonitor {
             Err(cause) => {
                 let since = status.failure.as_ref().map(|(_, since)| *since);
                 if since.is_none() {
-                    tracing::error!(
-                        target: LOG_TARGET, cause,
-                        "this gateway is not ready: its disk is not writable"
-                    );
+                    tracing::error!(cause, "this gateway is not ready: its disk is not writable");
                 }
                 readiness.fail(READINESS_KEY, cause.clone());
                 status.failure = Some((cause, since.unwrap_or(now)));

@@ -19,8 +19,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, broadcast, watch};
 
-const LOG_TARGET: &str = "causeway_gateway::links::health";
-
 /// Number of gateways per linked cluster to stay connected to, if it has that many.
 pub const TARGET_CONNECTIONS: usize = 2;
 /// Minimum time between two polls of a link. Bounds outgoing messages whatever the peer sends.
@@ -272,7 +270,6 @@ impl LinkMonitor {
                 Some(PairConnectivity::OneWay { from, .. }) => {
                     let lost = if from.cluster == self.own { own } else { peer };
                     tracing::warn!(
-                        target: LOG_TARGET,
                         cluster = %peer, gateway = %node, lost_from = %lost,
                         reason = "one-way-loss",
                         "one-way packet loss with a gateway of a linked cluster: check for a \
@@ -281,7 +278,6 @@ impl LinkMonitor {
                 }
                 Some(verdict) => {
                     tracing::info!(
-                        target: LOG_TARGET,
                         cluster = %peer, gateway = %node, verdict = verdict.reason(),
                         "gateway path status changed"
                     );

@@ -36,8 +36,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-const LOG_TARGET: &str = "causeway_gateway::node";
-
 /// Contents of `node.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeFile {
@@ -490,7 +488,6 @@ async fn check_cluster_is_new(
         });
     }
     tracing::warn!(
-        target: LOG_TARGET,
         addr = %occupant.addr, gateway = %occupant.id,
         "a gateway of another cluster responds at an address that this gateway advertises: this \
          gateway is unreachable there"

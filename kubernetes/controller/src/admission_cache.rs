@@ -21,8 +21,6 @@ use std::fmt::Debug;
 use std::time::Duration;
 use tokio::sync::watch;
 
-const LOG_TARGET: &str = "causeway_controller::server";
-
 /// How long admission waits for a namespace that the watch has not delivered yet.
 const NAMESPACE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The Service port of a webhook that names none.
@@ -122,8 +120,9 @@ where
             match event {
                 Ok(event) => cache.send_modify(|cache| list.update(cache, event, value)),
                 Err(error) => tracing::warn!(
-                    target: LOG_TARGET,
-                    "cannot watch {}, retrying: {}", K::plural(&()), with_causes(&error)
+                    "cannot watch {}, retrying: {}",
+                    K::plural(&()),
+                    with_causes(&error)
                 ),
             }
             unlisted.take_if(|_| list.is_complete);

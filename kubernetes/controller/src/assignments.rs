@@ -23,8 +23,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use watched::{ClusterCache, ExportObject, KindWatch};
 
-const LOG_TARGET: &str = "causeway_controller::assign";
-
 /// How long changes are batched before they are sent.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 /// How long proxies keep serving a Service after its pods have joined the mesh.
@@ -123,7 +121,7 @@ impl GatewaySync {
                 // Expected while the gateway starts (no context yet) or after a restart (no state).
                 if std::mem::take(&mut self.is_synced) && error.reason() != "assignments-unknown" {
                     tracing::warn!(
-                        target: LOG_TARGET, %error,
+                        %error,
                         "cannot send service assignments to the gateway, retrying"
                     );
                 }
@@ -162,10 +160,7 @@ impl GatewaySync {
         }
         let all = AssignmentsRequest { inventory: Some(inventory.all()), ..pods.all_assignments() };
         self.send(Method::PUT, &all).await?;
-        tracing::info!(
-            target: LOG_TARGET, pods = all.instances.len(),
-            "sent all service assignments to the gateway"
-        );
+        tracing::info!(pods = all.instances.len(), "sent all service assignments to the gateway");
         Ok(())
     }
 

@@ -10,8 +10,6 @@ use kube::{Api, Client};
 use serde_json::Value;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "causeway_controller::external";
-
 /// Interval between checks for address changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -119,7 +117,7 @@ impl ExternalAddresses {
                         Ok(_) => {
                             if is_empty && !is_missing {
                                 tracing::warn!(
-                                    target: LOG_TARGET, at = self.install.pod.as_str(),
+                                    at = self.install.pod.as_str(),
                                     "this gateway has no external address yet: other clusters \
                                      cannot reach it"
                                 );
@@ -128,13 +126,11 @@ impl ExternalAddresses {
                         }
                         // A starting gateway has no context yet.
                         Err(error) => tracing::debug!(
-                            target: LOG_TARGET,
                             "cannot send the external addresses to the gateway: {error}"
                         ),
                     }
                 }
                 Err(error) if !std::mem::replace(&mut failed, true) => tracing::warn!(
-                    target: LOG_TARGET,
                     "cannot determine this gateway's external addresses, retrying: {}",
                     with_causes(&error)
                 ),

@@ -11,8 +11,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-const LOG_TARGET: &str = "causeway_controller::joins";
-
 /// Required token audience. Tokens for the mesh or the API server are not accepted.
 pub(crate) const AUDIENCE: &str = "causeway-gateway";
 /// Lifetime of a join token in seconds. It is used once, but the first start may be retried for a
@@ -55,10 +53,7 @@ pub(crate) async fn token(
     let expected =
         format!("system:serviceaccount:{}:{}", install.namespace, install.service_account());
     if user != expected {
-        tracing::warn!(
-            target: LOG_TARGET, user,
-            "refused a request to join as a gateway: wrong service account"
-        );
+        tracing::warn!(user, "refused a request to join as a gateway: wrong service account");
         return Err((
             StatusCode::FORBIDDEN,
             format!("{user} may not join as a gateway: only {expected} may"),

@@ -18,8 +18,6 @@ use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-const LOG_TARGET: &str = "causeway_controller::prepare";
-
 /// The topology labels of a node.
 const REGION_LABEL: &str = "topology.kubernetes.io/region";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -119,12 +117,12 @@ pub(crate) async fn run(
         match error {
             GatewayPrepareError::Join { .. } => {
                 if failures.should_log(&cause) {
-                    tracing::info!(target: LOG_TARGET, "{cause}");
+                    tracing::info!("{cause}");
                 }
             }
             GatewayPrepareError::Kubernetes(_) | GatewayPrepareError::NoSealKey(_) => {
                 if failures.should_log(&cause) {
-                    tracing::warn!(target: LOG_TARGET, "cannot start yet, retrying: {cause}");
+                    tracing::warn!("cannot start yet, retrying: {cause}");
                 }
             }
             error => return Err(error),
@@ -147,10 +145,7 @@ async fn attempt(
     let start = start_mode(prepare, client, install, &secrets, &seal_file).await?;
     // A load balancer may take minutes. The controller sends its address later.
     let link = external.addresses().await.unwrap_or_else(|error| {
-        tracing::info!(
-            target: LOG_TARGET,
-            "other clusters cannot reach this gateway yet: {}", with_causes(&error)
-        );
+        tracing::info!("other clusters cannot reach this gateway yet: {}", with_causes(&error));
         Vec::new()
     });
     let join_file = prepare.run_dir.join("join-token");
@@ -205,7 +200,7 @@ async fn start_mode(
     let join_error = match join_request::request_token(&prepare.token_file, install, secrets).await
     {
         Ok(token) => {
-            tracing::info!(target: LOG_TARGET, "joining the existing cluster");
+            tracing::info!("joining the existing cluster");
             return Ok(GatewayStartMode::Join(token));
         }
         Err(error) => with_causes(&error),
@@ -220,7 +215,7 @@ async fn start_mode(
     // Restoring while another gateway has the registry would create two conflicting ones.
     if others.is_empty() && install.pod.ends_with("-0") {
         let Some(backup) = backup else {
-            tracing::info!(target: LOG_TARGET, "no cluster exists yet: creating it");
+            tracing::info!("no cluster exists yet: creating it");
             return Ok(GatewayStartMode::Create);
         };
         restore(prepare, backup, seal_file).await?;
@@ -277,7 +272,6 @@ async fn restore(
         return Err(GatewayPrepareError::Restore);
     }
     tracing::warn!(
-        target: LOG_TARGET,
         "all gateways have lost their data: restored the registry from its backup in the Secret"
     );
     Ok(())

@@ -23,8 +23,6 @@ use std::process::Command;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-const LOG_TARGET: &str = "causeway_controller::agent";
-
 /// Maximum number of pods set up concurrently.
 const MAX_CONCURRENT_INSTALLS: usize = 8;
 /// Maximum number of flags in a request.
@@ -95,12 +93,9 @@ async fn capture(
     let installed =
         installed.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, with_causes(&error)))?;
     match &installed {
-        Ok(_) => tracing::info!(target: LOG_TARGET, %pod, "capture rules installed"),
+        Ok(_) => tracing::info!(%pod, "capture rules installed"),
         Err(error) => {
-            tracing::warn!(
-                target: LOG_TARGET, %pod,
-                "cannot install the capture rules: {}", with_causes(error)
-            )
+            tracing::warn!(%pod, "cannot install the capture rules: {}", with_causes(error))
         }
     }
     installed.map_err(|error| failed(StatusCode::INTERNAL_SERVER_ERROR, error))

@@ -23,8 +23,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::sync::watch;
 
-const LOG_TARGET: &str = "causeway_controller";
-
 /// The port for metrics and readiness.
 const TELEMETRY_PORT: u16 = 7447;
 /// The DNS port for `clusterset.local`.
@@ -112,7 +110,7 @@ pub fn agent(ip: IpAddr, log: Option<&str>, log_format: LogFormat) -> Result<(),
         tokio::select! {
             served = node_agent::serve(listener, &tasks) => Ok(served?),
             name = signal => {
-                tracing::info!(target: LOG_TARGET, signal = name, "stopping");
+                tracing::info!(signal = name, "stopping");
                 Ok(())
             }
         }
@@ -136,7 +134,7 @@ pub fn run(installation: &Installation, config: ControllerConfig) -> Result<(), 
         let external = installation.external_addresses().await?;
         tasks.spawn_critical("controller", start(external, config, tasks.clone(), readiness));
         tokio::select! {
-            name = signal => tracing::info!(target: LOG_TARGET, signal = name, "stopping"),
+            name = signal => tracing::info!(signal = name, "stopping"),
             () = tasks.cancelled() => {}
         }
         let failure = tasks.failure();
@@ -176,8 +174,8 @@ async fn start(
             Ok(started) => break started,
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
-                    "cannot get a certificate for the webhook, retrying: {}", with_causes(&error)
+                    "cannot get a certificate for the webhook, retrying: {}",
+                    with_causes(&error)
                 )
             }
         }
@@ -189,7 +187,7 @@ async fn start(
     drop(certified);
     let service_ips = service_ips(&client, &install).await.unwrap_or_else(|error| {
         tracing::warn!(
-            target: LOG_TARGET, "cannot read the addresses of the Service {}: {}",
+            "cannot read the addresses of the Service {}: {}",
             install.object_name("controller"),
             with_causes(&error)
         );

@@ -22,8 +22,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
-const LOG_TARGET: &str = "causeway_controller::certificate";
-
 /// The Secret that holds the CA.
 const SECRET: &str = "webhook";
 const CERTIFICATES: &str = "ca.crt";
@@ -114,7 +112,6 @@ async fn authority(secrets: &SecretStore) -> Result<WebhookCa, WebhookCertificat
                 Ok(known) => Some(known),
                 Err(error) => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         "replacing the webhook's unreadable certificate authority: {}",
                         with_causes(&error)
                     );
@@ -180,8 +177,8 @@ impl CertificateManager {
         loop {
             if let Err(error) = self.reconcile().await {
                 tracing::warn!(
-                    target: LOG_TARGET,
-                    "cannot check the webhook's certificate, retrying: {}", with_causes(&error)
+                    "cannot check the webhook's certificate, retrying: {}",
+                    with_causes(&error)
                 );
             }
             clock.sleep(CHECK_INTERVAL).await;
@@ -259,10 +256,7 @@ async fn set_ca_bundle<C: WebhookConfiguration>(
         |(name, _): &(&str, _)| json!({ "name": name, "clientConfig": { "caBundle": bundle } });
     let patch = json!({ "webhooks": webhooks.iter().map(each).collect::<Vec<_>>() });
     api.patch(name, &PatchParams::default(), &Patch::Strategic(patch)).await?;
-    tracing::info!(
-        target: LOG_TARGET, configuration = name, kind = %C::kind(&()),
-        "set the CA bundle of the webhooks"
-    );
+    tracing::info!(configuration = name, kind = %C::kind(&()), "set the CA bundle of the webhooks");
     Ok(())
 }
 

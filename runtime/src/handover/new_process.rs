@@ -14,8 +14,6 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const LOG_TARGET: &str = "causeway_runtime::handover::take";
-
 /// Timeout for the old process's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -173,10 +171,7 @@ impl Predecessor {
     pub async fn confirm(mut self) -> Vec<(String, HandoverSocket)> {
         let pid = self.pid();
         for (name, _) in self.sockets.drain(..) {
-            tracing::info!(
-                target: LOG_TARGET, socket = name,
-                "closing an unused socket from the previous process"
-            );
+            tracing::info!(socket = name, "closing an unused socket from the previous process");
         }
         let leaves = async {
             self.channel.send(&SuccessorMessage::Ready, &[]).await?;
@@ -189,31 +184,22 @@ impl Predecessor {
         };
         match timeout(RESPONSE_TIMEOUT, leaves).await {
             Ok(Ok(Some((PredecessorMessage::Leaving, _)))) => {
-                tracing::info!(
-                    target: LOG_TARGET, pid,
-                    "took over; the previous process drains and exits"
-                );
+                tracing::info!(pid, "took over; the previous process drains and exits");
             }
             Ok(Ok(None)) => {
-                tracing::warn!(target: LOG_TARGET, pid, "took over from a process that has exited")
+                tracing::warn!(pid, "took over from a process that has exited")
             }
             Ok(Ok(Some(_))) => {
-                tracing::warn!(
-                    target: LOG_TARGET, pid,
-                    "took over from a process that did not confirm the handover"
-                )
+                tracing::warn!(pid, "took over from a process that did not confirm the handover")
             }
             Ok(Err(error)) => {
                 tracing::warn!(
-                    target: LOG_TARGET, pid, %error, reason = error.reason(),
+                    pid, %error, reason = error.reason(),
                     "took over from a process that does not respond"
                 );
             }
             Err(_) => {
-                tracing::warn!(
-                    target: LOG_TARGET, pid,
-                    "took over from a process that does not respond"
-                )
+                tracing::warn!(pid, "took over from a process that does not respond")
             }
         }
         self.sockets

@@ -14,8 +14,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const LOG_TARGET: &str = "causeway_runtime::handover::offer";
-
 /// Timeout for receiving the hello and for each send.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed accept, which usually means that descriptors ran out.
@@ -92,7 +90,7 @@ impl HandoverSet {
                 if sockets.len() >= MAX_SOCKETS || name.len() > MAX_NAME =>
             {
                 tracing::warn!(
-                    target: LOG_TARGET, socket = name,
+                    socket = name,
                     "a socket cannot be handed over: too many sockets, or its name is too long"
                 );
             }
@@ -207,14 +205,13 @@ impl HandoverListener {
                 Ok(true) => return Successor { pid },
                 Ok(false) => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         pid,
                         "the new process exited before it was ready; this process continues"
                     );
                 }
                 Err(error) => {
                     tracing::warn!(
-                        target: LOG_TARGET, pid, %error, reason = error.reason(),
+                        pid, %error, reason = error.reason(),
                         "could not hand over; this process continues"
                     );
                 }
@@ -227,7 +224,7 @@ impl HandoverListener {
         let path = self.listener.path();
         if let Err(error) = std::fs::remove_file(path) {
             tracing::debug!(
-                target: LOG_TARGET, path = %path.display(), %error,
+                path = %path.display(), %error,
                 "the handover socket was already removed"
             );
         }
@@ -237,10 +234,7 @@ impl HandoverListener {
         match self.listener.accept().await {
             Ok(channel) => Some(channel),
             Err(error) => {
-                tracing::warn!(
-                    target: LOG_TARGET, %error, reason = error.reason(),
-                    "refused a handover connection"
-                );
+                tracing::warn!(%error, reason = error.reason(), "refused a handover connection");
                 sleep(ACCEPT_RETRY_DELAY).await;
                 None
             }
@@ -277,7 +271,7 @@ async fn run_handover(channel: &HandoverChannel, set: &HandoverSet) -> Result<bo
         }
         None => return Ok(false),
     }
-    tracing::info!(target: LOG_TARGET, pid = channel.peer(), "starting handover to a new process");
+    tracing::info!(pid = channel.peer(), "starting handover to a new process");
     let all = set.descriptors();
     let all = all
         .map_err(|error| HandoverError::Malformed(format!("cannot duplicate a socket: {error}")))?;
@@ -299,7 +293,6 @@ async fn run_handover(channel: &HandoverChannel, set: &HandoverSet) -> Result<bo
     if !matches!(timeout(MESSAGE_TIMEOUT, leaving).await, Ok(Ok(()))) {
         let sockets = rest.len();
         tracing::warn!(
-            target: LOG_TARGET,
             pid = channel.peer(),
             sockets,
             "the new process did not receive the final handover message"

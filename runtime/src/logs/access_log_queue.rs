@@ -17,8 +17,6 @@ use std::time::{Duration, Instant};
 use tracing::Metadata;
 use tracing_subscriber::fmt::MakeWriter;
 
-const LOG_TARGET: &str = "causeway_runtime::logs::queue";
-
 /// The log target whose lines are queued.
 pub(super) const QUEUED_TARGET: &str = "access";
 /// Maximum number of queued access log lines: about 2 MiB at 500 bytes each.
@@ -167,7 +165,6 @@ fn write_out(queued: &Receiver<Vec<u8>>, state: &LogQueueState, mut out: impl Wr
         if lost > 0 {
             reported += lost;
             tracing::warn!(
-                target: LOG_TARGET,
                 lost,
                 "dropped access log lines because standard error is read too slowly"
             );

@@ -1,7 +1,8 @@
-//! Lets the access log have a different format than the other log lines.
+//! Selects the format and the target of each log line.
 
 use super::LogFormat;
 use super::access_log_queue::QUEUED_TARGET;
+use super::aliases::shown_target;
 use std::fmt;
 use std::sync::OnceLock;
 use tracing::{Event, Subscriber};
@@ -35,13 +36,22 @@ where
     fn format_event(
         &self,
         context: &FmtContext<'_, S, N>,
-        writer: Writer<'_>,
+        mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let own = ACCESS_FORMAT.get().filter(|_| event.metadata().target() == QUEUED_TARGET);
+        let module = event.metadata().target();
+        let own = ACCESS_FORMAT.get().filter(|_| module == QUEUED_TARGET);
         if *own.unwrap_or(&self.default) != self.format {
             return Ok(());
         }
-        self.formatter.format_event(context, writer, event)
+        if !module.starts_with("causeway") {
+            return self.formatter.format_event(context, writer, event);
+        }
+        // an event's target cannot be changed, so it is replaced in the text
+        let mut line = String::new();
+        self.formatter.format_event(context, Writer::new(&mut line), event)?;
+        let key = if self.format == LogFormat::Json { r#""target":""# } else { "" };
+        let shown = format!("{key}{}", shown_target(module, &line));
+        writer.write_str(&line.replacen(&format!("{key}{module}"), &shown, 1))
     }
 }

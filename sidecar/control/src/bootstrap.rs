@@ -29,8 +29,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-const LOG_TARGET: &str = "causeway_client::bootstrap";
-
 /// Minimum interval between warnings while waiting for a gateway.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum and maximum delay between dial rounds.
@@ -165,7 +163,6 @@ pub async fn bootstrap(
         is_locality_assumed,
     };
     tracing::info!(
-        target: LOG_TARGET,
         id = %joined.svid.current().id(),
         cluster = %joined.cluster.name,
         workload = %joined.attached.workload,
@@ -230,7 +227,6 @@ impl BootstrapState {
                 Err(AttemptError::Fatal(error)) => return Err(error),
                 Err(AttemptError::Retry(cause)) if log_throttle.allow(Instant::now()) => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         cluster = %self.enroller.expected().trust_domain,
                         cause,
                         "cannot attach to a gateway yet, retrying"
@@ -277,7 +273,7 @@ impl BootstrapState {
         };
         preflight::check_token_scope(credential, &self.config)?;
         tracing::warn!(
-            target: LOG_TARGET, cause, with = %credential,
+            cause, with = %credential,
             "this workload's SVID was revoked, joining again"
         );
         self.revoked = true;

@@ -67,8 +67,6 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use vips::VipQuery;
 
-const LOG_TARGET: &str = "causeway_client::control";
-
 /// Timeout for deregistering from all gateways.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -273,7 +271,6 @@ impl ControlClient {
         }
         if tokio::time::timeout(DEREGISTER_TIMEOUT, pending.join_all()).await.is_err() {
             tracing::warn!(
-                target: LOG_TARGET,
                 "a gateway did not confirm deregistration within {DEREGISTER_TIMEOUT:?}"
             );
         }

@@ -26,8 +26,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-const LOG_TARGET: &str = "causeway_client::state";
-
 /// The file with the key and SVID.
 const IDENTITY_FILE: &str = "identity.pem";
 /// The file with the key of a join in progress.
@@ -168,10 +166,7 @@ impl StateDir {
         let path = self.dir.join(JOIN_KEY_FILE);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                tracing::warn!(
-                    target: LOG_TARGET, path = %path.display(), %error,
-                    "cannot remove the join key file"
-                );
+                tracing::warn!(path = %path.display(), %error, "cannot remove the join key file");
             }
             _ => {}
         }
@@ -187,7 +182,7 @@ impl StateDir {
         let mut text = encode(&path, known)?;
         if text.len() > MAX_STATE_SIZE {
             tracing::warn!(
-                target: LOG_TARGET, path = %path.display(), size = text.len(),
+                path = %path.display(), size = text.len(),
                 "the state file would be too large, saving it without services and routes"
             );
             text = encode(

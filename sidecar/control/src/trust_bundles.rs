@@ -7,8 +7,6 @@ use causeway_wire::view::BundleView;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-const LOG_TARGET: &str = "causeway_client::trust";
-
 /// Converts a received bundle, including its revocations.
 pub(crate) fn bundle(view: BundleView) -> Result<TrustBundle, IdentityError> {
     TrustBundle::new(view.trust_domain, view.roots)?.with_revoked(view.revoked)
@@ -46,10 +44,7 @@ impl PendingBundles {
         let usable = |view: &BundleView| {
             bundle(view.clone())
                 .inspect_err(|error| {
-                    tracing::warn!(
-                        target: LOG_TARGET, %error,
-                        "skipped an invalid trust bundle from a gateway"
-                    )
+                    tracing::warn!(%error, "skipped an invalid trust bundle from a gateway")
                 })
                 .ok()
         };

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const LOG_TARGET: &str = "causeway_sidecar::inbound";
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl InboundProxy {
@@ -41,10 +40,7 @@ impl InboundProxy {
                 Ok(Ok(accepted)) => accepted,
                 Ok(Err(error)) => {
                     self.metrics.peer_refused(close_reason(&error));
-                    tracing::debug!(
-                        target: LOG_TARGET, cause = close_reason_text(&error),
-                        "a peer's handshake failed"
-                    );
+                    tracing::debug!(cause = close_reason_text(&error), "a peer's handshake failed");
                     return;
                 }
                 Err(_) => return self.metrics.peer_refused(TIMED_OUT),
@@ -53,10 +49,7 @@ impl InboundProxy {
             Ok(identified) => identified,
             Err(LocalClose { code, text }) => {
                 self.metrics.peer_refused(code.reason());
-                tracing::warn!(
-                    target: LOG_TARGET, reason = code.reason(), cause = text,
-                    "refused a peer"
-                );
+                tracing::warn!(reason = code.reason(), cause = text, "refused a peer");
                 return close(&connection, code, &text);
             }
         };
@@ -68,7 +61,7 @@ impl InboundProxy {
             );
             self.metrics.peer_refused(CloseCode::Overloaded.reason());
             tracing::warn!(
-                target: LOG_TARGET, %identity, reason = CloseCode::Overloaded.reason(),
+                %identity, reason = CloseCode::Overloaded.reason(),
                 cause = text,
                 "refused a peer"
             );
@@ -98,7 +91,7 @@ impl InboundProxy {
             Err(error) => {
                 self.metrics.peer_refused(error.reason());
                 tracing::debug!(
-                    target: LOG_TARGET, %identity, reason = error.reason(), %error,
+                    %identity, reason = error.reason(), %error,
                     "hello exchange with a peer failed"
                 );
             }
@@ -143,14 +136,14 @@ impl InboundProxy {
             .read(&peer.connection, self.metrics.udp().direction(TrafficDirection::Inbound));
         let open = &self.metrics.direction(TrafficDirection::Inbound).peers;
         open.inc();
-        tracing::debug!(target: LOG_TARGET, %peer, identity = %peer.identity, "a peer connected");
+        tracing::debug!(%peer, identity = %peer.identity, "a peer connected");
         let end = tokio::select! {
             end = peer.supervise(&self.membership, direct, None) => end,
             end = self.accept_streams(peer) => end,
         };
         open.dec();
         tracing::debug!(
-            target: LOG_TARGET, %peer, reason = peer.reason(&end), cause = close_reason_text(&end),
+            %peer, reason = peer.reason(&end), cause = close_reason_text(&end),
             "a peer disconnected"
         );
     }

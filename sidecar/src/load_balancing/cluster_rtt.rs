@@ -8,8 +8,6 @@ use rustc_hash::FxHashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_sidecar::balance::paths";
-
 /// Minimum time between measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a measurement stays fresh after the last connection closed. A path that lost its
@@ -78,10 +76,7 @@ impl ClusterRtts {
         let before = self.by_cluster.get(&cluster).map(|path| path.class);
         let class = path_class(before, unloaded);
         if before != Some(class) {
-            tracing::debug!(
-                target: LOG_TARGET, %cluster, rtt = ?unloaded, class,
-                "cluster path class changed"
-            );
+            tracing::debug!(%cluster, rtt = ?unloaded, class, "cluster path class changed");
         }
         self.by_cluster.insert(cluster, RttMeasurement { class, rtt, measured_at: now });
     }

@@ -11,8 +11,6 @@ use causeway_model::{PortKey, ServiceName};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_sidecar::balance::line";
-
 /// How long to wait for the first bytes, plus up to 1 ms of timer slack. Local HTTP requests start
 /// 0.02 to 0.4 ms after connecting; TLS, which is opaque anyway, after 2 to 4 ms.
 pub(crate) const DETECTION_TIMEOUT: Duration = Duration::from_millis(1);
@@ -99,10 +97,7 @@ impl PortBalancer {
         note(&mut volume);
         let class = volume.class();
         if class != before {
-            tracing::debug!(
-                target: LOG_TARGET, service = self.name, ?class,
-                "service traffic class changed"
-            );
+            tracing::debug!(service = self.name, ?class, "service traffic class changed");
         }
     }
 
@@ -135,7 +130,6 @@ impl PortBalancer {
             self.metrics().trials.inc();
         }
         tracing::debug!(
-            target: LOG_TARGET,
             service = self.name,
             endpoint = ?choice.key,
             tier = choice.tier.kind(),
@@ -186,7 +180,6 @@ impl PortBalancer {
         self.counts.set_ejected(ejected);
         self.metrics().record_ejection(ejection.fault.reason());
         tracing::debug!(
-            target: LOG_TARGET,
             service = self.name,
             endpoint = ?target,
             reason = ejection.fault.reason(),

@@ -16,8 +16,6 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-const LOG_TARGET: &str = "causeway_sidecar::listeners";
-
 /// Delay before retrying a failed bind.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -53,7 +51,7 @@ impl AssignedListeners {
                     }
                     Err(error) => {
                         tracing::warn!(
-                            target: LOG_TARGET, service = %listener.service,
+                            service = %listener.service,
                             "cannot listen for a service, retrying: {error}"
                         );
                         failed = true;

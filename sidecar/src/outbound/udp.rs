@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-const LOG_TARGET: &str = "causeway_sidecar::udp::listener";
 /// How often ended flows are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between warnings about refused flows.
@@ -91,10 +90,7 @@ impl UdpListener {
                         Ok(true) => tokio::task::yield_now().await,
                         Ok(false) => {}
                         Err(error) => {
-                            tracing::warn!(
-                                target: LOG_TARGET, %error,
-                                "cannot receive datagrams from the application"
-                            );
+                            tracing::warn!(%error, "cannot receive datagrams from the application");
                             sleep(ACCEPT_BACKOFF).await;
                         }
                     }
@@ -187,10 +183,7 @@ impl UdpListener {
     fn warn_refused(&mut self, why: &str) {
         self.refused += 1;
         if self.last_warning.is_none_or(|last_warning| last_warning.elapsed() >= WARN_INTERVAL) {
-            tracing::warn!(
-                target: LOG_TARGET, refused = self.refused, why,
-                "dropping datagrams of new UDP flows"
-            );
+            tracing::warn!(refused = self.refused, why, "dropping datagrams of new UDP flows");
             (self.refused, self.last_warning) = (0, Some(Instant::now()));
         }
     }

@@ -11,8 +11,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const LOG_TARGET: &str = "causeway_sidecar::direct";
-
 /// Maximum number of direct addresses a sidecar advertises.
 pub(crate) const MAX_DIRECT_ADDRS: usize = 8;
 /// TLS exporter label from which both ends derive their probe key (RFC 8446 section 7.5).
@@ -100,7 +98,7 @@ impl DirectPaths {
         entries.entry(peer).or_default().push(entry);
         if let Some(why) = conflict(peer, addr, &entries) {
             tracing::warn!(
-                target: LOG_TARGET, %peer, %addr, why,
+                %peer, %addr, why,
                 "conflicting claims for a direct address; sending through gateways"
             );
         }

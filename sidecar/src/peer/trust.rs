@@ -16,7 +16,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_sidecar::trust";
 /// Why this side closed a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LocalClose {
@@ -161,7 +160,7 @@ impl TrustMonitor {
             if let Some(local_close) = monitored.evaluate(&self.bundles) {
                 let (identity, reason) = (monitored.peer_trust.id(), local_close.code.reason());
                 tracing::info!(
-                    target: LOG_TARGET, peer = %identity, reason, cause = local_close.text,
+                    peer = %identity, reason, cause = local_close.text,
                     "closing a connection: certificate no longer trusted"
                 );
                 monitored.end(local_close);

@@ -10,8 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-const LOG_TARGET: &str = "causeway_sidecar::routing::gate";
-
 type LimitCount = causeway_model::BoundedU32<1, 1_000_000>;
 
 /// Why a request is not sent to its backend.
@@ -247,12 +245,10 @@ impl BackendPermit {
         drop(state);
         match change {
             Some(BreakerTransition::Opened) => tracing::warn!(
-                target: LOG_TARGET,
                 backend = self.limiter.backend,
                 "circuit breaker opened: too many requests failed"
             ),
             Some(BreakerTransition::Closed) => tracing::info!(
-                target: LOG_TARGET,
                 backend = self.limiter.backend,
                 "circuit breaker closed: requests succeed again"
             ),

@@ -10,8 +10,6 @@ use causeway_runtime::Tasks;
 use std::io;
 use std::net::SocketAddr;
 
-const LOG_TARGET: &str = "causeway_sidecar::start::capture";
-
 /// The lookup of addresses in the registry, if it is configured.
 pub(super) fn registry(config: &SidecarConfig) -> Option<RegistryAddresses> {
     (config.capture.addresses == AddressSource::Registry).then(|| {
@@ -67,7 +65,7 @@ pub(super) fn keep_closed(kernel: Option<ClosedAddresses>, control: &ControlClie
 
 fn warn_not_closed(error: &io::Error) {
     tracing::warn!(
-        target: LOG_TARGET, %error,
+        %error,
         "cannot update the capture rules: a Service without pods may look open to port checks"
     );
 }

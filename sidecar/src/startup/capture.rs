@@ -21,8 +21,6 @@ use std::net::{TcpListener, UdpSocket};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-const LOG_TARGET: &str = "causeway_sidecar::start::capture";
-
 /// Subscriptions reserved for `listen` entries.
 const SPARE_SUBSCRIPTIONS: usize = 256;
 
@@ -73,7 +71,7 @@ impl CaptureSockets {
         }
         if let Some(error) = refused {
             tracing::warn!(
-                target: LOG_TARGET, %error,
+                %error,
                 "UDP to mesh services is not captured, only TCP and DNS; set capture-udp = false \
                  to silence this warning"
             );

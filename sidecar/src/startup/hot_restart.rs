@@ -7,8 +7,6 @@ use causeway_control::ControlClient;
 use causeway_runtime::{Drain, HandoverListener, HandoverSet, Predecessor, Readiness};
 use std::path::PathBuf;
 
-const LOG_TARGET: &str = "causeway_sidecar::start::succession";
-
 /// The state needed to acquire and release socket ownership.
 pub(super) struct SidecarHotRestart {
     predecessor: Option<Predecessor>,
@@ -48,7 +46,7 @@ impl SidecarHotRestart {
         let (Some(handover_set), Some(dir)) = (&self.handover_set, &self.dir) else { return };
         if let Err(error) = handover_set.lock().write_pid() {
             tracing::warn!(
-                target: LOG_TARGET, %error, reason = error.reason(),
+                %error, reason = error.reason(),
                 "the lock of the state directory names another process"
             );
         }
@@ -56,7 +54,7 @@ impl SidecarHotRestart {
             Ok(listener) => listener,
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET, %error, reason = error.reason(),
+                    %error, reason = error.reason(),
                     "the next process will not be able to take over from this one"
                 );
                 return self.close();
@@ -69,7 +67,7 @@ impl SidecarHotRestart {
             }
             successor = listener.hand_over(handover_set) => {
                 tracing::info!(
-                    target: LOG_TARGET, pid = successor.pid,
+                    pid = successor.pid,
                     "another process has taken over; draining and exiting"
                 );
                 control.release_state_dir();

@@ -10,8 +10,6 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-const LOG_TARGET: &str = "causeway_sidecar::start::quiet";
-
 /// Required time without new streams.
 const QUIET_PERIOD: Duration = Duration::from_millis(100);
 /// Checks per quiet period. A stalled thread may run one check before it sees the streams that
@@ -37,10 +35,7 @@ impl InboundQuiescence {
     pub(super) async fn wait(&self, data: &Handle) {
         let waiting = data.spawn(self.clone().poll_until_quiet());
         if timeout(MAX_WAIT, waiting).await.is_err() {
-            tracing::debug!(
-                target: LOG_TARGET,
-                "clients are still opening streams, which may fail"
-            );
+            tracing::debug!("clients are still opening streams, which may fail");
         }
     }
 

@@ -14,8 +14,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-const LOG_TARGET: &str = "causeway_sidecar::start::running";
-
 /// How long peer connections may take to close gracefully.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a draining sidecar still accepts streams, until all clients know of the drain and of
@@ -88,7 +86,6 @@ impl RunningSidecar {
         let outgoing = self.outgoing.drain(left()).await;
         if !(incoming.finished && outgoing.finished) {
             tracing::warn!(
-                target: LOG_TARGET,
                 left = incoming.remaining + outgoing.remaining,
                 ?grace,
                 "closing connections that are still open after the drain"
@@ -101,7 +98,7 @@ impl RunningSidecar {
         self.control.deregister().await;
         self.endpoint.close(CloseCode::GoingAway, "the sidecar has stopped");
         if timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await.is_err() {
-            tracing::debug!(target: LOG_TARGET, "not all peers acknowledged the close");
+            tracing::debug!("not all peers acknowledged the close");
         }
         // tasks that are still running are logged by name
         let _ = self.tasks.shutdown(TASK_SHUTDOWN_TIMEOUT).await;

@@ -11,8 +11,6 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "causeway_sidecar::start::sockets";
-
 /// Provides listening sockets and registers them for handover.
 #[derive(Debug, Default)]
 pub(super) struct StartupSockets {
@@ -130,7 +128,6 @@ async fn predecessor(dir: &Path) -> Option<Predecessor> {
     match take_over(dir).await {
         Ok(Some(process)) => {
             tracing::info!(
-                target: LOG_TARGET,
                 pid = process.pid(),
                 "taking over from the process that uses this state directory"
             );
@@ -140,7 +137,7 @@ async fn predecessor(dir: &Path) -> Option<Predecessor> {
         Err(error) => {
             // if it is running it holds the lock, and locking reports that
             tracing::warn!(
-                target: LOG_TARGET, %error, reason = error.reason(),
+                %error, reason = error.reason(),
                 "cannot take over from the process that uses this state directory"
             );
             None

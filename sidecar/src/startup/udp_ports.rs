@@ -12,8 +12,6 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-const LOG_TARGET: &str = "causeway_sidecar::start::capture";
-
 /// Takes over the ports of the previous process. `None` unless plaintext is restricted.
 pub(super) fn resume(config: &SidecarConfig) -> Option<ClosedUdpPorts> {
     let state_dir = config.state_dir.as_deref()?;
@@ -48,7 +46,7 @@ pub(super) fn keep_closed(
             let denied: Vec<u16> = ports.closed().iter().copied().filter(is_known).collect();
             for port in denied.iter().filter(|port| !reported.contains(*port)) {
                 tracing::warn!(
-                    target: LOG_TARGET, port,
+                    port,
                     "an access policy closes this UDP port to plaintext, also from pods with a \
                      sidecar: to open it, allow the cidrs 0.0.0.0/0 and ::/0 on that port"
                 );
@@ -67,7 +65,7 @@ fn warn_open(error: &io::Error) {
     // Without the rules, `causeway check` reports the affected services.
     if error.kind() != ErrorKind::Unsupported {
         tracing::warn!(
-            target: LOG_TARGET, %error,
+            %error,
             "cannot update the capture rules: access policies may not apply to plaintext UDP"
         );
     }

@@ -1,13 +1,13 @@
 //! Lists the log targets and field names that a crate's code emits.
 //!
 //! Operators filter by target and query by field, so both are part of the product's interface. The
-//! target of an event is its module path unless the event names another one.
+//! target of an event is its module path unless it has an alias or names another one.
 
 use crate::modules::{ModuleTree, each_group, is_punct};
+use causeway_runtime::logs::shown_target;
 use proc_macro2::TokenTree;
 use quote::ToTokens;
 use std::collections::{BTreeMap, BTreeSet};
-use syn::Item;
 
 const LEVELS: [&str; 5] = ["trace", "debug", "info", "warn", "error"];
 
@@ -22,9 +22,11 @@ pub fn add_log_fields(found: &mut LogFields, package: &str, tree: &ModuleTree) {
             for arguments in tokens.windows(3).filter_map(event_arguments) {
                 let mut arguments = arguments.split(|token| is_punct(token, ',')).peekable();
                 let named = arguments.next_if(|a| a.get(1).is_some_and(|t| is_punct(t, ':')));
-                let target = named.and_then(<[_]>::last).map(|value| string(value, &module.items));
-                let fields = found.entry(target.unwrap_or_else(|| module_path.clone()));
-                fields.or_default().extend(arguments.map_while(field_name));
+                let message = arguments.clone().find(|argument| field_name(argument).is_none());
+                let message = message.and_then(<[_]>::first).map(string).unwrap_or_default();
+                let target = named.and_then(<[_]>::last).map(string);
+                let target = target.unwrap_or_else(|| shown_target(&module_path, &message).into());
+                found.entry(target).or_default().extend(arguments.map_while(field_name));
             }
         };
         for item in &module.items {
@@ -39,14 +41,8 @@ fn event_arguments(tokens: &[TokenTree]) -> Option<Vec<TokenTree>> {
     is_event.then(|| arguments.stream().into_iter().collect())
 }
 
-/// The value of a string literal, or of a string constant among `items`.
-fn string(token: &TokenTree, items: &[Item]) -> String {
-    let text = token.to_string();
-    let constant = items.iter().find_map(|item| match item {
-        Item::Const(constant) if constant.ident == text => Some(constant.expr.to_token_stream()),
-        _ => None,
-    });
-    constant.map_or(text, |value| value.to_string()).trim_matches('"').to_owned()
+fn string(literal: &TokenTree) -> String {
+    literal.to_string().trim_matches('"').to_owned()
 }
 
 /// The name in `name`, `%name`, `?name` or `name = value`; `None` for the message.
@@ -66,7 +62,7 @@ mod tests {
     fn targets_and_fields_are_read_from_events() {
         let source = r#"
             mod a { fn f() { tracing::warn!(%peer, took = ?x.y(1, 2), flag, "text {}", no_field) } }
-            mod b { const T: &str = "old::name"; fn f() { info!(target: T, n = 1, "text") } }"#;
+            mod b { fn f() { info!(target: "old::name", n = 1, "text") } }"#;
         let mut found = LogFields::new();
         add_log_fields(&mut found, "my-crate", &ModuleTree::of_source(source));
         let expected = r#"{"my_crate::a": {"flag", "peer", "took"}, "old::name": {"n"}}"#;

@@ -181,7 +181,7 @@ fn log_targets_and_fields_are_stable() {
     let added = emitted.difference(&listed).map(|line| format!("+ {line}"));
     assert_none(
         &lost.chain(added).collect::<Vec<_>>(),
-        "log filters and queries depend on these names. Keep the target of moved code with \
-         `target: LOG_TARGET`, and add new names to tests/layers/log-targets.txt",
+        "log filters and queries depend on these names. Keep the target of moved code in \
+         runtime/src/logs/target-aliases.txt, and add new names to tests/layers/log-targets.txt",
     );
 }

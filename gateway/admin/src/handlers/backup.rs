@@ -10,8 +10,6 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use causeway_gateway_state::GatewayState;
 
-const LOG_TARGET: &str = "causeway_gateway::admin";
-
 /// Returns a backup file of the registry, after catching up with the leader.
 pub(super) async fn download(
     State(state): State<GatewayState>,
@@ -25,6 +23,6 @@ pub(super) async fn download(
         .run(move || registry.backup())
         .await?
         .map_err(|error| ApiError::from_reason(error.reason(), error))?;
-    tracing::info!(target: LOG_TARGET, bytes = bytes.len(), by = actor.0, "backup created");
+    tracing::info!(bytes = bytes.len(), by = actor.0, "backup created");
     Ok(([(CONTENT_TYPE, "application/octet-stream")], bytes).into_response())
 }

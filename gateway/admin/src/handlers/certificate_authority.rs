@@ -17,8 +17,6 @@ use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde_json::{Value, json};
 use std::time::{Instant, SystemTime};
 
-const LOG_TARGET: &str = "causeway_gateway::admin::authority";
-
 /// Maximum retention of an old root: 90 days.
 const MAX_KEEP_SECS: u64 = 90 * 24 * 3600;
 
@@ -121,7 +119,7 @@ pub(super) async fn rotate(
         .await
         .map_err(|error| ApiError::from_reason(error.reason(), error))?;
     let root = HEXLOWER.encode(&root);
-    tracing::warn!(target: LOG_TARGET, root, by = actor.0, "new root announced");
+    tracing::warn!(root, by = actor.0, "new root announced");
     Ok(Json(RotateResponse { root }))
 }
 

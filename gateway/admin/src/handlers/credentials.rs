@@ -21,8 +21,6 @@ use causeway_model::Label;
 use causeway_runtime::clock::unix_now;
 use serde_json::{Value, json};
 
-const LOG_TARGET: &str = "causeway_gateway::admin::credentials";
-
 /// Default credential lifetime: 90 days.
 const DEFAULT_TTL_SECS: u64 = 90 * 24 * 3600;
 /// Maximum credential lifetime: one year.
@@ -80,7 +78,7 @@ pub(super) async fn create(
     let kind = TokenKind::Operator { name: name.clone(), role };
     let verifier = secret_hash(&secret).into();
     propose_change(&state, &actor, CreateToken { id, verifier, kind, uses: 1, expires_at }).await?;
-    tracing::warn!(target: LOG_TARGET, %name, %role, by = actor.0, "admin API credential created");
+    tracing::warn!(%name, %role, by = actor.0, "admin API credential created");
     Ok(Json(CreatedCredential {
         id: id.to_string(),
         credential: format_credential(id, &secret),
@@ -123,7 +121,7 @@ pub(super) async fn revoke(
     for id in ids {
         propose_change(&state, &actor, RevokeToken { id }).await?;
     }
-    tracing::warn!(target: LOG_TARGET, %name, by = actor.0, "admin API credential revoked");
+    tracing::warn!(%name, by = actor.0, "admin API credential revoked");
     Ok(Json(json!({})))
 }
 
@@ -146,6 +144,6 @@ async fn replace_shared(
     let verifier = rand::random::<[u8; 32]>().into();
     propose_change(state, actor, CreateToken { id, verifier, kind, uses: 1, expires_at: u64::MAX })
         .await?;
-    tracing::warn!(target: LOG_TARGET, by = actor.0, "shared admin API credential replaced");
+    tracing::warn!(by = actor.0, "shared admin API credential replaced");
     Ok(Json(json!({})))
 }

@@ -39,8 +39,6 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-const LOG_TARGET: &str = "causeway_gateway::admin::resources";
-
 /// Default number of resources per page.
 const DEFAULT_PAGE_SIZE: usize = 1_000;
 /// Maximum number of resources per page.
@@ -95,7 +93,7 @@ pub(super) async fn remove(
         .require_role(role_for_kind(kind.name()), &format!("deleting {} {name}", kind.name()))?;
     let command = kind.delete_command(&name)?;
     propose_change(&state, &actor, command).await.map_err(normalize_not_found)?;
-    tracing::info!(target: LOG_TARGET, kind = kind.name(), name, by = actor.0, "resource deleted");
+    tracing::info!(kind = kind.name(), name, by = actor.0, "resource deleted");
     Ok(Json(json!({})))
 }
 

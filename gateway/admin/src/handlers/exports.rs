@@ -17,8 +17,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-const LOG_TARGET: &str = "causeway_gateway::admin::exports";
-
 /// The cluster to withdraw an export from. Defaults to all.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -51,7 +49,7 @@ pub(super) async fn put(
         export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
     let (service, to) = (command.service.clone(), command.to.clone());
     let proposed = propose_change(&state, &actor, command).await?;
-    tracing::info!(target: LOG_TARGET, %service, %to, by = actor.0, "service exported");
+    tracing::info!(%service, %to, by = actor.0, "service exported");
     let CommandOutcome::Exported { handle, unlinked } = proposed.outcome else {
         return Err(ApiError::from_reason("internal", "unexpected registry response to an export"));
     };
@@ -98,7 +96,7 @@ pub(super) async fn delete(
         },
     )?;
     tracing::info!(
-        target: LOG_TARGET, %service, from = query.from.as_deref().unwrap_or(ALL_CLUSTERS),
+        %service, from = query.from.as_deref().unwrap_or(ALL_CLUSTERS),
         by = actor.0,
         "export removed"
     );

@@ -18,8 +18,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::admin::gateways";
-
 /// How long a removal waits for the node to leave the group.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of addresses advertised to linked clusters.
@@ -53,10 +51,7 @@ pub(super) async fn drain(
     let draining = request.draining;
     let ready = ready_gateways(&state, Instant::now());
     propose_change(&state, &actor, DrainGateway { node, draining, ready }).await?;
-    tracing::info!(
-        target: LOG_TARGET, gateway = %node, draining, by = actor.0,
-        "gateway drain state changed"
-    );
+    tracing::info!(gateway = %node, draining, by = actor.0, "gateway drain state changed");
     show(State(state), PathParam(node.to_string())).await
 }
 
@@ -114,7 +109,7 @@ pub(super) async fn remove(
     let revoked_until =
         causeway_runtime::clock::unix_now() + (GATEWAY_SVID_TTL + CLOCK_SKEW_MARGIN).as_secs();
     propose_change(&state, &actor, RemoveGateway { node, revoked_until }).await?;
-    tracing::warn!(target: LOG_TARGET, gateway = %node, by = actor.0, "gateway removed");
+    tracing::warn!(gateway = %node, by = actor.0, "gateway removed");
     let left = wait_until_removed(&state, node).await;
     Ok(Json(json!({ "left": left })))
 }

@@ -32,8 +32,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::admin::links";
-
 /// Default lifetime of an invite.
 const DEFAULT_INVITE_TTL_SECS: u64 = 900;
 /// Maximum eject timeout for the services of an unresponsive cluster.
@@ -72,7 +70,7 @@ pub(super) async fn remove(
 ) -> Result<Json<Value>, ApiError> {
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     propose_change(&state, &actor, RemoveLink { cluster: cluster.clone() }).await?;
-    tracing::info!(target: LOG_TARGET, %cluster, by = actor.0, "link removed");
+    tracing::info!(%cluster, by = actor.0, "link removed");
     Ok(Json(json!({})))
 }
 
@@ -85,10 +83,7 @@ pub(super) async fn pause(
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     propose_change(&state, &actor, PauseLink { cluster: cluster.clone(), paused: request.paused })
         .await?;
-    tracing::info!(
-        target: LOG_TARGET, %cluster, paused = request.paused, by = actor.0,
-        "link pause state changed"
-    );
+    tracing::info!(%cluster, paused = request.paused, by = actor.0, "link pause state changed");
     show(State(state), PathParam(cluster.to_string())).await
 }
 
@@ -153,7 +148,7 @@ pub(super) async fn invite(
     let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_INVITE_TTL_SECS, MAX_TTL_SECS)?;
     let token = linking::invite(&state, &actor.0, for_cluster, Duration::from_secs(ttl)).await?;
     let (id, expires_at) = (token.core.id_text(), token.core.expires_at);
-    tracing::info!(target: LOG_TARGET, token = id, by = actor.0, "link invite created");
+    tracing::info!(token = id, by = actor.0, "link invite created");
     Ok(Json(CreatedToken { id, token: token.to_string(), expires_at, warnings: Vec::new() }))
 }
 
@@ -170,7 +165,7 @@ pub(super) async fn accept(
         // This replica lags behind the leader.
         catalog = state.registry.current().await?;
     }
-    tracing::info!(target: LOG_TARGET, %cluster, by = actor.0, "linked");
+    tracing::info!(%cluster, by = actor.0, "linked");
     let link = require_link(&catalog, &cluster)?;
     let warnings = namespace_warnings(&state, request.merge_namespaces.as_deref());
     Ok(Json(LinkInfo {

@@ -16,8 +16,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "causeway_gateway::admin::authority";
-
 /// How long a revocation is kept beyond the SVID lifetime, to allow for clock skew.
 pub(super) const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(3600);
 
@@ -66,7 +64,7 @@ pub(super) async fn revoke(
     let warning = named.and_then(|name| NameChecker::new(&state).check_revoked_identity(name));
     propose_command(&state, command).await?;
     for subject in &subjects {
-        tracing::warn!(target: LOG_TARGET, %subject, by, "certificates revoked");
+        tracing::warn!(%subject, by, "certificates revoked");
     }
     // The revocation is committed, so build the response from the command. The local replica may
     // lag.
@@ -115,7 +113,7 @@ pub(super) async fn reinstate(
         )?),
     };
     propose_change(&state, &actor, Reinstate { subject: subject.clone() }).await?;
-    tracing::warn!(target: LOG_TARGET, %subject, by = actor.0, "revocation removed");
+    tracing::warn!(%subject, by = actor.0, "revocation removed");
     Ok(Json(json!({})))
 }
 

@@ -18,8 +18,6 @@ use causeway_model::{PortSet, ServicePort};
 use causeway_runtime::clock::unix_now;
 use serde_json::{Value, json};
 
-const LOG_TARGET: &str = "causeway_gateway::admin::tokens";
-
 pub(super) async fn create(
     State(state): State<GatewayState>,
     actor: AuditActor,
@@ -54,7 +52,7 @@ pub(super) async fn create(
     warnings.extend(imported_name_warnings(&state, &command.kind));
     propose_change(&state, &actor, command).await?;
     tracing::info!(
-        target: LOG_TARGET, token = token.core.id_text(),
+        token = token.core.id_text(),
         role = request.role,
         by = actor.0,
         "join token created"
@@ -120,7 +118,7 @@ pub(super) async fn revoke(
         (None, Some(_)) => propose_change(&state, &actor, RevokeInvite { id: invite }).await?,
         _ => propose_change(&state, &actor, RevokeToken { id }).await?,
     };
-    tracing::info!(target: LOG_TARGET, token = %id, by = actor.0, "token revoked");
+    tracing::info!(token = %id, by = actor.0, "token revoked");
     Ok(Json(json!({})))
 }
 

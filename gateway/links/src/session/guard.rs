@@ -7,8 +7,6 @@ use causeway_gateway_state::link_health::HealthFeed;
 use causeway_model::{ClusterId, Epoch, NodeId, Revision};
 use std::time::Instant;
 
-const LOG_TARGET: &str = "causeway_gateway::links::session::open";
-
 /// Counts a connection until dropped.
 pub(super) struct LinkSessionGuard<'h> {
     state: &'h GatewayState,
@@ -36,7 +34,7 @@ impl<'h> LinkSessionGuard<'h> {
             Ok(have) => (true, have),
             Err(error) => {
                 tracing::info!(
-                    target: LOG_TARGET, cluster = %peer.cluster.name, %node,
+                    cluster = %peer.cluster.name, %node,
                     reason = error.reason(),
                     "{error}"
                 );

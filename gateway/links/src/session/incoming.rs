@@ -17,8 +17,6 @@ use causeway_wire::link::{
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-const LOG_TARGET: &str = "causeway_gateway::links::session::hear";
-
 /// Maximum number of watched or gone instances per message.
 const MAX_INSTANCES: usize = 65_536;
 /// How long a follower waits for the leader to record a peer's facts, plus up to as much jitter.
@@ -226,7 +224,7 @@ impl<'h> IncomingHandler<'h> {
         if dropped > 0 {
             let cluster = &self.peer.cluster.name;
             tracing::debug!(
-                target: LOG_TARGET, %cluster, %node, dropped,
+                %cluster, %node, dropped,
                 "service descriptions dropped: size limit exceeded"
             );
         }

@@ -10,8 +10,6 @@ use causeway_wire::link::Facts;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-const LOG_TARGET: &str = "causeway_gateway::links::session::update";
-
 /// Whether `facts` are newer than the registry's record of the peer and differ from it.
 pub(super) fn is_new(catalog: &Catalog, peer: &LinkedGateway, facts: &Facts) -> bool {
     let Some(link) = catalog.link_by_id(peer.cluster.id) else { return false };
@@ -54,11 +52,11 @@ pub(super) fn record_confirmation(state: &GatewayState, peer: &LinkedGateway, re
     tasks.spawn("link roots", async move {
         match state.propose(&by, ConfirmRoots { cluster: name.clone(), revision }).await {
             Ok(_) => tracing::info!(
-                target: LOG_TARGET, cluster = %name, %revision,
+                cluster = %name, %revision,
                 "the linked cluster confirmed this cluster's roots"
             ),
             Err(error) => tracing::debug!(
-                target: LOG_TARGET, cluster = %name, reason = error.reason(),
+                cluster = %name, reason = error.reason(),
                 "root confirmation not recorded: {error}"
             ),
         }
@@ -86,13 +84,13 @@ pub(super) fn record_facts(
         };
         match state.propose(&by, command).await {
             Ok(proposed) => tracing::info!(
-                target: LOG_TARGET, %cluster, revision = %proposed.revision,
+                %cluster, revision = %proposed.revision,
                 "the linked cluster's gateways or roots changed"
             ),
             // Another gateway may have been faster, or there is no leader. Retried while the facts
             // are still new.
             Err(error) => tracing::debug!(
-                target: LOG_TARGET, %cluster, reason = error.reason(),
+                %cluster, reason = error.reason(),
                 "facts of a linked cluster not recorded: {error}"
             ),
         }
@@ -113,7 +111,7 @@ pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
             match state.propose(&by, RemoveLink { cluster: cluster.clone() }).await {
                 Ok(_) => {
                     tracing::warn!(
-                        target: LOG_TARGET, %cluster,
+                        %cluster,
                         "the linked cluster removed the link; removed it here too"
                     );
                     return;
@@ -121,7 +119,7 @@ pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
                 Err(ProposeError::Refused(_)) => return,
                 Err(error) => {
                     tracing::debug!(
-                        target: LOG_TARGET, %cluster, reason = error.reason(),
+                        %cluster, reason = error.reason(),
                         "link not removed yet: {error}"
                     )
                 }

@@ -25,9 +25,6 @@ use causeway_wire::link::{
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-const EXPORT_LOG_TARGET: &str = "causeway_gateway::links::session::tell";
-const IMPORT_LOG_TARGET: &str = "causeway_gateway::links::session::hear";
-
 /// Export changes within this time are batched.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// Full scans may take at most this fraction (1/N) of the time.
@@ -151,7 +148,7 @@ impl<'h> ServiceUpdates<'h> {
             return Err(LinkCloseReason::Inconsistent);
         }
         tracing::debug!(
-            target: IMPORT_LOG_TARGET, cluster = %self.peer.cluster.name, %node,
+            cluster = %self.peer.cluster.name, %node,
             reason = error.reason(),
             "{error}"
         );
@@ -199,7 +196,7 @@ impl<'h> ServiceUpdates<'h> {
         if let Some(result) = result.filter(|result| result.dropped > 0) {
             let (cluster, node) = (&self.peer.cluster.name, self.peer.node);
             tracing::debug!(
-                target: IMPORT_LOG_TARGET, %cluster, %node, %handle, dropped = result.dropped,
+                %cluster, %node, %handle, dropped = result.dropped,
                 unasked = result.unsolicited,
                 "endpoints dropped"
             );
@@ -394,7 +391,6 @@ impl<'h> ExportUpdates<'h> {
             if !before.contains(&name) {
                 let reason = fault.reason();
                 tracing::warn!(
-                    target: EXPORT_LOG_TARGET,
                     cluster = %self.peer.cluster.name, service = %name, reason,
                     "not exported: {fault}"
                 );

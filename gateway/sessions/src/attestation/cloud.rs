@@ -25,8 +25,6 @@ use causeway_wire::control::Attest;
 use causeway_wire::evidence::instance_challenge;
 use serde_json::Value;
 
-const LOG_TARGET: &str = "causeway_gateway::control::attest::instance";
-
 /// A join request with a cloud instance identity.
 pub(crate) struct CloudAttestation<'a>(pub(crate) &'a Attest);
 
@@ -97,7 +95,7 @@ impl AttestationMethod for CloudAttestation<'_> {
         let AttestedInstance { admit, instance } = admitted;
         let (attestor, identity) = (&admit.attestor, &admit.identity);
         tracing::info!(
-            target: LOG_TARGET, instance, %attestor, %identity,
+            instance, %attestor, %identity,
             "workload admitted by cloud instance identity"
         );
         // Clouds issue new evidence on every request. One audit entry per hour is enough.

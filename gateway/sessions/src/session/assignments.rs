@@ -12,8 +12,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::control::assigned";
-
 /// Initial delay before retrying a denied assignment. The attestor may get fixed, or the registry
 /// may recover.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -101,7 +99,7 @@ impl SidecarSession<'_> {
     ) -> Result<(), SidecarSessionError> {
         let name = &service.name;
         tracing::warn!(
-            target: LOG_TARGET, workload = %self.sidecar.workload, service = %name, reason,
+            workload = %self.sidecar.workload, service = %name, reason,
             "assigned service denied: {message}"
         );
         let message = format!(

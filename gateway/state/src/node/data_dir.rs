@@ -11,8 +11,6 @@ use rustix::fs::{FlockOperation, flock};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-const LOG_TARGET: &str = "causeway_gateway::node::files";
-
 /// Maximum size of a state file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// File with the private key for the join request.
@@ -115,7 +113,7 @@ impl GatewayDataDir {
         }
         if file.seeds.iter().any(|seed| seed.node != file.node) {
             tracing::warn!(
-                target: LOG_TARGET, path = %dir.display(),
+                path = %dir.display(),
                 "the registry is missing here: the leader will resend it, unless this gateway is a \
                  voter"
             );
@@ -180,10 +178,7 @@ impl GatewayDataDir {
         let path = self.path(JOIN_KEY_FILE);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                tracing::warn!(
-                    target: LOG_TARGET, path = %path.display(), %error,
-                    "cannot remove the join key"
-                );
+                tracing::warn!(path = %path.display(), %error, "cannot remove the join key");
             }
             _ => {}
         }

@@ -11,8 +11,6 @@ use causeway_model::{NodeId, Revision};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::hub::drive";
-
 /// How often to poll the forwarder for workloads that sent probes.
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -84,7 +82,7 @@ fn install_trust_bundles(state: &GatewayState, catalog: &Catalog) {
             let bundle = bundle.and_then(|bundle| bundle.with_revoked(revoked));
             let log = |error: &IdentityError| {
                 tracing::error!(
-                    target: LOG_TARGET, trust_domain = %domain, %error,
+                    trust_domain = %domain, %error,
                     "invalid trust bundle in the registry"
                 )
             };
@@ -94,13 +92,12 @@ fn install_trust_bundles(state: &GatewayState, catalog: &Catalog) {
     // Without its own bundle the gateway would refuse its own cluster.
     if bundles.first().is_none_or(|first| first.trust_domain != state.node.cluster().trust_domain) {
         return tracing::error!(
-            target: LOG_TARGET,
             "this cluster's trust bundle is invalid; keeping the previous bundles"
         );
     }
     if let Err(error) = state.node.bundles().replace_all(bundles) {
         tracing::error!(
-            target: LOG_TARGET, %error,
+            %error,
             "the registry's trust bundles are invalid; keeping the previous bundles"
         );
     }

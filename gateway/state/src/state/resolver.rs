@@ -12,8 +12,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_gateway::hub::drive::tables";
-
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of cached names.
 const MAX_NAMES: usize = 16_384;
@@ -145,10 +143,7 @@ async fn resolve(addr: &HostPort) -> Result<Vec<SocketAddr>, String> {
 }
 
 fn warn_unresolved(addr: &HostPort, cause: &str) {
-    tracing::warn!(
-        target: LOG_TARGET, address = %addr, cause, error = cause,
-        "cannot resolve a gateway address"
-    );
+    tracing::warn!(address = %addr, cause, error = cause, "cannot resolve a gateway address");
 }
 
 async fn resolve_all(addrs: &[HostPort]) -> Vec<SocketAddr> {

@@ -19,8 +19,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast;
 
-const LOG_TARGET: &str = "causeway_gateway::hub::feed";
-
 /// Maximum number of workloads or events processed per hold of the soft state lock.
 pub(super) const BATCH_SIZE: usize = 4096;
 /// Maximum number of refused offers kept per linked cluster, for display.
@@ -178,7 +176,6 @@ impl LinkedCluster {
             let known = refused.newest.iter().any(|old| *old == offer);
             if !known {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     cluster = %self.imports.peer().name, service = %offer.name,
                     reason = offer.fault.reason(),
                     "refused an offer from a linked cluster: {}", offer.fault

@@ -14,8 +14,6 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
-const LOG_TARGET: &str = "causeway_gateway::hub::vips";
-
 /// Maximum number of pending requests from all sidecars.
 const MAX_WAITING: usize = 8_192;
 /// Shorter than the sidecar's 2 s timeout, so that it can report the cause of a failure.
@@ -204,7 +202,6 @@ async fn propose(state: &GatewayState, mut requests: VipWaitersByName) -> Option
             // The remaining batches would fail for the same reason.
             Err(failed) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     names = requests.len(),
                     reason = failed.reason,
                     "virtual address allocation failed: {}",

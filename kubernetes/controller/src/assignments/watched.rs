@@ -21,8 +21,6 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "causeway_controller::assign";
-
 /// Everything that the watches have delivered.
 pub(super) struct ClusterCache {
     pub(super) pods: PodServices,
@@ -55,10 +53,7 @@ impl<T: WatchedObject> KindWatch<T> {
         let change = match event {
             Some(Ok(event)) => self.list.change(event, T::key),
             Some(Err(error)) => {
-                tracing::warn!(
-                    target: LOG_TARGET, %error,
-                    "watching the API server failed, retrying"
-                );
+                tracing::warn!(%error, "watching the API server failed, retrying");
                 None
             }
             None => None,

@@ -26,8 +26,6 @@ use std::pin::pin;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "causeway_controller::clusterset::zone";
-
 const ZONE: &str = "clusterset.local";
 /// Record TTL in seconds, the same as CoreDNS uses for Services.
 const TTL: u32 = 5;
@@ -193,7 +191,7 @@ impl RequestHandler for ClusterSetZone {
         match out.send_response(response).await {
             Ok(info) => info,
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "cannot send a DNS answer for {ZONE}");
+                tracing::debug!(%error, "cannot send a DNS answer for {ZONE}");
                 let counts = HeaderCounts::default();
                 Header { metadata, counts }.into()
             }

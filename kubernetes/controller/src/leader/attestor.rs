@@ -7,8 +7,6 @@ use causeway_api::{API_VERSION, ApplyResponse};
 use http::{Method, Request, Uri};
 use serde_json::{Value, json};
 
-const LOG_TARGET: &str = "causeway_controller::attestor";
-
 #[derive(Default)]
 pub(crate) struct AttestorReconciler {
     applied: Option<Value>,
@@ -38,10 +36,7 @@ impl Reconcile for AttestorReconciler {
             .admin
             .call(Method::POST, "/v1/apply", &json!({ "documents": [document] }))
             .await?;
-        tracing::info!(
-            target: LOG_TARGET, issuer,
-            "updated the service-account signing keys in the attestor"
-        );
+        tracing::info!(issuer, "updated the service-account signing keys in the attestor");
         self.applied = Some(document);
         Ok(())
     }

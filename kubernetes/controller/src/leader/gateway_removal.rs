@@ -9,8 +9,6 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 use std::collections::BTreeSet;
 
-const LOG_TARGET: &str = "causeway_controller::members";
-
 /// How long a gateway without a pod must be unresponsive before it is removed.
 const MIN_UNRESPONSIVE_MS: u64 = 10_000;
 
@@ -57,7 +55,6 @@ impl Reconcile for GatewayRemovalReconciler {
         for node in gone_gateways(&gateways, &pods, leader.persistent) {
             leader.admin.send(Method::DELETE, &format!("/v1/gateways/{node}"), Vec::new()).await?;
             tracing::info!(
-                target: LOG_TARGET,
                 node,
                 "removed a gateway from the registry: its pod was deleted or has lost its data"
             );

@@ -9,8 +9,6 @@ use kube::{Api, Client};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-const LOG_TARGET: &str = "causeway_controller::lease";
-
 /// After this time without a renewal another controller takes over.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// How often the holder renews the Lease and the others poll it.
@@ -45,7 +43,7 @@ impl LeaderLease {
                 Ok(true) => return,
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::debug!(target: LOG_TARGET, %error, "cannot acquire the Lease")
+                    tracing::debug!(%error, "cannot acquire the Lease")
                 }
             }
             sleep(RENEW_INTERVAL).await;
@@ -61,9 +59,9 @@ impl LeaderLease {
                 Ok(Ok(true)) => renewed = Instant::now(),
                 Ok(Ok(false)) => return,
                 Ok(Err(error)) => {
-                    tracing::debug!(target: LOG_TARGET, %error, "cannot renew the Lease")
+                    tracing::debug!(%error, "cannot renew the Lease")
                 }
-                Err(_) => tracing::debug!(target: LOG_TARGET, "renewing the Lease timed out"),
+                Err(_) => tracing::debug!("renewing the Lease timed out"),
             }
         }
     }

@@ -26,8 +26,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-const LOG_TARGET: &str = "causeway_controller::missed";
-
 /// How long the API server may take to start calling the webhook once it has the CA bundle.
 const WEBHOOK_STARTUP_DELAY: Duration = Duration::from_secs(15);
 /// How long each round follows the watches before it acts.
@@ -172,12 +170,12 @@ impl MissedInjectionReconciler {
             let name = pod.name_any();
             if let Err(error) = evict(leader, pod, "MissedInjection", MESSAGE).await {
                 tracing::debug!(
-                    target: LOG_TARGET, namespace, pod = name, %error,
+                    namespace, pod = name, %error,
                     "cannot evict a pod without a sidecar yet"
                 );
                 break;
             }
-            tracing::info!(target: LOG_TARGET, namespace, pod = name, "{MESSAGE}");
+            tracing::info!(namespace, pod = name, "{MESSAGE}");
             progress.record_eviction(&missed);
             progress.replicas = live_count(&replicas);
         }

@@ -27,8 +27,6 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-const LOG_TARGET: &str = "causeway_sidecar::http::end_user::published";
-
 /// Timing of key set refreshes.
 #[derive(Clone, Copy, Debug)]
 pub struct JwksRefreshConfig {
@@ -204,7 +202,7 @@ impl JwksRefresher {
                 Ok((text, keys)) => {
                     if failing.take().is_some() {
                         tracing::info!(
-                            target: LOG_TARGET, uri = %self.source.location.uri(),
+                            uri = %self.source.location.uri(),
                             "fetching the keys of a token issuer works again"
                         );
                     }
@@ -212,7 +210,7 @@ impl JwksRefresher {
                     let changed = last.as_ref().is_none_or(|(known, _)| *known != digest);
                     if changed && keys.is_empty() {
                         tracing::warn!(
-                            target: LOG_TARGET, uri = %self.source.location.uri(),
+                            uri = %self.source.location.uri(),
                             "a token issuer publishes no usable keys: all its tokens are refused"
                         );
                     }
@@ -272,7 +270,7 @@ impl JwksRefresher {
     /// Drops keys that are too stale to trust.
     fn expire_keys(&self) {
         tracing::warn!(
-            target: LOG_TARGET, uri = %self.source.location.uri(),
+            uri = %self.source.location.uri(),
             after = ?self.refresh.max_staleness,
             "the cached keys of a token issuer expired: its tokens are refused until a fetch \
              succeeds"
@@ -286,12 +284,12 @@ impl JwksRefresher {
         let (uri, reason) = (self.source.location.uri(), error.reason());
         if self.state_tx.borrow().loaded {
             tracing::warn!(
-                target: LOG_TARGET, %uri, reason, %error,
+                %uri, reason, %error,
                 "cannot fetch the keys of a token issuer: using the cached keys"
             );
         } else {
             tracing::warn!(
-                target: LOG_TARGET, %uri, reason, %error,
+                %uri, reason, %error,
                 "cannot fetch the keys of a token issuer: its tokens are refused until a fetch \
                  succeeds"
             );

@@ -14,8 +14,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-const LOG_TARGET: &str = "causeway_transport::overlay::table";
-
 /// How many connection IDs are tried for each gateway, to find one that leads to a near gateway.
 const ID_ATTEMPTS_PER_GATEWAY: usize = 8;
 
@@ -193,7 +191,7 @@ impl NextHopTable {
             }
             if hops.is_empty() || gateways.len() == MAX_GATEWAYS {
                 tracing::debug!(
-                    target: LOG_TARGET, node = %target.node, addrs = ?target.addrs,
+                    node = %target.node, addrs = ?target.addrs,
                     "skipped a gateway that has no usable address or exceeds the gateway limit"
                 );
                 continue;
@@ -237,7 +235,7 @@ impl NextHopTable {
             Some(_) => {}
             None => {
                 tracing::debug!(
-                    target: LOG_TARGET, %workload, %addr,
+                    %workload, %addr,
                     "ignored a direct address in an IP family that the overlay cannot reach"
                 );
                 table.direct.remove(&workload);

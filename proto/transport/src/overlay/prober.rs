@@ -15,8 +15,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-const RECEIVE_LOG_TARGET: &str = "causeway_transport::overlay::receive";
-
 /// Minimum sleep, so that timers close together are handled in one round.
 const MIN_SLEEP: Duration = Duration::from_millis(1);
 
@@ -198,10 +196,7 @@ impl Inner {
         // if the buffer is full, drop the reply: the peer will probe again
         let sent = self.io.send(|socket| self.state.send(socket.into(), &transmit));
         if let Err(error) = sent {
-            tracing::trace!(
-                target: RECEIVE_LOG_TARGET, %error,
-                "dropped a reply to a direct probe"
-            );
+            tracing::trace!(%error, "dropped a reply to a direct probe");
         }
         if !hop.is_alive() {
             hop.update(|path| path.expedite());

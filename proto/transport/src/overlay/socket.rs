@@ -24,8 +24,6 @@ use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-const SEND_LOG_TARGET: &str = "causeway_transport::overlay::send";
-
 /// Maximum bytes per send: the UDP limit of 65,507, rounded down. A larger batch fails with
 /// EMSGSIZE, which quinn-udp silently ignores.
 pub(super) const MAX_BATCH: usize = 65_000;
@@ -230,7 +228,7 @@ impl Inner {
                     return if call == 0 { Err(error) } else { Ok(false) };
                 }
                 Err(error) => {
-                    tracing::debug!(target: SEND_LOG_TARGET, %error, %to, "send failed");
+                    tracing::debug!(%error, %to, "send failed");
                     return Ok(false);
                 }
             }

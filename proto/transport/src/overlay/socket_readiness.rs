@@ -15,8 +15,6 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-const LOG_TARGET: &str = "causeway_transport::overlay::watched";
-
 /// Delay before retrying a send if no descriptor is available to poll for writability.
 const FALLBACK_WAIT: Duration = Duration::from_millis(1);
 
@@ -107,12 +105,9 @@ impl PolledSocket {
             let second = self.socket.get_ref().try_clone();
             let watch = second.and_then(|second| watch(second, Interest::WRITABLE));
             watch
-                .inspect_err(|error| {
-                    tracing::debug!(
-                        target: LOG_TARGET, %error,
-                        "cannot poll the socket for writability"
-                    )
-                })
+                .inspect_err(
+                    |error| tracing::debug!(%error, "cannot poll the socket for writability"),
+                )
                 .ok()
         });
         let shared = Arc::clone(shared);

@@ -26,8 +26,6 @@ use causeway_wire::view::VersionInfo;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-const LOG_TARGET: &str = "causeway_client::bootstrap::enroll";
-
 /// The result of a successful join.
 pub(crate) struct JoinOutcome {
     pub(crate) cluster: ClusterFacts,
@@ -169,10 +167,7 @@ impl Enroller {
         }
         let trusted_before = self.trust_bundle(bundle, &roots)?;
         self.revoked = false;
-        tracing::info!(
-            target: LOG_TARGET, id = %svid.id(), cluster = %cluster.name, with = %credential,
-            "joined"
-        );
+        tracing::info!(id = %svid.id(), cluster = %cluster.name, with = %credential, "joined");
         match &self.svid {
             Some(source) => source.replace(svid),
             None => self.svid = Some(SvidSource::new(svid)),

@@ -17,8 +17,6 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_client::control::directory";
-
 /// How often to check whether a lookup is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for one DNS lookup.
@@ -77,7 +75,7 @@ fn update_overlay(
     last: &mut Vec<OverlayGateway>,
 ) {
     if !targets.is_empty() && targets != *last {
-        tracing::debug!(target: LOG_TARGET, gateways = targets.len(), "overlay gateways changed");
+        tracing::debug!(gateways = targets.len(), "overlay gateways changed");
         shared.overlay.set_gateways(targets.clone());
         *last = targets;
     }
@@ -139,10 +137,7 @@ impl GatewayAddressCache {
             Ok(_) => false,
             Err(error) => {
                 let kept = self.by_host.contains_key(&host);
-                tracing::warn!(
-                    target: LOG_TARGET, %error, kept,
-                    "cannot resolve a gateway's name, retrying"
-                );
+                tracing::warn!(%error, kept, "cannot resolve a gateway's name, retrying");
                 false
             }
         }

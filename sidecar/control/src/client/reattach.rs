@@ -16,8 +16,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_client::control::reattach";
-
 /// Range of the random delay between isolation and the first attempt. A gateway that merely
 /// restarts is back by then, whereas a replacement gateway can only be found by dialing.
 const INITIAL_DELAY: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_secs(3));
@@ -95,7 +93,7 @@ async fn rejoin(
     if rejoined.is_some_and(|at| at.elapsed() < REJOIN_COOLDOWN) {
         return Err(end(", for the second time after rejoining"));
     }
-    tracing::warn!(target: LOG_TARGET, cause, "this workload's SVID was revoked, joining again");
+    tracing::warn!(cause, "this workload's SVID was revoked, joining again");
     enroller.rejoin_with_key(join_key(shared.state_dir.as_deref())?);
     let gateways = shared.gateways.borrow().clone();
     enroller.set_hosts(&gateways);
@@ -109,7 +107,7 @@ async fn rejoin(
                 shared.state_dir.iter().for_each(|dir| dir.remove_join_key());
                 *rejoined = Some(Instant::now());
                 tracing::info!(
-                    target: LOG_TARGET, id = %shared.svid.current().id(),
+                    id = %shared.svid.current().id(),
                     "joined again after the SVID was revoked"
                 );
                 return Ok(());
@@ -172,27 +170,24 @@ async fn attach(shared: &ClientState, enroller: &mut Enroller) {
     let (began, svid) = (Instant::now(), shared.svid.current());
     match try_attach(shared, enroller).await {
         Ok(()) => {
-            tracing::info!(
-                target: LOG_TARGET, took = ?began.elapsed(),
-                "reattached after losing all gateways"
-            )
+            tracing::info!(took = ?began.elapsed(), "reattached after losing all gateways")
         }
         Err(AttemptError::Retry(cause)) => {
-            tracing::warn!(target: LOG_TARGET, cause, "cannot reattach: no gateway is reachable")
+            tracing::warn!(cause, "cannot reattach: no gateway is reachable")
         }
         Err(AttemptError::Fatal(BootstrapError::Revoked { cause })) => {
             shared.on_svid_revoked(&svid, cause)
         }
         Err(AttemptError::Fatal(error)) if enroller.needs_to_join() => {
             tracing::error!(
-                target: LOG_TARGET, %error, reason = error.reason(),
+                %error, reason = error.reason(),
                 "this sidecar's SVID has expired and it cannot join again, so new calls fail: \
                  check the clock, then restart it with a valid credential"
             );
         }
         Err(AttemptError::Fatal(error)) => {
             tracing::error!(
-                target: LOG_TARGET, %error, reason = error.reason(),
+                %error, reason = error.reason(),
                 "the cluster refused to reattach this sidecar"
             );
         }

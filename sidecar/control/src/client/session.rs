@@ -31,8 +31,6 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_client::control::session";
-
 /// Handshake timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -202,7 +200,7 @@ impl GatewaySession {
             let (gateway, ours, theirs) =
                 (self.node, format_timestamp(ours), format_timestamp(theirs));
             tracing::warn!(
-                target: LOG_TARGET, %gateway, ours, theirs,
+                %gateway, ours, theirs,
                 "the clocks differ by more than 5 minutes: check time synchronization on both hosts"
             );
         }

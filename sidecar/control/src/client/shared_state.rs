@@ -40,8 +40,6 @@ use std::time::Instant;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_client::control::picture";
-
 /// Maximum number of gateways accepted in an update.
 const MAX_GATEWAYS: usize = 256;
 /// Maximum number of direct addresses advertised to gateways.
@@ -335,7 +333,7 @@ impl ClientState {
             Ok(routes) => self.change_routes(|known| known.set(&service, routes)),
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET, %service, gateway = %node, %error,
+                    %service, gateway = %node, %error,
                     "rejected a route update for a service"
                 );
                 return false;
@@ -536,10 +534,7 @@ impl ClientState {
         if received.supersedes(&keys) {
             *keys = received;
             self.install_keys(&keys);
-            tracing::info!(
-                target: LOG_TARGET, newest = ?keys.newest(),
-                "installed new cluster keys"
-            );
+            tracing::info!(newest = ?keys.newest(), "installed new cluster keys");
         }
         true
     }
@@ -581,10 +576,7 @@ impl ClientState {
         let saved = tokio::task::spawn_blocking(move || state_dir.save_identity(&svid)).await;
         if let Ok(Err(error)) = saved {
             self.metrics.save_errors.inc();
-            tracing::warn!(
-                target: LOG_TARGET, %error, reason = error.reason(),
-                "cannot save the renewed SVID"
-            );
+            tracing::warn!(%error, reason = error.reason(), "cannot save the renewed SVID");
         }
     }
 }

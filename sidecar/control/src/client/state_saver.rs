@@ -6,8 +6,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_client::control::keeper";
-
 /// How long to collect changes before saving.
 const DEBOUNCE: Duration = Duration::from_secs(1);
 /// Minimum time between saves. Services change constantly, and each save rewrites the file and
@@ -47,7 +45,6 @@ async fn save(shared: &ClientState) {
         match timeout(BLOCKED_WARNING_INTERVAL, &mut write).await {
             Ok(saved) => break saved,
             Err(_) => tracing::warn!(
-                target: LOG_TARGET,
                 "a write to the state directory is blocked: root rotations wait until it ends"
             ),
         }
@@ -56,7 +53,7 @@ async fn save(shared: &ClientState) {
         shared.metrics.save_errors.inc();
         shared.dirty.notify_one();
         tracing::warn!(
-            target: LOG_TARGET, %error, reason = error.reason(),
+            %error, reason = error.reason(),
             "cannot save the cached state, retrying: if this sidecar restarts after a root \
              rotation, it may need a new token"
         );

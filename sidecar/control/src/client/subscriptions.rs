@@ -13,8 +13,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-const LOG_TARGET: &str = "causeway_client::control::views";
-
 /// How long a service without subscribers stays cached.
 const IDLE_RETENTION: Duration = Duration::from_secs(3600);
 /// Maximum number of clusters that offer one service.
@@ -108,7 +106,7 @@ impl ServiceCache {
             drop(entries);
             self.metrics.subscriptions_refused.inc();
             tracing::warn!(
-                target: LOG_TARGET, service = %name, limit = MAX_SUBSCRIPTIONS,
+                service = %name, limit = MAX_SUBSCRIPTIONS,
                 "too many services in use, this one will receive no updates"
             );
             return ServiceSubscription::detached(name.clone());

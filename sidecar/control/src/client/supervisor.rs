@@ -19,8 +19,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_client::control::supervisor";
-
 /// How often gateway status is checked. A dead gateway is noticed within twice this interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time without a session to a responsive gateway before the sidecar counts as isolated.
@@ -288,10 +286,7 @@ impl SessionSupervisor {
                 session.connected = true;
                 self.shared.set_session(node, Some(session.requests.clone()));
                 self.shared.metrics.connections.inc();
-                tracing::info!(
-                    target: LOG_TARGET, gateway = %node,
-                    "control connection established"
-                );
+                tracing::info!(gateway = %node, "control connection established");
             }
             SessionEvent::Registered => {
                 session.registered = true;
@@ -314,14 +309,14 @@ impl SessionSupervisor {
                 if changed && !ends {
                     let (reason, message) = (error.reason, error.message);
                     tracing::warn!(
-                        target: LOG_TARGET, gateway = %node, reason, message, fatal,
+                        gateway = %node, reason, message, fatal,
                         "the gateway refused to register this workload"
                     );
                 }
             }
             SessionEvent::Draining => {
                 session.leave_at.get_or_insert_with(|| leave_at(now, rand::random()));
-                tracing::info!(target: LOG_TARGET, gateway = %node, "the gateway is draining");
+                tracing::info!(gateway = %node, "the gateway is draining");
             }
             SessionEvent::Ended { .. } => {}
         }
@@ -343,10 +338,7 @@ impl SessionSupervisor {
         let Some(history) = self.history.get_mut(&node) else { return };
         if session.orphaned && lost.is_none() && !leaving {
             self.shared.metrics.reconnects.inc();
-            tracing::info!(
-                target: LOG_TARGET, gateway = %node,
-                "the gateway restarted, reconnecting"
-            );
+            tracing::info!(gateway = %node, "the gateway restarted, reconnecting");
             return;
         }
         if session.leave_at.is_some() {
@@ -362,7 +354,7 @@ impl SessionSupervisor {
         if history.log_throttle.allow(now) {
             let stood = session.connected;
             tracing::warn!(
-                target: LOG_TARGET, gateway = %node, stood, cause = lost.cause,
+                gateway = %node, stood, cause = lost.cause,
                 "control connection lost, retrying"
             );
         }
@@ -429,19 +421,17 @@ impl SessionSupervisor {
         self.shared.metrics.alone.set(i64::from(isolated_since.is_some()));
         match (was, isolated_since) {
             (None, Some(_)) => tracing::warn!(
-                target: LOG_TARGET,
                 probes_answered = any_alive,
                 known_services = self.shared.services.count_known(),
-                svid_expires_at =
-                    crate::timestamp::format_timestamp(
-                        causeway_runtime::clock::unix_secs(self.shared.svid.current().not_after())
-                    ),
+                svid_expires_at = crate::timestamp::format_timestamp(
+                    causeway_runtime::clock::unix_secs(self.shared.svid.current().not_after())
+                ),
                 "no gateway is reachable: connections within the cluster continue with cached \
                  service data, but no updates arrive until a gateway is back"
             ),
             (Some(since), None) => {
                 tracing::info!(
-                    target: LOG_TARGET, after = ?since.elapsed(), connections,
+                    after = ?since.elapsed(), connections,
                     "gateways are reachable again"
                 );
             }

@@ -15,8 +15,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "causeway_client::control::renewal";
-
 /// Maximum sleep: another task may replace the SVID.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 /// Delay after a failed renewal.
@@ -92,7 +90,7 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
         Ok(svid) => {
             shared.metrics.renewals.inc();
             tracing::info!(
-                target: LOG_TARGET, id = %svid.id(),
+                id = %svid.id(),
                 until = format_timestamp(unix_secs(svid.not_after())),
                 "renewed the SVID"
             );
@@ -106,12 +104,7 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
                 true => RETRY_INTERVAL,
                 false => URGENT_RETRY_INTERVAL,
             };
-            tracing::warn!(
-                target: LOG_TARGET,
-                cause,
-                expires_at,
-                "cannot renew the SVID, retrying in {delay:?}"
-            );
+            tracing::warn!(cause, expires_at, "cannot renew the SVID, retrying in {delay:?}");
             Some(delay)
         }
     }

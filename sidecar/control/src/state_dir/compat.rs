@@ -13,8 +13,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Error, Map, Value};
 use std::path::Path;
 
-const LOG_TARGET: &str = "causeway_client::state::other_release";
-
 /// Parses `bytes`, read from `path`. If the access policies are skipped, the served services refuse
 /// all traffic until a gateway resends them.
 pub(super) fn read(bytes: &[u8], path: &Path) -> Result<StateSnapshot, Error> {
@@ -36,7 +34,6 @@ pub(super) fn read(bytes: &[u8], path: &Path) -> Result<StateSnapshot, Error> {
 fn drop_if_invalid<T: DeserializeOwned>(known: &mut Map<String, Value>, field: &str, path: &Path) {
     let Some(Err(error)) = known.get(field).map(T::deserialize) else { return };
     tracing::warn!(
-        target: LOG_TARGET,
         path = %path.display(),
         field,
         %error,

@@ -12,8 +12,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-const LOG_TARGET: &str = "causeway_dns::forward::probe";
-
 /// Minimum interval between probe rounds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval while an upstream is looping.
@@ -87,7 +85,6 @@ impl DnsLoopDetector {
             let address = upstream.address;
             if looping {
                 tracing::error!(
-                    target: LOG_TARGET,
                     upstream = %address,
                     reason = "dns-loop",
                     "disabled this DNS upstream because it forwards queries back to this server: \
@@ -95,7 +92,7 @@ impl DnsLoopDetector {
                 );
             } else {
                 tracing::info!(
-                    target: LOG_TARGET, upstream = %address,
+                    upstream = %address,
                     "re-enabled this DNS upstream: it no longer forwards queries back"
                 );
             }

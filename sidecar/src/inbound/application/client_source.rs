@@ -9,8 +9,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 
-const LOG_TARGET: &str = "causeway_sidecar::inbound";
-
 /// How often missing rules are looked for again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -48,7 +46,7 @@ impl ClientSourceDialer {
         let result = SourceSelector::verified(self.range, own).map_err(|error| {
             if selectors.values().all(Result::is_ok) {
                 tracing::warn!(
-                    target: LOG_TARGET, %error,
+                    %error,
                     "the application at {own} sees a local address instead of its clients': run \
                      `causeway sidecar init` with --inbound redirect and this sidecar's vip-range"
                 );

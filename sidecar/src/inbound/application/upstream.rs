@@ -15,8 +15,6 @@ use std::sync::{Arc, Once};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-const LOG_TARGET: &str = "causeway_sidecar::inbound";
-
 const LOCALHOST_V4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const LOCALHOST_V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 
@@ -177,7 +175,7 @@ impl AppUpstream {
     pub(super) fn hidden_error(&self) -> Option<io::Error> {
         let warning = self.hidden_warning.as_ref()?;
         let remedy = loopback_only_remedy(self.addr)?;
-        warning.call_once(|| tracing::warn!(target: LOG_TARGET, "{remedy}"));
+        warning.call_once(|| tracing::warn!("{remedy}"));
         Some(io::Error::new(ErrorKind::ConnectionRefused, remedy))
     }
 }

@@ -25,8 +25,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-const LOG_TARGET: &str = "causeway_sidecar::captured::vips";
-
 /// The listeners of one name. Dropping them closes them.
 #[derive(Default)]
 struct NameListeners {
@@ -96,7 +94,7 @@ impl VipListeners {
                 Ok(name) => self.name_in_use(&name),
                 Err(error) => {
                     tracing::warn!(
-                        target: LOG_TARGET, vip = %self.range.v4(vip), %error,
+                        vip = %self.range.v4(vip), %error,
                         "cannot listen on a virtual address inherited from the previous process"
                     );
                 }
@@ -131,7 +129,7 @@ impl NameObserver for VipListeners {
         listeners.bound_view = view.filter(|_| error.is_none());
         if let Some(why) = error.as_ref().filter(|why| listeners.last_error.as_ref() != Some(why)) {
             tracing::warn!(
-                target: LOG_TARGET, name = %name.name, why,
+                name = %name.name, why,
                 "cannot listen on a virtual address; DNS queries for its name fail until this is \
                  fixed"
             );

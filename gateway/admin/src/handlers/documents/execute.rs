@@ -10,8 +10,6 @@ use causeway_documents::{DocumentPlan, PlanStep, StepAction, apply_order};
 use causeway_gateway_links as links;
 use causeway_gateway_state::GatewayState;
 
-const LOG_TARGET: &str = "causeway_gateway::admin::resources::run";
-
 /// How far the plans got before a step failed.
 pub(super) struct PartialApply {
     pub(super) error: ApiError,
@@ -56,10 +54,7 @@ pub(super) async fn execute(
         && let Err(lagging) = state.registry.wait_applied(revision, REPLICA_WAIT_TIMEOUT).await
     {
         // The changes are committed; local reads just see them later.
-        tracing::debug!(
-            target: LOG_TARGET, %lagging,
-            "documents committed but not yet applied by this replica"
-        );
+        tracing::debug!(%lagging, "documents committed but not yet applied by this replica");
     }
     Ok(())
 }
@@ -74,10 +69,7 @@ fn leading_changes<'a>(steps: &'a [(usize, &'a PlanStep)]) -> impl Iterator<Item
 
 fn log_applied(plan: &DocumentPlan, by: &AuditActor) {
     if plan.action != ApplyAction::Unchanged {
-        tracing::info!(
-            target: LOG_TARGET, kind = plan.kind, name = plan.name, by = by.0,
-            "resource applied"
-        );
+        tracing::info!(kind = plan.kind, name = plan.name, by = by.0, "resource applied");
     }
 }
 

@@ -11,8 +11,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const LOG_TARGET: &str = "causeway_gateway::node::join::search";
-
 /// How long transient failures are retried. Longer than a leader election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum and maximum delay between rounds.
@@ -74,10 +72,7 @@ pub(super) async fn retry_gateways<T>(
             Ok(joined) => return Ok(joined),
             Err(JoinAttemptError::Refused(cause)) => return Err(cause),
             Err(JoinAttemptError::Transient(causes)) if started.elapsed() < RETRY_TIMEOUT => {
-                tracing::warn!(
-                    target: LOG_TARGET, causes,
-                    "no gateway has accepted the join yet; retrying"
-                );
+                tracing::warn!(causes, "no gateway has accepted the join yet; retrying");
                 tokio::time::sleep(backoff.next_delay(rand::random())).await;
             }
             Err(JoinAttemptError::Transient(causes)) => {

@@ -16,8 +16,6 @@ use causeway_wire::view::{Offer, Refusal, ServiceView};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const LOG_TARGET: &str = "causeway_client::control::session::inbound";
-
 pub(super) struct SessionReader {
     reader: FrameReader,
     shared: Arc<ClientState>,
@@ -126,7 +124,7 @@ impl SessionReader {
                 if !self.shared.update_bundles(&received, &mut self.pending_bundles) {
                     self.shared.count_invalid_message();
                     tracing::debug!(
-                        target: LOG_TARGET, gateway = %self.context.node,
+                        gateway = %self.context.node,
                         "dropped an invalid trust bundle update"
                     );
                 }
@@ -145,7 +143,7 @@ impl SessionReader {
             ToSidecar::Advice(received) => {
                 if self.shared.logged_advice.is_new(&received.message) {
                     tracing::warn!(
-                        target: LOG_TARGET, gateway = %self.context.node, reason = received.reason,
+                        gateway = %self.context.node, reason = received.reason,
                         "{}", received.message
                     );
                 }
@@ -219,7 +217,7 @@ impl SessionReader {
         };
         if !valid {
             shared.count_invalid_message();
-            tracing::debug!(target: LOG_TARGET, gateway = %node, "dropped an invalid message");
+            tracing::debug!(gateway = %node, "dropped an invalid message");
         }
     }
 
@@ -229,10 +227,7 @@ impl SessionReader {
             return false;
         }
         if let Err(error) = logs::override_filter(filter, Duration::from_secs((*seconds).into())) {
-            tracing::warn!(
-                target: LOG_TARGET, gateway = %self.context.node, %error,
-                "cannot change the log filter"
-            );
+            tracing::warn!(gateway = %self.context.node, %error, "cannot change the log filter");
         }
         true
     }
@@ -293,10 +288,7 @@ impl SessionReader {
             self.context.emit(SessionEvent::Refused { refusal, fatal }).await;
         } else {
             let (gateway, reason, message) = (self.context.node, refusal.reason, refusal.message);
-            tracing::warn!(
-                target: LOG_TARGET, %gateway, reason, message,
-                "a gateway refused a request"
-            );
+            tracing::warn!(%gateway, reason, message, "a gateway refused a request");
         }
     }
 }

@@ -22,8 +22,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
-const LOG_TARGET: &str = "causeway_client::control::session::outbound";
-
 /// Minimum time between subscription or watch updates. Changes in between are batched.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(10);
 /// Retry delay for a refused registration.
@@ -193,7 +191,7 @@ impl SessionWriter {
             // continue
             Err(FrameError::Codec(error)) => {
                 tracing::error!(
-                    target: LOG_TARGET, %error, kind = message.kind(),
+                    %error, kind = message.kind(),
                     "cannot encode a message to the gateway"
                 );
                 Ok(())
