@@ -119,6 +119,11 @@ impl LoadBalancers {
         }
     }
 
+    /// Whether any gateway is reachable.
+    pub(crate) fn has_gateway(&self) -> bool {
+        *self.gateway_alive.borrow()
+    }
+
     /// Returns the balancer for `port` of `service`, creating it if needed.
     pub(crate) fn for_port(&self, service: &ServiceName, port: PortKey) -> Arc<PortBalancer> {
         let mut balancers = lock(&self.balancers);
@@ -223,7 +228,7 @@ impl LoadBalancers {
         began: Instant,
         snapshot: &ReceiveSnapshot,
     ) -> SuspicionOutcome {
-        if !*self.gateway_alive.borrow() {
+        if !self.has_gateway() {
             return SuspicionOutcome::Unchanged;
         }
         let cluster = target.cluster();
@@ -240,7 +245,7 @@ impl LoadBalancers {
         cluster: ClusterId,
         snapshot: &ReceiveSnapshot,
     ) -> SuspicionOutcome {
-        if cluster == self.own_cluster || !*self.gateway_alive.borrow() || snapshot.has_received() {
+        if cluster == self.own_cluster || !self.has_gateway() || snapshot.has_received() {
             return SuspicionOutcome::Unchanged;
         }
         self.suspect(cluster, None)
@@ -300,7 +305,7 @@ impl LoadBalancers {
         // a timeout while the cluster was suspect is not the endpoint's fault
         let was_suspect =
             lock(&self.suspects).last_suspected.get(&cluster).is_some_and(|last| *last >= began);
-        if *self.gateway_alive.borrow()
+        if self.has_gateway()
             && !was_suspect
             && (cluster == self.own_cluster || snapshot.has_received())
         {

@@ -1,22 +1,23 @@
 //! The outbound proxy: forwards the application's connections to services.
 //!
-//! The steps of a connection are called from this file, in this order:
+//! `ConnectionProxy`, in this file, takes a connection through these steps:
 //!
-//! | step             | called in          | details in           |
-//! |------------------|--------------------|----------------------|
-//! | classify         | `proxy_connection` | `protocol_detection` |
-//! | route            | `route_and_open`   | `crate::routing`     |
-//! | pick an endpoint | `try_endpoints`    | `endpoint_selection` |
-//! | connect          | `try_endpoints`    | `open_stream`        |
-//! | open a stream    | `try_endpoints`    | `open_stream`        |
-//! | relay            | `proxy_tcp`        | `crate::relay`       |
+//! | step                   | component         | module               |
+//! |------------------------|-------------------|----------------------|
+//! | classify               |                   | `protocol_detection` |
+//! | route                  | `OutboundRouting` | `crate::routing`     |
+//! | pick an endpoint       | `EndpointPicker`  | `endpoint_selection` |
+//! | connect, open a stream | `StreamConnector` | `open_stream`        |
+//! | relay                  |                   | `crate::relay`       |
 //!
 //! They are separate functions so that an open connection does not keep the memory for opening it.
-//! HTTP requests (`http`) and UDP flows (`udp`) share `try_endpoints`. If a service is unreachable,
-//! the application gets a TCP reset and the access log records why.
+//! `RequestProxy` (`http`) and `FlowProxy` (`udp`) use the same `StreamConnector`, and `builder`
+//! assembles all of them. If a service is unreachable, the application gets a TCP reset and the
+//! access log records why.
 
 mod assigned_listeners;
 mod attempts;
+mod builder;
 mod candidates;
 mod dial;
 mod endpoint_selection;
@@ -33,8 +34,7 @@ mod udp;
 mod unresponsive_cluster;
 
 pub(crate) use assigned_listeners::AssignedListeners;
-pub(crate) use candidates::CandidateSelector;
-pub(crate) use dial::PeerConnector;
+pub(crate) use builder::{OutboundBuilder, OutboundComponents};
 pub(crate) use error::OutboundError;
 #[cfg(test)]
 pub(crate) use error::endpoint_fault;
@@ -43,33 +43,29 @@ pub(crate) use intercept::{
     RegistryAddresses, VIP_SOCKET_PREFIX, VipListeners, VipSockets,
 };
 pub(crate) use pool::PeerPool;
-pub(crate) use preconnect::MAX_PRECONNECTS;
+pub(crate) use preconnect::{MAX_PRECONNECTS, Preconnector};
 pub(crate) use protocol_detection::{
-    DetectedProtocol, LATE_REQUEST_TIMEOUT, LONG_DETECTION_TIMEOUT, classify, is_http2, sniff,
+    DetectedProtocol, LATE_REQUEST_TIMEOUT, LONG_DETECTION_TIMEOUT, is_http2, sniff,
 };
-pub(crate) use udp::{FlowRoutes, UdpListener};
+pub(crate) use udp::{FlowProxy, FlowRoutes, UdpListener};
 
-use crate::access_log::{AccessLogEntry, AwaitedStep};
+use crate::access_log::AccessLogEntry;
 use crate::config::SidecarLimits;
 use crate::descriptors::DescriptorBudget;
-use crate::load_balancing::{ByteCounting, LoadBalancers, PortBalancer};
+use crate::load_balancing::PortBalancer;
 use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::peer::StreamLease;
 use crate::quic_stream::{RelayEnd, RelayStream};
 use crate::relay::{RelayContext, RelayPrelude, relay, reset_tcp};
 use crate::routing::{BackendConnectionPermit, OutboundRoute, OutboundRouting};
 use crate::tcp_options::set_tcp_options;
-use crate::udp::FlowLimits;
 use crate::wake_filter::poll_when_woken;
-use attempts::{AttemptRound, FailedAttempts, ROUND_BACKOFF};
-use causeway_control::BalancingWatch;
-use causeway_identity::SvidSource;
 use causeway_model::{ServiceName, SpiffeId};
 use causeway_runtime::Drain;
-use http::serve_http;
+use http::RequestProxy;
 use late_detection::{open_unless_http, refuse_unless_http, wait_for_first_bytes};
-use open_stream::{OpenedStream, StreamOpener, TcpOpener};
-use protocol_detection::{ProtocolCell, classify_by_port};
+use open_stream::{OpenedStream, StreamConnector, TcpOpener};
+use protocol_detection::{ProtocolCell, classify, classify_by_port};
 use socket2::SockRef;
 use std::io;
 use std::net::SocketAddr;
@@ -78,34 +74,24 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Delay after a failed accept, which is usually caused by a lack of descriptors.
 pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// State shared by all outbound connections.
-pub(crate) struct OutboundProxy {
-    pub(crate) pool: PeerPool,
-    pub(crate) selector: CandidateSelector,
-    /// The platform's rules for choosing endpoints.
-    pub(crate) balancing: BalancingWatch,
-    pub(crate) balancers: Arc<LoadBalancers>,
-    /// Route rules for requests and connections.
-    pub(crate) routing: Arc<OutboundRouting>,
-    pub(crate) svid: SvidSource,
+/// Proxies the application's TCP connections, and passes those with HTTP to a [`RequestProxy`].
+pub(crate) struct ConnectionProxy {
     /// Limits and metrics, shared with intercepted connections.
     pub(crate) admission: OutboundAdmission,
-    /// Whether any gateway is reachable.
-    pub(crate) gateway_alive: watch::Receiver<bool>,
-    /// Limits on UDP flows.
-    pub(crate) flows: FlowLimits,
-    /// One permit for each service that may be kept connected; none if that is turned off.
-    pub(crate) preconnects: Arc<Semaphore>,
+    routing: Arc<OutboundRouting>,
+    streams: Arc<StreamConnector>,
+    preconnector: Arc<Preconnector>,
+    requests: Arc<RequestProxy>,
 }
 
-impl OutboundProxy {
+impl ConnectionProxy {
     /// Proxies one accepted connection until it ends.
     pub(crate) async fn proxy_connection(
         self: Arc<Self>,
@@ -118,7 +104,7 @@ impl OutboundProxy {
             Some(protocol) => Ok(Some(protocol)),
             None => tokio::select! {
                 () = self.admission.force_close.cancelled() => return reset_tcp(&tcp),
-                protocol = Box::pin(classify(&self, &tcp, &mut route)) => protocol,
+                protocol = Box::pin(self.classify(&tcp, &mut route)) => protocol,
             },
         };
         let remaining = match protocol {
@@ -135,11 +121,21 @@ impl OutboundProxy {
         };
         if remaining == RemainingWork::Requests {
             access.mark_http_connection();
-            if let Some(refusal) = Box::pin(serve_http(&self, tcp, &route, access.src_addr)).await {
+            let served = Box::pin(self.requests.serve(tcp, &route, access.src_addr));
+            if let Some(refusal) = served.await {
                 access.record_bad_request(&refusal);
             }
         }
         drop(permit);
+    }
+
+    /// Runs [`classify`] on a connection to `route`.
+    pub(crate) fn classify(
+        &self,
+        tcp: &TcpStream,
+        route: &mut OutboundRoute,
+    ) -> impl Future<Output = Result<Option<DetectedProtocol>, OutboundError>> {
+        classify(self.streams.picker(), &self.preconnector, &self.admission.drain, tcp, route)
     }
 
     /// Relays a connection until it ends or turns out to be HTTP. `protocol` is `None` if the
@@ -183,8 +179,7 @@ impl OutboundProxy {
         mut route: OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> Result<OpenConnection, RemainingWork> {
-        let undetected =
-            protocol.is_none().then(|| self.balancers.for_port(&route.service, route.port));
+        let undetected = protocol.is_none().then(|| self.streams.picker().balancer(&route));
         let permit = match self.route(&mut route, access) {
             Ok(permit) => permit,
             Err(failure) => {
@@ -194,7 +189,7 @@ impl OutboundProxy {
         let detected = ProtocolCell::new_with(protocol);
         let mut opener = TcpOpener::new(tcp, &detected);
         let opened = {
-            let open = pin!(self.open_with_retries(&mut opener, &mut route, access));
+            let open = pin!(self.streams.open_with_retries(&mut opener, &mut route, access));
             match &undetected {
                 None => open.await,
                 Some(balancer) => open_unless_http(tcp, &detected, balancer, open)
@@ -229,62 +224,6 @@ impl OutboundProxy {
         Ok(permit?)
     }
 
-    /// Opens a stream for a connection, request or flow, trying other endpoints while that is safe.
-    async fn open_with_retries<O: StreamOpener>(
-        &self,
-        opener: &mut O,
-        route: &mut OutboundRoute,
-        access: &mut AccessLogEntry,
-    ) -> Result<O::Opened, OutboundError> {
-        let deadline = Instant::now() + self.admission.limits.connect_timeout.get();
-        access.await_step(AwaitedStep::Local("no-endpoint"));
-        self.wait_for_endpoints(route, deadline).await?;
-        let mut pause = ROUND_BACKOFF;
-        loop {
-            let failure = match Box::pin(self.try_endpoints(opener, route, access, deadline)).await
-            {
-                Err(FailedAttempts { failure, all_absent: true }) => failure,
-                ended => return ended.map_err(|failed| failed.failure),
-            };
-            access.await_step(AwaitedStep::Local(failure.reason()));
-            if O::UDP || !self.wait_for_next_round(route, pause, deadline).await {
-                return Err(failure);
-            }
-            pause *= 2;
-        }
-    }
-
-    /// Makes one round of attempts: pick an endpoint, connect, open a stream.
-    async fn try_endpoints<O: StreamOpener>(
-        &self,
-        opener: &mut O,
-        route: &OutboundRoute,
-        access: &mut AccessLogEntry,
-        deadline: Instant,
-    ) -> Result<O::Opened, FailedAttempts> {
-        let balancer = self.balancers.for_port(&route.service, route.port);
-        let mut round = AttemptRound::new(balancer, opener.avoided(), deadline);
-        round.pinned = opener.pinned();
-        let counting = if O::UDP { ByteCounting::Batched } else { ByteCounting::Live };
-        while let Some((peer_access, attempt)) =
-            self.pick_endpoint(&mut round, opener.session(), counting, route, access)
-        {
-            // boxed, so that the state for opening is freed afterwards
-            let opened = Box::pin(async {
-                let tried = &mut round.tried;
-                let peer = self
-                    .connect(peer_access, opener.early_use(), &attempt, tried, route, access)
-                    .await?;
-                self.open_stream(opener, &peer, &attempt, tried, route, access).await
-            });
-            match opened.await {
-                Ok(opened) => return Ok(opened),
-                Err(error) => round.record_failure(error)?,
-            }
-        }
-        Err(self.end_round(round, route))
-    }
-
     /// Accepts connections to `route` on `listener` until the drain begins.
     ///
     /// # Errors
@@ -302,7 +241,7 @@ impl OutboundProxy {
         };
         tokio::select! {
             ended = accept_loop(listener, &self.admission.drain, Some(&route), on_accept) => ended,
-            never = self.keep_connected(route.clone()) => match never {},
+            never = self.preconnector.keep_connected(route.clone()) => match never {},
         }
     }
 
@@ -319,7 +258,7 @@ impl OutboundProxy {
 
     /// The workload's current identity.
     fn identity(&self) -> SpiffeId {
-        self.svid.current().id().clone()
+        self.streams.identity()
     }
 }
 
@@ -372,7 +311,7 @@ fn with_tcp_options(listener: std::net::TcpListener) -> io::Result<TcpListener> 
 }
 
 /// Limits and metrics shared by all outbound connections. Clones share state. It exists before the
-/// [`OutboundProxy`], because traffic that leaves the mesh needs no gateway.
+/// [`ConnectionProxy`], because traffic that leaves the mesh needs no gateway.
 #[derive(Clone, Debug)]
 pub(crate) struct OutboundAdmission {
     pub(crate) limits: SidecarLimits,

@@ -22,14 +22,11 @@ use causeway_control::RouteCache;
 use causeway_model::{ServiceName, VipName};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Subscribes to a service until the result is dropped.
 pub(crate) type SubscribeFn = dyn Fn(&VipName) -> SubscribedService + Send + Sync;
-
-/// Maximum number of concurrent mirrored requests. Further ones are skipped.
-const MAX_MIRRORS: usize = 1000;
 
 /// The tables of one service by port.
 type RouteTablesByPort = BTreeMap<u16, Arc<PortRouteTable>>;
@@ -39,7 +36,6 @@ pub(crate) struct OutboundRouting {
     cached: watch::Receiver<Arc<RouteCache>>,
     subscribe: Box<SubscribeFn>,
     tables: Mutex<BTreeMap<ServiceName, RouteTablesByPort>>,
-    mirror_permits: Arc<Semaphore>,
 }
 
 impl OutboundRouting {
@@ -48,12 +44,7 @@ impl OutboundRouting {
         cached: watch::Receiver<Arc<RouteCache>>,
         subscribe: Box<SubscribeFn>,
     ) -> Self {
-        Self {
-            cached,
-            subscribe,
-            tables: Mutex::default(),
-            mirror_permits: Arc::new(Semaphore::new(MAX_MIRRORS)),
-        }
+        Self { cached, subscribe, tables: Mutex::default() }
     }
 
     fn tables(&self) -> MutexGuard<'_, BTreeMap<ServiceName, RouteTablesByPort>> {
@@ -83,11 +74,6 @@ impl OutboundRouting {
         ));
         tables.entry(service.clone()).or_default().insert(port, Arc::clone(&table));
         Some(table)
-    }
-
-    /// Takes a permit for a mirrored request, if one is free.
-    pub(crate) fn try_acquire_mirror(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.mirror_permits).try_acquire_owned().ok()
     }
 
     /// Recompiles the tables on every change until `end`, so that new backends are subscribed

@@ -1,7 +1,7 @@
 //! Listeners assigned by a platform controller, which make this workload a proxy for clients
 //! without sidecars.
 
-use super::OutboundProxy;
+use super::ConnectionProxy;
 use crate::names::ServiceDirectory;
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
@@ -23,7 +23,7 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct AssignedListeners {
     pub(crate) assigned: watch::Receiver<Option<Arc<Assigned>>>,
     pub(crate) services: Arc<dyn ServiceDirectory>,
-    pub(crate) outbound: Arc<OutboundProxy>,
+    pub(crate) outbound: Arc<ConnectionProxy>,
     pub(crate) runtime: ListenerTasks,
 }
 

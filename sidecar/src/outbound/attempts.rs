@@ -1,16 +1,13 @@
 //! The limits of attempts to open a stream, and what follows a failed one.
 
-use super::OutboundProxy;
-use super::dial::{DialPlan, EarlyUse};
 use super::error::{OpenAttemptError, OutboundError, endpoint_fault};
-use crate::load_balancing::{PortBalancer, SuspicionOutcome};
-use crate::peer::{PeerConnection, PeerTarget};
-use crate::routing::OutboundRoute;
-use causeway_balance::{EndpointFault, TrafficClass};
+use crate::load_balancing::PortBalancer;
+use crate::peer::PeerTarget;
+use causeway_balance::EndpointFault;
 use causeway_wire::CloseCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 /// How long a connection waits for a service that is unknown or has no endpoint.
 pub(super) const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +36,7 @@ pub(super) struct AttemptRound {
     pub(super) pinned: Option<PeerTarget>,
     /// The most informative failure so far.
     pub(super) failure: Option<OutboundError>,
-    all_absent: bool,
+    pub(super) all_absent: bool,
 }
 
 impl AttemptRound {
@@ -102,7 +99,7 @@ impl EndpointAttempt {
 
     /// The error for a dial that timed out at `now`. It names the time that the application has
     /// waited, including earlier attempts.
-    fn dial_timeout(&self, now: Instant) -> OutboundError {
+    pub(super) fn dial_timeout(&self, now: Instant) -> OutboundError {
         let waited = self.limit.saturating_sub(self.deadline.saturating_duration_since(now));
         OutboundError::Timeout { what: "could not connect to any endpoint", limit: waited }
     }
@@ -125,64 +122,6 @@ impl EndpointAttempt {
         // earlier attempts may have left too little time
         let fair = began.elapsed() >= self.timeout.min(self.limit) / 2;
         if late { fair.then_some(EndpointFault::Unresponsive) } else { endpoint_fault(failure) }
-    }
-}
-
-impl OutboundProxy {
-    /// Ends a `round` that has no endpoints or attempts left.
-    pub(super) fn end_round(&self, round: AttemptRound, route: &OutboundRoute) -> FailedAttempts {
-        let all_absent = round.all_absent && round.failure.is_some();
-        FailedAttempts { failure: self.explain(round.failure, route), all_absent }
-    }
-
-    /// Waits for `pause` after a round in which all applications were down, as during a rolling
-    /// restart. Returns whether another round should follow.
-    pub(super) async fn wait_for_next_round(
-        &self,
-        route: &mut OutboundRoute,
-        pause: Duration,
-        deadline: Instant,
-    ) -> bool {
-        let now = Instant::now();
-        let balancer = self.balancers.for_port(&route.service, route.port);
-        let until = balancer.healthy_wait_deadline(now.into_std(), DISCOVERY_TIMEOUT);
-        if now + pause >= deadline.min(until.into()) {
-            return false;
-        }
-        sleep(pause).await;
-        self.wait_for_endpoints(route, deadline).await.is_ok()
-    }
-
-    /// Dials the picked endpoint. Waits only for the attempt timeout while alternatives remain.
-    pub(super) async fn dial(
-        &self,
-        dial: DialPlan,
-        class: TrafficClass,
-        early: EarlyUse,
-        attempt: &EndpointAttempt,
-        route: &OutboundRoute,
-    ) -> Result<Arc<PeerConnection>, OutboundError> {
-        let (target, cluster) = (dial.target, dial.target.cluster());
-        let (began, snapshot) = (Instant::now(), self.pool.receive_snapshot(cluster, Some(target)));
-
-        let max_wait = if attempt.is_only_choice {
-            attempt.timeout
-        } else {
-            attempt.timeout.min(self.balancers.suspect_after(cluster))
-        };
-        let left = attempt.deadline.saturating_duration_since(began);
-        let limit = if attempt.may_abandon { left.min(max_wait) } else { left };
-        if let Ok(got) = timeout(limit, self.pool.get(dial, class, early)).await {
-            return got;
-        }
-        // the dial continues in the background while this caller tries another endpoint
-        if limit >= max_wait
-            && self.balancers.record_attempt_timeout(target, began.into_std(), &snapshot)
-                == SuspicionOutcome::NewlySuspected
-        {
-            self.probe(cluster, route);
-        }
-        Err(attempt.dial_timeout(Instant::now()))
     }
 }
 

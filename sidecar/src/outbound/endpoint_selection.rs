@@ -1,23 +1,24 @@
 //! Selects the endpoint for the next attempt, and preconnects to likely later picks.
 
-use super::OutboundProxy;
-use super::attempts::{AttemptRound, DISCOVERY_TIMEOUT, EndpointAttempt};
+use super::attempts::{AttemptRound, DISCOVERY_TIMEOUT, EndpointAttempt, FailedAttempts};
 use super::candidates::{CandidateSelector, OfferCandidate};
 use super::dial::DialPlan;
 use super::error::OutboundError;
-use super::pool::PooledCandidate;
+use super::pool::{PeerPool, PooledCandidate};
 use crate::access_log::AccessLogEntry;
-use crate::load_balancing::{ByteCounting, EndpointPick, PortBalancer};
+use crate::load_balancing::{ByteCounting, EndpointPick, LoadBalancers, PortBalancer};
+use crate::metrics::SidecarMetrics;
 use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
 use crate::routing::OutboundRoute;
 use causeway_balance::{LocalityTier, TrafficClass};
+use causeway_control::BalancingWatch;
 use causeway_model::{ClusterId, Protocol};
 use causeway_policy::route::weighted_rendezvous;
 use causeway_wire::addresses::BalancingRules;
 use causeway_wire::view::ServiceView;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Maximum number of clusters dialed at once to measure their round-trip time.
 const MAX_CONCURRENT_MEASUREMENTS: usize = 3;
@@ -62,9 +63,39 @@ fn previous_endpoint(
     (found.healthy && found.reachable && !found.tried).then_some(*found)
 }
 
-impl OutboundProxy {
+/// Decides which endpoint of a service gets a stream, or why there is none.
+pub(super) struct EndpointPicker {
+    pool: PeerPool,
+    selector: CandidateSelector,
+    balancers: Arc<LoadBalancers>,
+    /// The platform's rules for choosing endpoints.
+    balancing: BalancingWatch,
+    metrics: SidecarMetrics,
+    connect_timeout: Duration,
+}
+
+impl EndpointPicker {
+    pub(super) fn new(
+        pool: PeerPool,
+        selector: CandidateSelector,
+        balancing: BalancingWatch,
+        metrics: SidecarMetrics,
+        connect_timeout: Duration,
+    ) -> Self {
+        Self { balancers: pool.balancers(), pool, selector, balancing, metrics, connect_timeout }
+    }
+
+    /// When the connect timeout of a call that starts now expires.
+    pub(super) fn connect_deadline(&self) -> Instant {
+        Instant::now() + self.connect_timeout
+    }
+
+    pub(super) fn balancer(&self, route: &OutboundRoute) -> Arc<PortBalancer> {
+        self.balancers.for_port(&route.service, route.port)
+    }
+
     /// The platform's rules for `route`.
-    pub(super) fn balancing_rules(&self, route: &OutboundRoute) -> BalancingRules {
+    fn balancing_rules(&self, route: &OutboundRoute) -> BalancingRules {
         let rules = self.balancing.borrow().get(&route.service).copied().unwrap_or_default();
         match route.is_direct() {
             true => BalancingRules { ignores_zones: true, ..BalancingRules::default() },
@@ -73,7 +104,7 @@ impl OutboundProxy {
     }
 
     /// The endpoints in `view` that this sidecar uses, nearest first.
-    pub(super) fn candidates<'a>(
+    fn candidates<'a>(
         &self,
         view: &'a ServiceView,
         route: &OutboundRoute,
@@ -81,6 +112,22 @@ impl OutboundProxy {
     ) -> Vec<OfferCandidate<'a>> {
         let path = |cluster| self.balancers.path_class(cluster);
         self.selector.candidates_under(rules, view, route.port, path)
+    }
+
+    /// The endpoints that may be dialed, nearest first.
+    pub(super) fn dialable<'a>(
+        &self,
+        view: &'a ServiceView,
+        route: &OutboundRoute,
+    ) -> Vec<OfferCandidate<'a>> {
+        let mut found = self.candidates(view, route, self.balancing_rules(route));
+        let balancer = self.balancer(route);
+        found.retain(|candidate| {
+            candidate.healthy
+                && !self.balancers.is_suspect(candidate.target.cluster())
+                && balancer.may_connect(candidate.target)
+        });
+        found
     }
 
     /// Picks the endpoint for the next attempt of `round`; `None` if none is left, or no attempt
@@ -105,8 +152,8 @@ impl OutboundProxy {
         if next.is_some()
             && let Some(failure) = &round.failure
         {
-            self.admission.metrics.retries.inc();
-            self.admission.metrics.balance().record_retry(failure.reason());
+            self.metrics.retries.inc();
+            self.metrics.balance().record_retry(failure.reason());
         }
         next
     }
@@ -128,7 +175,7 @@ impl OutboundProxy {
         let found = self.candidates(&view, route, rules);
         let class = balancer.class();
         let mut found = self.pool.with_connections(found, class);
-        let has_gateway = *self.gateway_alive.borrow();
+        let has_gateway = self.balancers.has_gateway();
         if !has_gateway {
             self.pool.prefer_direct(&mut found, tried);
         }
@@ -177,7 +224,7 @@ impl OutboundProxy {
         };
         let attempt = EndpointAttempt {
             target: choice.key,
-            limit: self.admission.limits.connect_timeout.get(),
+            limit: self.connect_timeout,
             deadline: round.deadline,
             may_abandon: round.started < self.balancers.config.attempts,
             is_only_choice,
@@ -223,9 +270,33 @@ impl OutboundProxy {
         }
     }
 
+    /// Ends a `round` that has no endpoints or attempts left.
+    pub(super) fn end_round(&self, round: AttemptRound, route: &OutboundRoute) -> FailedAttempts {
+        let all_absent = round.all_absent && round.failure.is_some();
+        FailedAttempts { failure: self.explain(round.failure, route), all_absent }
+    }
+
+    /// Waits for `pause` after a round in which all applications were down, as during a rolling
+    /// restart. Returns whether another round should follow.
+    pub(super) async fn wait_for_next_round(
+        &self,
+        route: &mut OutboundRoute,
+        pause: Duration,
+        deadline: Instant,
+    ) -> bool {
+        let now = Instant::now();
+        let balancer = self.balancer(route);
+        let until = balancer.healthy_wait_deadline(now.into_std(), DISCOVERY_TIMEOUT);
+        if now + pause >= deadline.min(until.into()) {
+            return false;
+        }
+        sleep(pause).await;
+        self.wait_for_endpoints(route, deadline).await.is_ok()
+    }
+
     /// Waits up to [`DISCOVERY_TIMEOUT`] for a healthy endpoint. Also succeeds if there are only
     /// unhealthy ones then.
-    pub(crate) async fn wait_for_endpoints(
+    pub(super) async fn wait_for_endpoints(
         &self,
         route: &mut OutboundRoute,
         deadline: Instant,
@@ -243,7 +314,7 @@ impl OutboundProxy {
         let now = Instant::now();
         let mut until = deadline.min(now + DISCOVERY_TIMEOUT);
         if only_unhealthy(&route.view.borrow()) {
-            let balancer = self.balancers.for_port(&route.service, port);
+            let balancer = self.balancer(route);
             // leave time to try the unhealthy endpoints
             let half = now + deadline.saturating_duration_since(now) / 2;
             until =
@@ -260,7 +331,7 @@ impl OutboundProxy {
     }
 
     /// The error, if it is known that no cluster offers the service or port.
-    pub(crate) fn unroutable(&self, route: &OutboundRoute) -> Option<OutboundError> {
+    pub(super) fn unroutable(&self, route: &OutboundRoute) -> Option<OutboundError> {
         let has_view = route.view.borrow().is_some();
         let failure = has_view.then(|| self.explain(None, route))?;
         matches!(failure, OutboundError::ServiceUnknown { .. } | OutboundError::PortUnknown { .. })
@@ -268,11 +339,7 @@ impl OutboundProxy {
     }
 
     /// Chooses the error to report, given the `last` failure.
-    pub(super) fn explain(
-        &self,
-        last: Option<OutboundError>,
-        route: &OutboundRoute,
-    ) -> OutboundError {
+    fn explain(&self, last: Option<OutboundError>, route: &OutboundRoute) -> OutboundError {
         let service = route.service.clone();
         let view = route.view.borrow();
         let offers = || view.iter().flat_map(|view| &view.offers);
@@ -285,11 +352,11 @@ impl OutboundProxy {
             )
         };
         match last {
-            Some(failure) if unreachable(&failure) && !*self.gateway_alive.borrow() => {
+            Some(failure) if unreachable(&failure) && !self.balancers.has_gateway() => {
                 OutboundError::NoGateway { service }
             }
             Some(failure) => failure,
-            None if view.is_none() && !*self.gateway_alive.borrow() => {
+            None if view.is_none() && !self.balancers.has_gateway() => {
                 OutboundError::NoGateway { service }
             }
             None if self.balancing_rules(route).is_restricted => {

@@ -10,6 +10,7 @@ mod hedge;
 mod idle;
 mod interim;
 mod mirror;
+mod response_body;
 mod response_error;
 mod retry;
 mod route_filters;
@@ -17,23 +18,26 @@ mod upgrade;
 
 pub(super) use error_response::refuse_with_response;
 
+use super::OutboundAdmission;
+use super::open_stream::StreamConnector;
 use super::protocol_detection::is_http2;
-use super::{OutboundAdmission, OutboundProxy};
 use crate::access_log::{AccessLogEntry, HttpLogFields};
+use crate::config::BalanceConfig;
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::metrics::TrafficDirection;
-use crate::routing::{OutboundRoute, RoutedRequest};
+use crate::routing::{OutboundRoute, OutboundRouting, RoutedRequest};
 use crate::wake_filter::poll_when_woken;
 use causeway_http::{
-    AppBody, HEDGED, HttpRefusal, PendingUpgrade, RefusingHop, RequestHead, is_denied, serve_http1,
-    serve_http2,
+    AppBody, HEDGED, HttpRefusal, MeshBody, PendingUpgrade, ReasonPhrase, RefusingHop, RequestHead,
+    is_denied, serve_http1, serve_http2,
 };
+use causeway_model::{SpiffeId, WorkloadId};
 use causeway_policy::route::{Deadline, time_left};
 use causeway_runtime::clock::since_epoch;
 use causeway_wire::CloseCode;
 use client_connection::ClientConnection;
 use error_response::{failure_response, invalid_body_response, read_denial_text, refuse_request};
-use exchange::{HeadWithDeadline, ProxyResponseBody, RequestOpener, relay_response};
+use exchange::{HeadWithDeadline, ReceivedResponse, RequestOpener, RequestSender};
 use http::header::TRANSFER_ENCODING;
 use http::uri::Authority;
 use http::{Method, Request, Response, Version};
@@ -41,13 +45,16 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use idle::RequestTracker;
 use interim::InterimForwarder;
-use retry::with_deadline;
+use response_body::ProxyResponseBody;
+use retry::{RoutedSender, with_deadline};
+use route_filters::route_request;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
+use upgrade::tunnel;
 
 /// Client connection details for one request.
 struct HttpClientContext {
@@ -70,67 +77,100 @@ struct PreparedRequest {
     until: Option<std::time::Instant>,
 }
 
-/// Serves requests on `tcp` until it closes, the drain begins or it is idle for too long. Returns
-/// the parse error of an invalid last request, which has no log entry of its own.
-pub(super) async fn serve_http(
-    outbound: &Arc<OutboundProxy>,
-    tcp: TcpStream,
-    route: &OutboundRoute,
-    from: Option<SocketAddr>,
-) -> Option<HttpRefusal> {
-    let OutboundAdmission { limits, drain, force_close, .. } = &outbound.admission;
-    let requests = RequestTracker::default();
-    let idle = requests.idle(limits.idle_timeout.get());
-    let stop = pin!(async {
-        tokio::select! {
-            () = drain.started() => {}
-            () = idle => {}
-            () = route.reassigned() => {}
-        }
-    });
-    let mut stop = pin!(poll_when_woken(stop));
-    let handle = |request, interim, connection: Option<ClientConnection>, upgrade| {
-        let open = requests.begin(connection.as_ref());
-        let interim = InterimForwarder::new(interim);
-        let client = HttpClientContext { from, interim, connection, upgrade };
-        let (outbound, route) = (Arc::clone(outbound), route.clone());
-        async move {
-            let mut response = outbound.proxy_request(request, route, client).await;
-            response.body_mut().open = Some(open);
-            response
-        }
-    };
-    let served = async {
-        let http2 = tokio::select! {
-            // read pending data before stopping, or a first request would be lost
-            biased;
-            http2 = is_http2(&tcp) => http2,
-            () = &mut stop => return None,
-        };
-        if http2 {
-            let served =
-                serve_http2(tcp, stop, |request, interim| handle(request, interim, None, None));
-            let error = served.await.err().filter(|error| error.is_library())?;
-            let text = format!("cannot parse a request: {error}");
-            return Some(HttpRefusal { reason: "bad-request", text });
-        }
-        let (tcp, connection) = (Arc::new(tcp), ClientConnection::default());
-        let served = serve_http1(Arc::clone(&tcp), stop, |request, client| {
-            handle(request, client.interim, Some(connection.clone()), client.upgrade)
-        });
-        let refusal = tokio::select! {
-            biased;
-            refusal = served => refusal,
-            () = connection.watch(&tcp) => None,
-        };
-        connection.unpin();
-        refusal
-    };
-    let closed = pin!(force_close.cancelled());
-    tokio::select! { biased; refusal = served => refusal, () = poll_when_woken(closed) => None }
+/// Proxies the requests on the application's HTTP connections.
+pub(super) struct RequestProxy {
+    admission: OutboundAdmission,
+    streams: Arc<StreamConnector>,
+    routing: Arc<OutboundRouting>,
+    unrouted: RequestSender,
+    routed: RoutedSender,
+    /// This instance, for session affinity by source.
+    instance: WorkloadId,
 }
 
-impl OutboundProxy {
+impl RequestProxy {
+    pub(super) fn new(
+        admission: &OutboundAdmission,
+        streams: &Arc<StreamConnector>,
+        routing: &Arc<OutboundRouting>,
+        config: &BalanceConfig,
+        instance: WorkloadId,
+    ) -> Self {
+        let retries = admission.metrics.retries.clone();
+        Self {
+            admission: admission.clone(),
+            streams: Arc::clone(streams),
+            routing: Arc::clone(routing),
+            unrouted: RequestSender::new(Arc::clone(streams), config.attempts, retries),
+            routed: RoutedSender::new(admission, streams, config.clone()),
+            instance,
+        }
+    }
+
+    /// Serves requests on `tcp` until it closes, the drain begins or it is idle for too long.
+    /// Returns the parse error of an invalid last request, which has no log entry of its own.
+    pub(super) async fn serve(
+        self: &Arc<Self>,
+        tcp: TcpStream,
+        route: &OutboundRoute,
+        from: Option<SocketAddr>,
+    ) -> Option<HttpRefusal> {
+        let OutboundAdmission { limits, drain, force_close, .. } = &self.admission;
+        let requests = RequestTracker::default();
+        let idle = requests.idle(limits.idle_timeout.get());
+        let stop = pin!(async {
+            tokio::select! {
+                () = drain.started() => {}
+                () = idle => {}
+                () = route.reassigned() => {}
+            }
+        });
+        let mut stop = pin!(poll_when_woken(stop));
+        let handle = |request, interim, connection: Option<ClientConnection>, upgrade| {
+            let open = requests.begin(connection.as_ref());
+            let interim = InterimForwarder::new(interim);
+            let client = HttpClientContext { from, interim, connection, upgrade };
+            let (proxy, route) = (Arc::clone(self), route.clone());
+            async move {
+                let mut response = proxy.proxy_request(request, route, client).await;
+                response.body_mut().open = Some(open);
+                response
+            }
+        };
+        let served = async {
+            let http2 = tokio::select! {
+                // read pending data before stopping, or a first request would be lost
+                biased;
+                http2 = is_http2(&tcp) => http2,
+                () = &mut stop => return None,
+            };
+            if http2 {
+                let served =
+                    serve_http2(tcp, stop, |request, interim| handle(request, interim, None, None));
+                let error = served.await.err().filter(|error| error.is_library())?;
+                let text = format!("cannot parse a request: {error}");
+                return Some(HttpRefusal { reason: "bad-request", text });
+            }
+            let (tcp, connection) = (Arc::new(tcp), ClientConnection::default());
+            let served = serve_http1(Arc::clone(&tcp), stop, |request, client| {
+                handle(request, client.interim, Some(connection.clone()), client.upgrade)
+            });
+            let refusal = tokio::select! {
+                biased;
+                refusal = served => refusal,
+                () = connection.watch(&tcp) => None,
+            };
+            connection.unpin();
+            refusal
+        };
+        let closed = pin!(force_close.cancelled());
+        tokio::select! {
+            biased;
+            refusal = served => refusal,
+            () = poll_when_woken(closed) => None,
+        }
+    }
+
     /// Proxies one request: route, prepare, send to an endpoint, relay the response.
     async fn proxy_request(
         self: Arc<Self>,
@@ -138,7 +178,7 @@ impl OutboundProxy {
         mut route: OutboundRoute,
         HttpClientContext { from, interim, connection, upgrade }: HttpClientContext,
     ) -> Response<ProxyResponseBody> {
-        let mut access = self.request_log_entry(&route);
+        let mut access = request_log_entry(&self.admission, self.streams.identity(), &route);
         access.src_addr = from;
         access.record_request(HttpLogFields::from_request(&request), request.headers());
         let format = ErrorFormat::for_request(request.headers());
@@ -147,7 +187,8 @@ impl OutboundProxy {
 
         let mut routed = None;
         if let Some(table) = self.routing.table_for(&route) {
-            match Box::pin(self.route_request(
+            match Box::pin(route_request(
+                self.instance,
                 &table,
                 request,
                 caller_timeout,
@@ -177,21 +218,16 @@ impl OutboundProxy {
 
         // each of these picks an endpoint, connects and opens a stream with `open_with_retries`
         let received = match (routed, until) {
-            (None, None) => self.exchange(opener, &mut route, &mut access).await,
-            (None, Some(_)) => {
-                Box::pin(with_deadline(until, self.exchange(opener, &mut route, &mut access)))
-                    .await
-                    .map(|received| received.complete_by(until))
-            }
+            (None, None) => self.unrouted.exchange(opener, &mut route, &mut access).await,
+            (None, Some(_)) => Box::pin(with_deadline(
+                until,
+                self.unrouted.exchange(opener, &mut route, &mut access),
+            ))
+            .await
+            .map(|received| received.complete_by(until)),
             (Some(routed), _) => {
-                Box::pin(self.exchange_with_retries(
-                    routed,
-                    &method,
-                    opener,
-                    &mut route,
-                    &mut access,
-                ))
-                .await
+                Box::pin(self.routed.exchange(routed, &method, opener, &mut route, &mut access))
+                    .await
             }
         };
 
@@ -213,7 +249,7 @@ impl OutboundProxy {
                 )
             }
             Ok(received) if version != Version::HTTP_2 && received.head.is_tunnel(&method) => {
-                self.tunnel(received, upgrade, access)
+                tunnel(received, upgrade, access, self.admission.force_close.clone())
             }
             Ok(received)
                 if version != Version::HTTP_11
@@ -234,16 +270,6 @@ impl OutboundProxy {
         }
     }
 
-    /// Starts the access log entry of a request to `route`.
-    fn request_log_entry(&self, route: &OutboundRoute) -> AccessLogEntry {
-        let OutboundAdmission { metrics, drain, .. } = &self.admission;
-        let mut access =
-            AccessLogEntry::for_request(TrafficDirection::Outbound, metrics, drain.guard());
-        access.src = Some(self.identity());
-        access.service = Some((route.service.clone(), route.port.port));
-        access
-    }
-
     /// Checks that the routed request can be sent, and encodes its head.
     fn prepare_request(
         &self,
@@ -254,7 +280,7 @@ impl OutboundProxy {
         mut interim: InterimForwarder,
         connection: Option<ClientConnection>,
     ) -> Result<PreparedRequest, LocalResponse> {
-        if let Some(missing) = self.unroutable(route) {
+        if let Some(missing) = self.streams.picker().unroutable(route) {
             return Err(LocalResponse::new(missing.reason(), &missing));
         }
         let now = Instant::now().into_std();
@@ -302,4 +328,43 @@ fn watch_caller(
     if !request.body().is_end_stream() {
         *request.body_mut() = access.watch_upload(std::mem::take(request.body_mut())).boxed();
     }
+}
+
+/// Builds the response for the application. Its body keeps the request in flight.
+fn relay_response(
+    received: ReceivedResponse,
+    version: Version,
+    routed: Option<&RoutedRequest>,
+    mut access: AccessLogEntry,
+) -> Response<ProxyResponseBody> {
+    let ReceivedResponse { mut head, reader, lease, rest, guards } = received;
+    if version != Version::HTTP_2 {
+        head.restore_upgrade();
+    }
+    access.record_response(head.status, &head.headers);
+    let body = MeshBody::new(reader.body(&head.headers, head.empty), lease.peer());
+    let mut response =
+        Response::new(ProxyResponseBody::from_peer(body, rest, access, lease, guards));
+    (*response.status_mut(), *response.headers_mut()) = (head.status, head.headers);
+    if let Some(phrase) = head.phrase {
+        response.extensions_mut().insert(ReasonPhrase(phrase));
+    }
+    let Some(routed) = routed else { return response };
+    let (mut parts, body) = response.into_parts();
+    routed.matched.edit_response(&mut parts);
+    Response::from_parts(parts, body)
+}
+
+/// Starts the access log entry of a request to `route`.
+fn request_log_entry(
+    admission: &OutboundAdmission,
+    caller: SpiffeId,
+    route: &OutboundRoute,
+) -> AccessLogEntry {
+    let OutboundAdmission { metrics, drain, .. } = admission;
+    let mut access =
+        AccessLogEntry::for_request(TrafficDirection::Outbound, metrics, drain.guard());
+    access.src = Some(caller);
+    access.service = Some((route.service.clone(), route.port.port));
+    access
 }

@@ -20,7 +20,7 @@ pub(crate) use vip_listeners::{
 use super::error::OutboundError;
 use super::http::refuse_with_response;
 use super::udp::VipRouteLookup;
-use super::{AcceptedConnection, OutboundAdmission, OutboundProxy, accept_loop};
+use super::{AcceptedConnection, ConnectionProxy, OutboundAdmission, accept_loop};
 use crate::config::OutsidePolicy;
 use crate::names::{NameTable, NameTableError};
 use crate::routing::OutboundRoute;
@@ -51,7 +51,7 @@ pub(crate) struct Interceptor {
 
 /// Access to the mesh, available once the sidecar has joined its cluster.
 pub(crate) struct MeshHandle {
-    pub(crate) outbound: Arc<OutboundProxy>,
+    pub(crate) outbound: Arc<ConnectionProxy>,
     pub(crate) names: Arc<NameTable>,
     pub(crate) control: ControlClient,
     pub(crate) vip_range: VipRange,

@@ -4,16 +4,18 @@
 //! The application's first bytes follow the header immediately. At most [`MAX_REPLAY_BYTES`] are
 //! read before the reply, and kept for replay to another endpoint if this one refuses.
 
-use super::OutboundProxy;
-use super::attempts::EndpointAttempt;
+use super::attempts::{AttemptRound, EndpointAttempt, FailedAttempts, ROUND_BACKOFF};
 use super::dial::EarlyUse;
-use super::endpoint_selection::PeerAccess;
+use super::endpoint_selection::{EndpointPicker, PeerAccess};
 use super::error::{
     OpenAttemptError, OutboundError, client_gone, connection_lost, is_retryable_refusal,
     unresponsive,
 };
+use super::pool::PeerPool;
 use super::protocol_detection::{DetectedProtocol, ProtocolCell};
+use super::unresponsive_cluster::ClusterFailover;
 use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
+use crate::load_balancing::ByteCounting;
 use crate::peer::{PeerConnection, PeerTarget, StreamLease};
 use crate::quic_stream::{RelayStream, StreamHalves};
 use crate::relay::read_tcp_up_to;
@@ -21,7 +23,8 @@ use crate::routing::OutboundRoute;
 use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
 use causeway_balance::EndpointFault;
-use causeway_model::{Locality, Protocol};
+use causeway_identity::SvidSource;
+use causeway_model::{Locality, Protocol, SpiffeId};
 use causeway_transport::{
     DataSendStream, FrameError, close_reason, close_reason_text, is_admission_refusal, read_frame,
 };
@@ -88,10 +91,92 @@ pub(crate) trait StreamOpener: Send {
     ) -> impl Future<Output = Result<Self::Opened, OpenAttemptError>> + Send;
 }
 
-impl OutboundProxy {
+/// Opens streams to services on behalf of the workload.
+pub(super) struct StreamConnector {
+    picker: Arc<EndpointPicker>,
+    failover: ClusterFailover,
+    pool: PeerPool,
+    svid: SvidSource,
+}
+
+impl StreamConnector {
+    pub(super) fn new(
+        picker: Arc<EndpointPicker>,
+        failover: ClusterFailover,
+        pool: PeerPool,
+        svid: SvidSource,
+    ) -> Self {
+        Self { picker, failover, pool, svid }
+    }
+
+    /// The workload's current identity.
+    pub(super) fn identity(&self) -> SpiffeId {
+        self.svid.current().id().clone()
+    }
+
+    pub(super) fn picker(&self) -> &EndpointPicker {
+        &self.picker
+    }
+
+    /// Opens a stream for a connection, request or flow, trying other endpoints while that is safe.
+    pub(super) async fn open_with_retries<O: StreamOpener>(
+        &self,
+        opener: &mut O,
+        route: &mut OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<O::Opened, OutboundError> {
+        let deadline = self.picker.connect_deadline();
+        access.await_step(AwaitedStep::Local("no-endpoint"));
+        self.picker.wait_for_endpoints(route, deadline).await?;
+        let mut pause = ROUND_BACKOFF;
+        loop {
+            let failure = match Box::pin(self.try_endpoints(opener, route, access, deadline)).await
+            {
+                Err(FailedAttempts { failure, all_absent: true }) => failure,
+                ended => return ended.map_err(|failed| failed.failure),
+            };
+            access.await_step(AwaitedStep::Local(failure.reason()));
+            if O::UDP || !self.picker.wait_for_next_round(route, pause, deadline).await {
+                return Err(failure);
+            }
+            pause *= 2;
+        }
+    }
+
+    /// Makes one round of attempts: pick an endpoint, connect, open a stream.
+    async fn try_endpoints<O: StreamOpener>(
+        &self,
+        opener: &mut O,
+        route: &OutboundRoute,
+        access: &mut AccessLogEntry,
+        deadline: Instant,
+    ) -> Result<O::Opened, FailedAttempts> {
+        let balancer = self.picker.balancer(route);
+        let mut round = AttemptRound::new(balancer, opener.avoided(), deadline);
+        round.pinned = opener.pinned();
+        let counting = if O::UDP { ByteCounting::Batched } else { ByteCounting::Live };
+        while let Some((peer_access, attempt)) =
+            self.picker.pick_endpoint(&mut round, opener.session(), counting, route, access)
+        {
+            // boxed, so that the state for opening is freed afterwards
+            let opened = Box::pin(async {
+                let tried = &mut round.tried;
+                let peer = self
+                    .connect(peer_access, opener.early_use(), &attempt, tried, route, access)
+                    .await?;
+                self.open_stream(opener, &peer, &attempt, tried, route, access).await
+            });
+            match opened.await {
+                Ok(opened) => return Ok(opened),
+                Err(error) => round.record_failure(error)?,
+            }
+        }
+        Err(self.picker.end_round(round, route))
+    }
+
     /// Returns the connection to the picked endpoint, dialing if needed. Adds targets that should
     /// not be retried to `tried`.
-    pub(super) async fn connect(
+    async fn connect(
         &self,
         peer_access: PeerAccess,
         early: EarlyUse,
@@ -111,7 +196,9 @@ impl OutboundProxy {
         }
         let peer = match peer_access {
             PeerAccess::Connected(peer) => Ok(peer),
-            PeerAccess::Dial(dial, class) => self.dial(dial, class, early, attempt, route).await,
+            PeerAccess::Dial(dial, class) => {
+                self.failover.dial(dial, class, early, attempt, route).await
+            }
         };
         let peer = peer.and_then(|peer| self.check_identity(&peer, route).map(|()| peer));
         let peer = peer.map_err(|failure| {
@@ -134,7 +221,7 @@ impl OutboundProxy {
     }
 
     /// Opens a stream on `peer`, and reports the result to the balancer.
-    pub(super) async fn open_stream<O: StreamOpener>(
+    async fn open_stream<O: StreamOpener>(
         &self,
         opener: &mut O,
         peer: &Arc<PeerConnection>,
@@ -149,7 +236,9 @@ impl OutboundProxy {
         let may_abandon = attempt.may_abandon && opener.is_retryable();
         let result = {
             let opened = pin!(send_header(opener, peer, attempt, began, route, access));
-            self.unless_unresponsive(opened, peer, received, access, may_abandon, route).await
+            self.failover
+                .unless_unresponsive(opened, peer, received, access, may_abandon, route)
+                .await
         };
         let result = result.map_err(|error| self.with_names(error, peer, route));
         if matches!(

@@ -104,6 +104,16 @@ impl PeerPool {
         Self { connector: Arc::new(connector), balancers, state: Arc::default() }
     }
 
+    /// The balancers that it reports its dials to.
+    pub(super) fn balancers(&self) -> Arc<LoadBalancers> {
+        Arc::clone(&self.balancers)
+    }
+
+    /// Whether `target` is in this sidecar's cluster.
+    pub(super) fn is_local(&self, target: PeerTarget) -> bool {
+        self.balancers.is_own(target.cluster())
+    }
+
     /// The usable small-traffic connection to `target`, if any.
     #[cfg(test)]
     pub(crate) fn up(&self, target: PeerTarget) -> Option<Arc<PeerConnection>> {

@@ -1,8 +1,8 @@
 //! Connects to a service before the application needs it.
 
-use super::OutboundProxy;
-use super::candidates::OfferCandidate;
 use super::dial::DialPlan;
+use super::endpoint_selection::EndpointPicker;
+use super::pool::PeerPool;
 use crate::names::SubscribedService;
 use crate::routing::OutboundRoute;
 use causeway_balance::TrafficClass;
@@ -12,6 +12,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 /// Maximum number of services that are kept connected without being used.
@@ -21,11 +22,37 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The least time between checks.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-impl OutboundProxy {
+/// Dials endpoints that no stream is waiting for yet.
+pub(crate) struct Preconnector {
+    picker: Arc<EndpointPicker>,
+    pool: PeerPool,
+    /// Whether any gateway is reachable.
+    gateway_alive: watch::Receiver<bool>,
+    /// One permit for each service that may be kept connected; none if that is turned off.
+    permits: Semaphore,
+    peer_idle_timeout: Duration,
+}
+
+impl Preconnector {
+    pub(super) fn new(
+        picker: Arc<EndpointPicker>,
+        pool: PeerPool,
+        gateway_alive: watch::Receiver<bool>,
+        services: usize,
+        peer_idle_timeout: Duration,
+    ) -> Self {
+        Self { picker, pool, gateway_alive, permits: Semaphore::new(services), peer_idle_timeout }
+    }
+
+    /// How many more services may be kept connected.
+    pub(crate) fn available(&self) -> usize {
+        self.permits.available_permits()
+    }
+
     /// Dials one of the nearest endpoints of `route`, unless it is connected or being dialed.
     pub(crate) fn preconnect(&self, route: &OutboundRoute) {
         let Some(view) = route.view.borrow().clone() else { return };
-        if let Some(first) = self.dialable(&view, route).first()
+        if let Some(first) = self.picker.dialable(&view, route).first()
             && !self.pool.has(first.target, TrafficClass::Small)
         {
             self.pool.warm(DialPlan::new(first, &route.service), TrafficClass::Small);
@@ -35,14 +62,14 @@ impl OutboundProxy {
     /// Keeps one connection to the service of a listener open while its nearest endpoints are in
     /// another cluster. Within a cluster, a handshake is too short to be worth that.
     pub(super) async fn keep_connected(&self, mut route: OutboundRoute) -> Infallible {
-        let Ok(_permit) = self.preconnects.try_acquire() else { return pending().await };
+        let Ok(_permit) = self.permits.try_acquire() else { return pending().await };
         loop {
             let view = route.view.borrow_and_update().clone();
             if let Some(view) = view.filter(|_| *self.gateway_alive.borrow()) {
                 self.connect_if_remote(&view, &route);
             }
             sleep(MIN_CHECK_INTERVAL).await;
-            let interval = CHECK_INTERVAL.min(self.admission.limits.peer_idle_timeout.get() / 2);
+            let interval = CHECK_INTERVAL.min(self.peer_idle_timeout / 2);
             if *self.gateway_alive.borrow() {
                 // after an error, the view does not change any more
                 if let Ok(Err(_)) = timeout(interval, route.view.changed()).await {
@@ -73,9 +100,9 @@ impl OutboundProxy {
     }
 
     fn connect_if_remote(&self, view: &ServiceView, route: &OutboundRoute) {
-        let mut nearest = self.dialable(view, route);
+        let mut nearest = self.picker.dialable(view, route);
         let Some(first) = nearest.first().copied() else { return };
-        if self.balancers.is_own(first.target.cluster()) {
+        if self.pool.is_local(first.target) {
             return;
         }
         nearest.retain(|candidate| candidate.tier == first.tier);
@@ -85,21 +112,5 @@ impl OutboundProxy {
             Some(peer) => drop(peer.lease()),
             None => self.pool.warm(DialPlan::new(&first, &route.service), TrafficClass::Small),
         }
-    }
-
-    /// The endpoints that may be dialed, nearest first.
-    fn dialable<'a>(
-        &self,
-        view: &'a ServiceView,
-        route: &OutboundRoute,
-    ) -> Vec<OfferCandidate<'a>> {
-        let mut found = self.candidates(view, route, self.balancing_rules(route));
-        let balancer = self.balancers.for_port(&route.service, route.port);
-        found.retain(|candidate| {
-            candidate.healthy
-                && !self.balancers.is_suspect(candidate.target.cluster())
-                && balancer.may_connect(candidate.target)
-        });
-        found
     }
 }

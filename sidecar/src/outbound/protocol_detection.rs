@@ -5,10 +5,12 @@
 //! application, so the server's sidecar does not rely on it: see `Operation::Opaque` in
 //! `causeway-policy`.
 
-use super::OutboundProxy;
+use super::endpoint_selection::EndpointPicker;
 use super::error::OutboundError;
+use super::preconnect::Preconnector;
 use crate::routing::OutboundRoute;
 use causeway_model::Protocol;
+use causeway_runtime::Drain;
 use http::uri::Authority;
 use std::future::{pending, poll_fn};
 use std::io;
@@ -18,7 +20,7 @@ use std::time::Duration;
 use tokio::io::{Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::SetOnce;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 /// Maximum bytes inspected. A request target may be longer.
 const PEEK_BYTES: usize = 1024;
@@ -57,43 +59,41 @@ pub(crate) fn classify_by_port(route: &OutboundRoute) -> Option<DetectedProtocol
 ///
 /// # Errors
 /// The service is unknown or has no endpoint, or the application disconnected.
-pub(crate) async fn classify(
-    outbound: &OutboundProxy,
+pub(super) async fn classify(
+    picker: &EndpointPicker,
+    preconnector: &Preconnector,
+    drain: &Drain,
     tcp: &TcpStream,
     route: &mut OutboundRoute,
 ) -> Result<Option<DetectedProtocol>, OutboundError> {
     if declared_protocol(route).is_none() {
-        let deadline = Instant::now() + outbound.admission.limits.connect_timeout.get();
-        let unroutable = wait_for_unroutable_request(outbound, tcp, route.clone());
+        let deadline = picker.connect_deadline();
+        let unroutable = wait_for_unroutable_request(picker, tcp, route.clone());
         tokio::select! {
             biased;
-            known = outbound.wait_for_endpoints(route, deadline) => known?,
+            known = picker.wait_for_endpoints(route, deadline) => known?,
             () = unroutable => return Ok(Some(DetectedProtocol::Http)),
         }
     }
     let protocol = match declared_protocol(route) {
         Some(Protocol::Http | Protocol::Grpc) => {
-            outbound.preconnect(route);
+            preconnector.preconnect(route);
             let mut first = [0];
             tokio::select! {
                 biased;
-                peeked = tcp.peek(&mut first) => peeked
-                    .map(
-                        |_| Some(
-                            if first[0].is_ascii_uppercase() { DetectedProtocol::Http } else {
-                                DetectedProtocol::Opaque
-                            }
-                        )
-                    ),
+                peeked = tcp.peek(&mut first) => peeked.map(|_| match first {
+                    [b'A'..=b'Z'] => Some(DetectedProtocol::Http),
+                    _ => Some(DetectedProtocol::Opaque),
+                }),
                 // close it like any idle HTTP connection, after a moment for a first request in
                 // flight
                 () = async {
-                    outbound.admission.drain.started().await;
+                    drain.started().await;
                     sleep(LATE_REQUEST_TIMEOUT).await;
                 } => Ok(Some(DetectedProtocol::Http)),
             }
         }
-        Some(Protocol::Tcp) => sniff_with_timeout(outbound, tcp, route).await,
+        Some(Protocol::Tcp) => sniff_with_timeout(picker, tcp, route).await,
         _ => Ok(Some(DetectedProtocol::Opaque)),
     };
     protocol.map_err(|_| OutboundError::ClientGone)
@@ -102,14 +102,14 @@ pub(crate) async fn classify(
 /// Resolves when the application sends a request for an unknown service or port, so that it gets an
 /// error response immediately.
 async fn wait_for_unroutable_request(
-    outbound: &OutboundProxy,
+    picker: &EndpointPicker,
     tcp: &TcpStream,
     mut route: OutboundRoute,
 ) {
     if !matches!(sniff(tcp).await, Ok(DetectedProtocol::Http)) {
         return pending().await;
     }
-    while outbound.unroutable(&route).is_none() {
+    while picker.unroutable(&route).is_none() {
         if route.view.changed().await.is_err() {
             return pending().await;
         }
@@ -123,7 +123,7 @@ fn declared_protocol(route: &OutboundRoute) -> Option<Protocol> {
 
 /// Runs [`sniff`] with the port's detection timeout, which is zero for server-first protocols.
 async fn sniff_with_timeout(
-    outbound: &OutboundProxy,
+    picker: &EndpointPicker,
     tcp: &TcpStream,
     route: &OutboundRoute,
 ) -> io::Result<Option<DetectedProtocol>> {
@@ -133,7 +133,7 @@ async fn sniff_with_timeout(
         protocol = &mut sniffing => return protocol.map(Some),
         () = async {} => {}
     }
-    let limit = outbound.balancers.for_port(&route.service, route.port).detection_timeout();
+    let limit = picker.balancer(route).detection_timeout();
     if limit.is_zero() {
         return Ok(None);
     }

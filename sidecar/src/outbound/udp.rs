@@ -5,12 +5,13 @@ mod routes;
 
 pub(crate) use routes::{FlowRoutes, VipRouteLookup};
 
-use super::{ACCEPT_BACKOFF, OutboundProxy};
+use super::open_stream::StreamConnector;
+use super::{ACCEPT_BACKOFF, OutboundAdmission};
 use crate::access_log::AccessLogEntry;
 use crate::metrics::{FlowCounters, TrafficDirection, UdpDropReason};
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::SocketOwnership;
-use crate::udp::{FlowKey, FlowSocket, FlowSource};
+use crate::udp::{FlowKey, FlowLimits, FlowSocket, FlowSource};
 use causeway_model::Protocol;
 use flow::{OutboundFlow, run_flow};
 use rustc_hash::FxHashMap;
@@ -26,7 +27,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A UDP listener and its flows.
 pub(crate) struct UdpListener {
-    outbound: Arc<OutboundProxy>,
+    outbound: Arc<FlowProxy>,
     source: FlowSource,
     routes: FlowRoutes,
     table: FxHashMap<FlowKey, Arc<OutboundFlow>>,
@@ -37,13 +38,24 @@ pub(crate) struct UdpListener {
     last_warning: Option<Instant>,
 }
 
-impl OutboundProxy {
+/// Proxies the application's UDP flows, within limits that all listeners share.
+pub(crate) struct FlowProxy {
+    admission: OutboundAdmission,
+    streams: Arc<StreamConnector>,
+    flows: FlowLimits,
+}
+
+impl FlowProxy {
+    pub(super) fn new(admission: OutboundAdmission, streams: Arc<StreamConnector>) -> Self {
+        Self { flows: FlowLimits::new(&admission.limits), admission, streams }
+    }
+
     /// Proxies the datagrams that arrive on `socket` to `route`, until the drain ends or another
     /// process takes over.
     ///
     /// # Errors
     /// The socket cannot be used on this runtime.
-    pub(crate) async fn listen_udp(
+    pub(crate) async fn listen(
         self: Arc<Self>,
         socket: std::net::UdpSocket,
         route: OutboundRoute,
@@ -56,11 +68,7 @@ impl OutboundProxy {
 }
 
 impl UdpListener {
-    pub(crate) fn new(
-        outbound: &Arc<OutboundProxy>,
-        source: FlowSource,
-        routes: FlowRoutes,
-    ) -> Self {
+    pub(crate) fn new(outbound: &Arc<FlowProxy>, source: FlowSource, routes: FlowRoutes) -> Self {
         Self {
             outbound: Arc::clone(outbound),
             source,
@@ -165,7 +173,7 @@ impl UdpListener {
             &outbound.admission.metrics,
             outbound.admission.drain.guard(),
         );
-        access.src = Some(outbound.identity());
+        access.src = Some(outbound.streams.identity());
         (access.src_addr, access.dst_addr) = (Some(key.from), key.to);
         access.protocol = Protocol::Udp;
         tokio::spawn(run_flow(

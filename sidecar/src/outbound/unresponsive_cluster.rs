@@ -1,20 +1,65 @@
 //! Detects an unresponsive cluster while a stream is being opened, and fails over to another.
 
-use super::OutboundProxy;
+use super::attempts::EndpointAttempt;
 use super::candidates::CandidateSelector;
-use super::error::{OpenAttemptError, unresponsive};
-use super::pool::ProbeTargets;
+use super::dial::{DialPlan, EarlyUse};
+use super::error::{OpenAttemptError, OutboundError, unresponsive};
+use super::pool::{PeerPool, ProbeTargets};
 use crate::access_log::AccessLogEntry;
-use crate::load_balancing::SuspicionOutcome;
+use crate::load_balancing::{LoadBalancers, SuspicionOutcome};
 use crate::peer::PeerConnection;
 use crate::routing::OutboundRoute;
+use causeway_balance::TrafficClass;
 use causeway_model::ClusterId;
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
-impl OutboundProxy {
+/// Limits the waits of an attempt, and marks a cluster suspect if nothing arrives from it.
+pub(super) struct ClusterFailover {
+    pool: PeerPool,
+    balancers: Arc<LoadBalancers>,
+    selector: CandidateSelector,
+}
+
+impl ClusterFailover {
+    pub(super) fn new(pool: PeerPool, selector: CandidateSelector) -> Self {
+        Self { balancers: pool.balancers(), pool, selector }
+    }
+
+    /// Dials the picked endpoint. Waits only for the attempt timeout while alternatives remain.
+    pub(super) async fn dial(
+        &self,
+        dial: DialPlan,
+        class: TrafficClass,
+        early: EarlyUse,
+        attempt: &EndpointAttempt,
+        route: &OutboundRoute,
+    ) -> Result<Arc<PeerConnection>, OutboundError> {
+        let (target, cluster) = (dial.target, dial.target.cluster());
+        let (began, snapshot) = (Instant::now(), self.pool.receive_snapshot(cluster, Some(target)));
+
+        let max_wait = if attempt.is_only_choice {
+            attempt.timeout
+        } else {
+            attempt.timeout.min(self.balancers.suspect_after(cluster))
+        };
+        let left = attempt.deadline.saturating_duration_since(began);
+        let limit = if attempt.may_abandon { left.min(max_wait) } else { left };
+        if let Ok(got) = timeout(limit, self.pool.get(dial, class, early)).await {
+            return got;
+        }
+        // the dial continues in the background while this caller tries another endpoint
+        if limit >= max_wait
+            && self.balancers.record_attempt_timeout(target, began.into_std(), &snapshot)
+                == SuspicionOutcome::NewlySuspected
+        {
+            self.probe(cluster, route);
+        }
+        Err(attempt.dial_timeout(Instant::now()))
+    }
+
     /// Awaits `open`, and marks the peer's cluster suspect if nothing arrives from it. Then
     /// abandons the attempt if `may_abandon`, no data was sent and another cluster is available.
     pub(super) async fn unless_unresponsive<T>(
@@ -91,7 +136,7 @@ impl OutboundProxy {
     }
 
     /// Starts probing a suspect cluster.
-    pub(super) fn probe(&self, cluster: ClusterId, route: &OutboundRoute) {
+    fn probe(&self, cluster: ClusterId, route: &OutboundRoute) {
         let targets = ProbeTargets {
             selector: self.selector.clone(),
             view: route.view.clone(),
@@ -102,7 +147,7 @@ impl OutboundProxy {
     }
 
     /// Whether `cluster` is remote and another, non-suspect cluster has healthy endpoints.
-    pub(super) fn has_other_cluster(&self, cluster: ClusterId, route: &OutboundRoute) -> bool {
+    fn has_other_cluster(&self, cluster: ClusterId, route: &OutboundRoute) -> bool {
         if self.balancers.is_own(cluster) {
             return false;
         }

@@ -7,7 +7,7 @@ use crate::config::{CaptureSpec, SidecarConfig};
 use crate::names::{ActiveName, MeshNameResolver, NameTable, ServiceDirectory, WARM_QUEUE_LEN};
 use crate::outbound::{
     ApplicationPorts, FlowRoutes, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission,
-    OutboundProxy, UdpListener, VipListeners, VipSockets,
+    OutboundComponents, Preconnector, UdpListener, VipListeners, VipSockets,
 };
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
@@ -170,7 +170,7 @@ impl CaptureServices {
         self,
         spec: &CaptureSpec,
         discovery: Arc<ControlDiscovery>,
-        outbound: Arc<OutboundProxy>,
+        outbound: &OutboundComponents,
         runtime: &ListenerTasks,
     ) {
         let ListenerTasks { data, tasks, ownership } = runtime;
@@ -180,20 +180,19 @@ impl CaptureServices {
         let (warm, warmed) = mpsc::channel(WARM_QUEUE_LEN);
         let control = discovery.control().clone();
         let remembered = discovery.control().cached_vips();
-        let recent = remembered
-            .iter()
-            .rev()
-            .take(outbound.preconnects.available_permits().min(RECENT_PRECONNECTS));
+        let recent =
+            remembered.iter().rev().take(outbound.preconnector.available().min(RECENT_PRECONNECTS));
         for (name, _) in recent {
             let subscribed = ServiceDirectory::subscribe(&*discovery, name);
-            let connected = Arc::clone(&outbound).reconnect(name.service.clone(), subscribed);
+            let connected =
+                Arc::clone(&outbound.preconnector).reconnect(name.service.clone(), subscribed);
             tasks.spawn_on(data, "recent service", connected);
         }
         let names = NameTable::new(discovery, MAX_SUBSCRIPTIONS - SPARE_SUBSCRIPTIONS, warm);
-        tasks.spawn_on(data, "warm names", warm_up(Arc::clone(&outbound), warmed));
+        tasks.spawn_on(data, "warm names", warm_up(Arc::clone(&outbound.preconnector), warmed));
         if spec.capture == CaptureMode::Vip {
             let listeners = VipListeners::new(
-                Arc::clone(&outbound),
+                outbound,
                 runtime.clone(),
                 spec.families(),
                 spec.vip_range,
@@ -210,14 +209,19 @@ impl CaptureServices {
         }
         tasks.spawn("names", Arc::clone(&names).run_refresh(tasks.token()));
         self.resolver.set_table(&names);
-        let mesh = Arc::new(MeshHandle { outbound, names, control, vip_range: spec.vip_range });
+        let mesh = Arc::new(MeshHandle {
+            outbound: Arc::clone(&outbound.connections),
+            names,
+            control,
+            vip_range: spec.vip_range,
+        });
         self.interceptor.set_mesh(Arc::clone(&mesh));
         for socket in self.udp {
             let (mesh, ownership) = (Arc::clone(&mesh), ownership.clone());
+            let flows = Arc::clone(&outbound.flows);
             runtime.spawn("captured datagrams", async move {
                 let source = FlowSource::transparent(TransparentUdp::from_std(socket)?);
-                let outbound = Arc::clone(&mesh.outbound);
-                UdpListener::new(&outbound, source, FlowRoutes::ByAddress(mesh))
+                UdpListener::new(&flows, source, FlowRoutes::ByAddress(mesh))
                     .run(ownership.released())
                     .await;
                 Ok(())
@@ -227,11 +231,11 @@ impl CaptureServices {
 }
 
 /// Preconnects to services as their names are resolved.
-async fn warm_up(outbound: Arc<OutboundProxy>, mut names: mpsc::Receiver<Arc<ActiveName>>) {
+async fn warm_up(preconnector: Arc<Preconnector>, mut names: mpsc::Receiver<Arc<ActiveName>>) {
     while let Some(name) = names.recv().await {
         let port = name.ports().and_then(|ports| ports.iter().next());
         if let Some(port) = port {
-            outbound.preconnect(&OutboundRoute::to(&name, port.key()));
+            preconnector.preconnect(&OutboundRoute::to(&name, port.key()));
         }
     }
 }

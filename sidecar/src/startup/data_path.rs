@@ -7,11 +7,9 @@ use super::quiescence::InboundQuiescence;
 use crate::config::{ListenSpec, ServeSpec, SidecarConfig};
 use crate::health::{self, HealthMetrics, RefusingPorts};
 use crate::inbound::{AppConnector, EndUserVerifier, IdentityCounts, InboundProxy, PlaintextProxy};
-use crate::load_balancing::LoadBalancers;
 use crate::names::ServiceDirectory;
 use crate::outbound::{
-    AssignedListeners, CandidateSelector, MAX_PRECONNECTS, OutboundAdmission, OutboundProxy,
-    PeerConnector, PeerPool,
+    AssignedListeners, MAX_PRECONNECTS, OutboundAdmission, OutboundBuilder, OutboundComponents,
 };
 use crate::peer::{DirectPaths, MeshMembership, SpareWindows, TrustMonitor};
 use crate::routing::{ClientRateLimits, OutboundRoute, OutboundRouting};
@@ -76,8 +74,9 @@ impl DataPathBuilder<'_> {
             ahead.end_users.prefetch_keys(ahead.policy.clone()).await
         });
         self.tasks.spawn_on(&runtime.data, "inbound", inbound.accept(self.endpoint.clone()));
-        let outbound = self.outbound(&membership, spare, self.routing(&discovery));
-        let routes = Arc::clone(&outbound.routing).follow(self.tasks.token());
+        let routing = self.routing(&discovery);
+        let outbound = self.outbound(&membership, spare, Arc::clone(&routing));
+        let routes = routing.follow(self.tasks.token());
         self.tasks.spawn_on(&runtime.data, "routes", routes);
         let route = |spec: &ListenSpec, port| OutboundRoute {
             service: spec.service.clone(),
@@ -87,20 +86,21 @@ impl DataPathBuilder<'_> {
         };
         for (spec, listener) in listeners.tcp {
             let route = route(&spec, PortKey::tcp(spec.port));
-            runtime.spawn(format!("listen {spec}"), Arc::clone(&outbound).listen(listener, route));
+            let listen = Arc::clone(&outbound.connections).listen(listener, route);
+            runtime.spawn(format!("listen {spec}"), listen);
         }
         for (spec, socket) in listeners.udp {
             let (route, ownership) =
                 (route(&spec, PortKey::udp(spec.port)), runtime.ownership.clone());
             runtime.spawn(
                 format!("listen {spec}"),
-                Arc::clone(&outbound).listen_udp(socket, route, ownership),
+                Arc::clone(&outbound.flows).listen(socket, route, ownership),
             );
         }
         let listeners = AssignedListeners {
             assigned: self.control.assigned(),
             services: Arc::clone(&discovery) as _,
-            outbound: Arc::clone(&outbound),
+            outbound: Arc::clone(&outbound.connections),
             runtime: runtime.clone(),
         };
         self.tasks.spawn("assigned listeners", listeners.run());
@@ -116,7 +116,7 @@ impl DataPathBuilder<'_> {
         let monitor = self.tasks.token().run_until_cancelled_owned(monitor.run(all.clone()));
         self.tasks.spawn("status", monitor.map(drop));
 
-        capture.serve(&self.config.capture, discovery, outbound, runtime);
+        capture.serve(&self.config.capture, discovery, &outbound, runtime);
         let follower = AssignmentFollower {
             config: self.config.clone(),
             control: self.control.clone(),
@@ -215,49 +215,18 @@ impl DataPathBuilder<'_> {
         membership: &Arc<MeshMembership>,
         spare_windows: SpareWindows,
         routing: Arc<OutboundRouting>,
-    ) -> Arc<OutboundProxy> {
-        let OutboundAdmission { limits, metrics, .. } = &self.admission;
-        let connector = PeerConnector {
+    ) -> OutboundComponents {
+        let builder = OutboundBuilder {
+            admission: self.admission.clone(),
             endpoint: self.endpoint.clone(),
             membership: Arc::clone(membership),
-            metrics: metrics.clone(),
-            tasks: self.tasks.clone(),
-            timeout: limits.connect_timeout.get(),
-            keep_alive: self.config.transport.keep_alive,
             spare_windows,
-            sessions: Default::default(),
-            idle_timeout: limits.peer_idle_timeout.get(),
-        };
-        let selector = CandidateSelector {
-            instance: membership.instance,
-            locality: self.control.locality(),
-            subset_size: limits.endpoints_per_service as usize,
-        };
-        let gateway_alive = self.overlay.any_alive();
-        let counts = metrics.balance().clone();
-        let config = self.config.balance.clone();
-        let balancers = Arc::new(LoadBalancers::new(
-            config,
-            membership.cluster,
-            counts,
-            gateway_alive.clone(),
-            rand::random(),
-        ));
-        Arc::new(OutboundProxy {
-            pool: PeerPool::new(connector, Arc::clone(&balancers)),
-            selector,
-            balancing: self.control.addresses().balancing(),
-            balancers,
             routing,
-            svid: membership.svid.clone(),
-            admission: self.admission.clone(),
-            gateway_alive,
-            flows: FlowLimits::new(limits),
-            preconnects: Arc::new(Semaphore::new(if self.config.preconnect {
-                MAX_PRECONNECTS
-            } else {
-                0
-            })),
-        })
+            balancing: self.control.addresses().balancing(),
+            gateway_alive: self.overlay.any_alive(),
+            preconnects: if self.config.preconnect { MAX_PRECONNECTS } else { 0 },
+            random: rand::random(),
+        };
+        builder.build(self.config, self.tasks)
     }
 }

@@ -16,12 +16,11 @@ pub(super) use port_policies::{POD, Pod};
 use crate::config::{OutsidePolicy, SidecarConfig, SidecarOptions};
 use crate::descriptors::DescriptorBudget;
 use crate::inbound::{AppConnector, EndUserVerifier, IdentityCounts, InboundProxy, serve_stream};
-use crate::load_balancing::LoadBalancers;
 use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::names::SubscribedService;
 use crate::outbound::{
-    CandidateSelector, FlowRoutes, OutboundAdmission, OutboundProxy, PeerConnector, PeerPool,
-    UdpListener, classify,
+    ConnectionProxy, FlowProxy, FlowRoutes, OutboundAdmission, OutboundBuilder, OutboundComponents,
+    PeerPool, UdpListener,
 };
 use crate::peer::{
     DirectPaths, InstanceDiscovery, MeshMembership, PeerTarget, SpareWindows, TrustMonitor,
@@ -129,7 +128,8 @@ pub(super) struct Node {
     others: Others,
     pub(super) trigger: DrainTrigger,
     pub(super) pool: PeerPool,
-    outbound: Arc<OutboundProxy>,
+    outbound: Arc<ConnectionProxy>,
+    flows: Arc<FlowProxy>,
     inbound: Arc<InboundProxy>,
     accepting: JoinHandle<()>,
     text: Metrics,
@@ -272,22 +272,6 @@ impl Setup<'_> {
             descriptors: DescriptorBudget::new(1_000_000, 0),
         });
         let accepting = tokio::spawn(Arc::clone(&inbound).accept(endpoint.clone()));
-        let connector = PeerConnector {
-            endpoint: endpoint.clone(),
-            membership,
-            metrics: metrics.clone(),
-            tasks: tasks.clone(),
-            timeout: config.limits.connect_timeout.get(),
-            keep_alive: config.transport.keep_alive,
-            spare_windows,
-            sessions: Default::default(),
-            idle_timeout: config.limits.peer_idle_timeout.get(),
-        };
-        let counts = metrics.balance().clone();
-        let (balance, cluster) = (config.balance.clone(), self.cluster.facts.id);
-        let balancers =
-            Arc::new(LoadBalancers::new(balance, cluster, counts, overlay.any_alive(), 0.5));
-        let pool = PeerPool::new(connector, Arc::clone(&balancers));
         let others = Others::default();
         let (told, known) = (Arc::clone(&others), routes.subscribe());
         let subscribe = move |name: &VipName| {
@@ -295,17 +279,12 @@ impl Setup<'_> {
             SubscribedService { view, guard: Box::new(()) }
         };
         let routing = Arc::new(OutboundRouting::new(known, Box::new(subscribe)));
-        let outbound = Arc::new(OutboundProxy {
-            pool: pool.clone(),
-            balancers,
+        let builder = OutboundBuilder {
+            endpoint: endpoint.clone(),
+            membership,
+            spare_windows,
             routing,
             balancing: platform.balancing.subscribe(),
-            selector: CandidateSelector {
-                instance,
-                locality: self.cluster.facts.locality.clone(),
-                subset_size: 8,
-            },
-            svid,
             admission: OutboundAdmission {
                 limits: config.limits.clone(),
                 metrics,
@@ -315,9 +294,11 @@ impl Setup<'_> {
                 force_close: tasks.token(),
             },
             gateway_alive: overlay.any_alive(),
-            preconnects: Arc::new(Semaphore::new(config.preconnect.into())),
-            flows: FlowLimits::new(&config.limits),
-        });
+            preconnects: config.preconnect.into(),
+            random: 0.5,
+        };
+        let OutboundComponents { connections: outbound, flows, pool, .. } =
+            builder.build(&config, &tasks);
         let mut alive = overlay.any_alive();
         tokio::time::timeout(SOON, alive.wait_for(|alive| *alive)).await.unwrap().unwrap();
         let view = watch::Sender::new(None);
@@ -333,6 +314,7 @@ impl Setup<'_> {
             trigger,
             pool,
             outbound,
+            flows,
             inbound,
             accepting,
             text,
@@ -404,7 +386,8 @@ impl Node {
     pub(super) async fn connect_without_hello(&self, cluster: &Cluster, server: u64) -> Connection {
         let rule = ServerRule::OneOf([cluster.id("pay")].into());
         let bundles = &self.inbound.membership.bundles;
-        let tls = client_config(rule, bundles, Some(&self.outbound.svid), alpn::DATA).unwrap();
+        let tls =
+            client_config(rule, bundles, Some(&self.inbound.membership.svid), alpn::DATA).unwrap();
         let to = OverlayDestination::Workload(cluster.endpoint(server).cid);
         let connecting =
             self.endpoint.connect(to, tls, "sidecar.mesh", ConnectionKind::Data).unwrap();
@@ -436,7 +419,7 @@ impl Node {
         };
         tokio::select! {
             biased;
-            begins = classify(&self.outbound, tcp, &mut route) => begins.is_ok(),
+            begins = self.outbound.classify(tcp, &mut route) => begins.is_ok(),
             () = async {} => false,
         }
     }
@@ -452,7 +435,7 @@ impl Node {
             view: self.view.subscribe(),
         };
         let flows = UdpListener::new(
-            &self.outbound,
+            &self.flows,
             FlowSource::port(socket).unwrap(),
             FlowRoutes::One(route),
         );
@@ -576,7 +559,7 @@ impl Node {
 
     /// Replaces this sidecar's certificate.
     pub(super) fn renew(&self, svid: Svid) {
-        self.outbound.svid.replace(svid);
+        self.inbound.membership.svid.replace(svid);
     }
 
     pub(super) fn drain(&self) -> Drain {

@@ -1,6 +1,7 @@
 //! The responses that the client's sidecar generates for a request that failed or was denied.
 
-use super::exchange::{ProxyResponseBody, ReceivedResponse, RequestRemainder};
+use super::exchange::{ReceivedResponse, RequestRemainder};
+use super::response_body::ProxyResponseBody;
 use crate::access_log::{AccessLogEntry, grpc_status};
 use crate::local_response::{ErrorFormat, LocalResponse, denial_prefix};
 use crate::outbound::AcceptedConnection;

@@ -1,57 +1,59 @@
-//! One request and its response on a stream: sends the request, keeping it for another attempt,
-//! then receives the response and passes its body to the application.
+//! Sends a request on a stream until the head of its response arrives, and keeps it for another
+//! attempt.
 
 mod replay;
 mod upload;
 
 pub(super) use replay::{BufferedRequest, HeadWithDeadline};
-pub(super) use upload::upload;
+pub(super) use upload::{UploadFuture, upload};
 
 use super::client_connection::ClientConnection;
-use super::idle::OpenRequestGuard;
 use super::interim::InterimForwarder;
 use super::response_error::{
     record_response_failure, relay_end_of, response_error, undelivered_code,
 };
-use crate::access_log::{AccessLogEntry, ByteMeter, grpc_status};
-use crate::outbound::OutboundProxy;
+use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::outbound::dial::EarlyUse;
 use crate::outbound::error::{OpenAttemptError, OutboundError, client_gone};
 use crate::outbound::open_stream::{
-    EarlyData, MAX_REPLAY_BYTES, StreamOpener, check_reply, first_frames, send_until_reply,
+    EarlyData, MAX_REPLAY_BYTES, StreamConnector, StreamOpener, check_reply, first_frames,
+    send_until_reply,
 };
-use crate::peer::{PeerConnection, PeerTarget, StreamLease};
-use crate::quic_stream::{RelayEnd, StreamHalves};
-use crate::routing::{BackendPermit, OutboundRoute, RoutedRequest};
+use crate::peer::{PeerTarget, StreamLease};
+use crate::quic_stream::StreamHalves;
+use crate::routing::{BackendPermit, OutboundRoute};
 use bytes::Bytes;
 use causeway_http::{
-    AppBody, HeadError, MAX_INTERIM, MeshBody, MessageReadError, MessageReader, MessageWriter,
-    ReasonPhrase, RequestHead, ResponseHead, frame, part,
+    AppBody, HeadError, MAX_INTERIM, MessageReadError, MessageReader, MessageWriter, RequestHead,
+    ResponseHead, frame, part,
 };
 use causeway_model::Protocol;
 use causeway_transport::{DataRecvStream, VarInt, read_frame};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{MAX_STREAM_HEADER, StreamHeader};
 use http::header::EXPECT;
-use http::{HeaderMap, Response, Version};
-use http_body_util::{BodyExt, Full};
-use hyper::body::{Body, Frame, SizeHint};
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use http::{HeaderMap, Version};
+use http_body_util::BodyExt;
+use hyper::body::Frame;
+use prometheus_client::metrics::counter::Counter;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
-use tokio::runtime::Handle;
-use tokio::time::{Instant, Sleep, sleep_until, timeout};
-use upload::{UploadFuture, send_before_tunnel, upload_remainder};
+use tokio::time::Instant;
+use upload::{send_before_tunnel, upload_remainder};
 
-/// How long an upload may continue after the response is complete. Stopping at once would reset a
-/// client that is still sending, which can lose the response. Servers linger as long.
-const UPLOAD_LINGER: Duration = Duration::from_secs(30);
+/// Sends the requests that no route rule applies to.
+pub(super) struct RequestSender {
+    streams: Arc<StreamConnector>,
+    attempts: u32,
+    retries: Counter,
+}
 
-impl OutboundProxy {
+impl RequestSender {
+    pub(super) fn new(streams: Arc<StreamConnector>, attempts: u32, retries: Counter) -> Self {
+        Self { streams, attempts, retries }
+    }
+
     /// Sends the request and awaits the response. If the endpoint fails first and a resend is safe,
     /// tries another.
     pub(super) async fn exchange(
@@ -60,10 +62,11 @@ impl OutboundProxy {
         route: &mut OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> Result<ReceivedResponse, OutboundError> {
-        let mut left = self.balancers.config.attempts;
+        let mut left = self.attempts;
         loop {
             left = left.saturating_sub(1);
-            let mut accepted = Box::pin(self.open_with_retries(&mut opener, route, access)).await?;
+            let mut accepted =
+                Box::pin(self.streams.open_with_retries(&mut opener, route, access)).await?;
             access.mark_connected();
             if opener.may_tunnel() && !opener.is_fully_sent() {
                 if let Some(head) = send_before_tunnel(&mut opener, &mut accepted, access).await? {
@@ -87,7 +90,7 @@ impl OutboundProxy {
                     if left == 0 || !again {
                         return Err(response_error(&error, access));
                     }
-                    self.admission.metrics.retries.inc();
+                    self.retries.inc();
                 }
             }
         }
@@ -396,210 +399,4 @@ pub(super) enum RequestRemainder {
     Writer(MessageWriter),
     /// The rest of the body, and a count of the bytes sent.
     Upload(UploadFuture, Arc<AtomicU64>),
-}
-
-/// Builds the response for the application. Its body keeps the request in flight.
-pub(super) fn relay_response(
-    received: ReceivedResponse,
-    version: Version,
-    routed: Option<&RoutedRequest>,
-    mut access: AccessLogEntry,
-) -> Response<ProxyResponseBody> {
-    let ReceivedResponse { mut head, reader, lease, rest, guards } = received;
-    if version != Version::HTTP_2 {
-        head.restore_upgrade();
-    }
-    access.record_response(head.status, &head.headers);
-    let body = MeshBody::new(reader.body(&head.headers, head.empty), lease.peer());
-    let peer = Box::new(PeerResponseBody::new(body, rest, access, lease, guards));
-    let body = ProxyResponseBody { source: ResponseBodySource::Peer(peer), open: None };
-    let mut response = Response::new(body);
-    (*response.status_mut(), *response.headers_mut()) = (head.status, head.headers);
-    if let Some(phrase) = head.phrase {
-        response.extensions_mut().insert(ReasonPhrase(phrase));
-    }
-    let Some(routed) = routed else { return response };
-    let (mut parts, body) = response.into_parts();
-    routed.matched.edit_response(&mut parts);
-    Response::from_parts(parts, body)
-}
-
-/// The body of a response. It keeps its request open until dropped.
-pub(crate) struct ProxyResponseBody {
-    source: ResponseBodySource,
-    pub(super) open: Option<OpenRequestGuard>,
-}
-
-impl ProxyResponseBody {
-    /// A body that the mesh generated.
-    pub(super) fn local(text: Bytes) -> Self {
-        Self { source: ResponseBodySource::Local(Full::new(text)), open: None }
-    }
-}
-
-enum ResponseBodySource {
-    /// Generated by the mesh.
-    Local(Full<Bytes>),
-    /// Received from an endpoint.
-    Peer(Box<PeerResponseBody>),
-}
-
-/// A response body from a peer, with the unfinished part of its request.
-struct PeerResponseBody {
-    body: MeshBody<PeerConnection>,
-    open: Option<InFlightRequest>,
-}
-
-/// State held until both request and response are complete. Dropping it writes the access log line.
-struct InFlightRequest {
-    rest: Option<(UploadFuture, Arc<AtomicU64>)>,
-    access: AccessLogEntry,
-    lease: StreamLease,
-    /// The response deadline.
-    deadline: Option<Pin<Box<Sleep>>>,
-    _permit: Option<BackendPermit>,
-}
-
-impl PeerResponseBody {
-    fn new(
-        body: MeshBody<PeerConnection>,
-        rest: RequestRemainder,
-        access: AccessLogEntry,
-        lease: StreamLease,
-        guards: RouteGuards,
-    ) -> Self {
-        let rest = match rest {
-            RequestRemainder::Writer(mut writer) => {
-                writer.finish();
-                None
-            }
-            RequestRemainder::Upload(upload, bytes) => Some((upload, bytes)),
-        };
-        let deadline = guards
-            .deadline
-            .filter(|_| !body.is_end_stream())
-            .map(|until| Box::pin(sleep_until(until)));
-        let mut open = InFlightRequest { rest, access, lease, deadline, _permit: guards.permit };
-        // until the body is fully read, a drop means the application disconnected
-        open.access.set_reason(CloseCode::TcpReset.reason());
-        open.check_complete(&body);
-        Self { body, open: Some(open) }
-    }
-
-    fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, MessageReadError>>> {
-        let Some(open) = &mut self.open else { return Poll::Ready(None) };
-        let _ = open.poll_upload(cx);
-        if let Some(error) = open.poll_deadline(cx) {
-            return Poll::Ready(Some(Err(error)));
-        }
-        let next = ready!(Pin::new(&mut open.access.watch_download(&mut self.body)).poll_frame(cx));
-        open.record_frame(&next, &self.body);
-        Poll::Ready(next)
-    }
-}
-
-impl Drop for PeerResponseBody {
-    /// Finishes uploading a request whose response completed first.
-    fn drop(&mut self) {
-        let left = self.open.take().filter(|open| open.rest.is_some() && self.body.is_end_stream());
-        if let (Some(mut open), Ok(runtime)) = (left, Handle::try_current()) {
-            runtime.spawn(async move {
-                timeout(UPLOAD_LINGER, poll_fn(|cx| open.poll_upload(cx))).await
-            });
-        }
-    }
-}
-
-impl InFlightRequest {
-    /// Returns the timeout error once the deadline has passed.
-    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Option<MessageReadError> {
-        if self.deadline.as_mut()?.as_mut().poll(cx).is_pending() {
-            return None;
-        }
-        self.deadline = None;
-        let text =
-            "the response did not complete within the timeout set by the route or the client";
-        self.access.record_failure("request-timeout", &text);
-        Some(MessageReadError::Reset(CloseCode::DeadlineExceeded.code().into()))
-    }
-
-    /// Drives the upload. Ready once it is complete.
-    fn poll_upload(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let Some((upload, bytes)) = &mut self.rest else { return Poll::Ready(()) };
-        let progress = upload.as_mut().poll(cx);
-        self.access
-            .meter
-            .add_to_mesh(usize::try_from(bytes.swap(0, Relaxed)).unwrap_or(usize::MAX));
-        if progress.is_ready() {
-            self.rest = None;
-        }
-        progress
-    }
-
-    fn record_frame(
-        &mut self,
-        next: &Option<Result<Frame<Bytes>, MessageReadError>>,
-        body: &MeshBody<PeerConnection>,
-    ) {
-        match next {
-            Some(Ok(frame)) => {
-                self.access.record_response_piece(frame.data_ref().map_or(0, Bytes::len));
-                if let Some(trailers) = frame.trailers_ref() {
-                    self.access.record_trailer_status(grpc_status(trailers));
-                }
-                self.check_complete(body);
-            }
-            None => self.access.record_relay_end(RelayEnd::Done, self.lease.peer()),
-            Some(Err(error)) => {
-                self.access.mark_aborted_by_server();
-                match relay_end_of(error) {
-                    Some(end) => self.access.record_relay_end(end, self.lease.peer()),
-                    None => self.access.record_failure(error.reason(), error),
-                }
-            }
-        }
-    }
-
-    /// Records success if the whole response has been read.
-    fn check_complete(&mut self, body: &MeshBody<PeerConnection>) {
-        if body.is_end_stream() {
-            self.access.record_relay_end(RelayEnd::Done, self.lease.peer());
-        } else if body.is_complete() {
-            self.access.set_reason(RelayEnd::Done.reason());
-        }
-    }
-}
-
-impl Body for ProxyResponseBody {
-    type Data = Bytes;
-    type Error = MessageReadError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, MessageReadError>>> {
-        match &mut self.source {
-            ResponseBodySource::Local(text) => {
-                Pin::new(text).poll_frame(cx).map_err(|never| match never {})
-            }
-            ResponseBodySource::Peer(exchange) => exchange.poll(cx),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match &self.source {
-            ResponseBodySource::Local(text) => text.is_end_stream(),
-            ResponseBodySource::Peer(exchange) => exchange.body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.source {
-            ResponseBodySource::Local(text) => text.size_hint(),
-            ResponseBodySource::Peer(exchange) => exchange.body.size_hint(),
-        }
-    }
 }

@@ -5,11 +5,12 @@ use super::interim::InterimForwarder;
 use super::response_error::record_response_failure;
 use crate::access_log::{AccessLogEntry, AttemptRole};
 use crate::load_balancing::EndpointPick;
-use crate::outbound::OutboundProxy;
-use crate::outbound::open_stream::StreamOpener;
+use crate::outbound::open_stream::{StreamConnector, StreamOpener};
 use crate::routing::{OutboundRoute, RoutedRequest};
 use causeway_http::{MessageReadError, ResponseHead, is_denied, is_rate_limited};
+use causeway_runtime::Drain;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -28,7 +29,17 @@ struct HedgeResponse {
     access: AccessLogEntry,
 }
 
-impl OutboundProxy {
+/// Sends hedges and chooses between the two responses.
+pub(super) struct HedgeSender {
+    streams: Arc<StreamConnector>,
+    drain: Drain,
+}
+
+impl HedgeSender {
+    pub(super) fn new(streams: Arc<StreamConnector>, drain: Drain) -> Self {
+        Self { streams, drain }
+    }
+
     /// Awaits `first`, the response to a fully sent request, and sends a hedge if it takes longer
     /// than `after`. `access` becomes the winner's log entry.
     pub(super) async fn hedged(
@@ -50,7 +61,7 @@ impl OutboundProxy {
         }
         opener.avoided().iter().for_each(|tried| copy.avoid(Some(*tried)));
         copy.avoid(access.endpoint());
-        let mut other = access.for_hedge(self.admission.drain.guard());
+        let mut other = access.for_hedge(self.drain.guard());
         other.set_reason("outrun");
         let mut hedge = pin!(self.send_hedge(copy, route.clone(), other));
         let (head, hedge) = tokio::select! {
@@ -87,7 +98,8 @@ impl OutboundProxy {
         mut route: OutboundRoute,
         mut access: AccessLogEntry,
     ) -> Option<HedgeResponse> {
-        let opened = Box::pin(self.open_with_retries(&mut copy, &mut route, &mut access)).await;
+        let opened =
+            Box::pin(self.streams.open_with_retries(&mut copy, &mut route, &mut access)).await;
         let mut accepted =
             opened.inspect_err(|failure| access.record_failure(failure.reason(), failure)).ok()?;
         access.mark_connected();

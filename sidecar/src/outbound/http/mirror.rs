@@ -2,20 +2,36 @@
 
 use super::exchange::{AcceptedRequest, BufferedRequest, read_final_head};
 use super::interim::InterimForwarder;
+use super::request_log_entry;
 use crate::access_log::AttemptRole;
-use crate::outbound::OutboundProxy;
+use crate::outbound::OutboundAdmission;
+use crate::outbound::open_stream::StreamConnector;
 use crate::routing::OutboundRoute;
 use crate::trace::RecordTrace;
 use causeway_wire::CloseCode;
 use http_body_util::BodyExt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 /// Timeout of a mirrored request.
 const MIRROR_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of concurrent mirrored requests. Further ones are skipped.
+const MAX_MIRRORS: usize = 1000;
 
-impl OutboundProxy {
+/// Sends copies of requests in the background, and discards their responses.
+pub(super) struct MirrorSender {
+    admission: OutboundAdmission,
+    streams: Arc<StreamConnector>,
+    permits: Arc<Semaphore>,
+}
+
+impl MirrorSender {
+    pub(super) fn new(admission: OutboundAdmission, streams: Arc<StreamConnector>) -> Self {
+        Self { admission, streams, permits: Arc::new(Semaphore::new(MAX_MIRRORS)) }
+    }
+
     /// Mirrors `request` to each of `routes`, up to the limit on concurrent mirrors.
     pub(super) fn mirror(
         self: &Arc<Self>,
@@ -24,12 +40,12 @@ impl OutboundProxy {
         trace: RecordTrace,
     ) {
         for route in routes {
-            let Some(permit) = self.routing.try_acquire_mirror() else { return };
-            let (outbound, request, route) = (Arc::clone(self), request.clone(), route.clone());
+            let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else { return };
+            let (sender, request, route) = (Arc::clone(self), request.clone(), route.clone());
             tokio::spawn(async move {
                 tokio::select! {
-                    _ = timeout(MIRROR_TIMEOUT, outbound.send_mirror(request, route, trace)) => {}
-                    () = outbound.admission.force_close.cancelled() => {}
+                    _ = timeout(MIRROR_TIMEOUT, sender.send_mirror(request, route, trace)) => {}
+                    () = sender.admission.force_close.cancelled() => {}
                 }
                 drop(permit);
             });
@@ -42,11 +58,13 @@ impl OutboundProxy {
         mut route: OutboundRoute,
         trace: RecordTrace,
     ) {
-        let mut access = self.request_log_entry(&route);
+        let mut access = request_log_entry(&self.admission, self.streams.identity(), &route);
         access.rule = Some("copy".to_owned());
         (access.role, access.trace) = (AttemptRole::Mirror, trace);
         let AcceptedRequest { mut reader, writer: _writer, lease: _lease, .. } =
-            match Box::pin(self.open_with_retries(&mut request, &mut route, &mut access)).await {
+            match Box::pin(self.streams.open_with_retries(&mut request, &mut route, &mut access))
+                .await
+            {
                 Ok(accepted) => accepted,
                 Err(failure) => return access.record_failure(failure.reason(), &failure),
             };

@@ -3,16 +3,20 @@
 use super::exchange::{
     AcceptedRequest, ReceivedResponse, RequestOpener, RouteGuards, read_final_head, upload,
 };
-use super::hedge::HedgeWinner;
+use super::hedge::{HedgeSender, HedgeWinner};
+use super::mirror::MirrorSender;
 use super::response_error::{record_response_failure, response_error};
 use crate::access_log::{AccessLogEntry, AwaitedStep};
-use crate::outbound::OutboundProxy;
+use crate::config::BalanceConfig;
+use crate::outbound::OutboundAdmission;
 use crate::outbound::error::{OutboundError, is_retryable_refusal};
+use crate::outbound::open_stream::StreamConnector;
 use crate::routing::{BackendOutcome, OutboundRoute, RoutedRequest};
 use causeway_balance::EndpointFault;
 use causeway_http::{REASON, ResponseHead, is_denied, is_rate_limited};
 use causeway_policy::route::AttemptFailure as Cause;
 use http::{Method, StatusCode};
+use prometheus_client::metrics::counter::Counter;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,10 +29,33 @@ struct RequestAttempt {
     head: Option<ResponseHead>,
 }
 
-impl OutboundProxy {
+/// Sends the requests that match a route rule.
+pub(super) struct RoutedSender {
+    streams: Arc<StreamConnector>,
+    hedges: HedgeSender,
+    mirrors: Arc<MirrorSender>,
+    config: BalanceConfig,
+    retries: Counter,
+}
+
+impl RoutedSender {
+    pub(super) fn new(
+        admission: &OutboundAdmission,
+        streams: &Arc<StreamConnector>,
+        config: BalanceConfig,
+    ) -> Self {
+        Self {
+            streams: Arc::clone(streams),
+            hedges: HedgeSender::new(Arc::clone(streams), admission.drain.clone()),
+            mirrors: Arc::new(MirrorSender::new(admission.clone(), Arc::clone(streams))),
+            config,
+            retries: admission.metrics.retries.clone(),
+        }
+    }
+
     /// Sends the request and awaits the response, applying the rule's timeouts and retry policy.
-    pub(super) async fn exchange_with_retries(
-        self: &Arc<Self>,
+    pub(super) async fn exchange(
+        &self,
         routed: &RoutedRequest,
         method: &Method,
         mut opener: RequestOpener,
@@ -52,7 +79,7 @@ impl OutboundProxy {
                 access.record_response(head.status, &head.headers);
             }
             // a shorter timeout is not held against the endpoint
-            let min_time = self.balancers.config.attempt_timeout.get() / 10;
+            let min_time = self.config.attempt_timeout.get() / 10;
             let too_short = matches!(&attempt, Err(OutboundError::RequestTimeout { .. }))
                 && !routed.deadline.is_backend_timeout(began, Instant::now(), min_time);
             let (causes, end) = if too_short {
@@ -65,7 +92,7 @@ impl OutboundProxy {
                 permit.record(end);
             }
             if prior_attempts == 0 && !routed.mirrors.is_empty() {
-                let mirror = |request| self.mirror(request, &routed.mirrors, access.trace);
+                let mirror = |request| self.mirrors.mirror(request, &routed.mirrors, access.trace);
                 opener.buffered().iter().for_each(mirror);
             }
             let pause = match routed.retry() {
@@ -101,7 +128,7 @@ impl OutboundProxy {
                 };
                 return Ok(response);
             };
-            self.admission.metrics.retries.inc();
+            self.retries.inc();
             opener.avoid(access.endpoint());
             drop((attempt, permit));
             sleep(pause).await;
@@ -122,7 +149,7 @@ impl OutboundProxy {
             Err(OutboundError::Undelivered { .. }) => opener.is_replayable(),
             _ => false,
         };
-        (gone && prior_attempts + 1 < self.balancers.config.attempts).then_some(Duration::ZERO)
+        (gone && prior_attempts + 1 < self.config.attempts).then_some(Duration::ZERO)
     }
 
     /// Makes one attempt: opens a stream and sends the replayable part of the body while awaiting
@@ -134,7 +161,7 @@ impl OutboundProxy {
         route: &mut OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> Result<RequestAttempt, OutboundError> {
-        let mut accepted = Box::pin(self.open_with_retries(opener, route, access)).await?;
+        let mut accepted = Box::pin(self.streams.open_with_retries(opener, route, access)).await?;
         access.mark_connected();
         let received = {
             let AcceptedRequest { writer, reader, rest, .. } = &mut accepted;
@@ -152,7 +179,7 @@ impl OutboundProxy {
                 (Ok(false), _) => None,
                 (Ok(true), None) => Some(head.await),
                 (Ok(true), Some((routed, after))) => {
-                    match self.hedged(head, routed, after, opener, route, access).await {
+                    match self.hedges.hedged(head, routed, after, opener, route, access).await {
                         HedgeWinner::First(head) => Some(head),
                         HedgeWinner::Second(accepted, head) => {
                             return Ok(RequestAttempt { accepted: *accepted, head: Some(head) });

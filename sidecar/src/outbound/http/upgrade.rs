@@ -1,47 +1,45 @@
 //! Relays a connection after a protocol upgrade or `CONNECT`.
 
-use super::exchange::{ProxyResponseBody, ReceivedResponse, RequestRemainder};
+use super::exchange::{ReceivedResponse, RequestRemainder};
+use super::response_body::ProxyResponseBody;
 use crate::access_log::AccessLogEntry;
-use crate::outbound::OutboundProxy;
 use crate::relay::relay_tunnel;
 use bytes::Bytes;
 use causeway_http::PendingUpgrade;
 use causeway_wire::CloseCode;
 use http::Response;
+use tokio_util::sync::CancellationToken;
 
-impl OutboundProxy {
-    /// Returns the upgrade response and then relays the tunnel.
-    pub(super) fn tunnel(
-        &self,
-        received: ReceivedResponse,
-        upgrade: Option<PendingUpgrade>,
-        mut access: AccessLogEntry,
-    ) -> Response<ProxyResponseBody> {
-        let ReceivedResponse { mut head, reader, lease, rest, guards } = received;
-        let mut response = Response::new(ProxyResponseBody::local(Bytes::new()));
-        *response.status_mut() = head.status;
-        let body = reader.body(&head.headers, false);
-        head.restore_upgrade();
-        *response.headers_mut() = head.headers;
-        access.record_response(head.status, response.headers());
-        access.count_while_open();
-        let force_close = self.admission.force_close.clone();
-        tokio::spawn(async move {
-            let relayed = async {
-                let RequestRemainder::Writer(mut writer) = rest else { return None };
-                let tunnel = upgrade?.wait().await?;
-                Some(relay_tunnel(tunnel, &mut writer, body, &access.meter).await)
-            };
-            let relayed = tokio::select! {
-                relayed = relayed => relayed, () = force_close.cancelled() => None
-            };
-            match relayed {
-                Some(Ok(())) => access.set_reason(CloseCode::Done.reason()),
-                Some(Err(error)) => access.record_failure(error.reason(), &error),
-                None => {}
-            }
-            drop((lease, guards));
-        });
-        response
-    }
+/// Returns the upgrade response and then relays the tunnel.
+pub(super) fn tunnel(
+    received: ReceivedResponse,
+    upgrade: Option<PendingUpgrade>,
+    mut access: AccessLogEntry,
+    force_close: CancellationToken,
+) -> Response<ProxyResponseBody> {
+    let ReceivedResponse { mut head, reader, lease, rest, guards } = received;
+    let mut response = Response::new(ProxyResponseBody::local(Bytes::new()));
+    *response.status_mut() = head.status;
+    let body = reader.body(&head.headers, false);
+    head.restore_upgrade();
+    *response.headers_mut() = head.headers;
+    access.record_response(head.status, response.headers());
+    access.count_while_open();
+    tokio::spawn(async move {
+        let relayed = async {
+            let RequestRemainder::Writer(mut writer) = rest else { return None };
+            let tunnel = upgrade?.wait().await?;
+            Some(relay_tunnel(tunnel, &mut writer, body, &access.meter).await)
+        };
+        let relayed = tokio::select! {
+            relayed = relayed => relayed, () = force_close.cancelled() => None
+        };
+        match relayed {
+            Some(Ok(())) => access.set_reason(CloseCode::Done.reason()),
+            Some(Err(error)) => access.record_failure(error.reason(), &error),
+            None => {}
+        }
+        drop((lease, guards));
+    });
+    response
 }

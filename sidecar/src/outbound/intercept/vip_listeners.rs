@@ -9,7 +9,7 @@ pub(crate) use sockets::{InheritedVipSockets, VIP_SOCKET_PREFIX, VipSockets};
 
 use crate::config::IpFamilies;
 use crate::names::{ActiveName, NameObserver, NameTable};
-use crate::outbound::{OutboundProxy, accept_loop};
+use crate::outbound::{ConnectionProxy, FlowProxy, OutboundComponents, accept_loop};
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
 use application_ports::ListenAddr;
@@ -50,7 +50,8 @@ struct ListenerResources {
 
 /// The listeners on virtual addresses.
 pub(crate) struct VipListeners {
-    outbound: Arc<OutboundProxy>,
+    outbound: Arc<ConnectionProxy>,
+    flows: Arc<FlowProxy>,
     runtime: ListenerTasks,
     families: IpFamilies,
     range: VipRange,
@@ -62,13 +63,14 @@ impl VipListeners {
     /// The listeners start accepting once this process owns the sockets. They reuse inherited
     /// `sockets` where possible.
     pub(crate) fn new(
-        outbound: Arc<OutboundProxy>,
+        OutboundComponents { connections, flows, .. }: &OutboundComponents,
         runtime: ListenerTasks,
         families: IpFamilies,
         range: VipRange,
         sockets: VipSockets,
     ) -> Self {
-        Self { outbound, runtime, families, range, sockets, open: Mutex::default() }
+        let (outbound, flows) = (Arc::clone(connections), Arc::clone(flows));
+        Self { outbound, flows, runtime, families, range, sockets, open: Mutex::default() }
     }
 
     /// Claims listeners of the previous process whose names came into use after its state was
@@ -204,11 +206,7 @@ impl VipListeners {
             Ok(self.spawn(
                 format!("vip {addr}/udp"),
                 held(handover),
-                Arc::clone(&self.outbound).listen_udp(
-                    socket,
-                    route,
-                    self.runtime.ownership.clone(),
-                ),
+                Arc::clone(&self.flows).listen(socket, route, self.runtime.ownership.clone()),
             ))
         } else {
             let (listener, handover) = self.sockets.tcp(addr, name.is_requested())?;
@@ -245,7 +243,7 @@ impl VipListeners {
 }
 
 async fn serve(
-    outbound: Arc<OutboundProxy>,
+    outbound: Arc<ConnectionProxy>,
     listener: TcpListener,
     addr: SocketAddr,
     name: Weak<ActiveName>,

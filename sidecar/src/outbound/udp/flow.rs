@@ -1,9 +1,9 @@
 //! An outbound UDP flow: its shared state, and the task that opens and runs its stream.
 
+use super::FlowProxy;
 use super::routes::FlowRoutes;
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::metrics::{FlowCounters, UdpDropReason};
-use crate::outbound::OutboundProxy;
 use crate::outbound::error::{OpenAttemptError, OutboundError, is_retryable_refusal};
 use crate::outbound::open_stream::{StreamOpener, check_reply, wait_suspect};
 use crate::peer::StreamLease;
@@ -106,7 +106,7 @@ impl Drop for FlowEndGuard {
 
 /// Runs one flow until it ends.
 pub(super) async fn run_flow(
-    outbound: Arc<OutboundProxy>,
+    outbound: Arc<FlowProxy>,
     flow: Arc<OutboundFlow>,
     routes: FlowRoutes,
     key: FlowKey,
@@ -116,9 +116,7 @@ pub(super) async fn run_flow(
     let guard = FlowEndGuard(Arc::clone(&flow));
     let refusal_period = tokio::select! {
         () = outbound.admission.force_close.cancelled() => None,
-        refusal_period = relay_flow(
-            &outbound, &flow,  &routes, key , &mut access
-        ) => refusal_period,
+        period = relay_flow(&outbound, &flow, &routes, key, &mut access) => period,
     };
     access.record_flow_counts(&flow.sink.counts);
     drop(access);
@@ -131,7 +129,7 @@ pub(super) async fn run_flow(
 
 /// Opens and relays a flow. Returns how long to drop the application's datagrams afterwards.
 async fn relay_flow(
-    outbound: &OutboundProxy,
+    outbound: &FlowProxy,
     flow: &OutboundFlow,
     routes: &FlowRoutes,
     key: FlowKey,
@@ -146,7 +144,8 @@ async fn relay_flow(
         Err(failure) => return refused(access, failure),
     };
     access.service = Some((route.service.clone(), route.port.port));
-    let opened = outbound.open_with_retries(&mut FlowOpener { flow }, &mut route, access).await;
+    let opened =
+        outbound.streams.open_with_retries(&mut FlowOpener { flow }, &mut route, access).await;
     let OpenedFlow { mut stream, writer, lease, slot } = match opened {
         Ok(opened) => opened,
         Err(failure) => return refused(access, failure),
