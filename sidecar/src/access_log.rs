@@ -277,14 +277,10 @@ impl AccessLogEntry {
 
     /// Starts counting it by source and destination.
     fn start_pair_metrics(&mut self) {
-        let destination = self.service.as_ref().map(|(service, _)| service);
-        let destination = destination.filter(|_| self.is_known_service());
-        let pairs = match self.kind {
-            LogEntryKind::Request => &self.metrics.request_pairs,
-            _ => &self.metrics.pairs,
-        };
-        let pair = pairs.get(self.direction, self.src.as_ref(), destination);
-        pair.record_start(self.meter.bytes(), self.connect_time);
+        let pair = self.metrics.traffic.begin(&self.parties(), self.connect_time);
+        let (to_mesh, from_mesh) = self.meter.bytes();
+        pair.to_mesh.inc_by(to_mesh);
+        pair.from_mesh.inc_by(from_mesh);
         self.meter.pair = Some(pair);
     }
 
@@ -432,12 +428,9 @@ impl Drop for AccessLogEntry {
             self.start_pair_metrics();
         }
         let duration = self.started.elapsed();
-        if let Some(pair) = &self.meter.pair {
-            pair.record_end(self.reason, duration);
-        }
         let record = self.to_record(duration);
         let failure = match self.role {
-            AttemptRole::Mirror => record.failure(),
+            AttemptRole::Mirror => self.metrics.traffic.record_mirror(&record),
             AttemptRole::Used | AttemptRole::Unused => self.metrics.traffic.record(&record),
         };
         if let Some(pick) = self.pick().filter(|_| record.parties.protocol != Protocol::Udp) {
@@ -457,7 +450,7 @@ mod tests {
     fn unknown_service_names_do_not_become_labels() {
         let (metrics, all, (_trigger, drain)) =
             (SidecarMetrics::default(), Metrics::new(), Drain::new());
-        all.registry(|registry| metrics.register(registry));
+        metrics.traffic.register(&all, causeway_telemetry::MetricsNaming::Causeway);
         let call = |name: &str, serves| {
             let mut access =
                 AccessLogEntry::for_connection(TrafficDirection::Inbound, &metrics, drain.guard());

@@ -293,7 +293,7 @@ async fn dial_application(
         }
         code => StreamRefusal::new(code, &error),
     })?;
-    inbound.metrics.upstream_seconds.observe(began.elapsed().as_secs_f64());
+    inbound.metrics.proxy.upstream_seconds.observe(began.elapsed().as_secs_f64());
     Ok((tcp, descriptor))
 }
 

@@ -42,7 +42,6 @@ pub use config::{
     ServeSpec, SidecarConfig, SidecarLimits, SidecarOptions,
 };
 
-pub use metrics::{DirectionMetrics, SidecarMetricHandles, SidecarMetrics};
 pub use startup::{SidecarError, check_files, run};
 
 #[cfg(test)]

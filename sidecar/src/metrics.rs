@@ -3,230 +3,149 @@
 
 mod balance;
 mod direction;
-mod pairs;
 mod udp;
 
 pub(crate) use balance::{BalanceMetrics, PortBalancerMetrics};
 pub(crate) use direction::TrafficDirection;
-pub(crate) use pairs::PairMetrics;
 pub(crate) use udp::{FlowCounters, UdpDirectionMetrics, UdpDropReason, UdpMetrics};
 
 use crate::log_sampling::AccessLogSampler;
 use crate::trace::Tracer;
 use causeway_control::{ClusterNames, DryRunBuffer};
 use causeway_jwks::JwksMetrics;
+use causeway_runtime::metric_set;
 use causeway_telemetry::TrafficSink;
-use pairs::PairFamilies;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 type SingleLabelFamily<M> = Family<[(&'static str, &'static str); 1], M>;
 
 /// Cached metric handles for one direction.
 #[derive(Clone, Debug)]
-pub struct DirectionMetrics {
+pub(crate) struct DirectionMetrics {
     /// Application connections started.
-    pub connections: Counter,
+    pub(crate) connections: Counter,
     /// Open application connections.
-    pub open: Gauge,
+    pub(crate) open: Gauge,
     /// HTTP requests started.
-    pub requests: Counter,
+    pub(crate) requests: Counter,
     /// HTTP requests in flight.
-    pub requests_open: Gauge,
+    pub(crate) requests_open: Gauge,
     /// Application bytes sent to the mesh.
-    pub bytes_to_mesh: Counter,
+    pub(crate) bytes_to_mesh: Counter,
     /// Application bytes received from the mesh.
-    pub bytes_from_mesh: Counter,
+    pub(crate) bytes_from_mesh: Counter,
     /// Open QUIC connections to peers.
-    pub peers: Gauge,
+    pub(crate) peers: Gauge,
+}
+
+metric_set! {
+    /// The metrics of connections, requests and peers.
+    pub(crate) struct ProxyMetrics {
+        /// Application connections.
+        connections: SingleLabelFamily<Counter>,
+        /// Open application connections.
+        connections_open: SingleLabelFamily<Gauge>,
+        /// Application HTTP requests.
+        requests: SingleLabelFamily<Counter>,
+        /// HTTP requests in flight.
+        requests_open: SingleLabelFamily<Gauge>,
+        /// Application bytes sent to the mesh.
+        to_mesh_bytes: SingleLabelFamily<Counter>,
+        /// Application bytes received from the mesh.
+        from_mesh_bytes: SingleLabelFamily<Counter>,
+        /// Open QUIC connections to peers.
+        peers_open: SingleLabelFamily<Gauge>,
+        /// Application connections, by how they ended.
+        outcomes: Family<[(&'static str, &'static str); 2], Counter>,
+        /// Connection and request retries.
+        pub(crate) retries: Counter,
+        /// Failed connections to peers.
+        connect_failures: SingleLabelFamily<Counter>,
+        // with the hello; from 1 ms (a peer in the same rack) to 8 s (above the default timeout)
+        /// Time to connect to a peer.
+        pub(crate) connect_seconds: Histogram = Histogram::new(exponential_buckets(0.001, 2.0, 14)),
+        /// Time until the local application accepted a connection.
+        pub(crate) upstream_seconds: Histogram =
+            Histogram::new(exponential_buckets(0.0001, 4.0, 9)),
+        /// Refused peer connections.
+        peers_refused: SingleLabelFamily<Counter>,
+        /// Connections to peers that were resumed with 0-RTT data.
+        pub(crate) peers_resumed: Counter,
+        /// Connections that access policies in dry-run mode would refuse.
+        pub(crate) dry_run_refusals: Counter,
+        /// Captured connections from callers without a sidecar.
+        pub(crate) plaintext_connections: Counter,
+        /// Failed or slow requests whose spans exceeded the rate limit.
+        pub(crate) spans_skipped: Counter,
+    }
 }
 
 /// The metrics of a sidecar. Clones share their values and are cheap, since each connection holds
 /// one.
-#[derive(Clone, Debug)]
-pub struct SidecarMetrics(Arc<SidecarMetricHandles>);
+pub(crate) type SidecarMetrics = Arc<SidecarMetricHandles>;
 
 /// The shared contents of [`SidecarMetrics`].
 #[derive(Debug)]
-pub struct SidecarMetricHandles {
-    connections: SingleLabelFamily<Counter>,
-    open: SingleLabelFamily<Gauge>,
-    requests: SingleLabelFamily<Counter>,
-    requests_open: SingleLabelFamily<Gauge>,
-    bytes_to_mesh: SingleLabelFamily<Counter>,
-    bytes_from_mesh: SingleLabelFamily<Counter>,
-    peers: SingleLabelFamily<Gauge>,
-    outcomes: Family<[(&'static str, &'static str); 2], Counter>,
-    /// Connections by source and destination.
-    pub(crate) pairs: PairFamilies,
-    /// HTTP requests by source and destination.
-    pub(crate) request_pairs: PairFamilies,
-    udp: UdpMetrics,
-    balance: BalanceMetrics,
-    outbound: Arc<DirectionMetrics>,
-    inbound: Arc<DirectionMetrics>,
-    /// Connection and request retries.
-    pub retries: Counter,
-    /// Failed QUIC connections to peers, by reason.
-    pub connect_failures: SingleLabelFamily<Counter>,
-    /// Time to connect to a peer, including the hello, in seconds.
-    pub connect_seconds: Histogram,
-    /// Time until the local application accepted, in seconds.
-    pub upstream_seconds: Histogram,
-    /// Inbound QUIC connections that were refused or violated the protocol, by reason.
-    pub peers_refused: SingleLabelFamily<Counter>,
-    /// Outbound connections whose 0-RTT data the peer accepted.
-    pub peers_resumed: Counter,
+pub(crate) struct SidecarMetricHandles {
+    pub(crate) proxy: ProxyMetrics,
+    pub(crate) udp: UdpMetrics,
+    pub(crate) balance: BalanceMetrics,
+    directions: [Arc<DirectionMetrics>; 2],
     /// Key fetches from end-user token issuers.
-    pub keys: JwksMetrics,
-    /// Connections that access policies in dry-run mode would refuse.
-    pub dry_run_refusals: Counter,
-    /// Captured connections from callers without a sidecar.
-    pub plaintext_connections: Counter,
+    pub(crate) keys: JwksMetrics,
     /// Dry-run refusals not yet reported to a gateway.
-    pub dry_runs: DryRunBuffer,
+    pub(crate) dry_runs: DryRunBuffer,
     /// Cluster names for the access log.
-    pub cluster_names: ClusterNames,
+    pub(crate) cluster_names: ClusterNames,
     /// Turns records into traffic metrics, reports and tap events.
     pub(crate) traffic: TrafficSink,
     /// Selects the access log lines to write.
     pub(crate) access_log: AccessLogSampler,
     /// Set if spans are exported.
     pub(crate) tracer: OnceLock<Tracer>,
-    /// Failed or slow requests whose spans exceeded the rate limit.
-    pub(crate) spans_skipped: Counter,
 }
 
-impl Deref for SidecarMetrics {
-    type Target = SidecarMetricHandles;
-
-    fn deref(&self) -> &SidecarMetricHandles {
-        &self.0
-    }
-}
-
-impl Default for SidecarMetrics {
+impl Default for SidecarMetricHandles {
     fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl SidecarMetrics {
-    /// Creates zeroed metrics.
-    pub fn new() -> Self {
-        let (connections, open) =
-            (SingleLabelFamily::<Counter>::default(), SingleLabelFamily::<Gauge>::default());
-        let (requests, requests_open) =
-            (SingleLabelFamily::<Counter>::default(), SingleLabelFamily::<Gauge>::default());
-        let (bytes_to_mesh, bytes_from_mesh) =
-            (SingleLabelFamily::<Counter>::default(), SingleLabelFamily::<Counter>::default());
-        let peers = SingleLabelFamily::<Gauge>::default();
-        let of = |direction: TrafficDirection| {
+        let proxy = ProxyMetrics::default();
+        let directions = TrafficDirection::ALL.map(|direction| {
             let label = [("direction", direction.as_str())];
             Arc::new(DirectionMetrics {
-                connections: connections.get_or_create_owned(&label),
-                open: open.get_or_create_owned(&label),
-                requests: requests.get_or_create_owned(&label),
-                requests_open: requests_open.get_or_create_owned(&label),
-                bytes_to_mesh: bytes_to_mesh.get_or_create_owned(&label),
-                bytes_from_mesh: bytes_from_mesh.get_or_create_owned(&label),
-                peers: peers.get_or_create_owned(&label),
+                connections: proxy.connections.get_or_create_owned(&label),
+                open: proxy.connections_open.get_or_create_owned(&label),
+                requests: proxy.requests.get_or_create_owned(&label),
+                requests_open: proxy.requests_open.get_or_create_owned(&label),
+                bytes_to_mesh: proxy.to_mesh_bytes.get_or_create_owned(&label),
+                bytes_from_mesh: proxy.from_mesh_bytes.get_or_create_owned(&label),
+                peers: proxy.peers_open.get_or_create_owned(&label),
             })
-        };
-        Self(Arc::new(SidecarMetricHandles {
-            outbound: of(TrafficDirection::Outbound),
-            inbound: of(TrafficDirection::Inbound),
-            connections,
-            open,
-            requests,
-            requests_open,
-            bytes_to_mesh,
-            bytes_from_mesh,
-            peers,
-            outcomes: Family::default(),
-            pairs: PairFamilies::default(),
-            request_pairs: PairFamilies::default(),
+        });
+        Self {
+            proxy,
             udp: UdpMetrics::default(),
             balance: BalanceMetrics::default(),
-            retries: Counter::default(),
-            connect_failures: Family::default(),
-            // from 1 ms (a peer in the same rack) to 8 s (above the default timeout)
-            connect_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 14)),
-            upstream_seconds: Histogram::new(exponential_buckets(0.0001, 4.0, 9)),
-            peers_refused: Family::default(),
-            peers_resumed: Counter::default(),
+            directions,
             keys: JwksMetrics::default(),
-            dry_run_refusals: Counter::default(),
-            plaintext_connections: Counter::default(),
             dry_runs: DryRunBuffer::default(),
             cluster_names: ClusterNames::default(),
             traffic: TrafficSink::default(),
             access_log: AccessLogSampler::default(),
             tracer: OnceLock::new(),
-            spans_skipped: Counter::default(),
-        }))
+        }
     }
+}
 
+impl SidecarMetricHandles {
     /// Adds the metrics to `registry`, under `sidecar_`.
-    pub fn register(&self, registry: &mut Registry) {
+    pub(crate) fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("sidecar");
-        r.register("connections", "Application connections", self.connections.clone());
-        r.register("connections_open", "Open application connections", self.open.clone());
-        r.register("requests", "Application HTTP requests", self.requests.clone());
-        r.register("requests_open", "HTTP requests in flight", self.requests_open.clone());
-        r.register(
-            "to_mesh_bytes",
-            "Application bytes sent to the mesh",
-            self.bytes_to_mesh.clone(),
-        );
-        r.register(
-            "from_mesh_bytes",
-            "Application bytes received from the mesh",
-            self.bytes_from_mesh.clone(),
-        );
-        r.register("peers_open", "Open QUIC connections to peers", self.peers.clone());
-        r.register("outcomes", "Application connections, by how they ended", self.outcomes.clone());
-        r.register("retries", "Connection and request retries", self.retries.clone());
-        r.register(
-            "connect_failures",
-            "Failed connections to peers",
-            self.connect_failures.clone(),
-        );
-        r.register("connect_seconds", "Time to connect to a peer", self.connect_seconds.clone());
-        r.register(
-            "upstream_seconds",
-            "Time until the local application accepted a connection",
-            self.upstream_seconds.clone(),
-        );
-        r.register("peers_refused", "Refused peer connections", self.peers_refused.clone());
-        r.register(
-            "peers_resumed",
-            "Connections to peers that were resumed with 0-RTT data",
-            self.peers_resumed.clone(),
-        );
+        self.proxy.register(r);
         self.keys.register(r);
-        self.pairs.register(r, "service", "Connections");
-        self.request_pairs.register(r, "service_request", "HTTP requests");
-        r.register(
-            "dry_run_refusals",
-            "Connections that access policies in dry-run mode would refuse",
-            self.dry_run_refusals.clone(),
-        );
-        r.register(
-            "plaintext_connections",
-            "Captured connections from callers without a sidecar",
-            self.plaintext_connections.clone(),
-        );
-        r.register(
-            "spans_skipped",
-            "Failed or slow requests whose spans exceeded the rate limit",
-            self.spans_skipped.clone(),
-        );
         self.access_log.register(r);
         self.udp.register(r);
         self.balance.register(r);
@@ -234,32 +153,20 @@ impl SidecarMetrics {
 
     /// The metrics of `direction`.
     pub(crate) fn direction(&self, direction: TrafficDirection) -> Arc<DirectionMetrics> {
-        Arc::clone(match direction {
-            TrafficDirection::Outbound => &self.outbound,
-            TrafficDirection::Inbound => &self.inbound,
-        })
-    }
-
-    /// UDP flow metrics.
-    pub(crate) fn udp(&self) -> &UdpMetrics {
-        &self.udp
-    }
-
-    /// Load balancing metrics.
-    pub(crate) fn balance(&self) -> &BalanceMetrics {
-        &self.balance
+        Arc::clone(&self.directions[direction as usize])
     }
 
     pub(crate) fn record_outcome(&self, direction: TrafficDirection, reason: &'static str) {
-        self.outcomes.get_or_create(&[("direction", direction.as_str()), ("reason", reason)]).inc();
+        let labels = [("direction", direction.as_str()), ("reason", reason)];
+        self.proxy.outcomes.get_or_create(&labels).inc();
     }
 
     pub(crate) fn connect_failed(&self, reason: &'static str) {
-        self.connect_failures.get_or_create(&[("reason", reason)]).inc();
+        self.proxy.connect_failures.get_or_create(&[("reason", reason)]).inc();
     }
 
     pub(crate) fn peer_refused(&self, reason: &'static str) {
-        self.peers_refused.get_or_create(&[("reason", reason)]).inc();
+        self.proxy.peers_refused.get_or_create(&[("reason", reason)]).inc();
     }
 }
 
@@ -271,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_log_entry_counts_as_open_until_dropped() {
-        let (metrics, all) = (SidecarMetrics::new(), Metrics::new());
+        let (metrics, all) = (SidecarMetrics::default(), Metrics::new());
         all.registry(|registry| metrics.register(registry));
         let (_trigger, drain) = Drain::new();
         let mut access =

@@ -333,7 +333,7 @@ impl OutboundAdmission {
         force_close: CancellationToken,
     ) -> Self {
         Self {
-            metrics: SidecarMetrics::new(),
+            metrics: SidecarMetrics::default(),
             drain,
             permits: Arc::new(Semaphore::new(limits.max_connections as usize)),
             descriptors: DescriptorBudget::for_process(limits.reserved_descriptors),

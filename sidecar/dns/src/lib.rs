@@ -14,6 +14,8 @@ mod cluster_ip;
 mod config;
 mod error;
 mod forward;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod handler;
 mod metrics;
 mod names;

@@ -1,20 +1,18 @@
 //! DNS server metrics.
 
+use causeway_runtime::metric_set;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 type OneLabelFamily<M> = Family<[(&'static str, &'static str); 1], M>;
-type DnsLatencyFamily = Family<[(&'static str, &'static str); 1], Histogram, fn() -> Histogram>;
-type TwoLabelFamily<M> = Family<[(&'static str, &'static str); 2], M>;
 
 /// The query types with their own label value; the last covers all others.
 const TYPES: [(RecordType, &str); 9] = [
@@ -46,38 +44,52 @@ const SOURCES: [&str; 2] = ["mesh", "forwarded"];
 
 /// The metrics of a DNS server. Clones share their values.
 #[derive(Clone, Debug)]
-pub struct DnsMetrics(Arc<DnsMetricHandles>);
+pub struct DnsMetrics(Arc<DnsSeries>);
 
-/// The metric handles behind [`DnsMetrics`].
+metric_set! {
+    /// The metric handles behind [`DnsMetrics`].
+    pub struct DnsMetricHandles in "dns" {
+        /// Queries by zone and type.
+        questions: Family<[(&'static str, &'static str); 2], Counter>,
+        /// Answers by response code.
+        answers: OneLabelFamily<Counter>,
+        // from 4 us (a known name) to about 4 s
+        /// Time from a query to its answer.
+        seconds: OneLabelFamily<Histogram> =
+            Family::new_with_constructor(|| Histogram::new(exponential_buckets(4e-6, 4.0, 11))),
+        /// Failed upstream queries, by upstream and reason.
+        upstream_failures: Family<[(&'static str, String); 2], Counter>,
+        /// Forwarded queries answered from the cache.
+        pub cache_hits: Counter,
+        /// Forwarded queries not found in the cache.
+        pub cache_misses: Counter,
+        /// Size of the answer cache in bytes.
+        pub cache_bytes: Gauge,
+        /// Queries and connections refused, by the limit that was reached.
+        refused: OneLabelFamily<Counter>,
+        /// Queries waiting for an answer.
+        pub pending: Gauge,
+        /// Open TCP connections.
+        pub tcp_open: Gauge,
+        /// Upstreams that forward queries back to this server.
+        pub loops: Gauge,
+    }
+}
+
+/// The metrics, and the series that every query counts in.
 #[derive(Debug)]
-pub struct DnsMetricHandles {
-    questions: TwoLabelFamily<Counter>,
-    answers: OneLabelFamily<Counter>,
-    seconds: DnsLatencyFamily,
+struct DnsSeries {
+    all: DnsMetricHandles,
     by_type: [[Counter; TYPES.len()]; SOURCES.len()],
     by_code: [Counter; CODES.len()],
     by_source: [Histogram; SOURCES.len()],
-    upstream_failures: Family<[(&'static str, String); 2], Counter>,
-    /// Forwarded queries answered from the cache.
-    pub cache_hits: Counter,
-    /// Forwarded queries not found in the cache.
-    pub cache_misses: Counter,
-    /// Cache size in bytes.
-    pub cache_bytes: Gauge,
-    refused: OneLabelFamily<Counter>,
-    /// Queries waiting for an upstream or a name lookup.
-    pub pending: Gauge,
-    /// Open TCP connections.
-    pub tcp_open: Gauge,
-    /// Upstreams that forward queries back to this server.
-    pub loops: Gauge,
 }
 
 impl Deref for DnsMetrics {
     type Target = DnsMetricHandles;
 
     fn deref(&self) -> &DnsMetricHandles {
-        &self.0
+        &self.0.all
     }
 }
 
@@ -87,89 +99,32 @@ impl Default for DnsMetrics {
     }
 }
 
-/// Buckets from 4 us (a known name) to about 4 s.
-fn seconds() -> Histogram {
-    Histogram::new(exponential_buckets(0.000_004, 4.0, 11))
-}
-
 impl DnsMetrics {
     /// Creates zeroed metrics.
     pub fn new() -> Self {
-        let (questions, answers) =
-            (TwoLabelFamily::<Counter>::default(), OneLabelFamily::<Counter>::default());
-        let seconds = Family::new_with_constructor(seconds as fn() -> Histogram);
+        let all = DnsMetricHandles::default();
+        let DnsMetricHandles { questions, answers, seconds, .. } = &all;
         let by_type = SOURCES.map(|source| {
             TYPES
                 .map(|(_, kind)| questions.get_or_create_owned(&[("zone", source), ("type", kind)]))
         });
         let by_code = CODES.map(|code| answers.get_or_create_owned(&[("rcode", code)]));
         let by_source = SOURCES.map(|source| seconds.get_or_create_owned(&[("zone", source)]));
-        Self(Arc::new(DnsMetricHandles {
-            questions,
-            answers,
-            seconds,
-            by_type,
-            by_code,
-            by_source,
-            upstream_failures: Family::default(),
-            cache_hits: Counter::default(),
-            cache_misses: Counter::default(),
-            cache_bytes: Gauge::default(),
-            refused: Family::default(),
-            pending: Gauge::default(),
-            tcp_open: Gauge::default(),
-            loops: Gauge::default(),
-        }))
-    }
-
-    /// Adds the metrics to `registry`, under `dns_`.
-    pub fn register(&self, registry: &mut Registry) {
-        let r = registry.sub_registry_with_prefix("dns");
-        r.register("questions", "Queries by zone and type", self.questions.clone());
-        r.register("answers", "Answers by response code", self.answers.clone());
-        r.register("seconds", "Time from a query to its answer", self.seconds.clone());
-        r.register(
-            "upstream_failures",
-            "Failed upstream queries, by upstream and reason",
-            self.upstream_failures.clone(),
-        );
-        r.register(
-            "cache_hits",
-            "Forwarded queries answered from the cache",
-            self.cache_hits.clone(),
-        );
-        r.register(
-            "cache_misses",
-            "Forwarded queries not found in the cache",
-            self.cache_misses.clone(),
-        );
-        r.register("cache_bytes", "Size of the answer cache in bytes", self.cache_bytes.clone());
-        r.register(
-            "refused",
-            "Queries and connections refused, by the limit that was reached",
-            self.refused.clone(),
-        );
-        r.register("pending", "Queries waiting for an answer", self.pending.clone());
-        r.register("tcp_open", "Open TCP connections", self.tcp_open.clone());
-        r.register(
-            "loops",
-            "Upstreams that forward queries back to this server",
-            self.loops.clone(),
-        );
+        Self(Arc::new(DnsSeries { all, by_type, by_code, by_source }))
     }
 
     pub(crate) fn count_question(&self, source: AnswerSource, kind: RecordType) {
         let at = TYPES.iter().position(|&(known, _)| known == kind).unwrap_or(TYPES.len() - 1);
-        self.by_type[source as usize][at].inc();
+        self.0.by_type[source as usize][at].inc();
     }
 
     pub(crate) fn count_answer(&self, code: ResponseCode) {
         let at = usize::from(u16::from(code)).min(CODES.len() - 1);
-        self.by_code[at].inc();
+        self.0.by_code[at].inc();
     }
 
     pub(crate) fn observe_latency(&self, source: AnswerSource, time: Duration) {
-        self.by_source[source as usize].observe(time.as_secs_f64());
+        self.0.by_source[source as usize].observe(time.as_secs_f64());
     }
 
     pub(crate) fn upstream_failed(&self, upstream: SocketAddr, reason: &'static str) {
@@ -186,6 +141,7 @@ impl DnsMetrics {
 mod tests {
     use super::*;
     use prometheus_client::encoding::text::encode;
+    use prometheus_client::registry::Registry;
 
     #[test]
     fn metrics_are_labeled_by_type_code_and_limit() {

@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn requests_and_connections_have_apaches_fields() {
-        let (metrics, (_trigger, drain)) = (SidecarMetrics::new(), Drain::new());
+        let (metrics, (_trigger, drain)) = (SidecarMetrics::default(), Drain::new());
         let format = Some(AccessLogFormat::Combined);
         metrics.access_log.configure(&AccessLogConfig { format, ..AccessLogConfig::default() });
         let mut entry =

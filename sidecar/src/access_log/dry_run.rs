@@ -38,7 +38,7 @@ impl AccessLogEntry {
 
     /// Counts a refusal. `start` precedes the description of the operation.
     fn report_dry_run(&self, service: &ServiceName, rule: Option<(PolicyName, u16)>, start: &str) {
-        self.metrics.dry_run_refusals.inc();
+        self.metrics.proxy.dry_run_refusals.inc();
         let by_address = || Some(SpiffeId::unauthenticated(self.src_addr?.ip()));
         let port = self.service.as_ref().map(|(_, port)| *port);
         let port = port.or(self.dst_addr.map(|addr| addr.port()));

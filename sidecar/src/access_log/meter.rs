@@ -2,8 +2,8 @@
 
 use super::timeline::ConnectionTimeline;
 use crate::load_balancing::EndpointPick;
-use crate::metrics::{DirectionMetrics, FlowCounters, PairMetrics, TrafficDirection};
-use causeway_telemetry::OpenTraffic;
+use crate::metrics::{DirectionMetrics, FlowCounters, TrafficDirection};
+use causeway_telemetry::{CallerTraffic, OpenTraffic};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -31,7 +31,7 @@ pub(crate) struct ByteMeter {
     open: OnceLock<OpenTraffic>,
     pub(super) totals: Arc<DirectionMetrics>,
     /// Metrics for the source and destination, set once the connection is proxied.
-    pub(super) pair: Option<Arc<PairMetrics>>,
+    pub(super) pair: Option<Arc<CallerTraffic>>,
     /// The most recently picked endpoint (outbound only).
     pub(super) pick: Option<EndpointPick>,
 }

@@ -89,6 +89,7 @@ impl AccessLogEntry {
             bytes_to_server,
             bytes_to_client,
             was_opened: self.meter.is_open(),
+            begun: self.meter.pair.as_deref().map(|pair| (pair, self.reason)),
             trace_id: Some(self.trace.id.0.to_be_bytes()),
         }
     }

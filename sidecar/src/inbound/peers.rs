@@ -133,7 +133,7 @@ impl InboundProxy {
     async fn serve(self: Arc<Self>, peer: &Arc<PeerConnection>, direct: &[std::net::SocketAddr]) {
         let _datagrams = peer
             .flows
-            .read(&peer.connection, self.metrics.udp().direction(TrafficDirection::Inbound));
+            .read(&peer.connection, self.metrics.udp.direction(TrafficDirection::Inbound));
         let open = &self.metrics.direction(TrafficDirection::Inbound).peers;
         open.inc();
         tracing::debug!(%peer, identity = %peer.identity, "a peer connected");

@@ -93,7 +93,7 @@ impl PlaintextProxy {
     /// Serves a connection whose original destination is `to`, in a task of its own.
     pub(crate) fn spawn(self: &Arc<Self>, tcp: TcpStream, from: SocketAddr, to: SocketAddr) {
         let OutboundAdmission { metrics, drain, force_close, .. } = &self.admission;
-        metrics.plaintext_connections.inc();
+        metrics.proxy.plaintext_connections.inc();
         let mut access =
             AccessLogEntry::for_connection(TrafficDirection::Inbound, metrics, self.drain.guard());
         let caller = Caller::unauthenticated(from.ip());

@@ -98,7 +98,7 @@ async fn admit(
     let socket = socket.map_err(|error| StreamRefusal::new(error.code(), &error))?;
     let unreachable = |error: io::Error| StreamRefusal::new(CloseCode::Internal, &error);
     let socket = Arc::new(UdpSocket::from_std(socket).map_err(unreachable)?);
-    let counts = FlowCounters::new(inbound.metrics.udp().direction(TrafficDirection::Inbound));
+    let counts = FlowCounters::new(inbound.metrics.udp.direction(TrafficDirection::Inbound));
     let sink = Arc::new(FlowSink::new(FlowSocket::Connected(Arc::clone(&socket)), counts));
     let taken = || violation(format!("flow id {id} is already in use on this connection"));
     let slot = peer.flows.claim(id, &sink).ok_or_else(taken)?;

@@ -1,28 +1,37 @@
 //! Load balancing metrics.
 
+use super::SingleLabelFamily;
 use causeway_model::{PortKey, ServiceName};
+use causeway_runtime::metric_set;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
 
-type CounterByLabel = Family<[(&'static str, &'static str); 1], Counter>;
 /// Labeled by service and port.
 type FamilyByPort<M> = Family<[(&'static str, String); 2], M>;
 type ShareGauge = Gauge<f64, AtomicU64>;
 
-/// The metrics of all balancers. Clones share their values.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct BalanceMetrics {
-    picks: CounterByLabel,
-    ejections: CounterByLabel,
-    pub(crate) trials: Counter,
-    ejected: FamilyByPort<Gauge>,
-    spilled: FamilyByPort<ShareGauge>,
-    pub(crate) suspicions: Counter,
-    pub(crate) suspected: Gauge,
-    retries: CounterByLabel,
+metric_set! {
+    /// The metrics of all balancers.
+    pub(crate) struct BalanceMetrics in "balance" {
+        /// Endpoint picks, by locality tier.
+        picks: SingleLabelFamily<Counter>,
+        /// Trial picks of previously ejected endpoints.
+        pub(crate) trials: Counter,
+        /// Endpoint ejections.
+        ejections: SingleLabelFamily<Counter>,
+        /// Endpoints that are ejected or awaiting a trial.
+        ejected: FamilyByPort<Gauge>,
+        /// Share of new connections sent outside the nearest locality.
+        spilled_share: FamilyByPort<ShareGauge>,
+        /// Retries, by the reason the previous attempt failed.
+        retries: SingleLabelFamily<Counter>,
+        /// Times a cluster became suspect.
+        pub(crate) suspicions: Counter,
+        /// Clusters that are currently suspect.
+        pub(crate) suspected: Gauge,
+    }
 }
 
 /// The gauges of one service port. Dropping this removes them.
@@ -35,31 +44,6 @@ pub(crate) struct PortBalancerMetrics {
 }
 
 impl BalanceMetrics {
-    /// Registers the metrics. `registry` already has the sidecar's prefix.
-    pub(crate) fn register(&self, registry: &mut Registry) {
-        let r = registry.sub_registry_with_prefix("balance");
-        r.register("picks", "Endpoint picks, by locality tier", self.picks.clone());
-        r.register("trials", "Trial picks of previously ejected endpoints", self.trials.clone());
-        r.register("ejections", "Endpoint ejections", self.ejections.clone());
-        r.register(
-            "ejected",
-            "Endpoints that are ejected or awaiting a trial",
-            self.ejected.clone(),
-        );
-        r.register(
-            "spilled_share",
-            "Share of new connections sent outside the nearest locality",
-            self.spilled.clone(),
-        );
-        r.register(
-            "retries",
-            "Retries, by the reason the previous attempt failed",
-            self.retries.clone(),
-        );
-        r.register("suspicions", "Times a cluster became suspect", self.suspicions.clone());
-        r.register("suspected", "Clusters that are currently suspect", self.suspected.clone());
-    }
-
     pub(crate) fn record_pick(&self, tier: &'static str) {
         self.picks.get_or_create(&[("tier", tier)]).inc();
     }
@@ -77,7 +61,7 @@ impl BalanceMetrics {
         let labels = [("service", service.to_string()), ("port", port.to_string())];
         PortBalancerMetrics {
             ejected: self.ejected.get_or_create_owned(&labels),
-            spilled: self.spilled.get_or_create_owned(&labels),
+            spilled: self.spilled_share.get_or_create_owned(&labels),
             totals: self.clone(),
             labels,
         }
@@ -101,6 +85,6 @@ impl PortBalancerMetrics {
 impl Drop for PortBalancerMetrics {
     fn drop(&mut self) {
         self.totals.ejected.remove(&self.labels);
-        self.totals.spilled.remove(&self.labels);
+        self.totals.spilled_share.remove(&self.labels);
     }
 }

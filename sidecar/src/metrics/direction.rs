@@ -10,6 +10,9 @@ pub(crate) enum TrafficDirection {
 }
 
 impl TrafficDirection {
+    /// In the order of their discriminants.
+    pub(crate) const ALL: [Self; 2] = [Self::Outbound, Self::Inbound];
+
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Outbound => "outbound",

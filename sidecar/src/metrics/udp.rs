@@ -1,6 +1,8 @@
 //! UDP flow metrics.
 
+use super::SingleLabelFamily;
 use super::direction::TrafficDirection;
+use causeway_runtime::metric_set;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -8,8 +10,6 @@ use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-
-type FamilyByDirection<M> = Family<[(&'static str, &'static str); 1], M>;
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $word:literal,)*) => {
@@ -69,90 +69,67 @@ impl UdpDirectionMetrics {
     }
 }
 
+metric_set! {
+    /// The families behind [`UdpMetrics`].
+    struct UdpFamilies in "udp" {
+        /// UDP flows started.
+        flows: SingleLabelFamily<Counter>,
+        /// Open UDP flows.
+        flows_open: SingleLabelFamily<Gauge>,
+        /// UDP payloads sent to the mesh.
+        to_mesh_datagrams: SingleLabelFamily<Counter>,
+        /// UDP payloads received from the mesh.
+        from_mesh_datagrams: SingleLabelFamily<Counter>,
+        /// UDP payload bytes sent to the mesh.
+        to_mesh_bytes: SingleLabelFamily<Counter>,
+        /// UDP payload bytes received from the mesh.
+        from_mesh_bytes: SingleLabelFamily<Counter>,
+        /// UDP payloads sent on a stream because they were too large or the flow was not yet
+        /// accepted.
+        streamed_datagrams: SingleLabelFamily<Counter>,
+        /// Dropped UDP payloads, by reason.
+        dropped_datagrams: Family<[(&'static str, &'static str); 2], Counter>,
+    }
+}
+
 /// UDP flow metrics. Clones share their values.
 #[derive(Clone, Debug)]
 pub(crate) struct UdpMetrics {
-    flows: FamilyByDirection<Counter>,
-    open: FamilyByDirection<Gauge>,
-    datagrams: [FamilyByDirection<Counter>; 2],
-    bytes: [FamilyByDirection<Counter>; 2],
-    streamed: FamilyByDirection<Counter>,
-    drops: Family<[(&'static str, &'static str); 2], Counter>,
-    outbound: Arc<UdpDirectionMetrics>,
-    inbound: Arc<UdpDirectionMetrics>,
+    all: UdpFamilies,
+    directions: [Arc<UdpDirectionMetrics>; 2],
 }
 
 impl Default for UdpMetrics {
     fn default() -> Self {
-        let (flows, open) =
-            (FamilyByDirection::<Counter>::default(), FamilyByDirection::<Gauge>::default());
-        let (datagrams, bytes) = (
-            [(); 2].map(|()| FamilyByDirection::<Counter>::default()),
-            [(); 2].map(|()| FamilyByDirection::default()),
-        );
-        let streamed = FamilyByDirection::<Counter>::default();
-        let drops = Family::<[(&'static str, &'static str); 2], Counter>::default();
-        let of = |direction: TrafficDirection| {
-            let label = [("direction", direction.as_str())];
-            let both = |families: &[FamilyByDirection<Counter>; 2]| {
-                families.each_ref().map(|family| family.get_or_create_owned(&label))
-            };
+        let all = UdpFamilies::default();
+        let directions = TrafficDirection::ALL.map(|direction| {
+            let label = ("direction", direction.as_str());
+            let of = |family: &SingleLabelFamily<Counter>| family.get_or_create_owned(&[label]);
             let drop = |reason: &UdpDropReason| {
-                drops.get_or_create_owned(&[
-                    ("direction", direction.as_str()),
-                    ("reason", reason.as_str()),
-                ])
+                all.dropped_datagrams.get_or_create_owned(&[label, ("reason", reason.as_str())])
             };
             Arc::new(UdpDirectionMetrics {
-                flows: flows.get_or_create_owned(&label),
-                open: open.get_or_create_owned(&label),
-                datagrams: both(&datagrams),
-                bytes: both(&bytes),
-                streamed: streamed.get_or_create_owned(&label),
+                flows: of(&all.flows),
+                open: all.flows_open.get_or_create_owned(&[label]),
+                datagrams: [of(&all.to_mesh_datagrams), of(&all.from_mesh_datagrams)],
+                bytes: [of(&all.to_mesh_bytes), of(&all.from_mesh_bytes)],
+                streamed: of(&all.streamed_datagrams),
                 drops: UdpDropReason::ALL.iter().map(drop).collect(),
             })
-        };
-        Self {
-            outbound: of(TrafficDirection::Outbound),
-            inbound: of(TrafficDirection::Inbound),
-            flows,
-            open,
-            datagrams,
-            bytes,
-            streamed,
-            drops,
-        }
+        });
+        Self { all, directions }
     }
 }
 
 impl UdpMetrics {
     /// Registers the metrics under `udp_`.
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let r = registry.sub_registry_with_prefix("udp");
-        r.register("flows", "UDP flows started", self.flows.clone());
-        r.register("flows_open", "Open UDP flows", self.open.clone());
-        let [up, down] = &self.datagrams;
-        r.register("to_mesh_datagrams", "UDP payloads sent to the mesh", up.clone());
-        r.register("from_mesh_datagrams", "UDP payloads received from the mesh", down.clone());
-        let [up, down] = &self.bytes;
-        r.register("to_mesh_bytes", "UDP payload bytes sent to the mesh", up.clone());
-        r.register("from_mesh_bytes", "UDP payload bytes received from the mesh", down.clone());
-        let streamed = self.streamed.clone();
-        r.register(
-            "streamed_datagrams",
-            "UDP payloads sent on a stream because they were too large or the flow was not yet \
-             accepted",
-            streamed,
-        );
-        r.register("dropped_datagrams", "Dropped UDP payloads, by reason", self.drops.clone());
+        self.all.register(registry);
     }
 
     /// The metrics of `direction`.
     pub(crate) fn direction(&self, direction: TrafficDirection) -> &Arc<UdpDirectionMetrics> {
-        match direction {
-            TrafficDirection::Outbound => &self.outbound,
-            TrafficDirection::Inbound => &self.inbound,
-        }
+        &self.directions[direction as usize]
     }
 }
 

@@ -90,7 +90,7 @@ impl OutboundBuilder {
         let balancers = LoadBalancers::new(
             config.balance.clone(),
             self.membership.cluster,
-            self.admission.metrics.balance().clone(),
+            self.admission.metrics.balance.clone(),
             self.gateway_alive.clone(),
             self.random,
         );

@@ -135,7 +135,7 @@ impl PeerConnector {
             None => Box::pin(self.connect_anew(dial, limit, on_early)).await,
         };
         match (&result, dial.target) {
-            (Ok(_), _) => self.metrics.connect_seconds.observe(began.elapsed().as_secs_f64()),
+            (Ok(_), _) => self.metrics.proxy.connect_seconds.observe(began.elapsed().as_secs_f64()),
             (Err(_), PeerTarget::Endpoint(cluster, instance))
                 if cluster == self.membership.cluster =>
             {
@@ -288,7 +288,7 @@ impl PeerConnector {
             drop(stream);
             return self.exchange_hellos(dial, anew(connection), on_early).await;
         }
-        self.metrics.peers_resumed.inc();
+        self.metrics.proxy.peers_resumed.inc();
         on_early(&peer, EarlyUse::Unsafe);
         let (hello, _) =
             hello::receive_reply(&connection, &mut stream, self.timeout).await.map_err(failed)?;

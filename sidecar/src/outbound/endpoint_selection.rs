@@ -152,8 +152,8 @@ impl EndpointPicker {
         if next.is_some()
             && let Some(failure) = &round.failure
         {
-            self.metrics.retries.inc();
-            self.metrics.balance().record_retry(failure.reason());
+            self.metrics.proxy.retries.inc();
+            self.metrics.balance.record_retry(failure.reason());
         }
         next
     }

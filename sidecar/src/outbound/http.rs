@@ -96,7 +96,7 @@ impl RequestProxy {
         config: &BalanceConfig,
         instance: WorkloadId,
     ) -> Self {
-        let retries = admission.metrics.retries.clone();
+        let retries = admission.metrics.proxy.retries.clone();
         Self {
             admission: admission.clone(),
             streams: Arc::clone(streams),

@@ -384,7 +384,7 @@ impl PeerPool {
     async fn supervise(&self, peer: &Arc<PeerConnection>, direct: &[SocketAddr]) {
         let metrics = &self.connector.metrics;
         let _datagrams =
-            peer.flows.read(&peer.connection, metrics.udp().direction(TrafficDirection::Outbound));
+            peer.flows.read(&peer.connection, metrics.udp.direction(TrafficDirection::Outbound));
         let open = &metrics.direction(TrafficDirection::Outbound).peers;
         open.inc();
         tracing::debug!(endpoint = %peer, identity = %peer.identity, "connected");

@@ -136,7 +136,7 @@ impl UdpListener {
 
     fn begin(&mut self, key: FlowKey) -> Option<Arc<OutboundFlow>> {
         let outbound = Arc::clone(&self.outbound);
-        let all = outbound.admission.metrics.udp().direction(TrafficDirection::Outbound);
+        let all = outbound.admission.metrics.udp.direction(TrafficDirection::Outbound);
         if outbound.admission.drain.is_draining() {
             all.dropped(UdpDropReason::Draining);
             return None;

@@ -43,7 +43,7 @@ pub(super) fn start_export(
             cluster: control.cluster().id,
             overlay: overlay.clone(),
             extra: Default::default(),
-            skipped: metrics.spans_skipped.clone(),
+            skipped: metrics.proxy.spans_skipped.clone(),
         });
     }
     Ok(exporter)

@@ -56,7 +56,7 @@ mod tests {
     use tokio::time::Instant;
 
     async fn waits(callers: Duration) -> Duration {
-        let quiet = InboundQuiescence::new(&SidecarMetrics::new());
+        let quiet = InboundQuiescence::new(&SidecarMetrics::default());
         let (streams, began) = (quiet.streams.clone(), Instant::now());
         tokio::spawn(async move {
             while began.elapsed() < callers {

@@ -230,7 +230,7 @@ async fn a_reset_behind_unread_data_is_noticed() {
         let mut stream =
             RelayStream::new(peer.readers.flow_control().wrap(server.accept_bi().await.unwrap()));
         let never_read = TcpStream::connect(addr).await.unwrap();
-        let (metrics, guard) = (SidecarMetrics::new(), pair.client.drain().guard());
+        let (metrics, guard) = (SidecarMetrics::default(), pair.client.drain().guard());
         let access = AccessLogEntry::for_connection(Inbound, &metrics, guard);
         let context = RelayContext { meter: &access.meter, readers: &peer.readers };
         timeout(SOON, relay(&never_read, &mut stream, None, context, Duration::ZERO)).await
@@ -342,7 +342,7 @@ async fn a_delayed_acceptance_is_sent_with_the_first_data_or_soon_after() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (_client, _server) = connected(&listener, pair.listen).await;
-    let metrics = SidecarMetrics::new();
+    let metrics = SidecarMetrics::default();
     let mut frames = Vec::new();
     // Repeat, because a busy machine may miss the delay window.
     for speaks in [true; 20].into_iter().chain([false]) {
@@ -393,7 +393,7 @@ async fn an_idle_connection_is_reset() {
     let (peer, mut stream) = opened(&pair).await;
     let mut client = TcpStream::connect(addr).await.unwrap();
     let (tcp, _) = listener.accept().await.unwrap();
-    let metrics = SidecarMetrics::new();
+    let metrics = SidecarMetrics::default();
     let access = AccessLogEntry::for_connection(Outbound, &metrics, pair.client.drain().guard());
     let busy = async {
         // Traffic resets the idle timer.

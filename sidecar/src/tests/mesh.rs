@@ -202,9 +202,10 @@ impl Setup<'_> {
     /// Like `start_with`, with further top-level `settings`.
     pub(super) async fn start_configured(self, settings: &str, limits: &str) -> Node {
         let (tasks, config, metrics) =
-            (Tasks::new(), self.config(settings, limits), SidecarMetrics::new());
+            (Tasks::new(), self.config(settings, limits), SidecarMetrics::default());
         let text = Metrics::new();
         text.registry(|registry| metrics.register(registry));
+        metrics.traffic.register(&text, config.metrics_naming);
         let overlay = self.overlay(&tasks).await;
         let (svid, bundles) = (self.cluster.svid(self.account), BundleStore::new());
         bundles

@@ -2,10 +2,12 @@
 //!
 //! The encoder of `prometheus-client` escapes label values.
 
+mod callers;
 mod causeway;
 mod istio;
 mod labels;
 
+pub(crate) use callers::CallerCollector;
 pub(crate) use causeway::TrafficCollector;
 pub(crate) use istio::IstioCollector;
 
@@ -18,12 +20,12 @@ use std::fmt;
 type SeriesLabels = Vec<(&'static str, String)>;
 
 /// The name and help text of a metric.
-type MetricHeading = (&'static str, &'static str);
+type MetricHeading<'a> = (&'a str, &'a str);
 
 /// Encodes a counter or gauge. Like a registered family, one without series is left out.
 fn encode_values<L: EncodeLabelSet>(
     encoder: &mut DescriptorEncoder<'_>,
-    (name, help): MetricHeading,
+    (name, help): MetricHeading<'_>,
     kind: MetricType,
     series: impl IntoIterator<Item = (L, u64)>,
 ) -> fmt::Result {
@@ -47,7 +49,7 @@ fn encode_values<L: EncodeLabelSet>(
 /// Encodes a histogram, unless it has no series.
 fn encode_histograms<'a, L: EncodeLabelSet>(
     encoder: &mut DescriptorEncoder<'_>,
-    (name, help): MetricHeading,
+    (name, help): MetricHeading<'_>,
     scale: &BucketScale,
     series: impl IntoIterator<Item = (L, &'a BucketCounts)>,
 ) -> fmt::Result {

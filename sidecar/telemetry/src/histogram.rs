@@ -21,6 +21,24 @@ pub(crate) const RESPONSE_SECONDS: BucketScale = BucketScale {
     divisor: 1e6,
 };
 
+/// Microseconds, exposed as seconds: from 250 us (a peer in the same rack) to 4 s (about the
+/// default timeout).
+pub(crate) const CONNECT_SECONDS: BucketScale =
+    BucketScale { bounds: &exponential::<15>(250, 2), divisor: 1e6 };
+
+/// Microseconds, exposed as seconds: from 1 ms to 70 min.
+pub(crate) const DURATION_SECONDS: BucketScale =
+    BucketScale { bounds: &exponential::<12>(1_000, 4), divisor: 1e6 };
+
+const fn exponential<const N: usize>(first: u64, factor: u64) -> [u64; N] {
+    let (mut bounds, mut at) = ([first; N], 1);
+    while at < N {
+        bounds[at] = bounds[at - 1] * factor;
+        at += 1;
+    }
+    bounds
+}
+
 /// Envoy's default buckets, in thousandths.
 const ENVOY_BOUNDS: &[u64] = &[
     500,

@@ -4,6 +4,7 @@
 //! in bounded tables under one lock. Labels are only built when Prometheus scrapes. The control
 //! client takes a report from the same sink every second.
 
+mod callers;
 mod exposition;
 mod failure;
 mod failure_reason;
@@ -25,6 +26,7 @@ mod tests;
 mod transfers;
 mod waiting;
 
+pub use callers::CallerTraffic;
 pub use failure_reason::FailureReason;
 pub use naming::MetricsNaming;
 pub use open::OpenTraffic;

@@ -1,5 +1,6 @@
 //! The record of one request or connection.
 
+use crate::callers::CallerTraffic;
 use crate::failure_reason::FailureReason;
 use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, WorkloadId};
 use causeway_wire::data::WorkloadDescription;
@@ -140,6 +141,8 @@ pub struct TrafficRecord<'a> {
     pub bytes_to_client: u64,
     /// Whether it has an [`OpenTraffic`](crate::OpenTraffic), which has counted all its bytes.
     pub was_opened: bool,
+    /// The result of [`begin`](crate::TrafficSink::begin), and the reason to count it with there.
+    pub begun: Option<(&'a CallerTraffic, &'static str)>,
     /// Its trace ID.
     pub trace_id: Option<[u8; 16]>,
 }

@@ -1,6 +1,7 @@
 //! The handle through which the data path adds records and the control client takes reports.
 
-use crate::exposition::{IstioCollector, TrafficCollector};
+use crate::callers::CallerTraffic;
+use crate::exposition::{CallerCollector, IstioCollector, TrafficCollector};
 use crate::failure_reason::FailureReason;
 use crate::groups::GroupTable;
 use crate::naming::MetricsNaming;
@@ -17,7 +18,7 @@ use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Turns records into metrics, reports and tap events. Clones share their state.
 #[derive(Clone, Default)]
@@ -36,6 +37,12 @@ impl TrafficSink {
     /// Registers the metrics. Call it once, before the first record.
     pub fn register(&self, metrics: &Metrics, naming: MetricsNaming) {
         let tables = &self.0.tables;
+        for (prefix, has_requests) in
+            [("sidecar_service", false), ("sidecar_service_request", true)]
+        {
+            let collector = Box::new(CallerCollector { tables: tables.clone(), has_requests });
+            metrics.sub(prefix, |registry| registry.register_collector(collector));
+        }
         let collector = Box::new(TrafficCollector(tables.clone()));
         metrics.sub("traffic", |registry| registry.register_collector(collector));
         if naming == MetricsNaming::Istio {
@@ -49,6 +56,16 @@ impl TrafficSink {
     /// which they do by default. Without them, taps that select a method or path match nothing.
     pub fn set_report_paths(&self, is_enabled: bool) {
         self.0.hides_paths.store(!is_enabled, Relaxed);
+    }
+
+    /// Counts a call by caller and service: when an endpoint accepts it after `connect_time`, or
+    /// else at its end.
+    pub fn begin(
+        &self,
+        parties: &TrafficParties<'_>,
+        connect_time: Option<Duration>,
+    ) -> Arc<CallerTraffic> {
+        self.0.tables.lock().callers.begin(parties, connect_time)
     }
 
     /// Counts an accepted connection, or starts counting the bytes of a long request. Its record
@@ -78,7 +95,7 @@ impl TrafficSink {
 
     /// Counts a finished request or connection, and returns why it failed, if it did.
     pub fn record(&self, record: &TrafficRecord<'_>) -> Option<FailureReason> {
-        let TrafficTables { local, pairs, transfers, rows, groups, taps, .. } =
+        let TrafficTables { local, pairs, callers, transfers, rows, groups, taps, .. } =
             &mut *self.0.tables.lock();
         let failure = self.record_in_groups(groups, record);
         let without_paths;
@@ -89,6 +106,7 @@ impl TrafficSink {
             record
         };
         pairs.record(record, failure);
+        callers.record(record);
         rows.record(record, failure);
         if let Some(local) = local {
             let bytes = record.uncounted_bytes();
@@ -99,6 +117,12 @@ impl TrafficSink {
         }
         self.0.signal.raise();
         failure
+    }
+
+    /// Like [`Self::record`], for a mirrored request. It only counts by caller and service.
+    pub fn record_mirror(&self, record: &TrafficRecord<'_>) -> Option<FailureReason> {
+        self.0.tables.lock().callers.record(record);
+        record.failure()
     }
 
     /// Judges `record` by the earlier calls of its group, and adds it to them.

@@ -1,5 +1,6 @@
 //! Tests of the sink through its public interface.
 
+mod callers;
 mod failures;
 mod groups;
 mod metrics;
@@ -76,6 +77,7 @@ impl ExampleCall {
             bytes_to_server: 3,
             bytes_to_client: 100,
             was_opened: false,
+            begun: None,
             trace_id: None,
         }
     }

@@ -43,6 +43,7 @@ fn refuse(traffic: &TrafficSink, service: &str) {
         bytes_to_server: 0,
         bytes_to_client: 0,
         was_opened: false,
+        begun: None,
         trace_id: None,
     });
 }

@@ -49,7 +49,7 @@ impl RoutedSender {
             hedges: HedgeSender::new(Arc::clone(streams), admission.drain.clone()),
             mirrors: Arc::new(MirrorSender::new(admission.clone(), Arc::clone(streams))),
             config,
-            retries: admission.metrics.retries.clone(),
+            retries: admission.metrics.proxy.retries.clone(),
         }
     }
 

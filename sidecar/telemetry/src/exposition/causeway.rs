@@ -1,6 +1,6 @@
 //! The `causeway_traffic_*` metrics.
 
-use super::labels::{PartyLabels, missing, text_or};
+use super::labels::{PartyLabels, direction, missing, text_or};
 use super::{SeriesLabels, encode_histograms, encode_values};
 use crate::failure_reason::FailureReason;
 use crate::histogram::RESPONSE_SECONDS;
@@ -64,9 +64,8 @@ impl TrafficCollector {
 
 fn labels(pair: &LabeledPair, local: &ObservingWorkload) -> SeriesLabels {
     let [source, destination] = PartyLabels::of_pair(pair, local);
-    let direction = if pair.side == ObservedBy::Client { "outbound" } else { "inbound" };
     vec![
-        ("direction", direction.to_owned()),
+        direction(pair.side),
         ("protocol", pair.protocol.to_owned()),
         ("source_identity", source.identity),
         ("source_workload", source.workload),

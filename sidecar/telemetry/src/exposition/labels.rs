@@ -73,3 +73,7 @@ pub(super) fn missing(pair: &LabeledPair) -> &'static str {
 pub(super) fn text_or(value: Option<impl ToString>, missing: &str) -> String {
     value.map_or_else(|| missing.to_owned(), |value| value.to_string())
 }
+
+pub(super) fn direction(side: ObservedBy) -> (&'static str, String) {
+    ("direction", if side == ObservedBy::Client { "outbound" } else { "inbound" }.to_owned())
+}
