@@ -44,8 +44,9 @@ pub use strings::{
 };
 pub use units::{Percent, RouteDuration};
 
-use crate::{BoundedVec, ParseError, ServiceName};
+use crate::{BoundedVec, ParseError, ServiceName, format};
 use derive_more::Display;
+use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -81,15 +82,18 @@ impl fmt::Debug for RouteName {
 }
 
 /// The specification of a `Route` document.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Self", deny_unknown_fields, rename_all = "camelCase")]
+#[schemars(!remote)]
 pub struct Route {
-    /// The services that the route applies to.
+    /// The services that the route applies to, each for one port or all ports.
     pub parent_refs: BoundedVec<ParentRef, 1, 16>,
-    /// The request hosts that the route applies to. Empty means all.
+    /// The request hosts that the route applies to; *.a.b matches all subdomains of a.b. Defaults
+    /// to all hosts.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     pub hostnames: BoundedVec<HostPattern, 0, 16>,
-    /// The rules. A request that matches no rule of any of the service's routes gets a 404.
+    /// Each request is handled by the best-matching rule across all routes of the service, as in
+    /// the Gateway API. Unmatched requests get 404.
     pub rules: BoundedVec<RouteRule, 1, 64>,
 }
 
@@ -109,7 +113,7 @@ impl Route {
     /// # Errors
     /// A value cannot be represented in JSON.
     pub fn to_json(&self) -> Result<String, serde_json::Error> {
-        serde_json::to_string(self)
+        format::in_version(format::LATEST, || serde_json::to_string(self))
     }
 
     /// Parses the output of [`to_json`](Self::to_json), possibly from another release.
@@ -127,28 +131,20 @@ impl Route {
 
     /// Whether the route uses features that the first release cannot parse.
     pub fn needs_later_release(&self) -> bool {
-        *self != self.for_first_release()
+        let oldest = format::OLDEST_RELEASED;
+        format::in_oldest_version(oldest, || serde_json::to_string(self)).0 > oldest
     }
 
-    /// Strips the features that sidecars of the first release cannot parse, so that they can apply
-    /// the rest. The result applies to all callers.
-    #[must_use]
-    pub fn for_first_release(&self) -> Self {
-        let mut route = self.clone();
-        for parent in route.parent_refs.iter_mut() {
-            parent.from = BoundedVec::default();
+    /// Strips the fields that are newer than the format `version`, so that an older sidecar can
+    /// apply the rest.
+    ///
+    /// # Errors
+    /// The rest is not a valid route.
+    pub fn downgrade(&self, version: u16) -> Result<Self, serde_json::Error> {
+        if version >= format::LATEST {
+            return Ok(self.clone());
         }
-        for rule in route.rules.iter_mut() {
-            rule.filters.cors = None;
-            for backend in rule.backend_refs.iter_mut() {
-                backend.filters = Filters::default();
-            }
-            if let Some(timeouts) = &mut rule.timeouts {
-                let whole = timeouts.backend_response.take();
-                timeouts.backend_request = timeouts.backend_request.or(whole);
-            }
-        }
-        route
+        Self::from_json(&format::in_version(version, || serde_json::to_string(self))?)
     }
 
     /// Restricts the route to the parents for which `kept` is true. `None` if none remain.
@@ -225,7 +221,10 @@ impl Serialize for Route {
         if serializer.is_human_readable() {
             return Self::serialize(self, serializer);
         }
-        serializer.serialize_str(&self.to_json().map_err(S::Error::custom)?)
+        // The enclosing record needs the version that the route needs.
+        let (version, json) = format::encode(|| serde_json::to_string(self));
+        format::require(version);
+        serializer.serialize_str(&json.map_err(S::Error::custom)?)
     }
 }
 

@@ -12,7 +12,7 @@
 
 use bincode::error::DecodeError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use causeway_model::BoundedVec;
+use causeway_model::{BoundedVec, format};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt::Display;
@@ -162,7 +162,7 @@ pub trait Message: Sized {
     /// The kind of this message.
     fn kind(&self) -> u16;
 
-    /// The version that this release writes.
+    /// The version of a message that every release can read.
     const VERSION: u16 = 1;
 
     /// The encoded body.
@@ -173,7 +173,8 @@ pub trait Message: Sized {
 
     /// Encodes the message as a frame.
     fn to_frame(&self) -> Result<Bytes, CodecError> {
-        let body = self.body()?;
+        let (version, body) = format::encode(|| self.body());
+        let body = body?;
         let rest = body.len() + FRAME_HEADER - 4;
         let too_large = || CodecError::TooLarge { what: short_name::<Self>(), size: body.len() };
         let length =
@@ -181,7 +182,7 @@ pub trait Message: Sized {
         let mut out = BytesMut::with_capacity(rest + 4);
         out.put_u32(length);
         out.put_u16(self.kind());
-        out.put_u16(Self::VERSION);
+        out.put_u16(version);
         out.put_slice(&body);
         Ok(out.freeze())
     }
@@ -257,14 +258,12 @@ macro_rules! messages {
             fn from_frame(
                 frame: &$crate::codec::Frame,
             ) -> Result<Option<Self>, $crate::codec::CodecError> {
-                if frame.version != Self::VERSION {
-                    return Ok(None);
-                }
-                match frame.kind {
+                let decode = || match frame.kind {
                     $($kind => $crate::codec::from_slice::<$body>(&frame.body)
                         .map(|body| Some(Self::$variant(body))),)*
                     _ => Ok(None),
-                }
+                };
+                causeway_model::format::decode(frame.version, decode).unwrap_or(Ok(None))
             }
         }
 
@@ -280,6 +279,40 @@ pub(crate) use messages;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_model::Since;
+
+    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+    struct Outer {
+        #[serde(with = "Since::<2>")]
+        inner: Vec<Inner>,
+        last: u8,
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Inner(#[serde(with = "Since::<3>")] u8, u8);
+
+    #[test]
+    fn a_value_is_written_in_the_oldest_version_that_holds_it() {
+        for (inner, version, bytes) in [
+            (vec![], 1, vec![9]),
+            (vec![Inner(0, 5)], 2, vec![1, 5, 9]),
+            (vec![Inner(0, 5), Inner(4, 6)], 3, vec![2, 0, 5, 4, 6, 9]),
+        ] {
+            let value = Outer { inner, last: 9 };
+            let written = format::in_oldest_version(1, || to_vec(&value).unwrap());
+            assert_eq!(format::in_version(version, || from_slice(&bytes)), Ok(value));
+            assert_eq!(written, (version, bytes));
+        }
+        assert_eq!(to_vec(&Outer::default()).unwrap(), [0, 0], "the scope has ended");
+    }
+
+    #[test]
+    fn only_known_header_versions_are_decoded() {
+        for header in [0, 2, 3, format::LATEST + 1] {
+            assert_eq!(format::decode(header, || ()), None, "{header}");
+        }
+        assert_eq!(format::decode(format::header_version(format::LATEST), || ()), Some(()));
+    }
 
     #[test]
     fn a_frame_shorter_than_its_header_is_refused() {

@@ -19,7 +19,7 @@ use crate::view::{
 use causeway_model::{
     AccessPolicy, ClusterFacts, ClusterId, ClusterName, DryRunRefusal, GatewayFacts, Health,
     Locality, NodeId, PolicyName, PortSet, Revision, ServiceName, ServicePort, TrustDomain, Vip,
-    VipName, WorkloadId,
+    VipName, WorkloadId, format,
 };
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
@@ -73,9 +73,20 @@ pub const TELEMETRY: u16 = 7;
 /// The first protocol version in which gateways resolve addresses and policies can name networks.
 pub const ADDRESSES: u16 = 8;
 
+/// From [`ADDRESSES`] on, the protocol version and the format version advance together.
+const FORMAT_OFFSET: u16 = ADDRESSES - format::BASELINE;
+
+/// The newest format version that a peer with the version `protocol` reads.
+pub fn format_version(protocol: u16) -> u16 {
+    match protocol {
+        ..ASSIGNMENTS => format::OLDEST_RELEASED,
+        _ => protocol.max(ADDRESSES) - FORMAT_OFFSET,
+    }
+}
+
 /// The version that this release sends in [`Hello`] and [`Welcome`].
 pub fn own_version() -> VersionInfo {
-    VersionInfo { protocol: ADDRESSES, ..VersionInfo::current() }
+    VersionInfo { protocol: format::LATEST + FORMAT_OFFSET, ..VersionInfo::current() }
 }
 
 /// The sidecar's first message.

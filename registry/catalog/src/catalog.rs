@@ -11,7 +11,8 @@ use crate::{
 };
 use causeway_model::{
     AccessPolicy, AccessTarget, Attestor, ClusterName, GatewayFacts, GatewayName, Label, NodeId,
-    PolicyName, Revision, RevokedSubject, RouteName, ServiceHandle, ServiceName, SpiffeId, Vip,
+    PolicyName, Revision, RevokedSubject, RouteName, ServiceHandle, ServiceName, Since, SpiffeId,
+    Vip,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -54,18 +55,25 @@ pub struct Catalog {
     /// Virtual address allocations.
     pub(crate) vips: VipTable,
     /// Access policies.
+    #[serde(with = "Since::<2>")]
     pub(crate) access: PersistentMap<PolicyName, Arc<AccessPolicy>>,
     /// Reverse index of [`AccessPolicy::service`].
+    #[serde(with = "Since::<2>")]
     pub(crate) by_target: PersistentMap<AccessTarget, BTreeSet<PolicyName>>,
     /// Revision of the last access policy change.
+    #[serde(with = "Since::<2>")]
     pub(crate) access_changed: Revision,
     /// Routes.
+    #[serde(with = "Since::<2>")]
     pub(crate) routes: PersistentMap<RouteName, RouteRecord>,
     /// Reverse index of [`Route::parent_refs`](causeway_model::Route::parent_refs).
+    #[serde(with = "Since::<2>")]
     pub(crate) by_parent: PersistentMap<ServiceName, BTreeSet<RouteName>>,
     /// Attestors.
-    pub(crate) attestors: BTreeMap<Label, Arc<Attestor>>,
+    #[serde(with = "Since::<2>")]
+    pub(crate) attestors: PersistentMap<Label, Arc<Attestor>>,
     /// Human-readable gateway names.
+    #[serde(with = "Since::<3>")]
     pub(crate) gateway_names: BTreeMap<NodeId, GatewayName>,
 }
 
@@ -132,26 +140,6 @@ pub(crate) fn done(events: impl Into<Vec<CatalogEvent>>) -> CommandEffect {
 }
 
 impl Catalog {
-    /// The encoding version. New versions append fields, which start out empty.
-    pub const VERSION: u16 = 3;
-
-    /// The number of trailing fields missing from encoding `version`; `None` if the version is
-    /// unknown. An empty field encodes as one zero byte.
-    pub fn missing_fields(version: u16) -> Option<usize> {
-        match version {
-            Self::VERSION => Some(0),
-            2 => Some(1), // gateway names
-            1 => Some(7), // also access policies, routes and attestors
-            _ => None,
-        }
-    }
-
-    /// The oldest encoding version that can hold this catalog. Writing that version keeps it
-    /// readable by the previous release until a newer feature is used.
-    pub fn layout(&self) -> u16 {
-        if self.gateway_names.is_empty() { 2 } else { Self::VERSION }
-    }
-
     /// A catalog with no cluster, at revision 0.
     pub fn new() -> Self {
         Self::default()
@@ -186,7 +174,7 @@ impl Catalog {
         AppliedCommand { outcome, events }
     }
 
-    fn execute(
+    pub(crate) fn execute(
         &mut self,
         context: CommandContext<'_>,
         body: &CommandBody,
@@ -223,12 +211,12 @@ impl Catalog {
             CommandBody::ChangeIf(c) => self.change_if(context, c),
             CommandBody::ChangeAll(c) => self.change_all(context, c),
             CommandBody::AllocateVips(c) => self.allocate_vips(c),
-            CommandBody::SetAccessPolicy(c) => self.set_access_policy(c),
-            CommandBody::RemoveAccessPolicy(c) => self.remove_access_policy(c),
-            CommandBody::SetRoute(c) => self.set_route(c),
-            CommandBody::RemoveRoute(c) => self.remove_route(c),
-            CommandBody::SetAttestor(c) => self.set_attestor(c),
-            CommandBody::RemoveAttestor(c) => self.remove_attestor(c),
+            CommandBody::SetAccessPolicy(c) => c.apply(self),
+            CommandBody::RemoveAccessPolicy(c) => c.apply(self),
+            CommandBody::SetRoute(c) => c.apply(self),
+            CommandBody::RemoveRoute(c) => c.apply(self),
+            CommandBody::SetAttestor(c) => c.apply(self),
+            CommandBody::RemoveAttestor(c) => c.apply(self),
             CommandBody::AdmitWorkload(c) => self.admit_workload(context, c),
             CommandBody::DefineService(c) => self.define_service(context, c),
         }

@@ -1,28 +1,25 @@
 //! Catalog commands.
 
-mod access;
 mod attestor;
 mod cluster;
 mod conditional;
+pub(crate) mod documents;
 mod link;
-mod route;
 mod service;
 mod token;
 mod trust;
 mod vip;
 
-pub use access::{RemoveAccessPolicy, SetAccessPolicy};
-pub use attestor::{AdmitWorkload, RemoveAttestor, SetAttestor};
+pub use attestor::AdmitWorkload;
 pub use cluster::{
     AddGateway, DrainGateway, DropKeys, InitCluster, NameGateway, RemoveGateway, RotateKeys,
     UpdateGateway,
 };
-pub use conditional::{ChangeAll, ChangeIf, LinkPrecondition, Precondition, ResourceChange};
+pub use conditional::{ChangeAll, ChangeIf, LinkPrecondition, Precondition};
 pub use link::{
     CreateInvite, EstablishLink, MergeRule, PauseLink, RemoveLink, RevokeInvite, SetLinkPolicy,
     UpdateLinkPeer,
 };
-pub use route::{RemoveRoute, SetRoute};
 pub use service::{DeclarePorts, DefineService, Export, ExportTo, RemoveService, Unexport};
 pub use token::{
     CreateToken, OperatorRole, RevokeToken, ServiceDeclaration, TokenKind, TokenUser, UseToken,
@@ -30,11 +27,13 @@ pub use token::{
 pub use trust::{ActivateRoot, ConfirmRoots, DropRoot, Reinstate, Revoke, StageRoot};
 pub use vip::AllocateVips;
 
-use causeway_model::{PortSet, Protocol, Route};
+use causeway_model::{PortSet, Protocol, Route, format};
+use documents::*;
 use serde::{Deserialize, Serialize};
 
 /// A log entry: an operation with its actor and time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{}", body.name())]
 pub struct Command {
     /// The proposer's clock, in seconds since the Unix epoch. Used for expiry checks.
     pub at: u64,
@@ -42,11 +41,6 @@ pub struct Command {
     pub by: String,
     /// The operation.
     pub body: CommandBody,
-}
-
-impl Command {
-    /// The encoding version.
-    pub const VERSION: u16 = 1;
 }
 
 macro_rules! bodies {
@@ -163,16 +157,55 @@ bodies! {
     NameGateway = 39, "name-gateway";
 }
 
+macro_rules! changes {
+    ($($command:ident: $kind:literal $name:ident;)*) => {
+        /// A command that changes one resource. The order is part of the log format.
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
+        pub enum ResourceChange {
+            $(#[doc = concat!("See [`", stringify!($command), "`].")] $command($command),)*
+        }
+
+        impl ResourceChange {
+            /// The kind and name of the resource, for operators.
+            pub fn resource(&self) -> String {
+                match self {
+                    $(Self::$command(c) => format!("{} {}", $kind, c.$name),)*
+                }
+            }
+        }
+
+        impl From<ResourceChange> for CommandBody {
+            fn from(change: ResourceChange) -> Self {
+                match change {
+                    $(ResourceChange::$command(c) => c.into(),)*
+                }
+            }
+        }
+    };
+}
+
+changes! {
+    DeclarePorts: "service" service;
+    Export: "export" service;
+    Unexport: "export" service;
+    SetLinkPolicy: "link" cluster;
+    PauseLink: "link" cluster;
+    SetAccessPolicy: "access policy" name;
+    SetRoute: "route" name;
+    SetAttestor: "attestor" name;
+    DefineService: "service" service;
+}
+
 impl CommandBody {
     /// Extension number for commands that contain an [opaque](Protocol::Opaque) port, which older
     /// releases cannot read.
     const OPAQUE_PORTS: u16 = 1001;
     /// Extension number for commands with a route that [has per-client
-    /// limits](causeway_model::Route::says_who_counts).
+    /// limits](causeway_model::Route::has_rate_limit_scope).
     const CLIENT_LIMITS: u16 = 1002;
     /// Extension number for commands with an access policy that [denies by a nested
-    /// claim](causeway_model::AccessPolicy::denies_by_inner_claims). An older gateway can read such
-    /// a policy, but would keep sidecars that do not enforce it.
+    /// claim](causeway_model::AccessPolicy::denies_by_nested_claims). An older gateway can read
+    /// such a policy, but would keep sidecars that do not enforce it.
     const INNER_CLAIMS: u16 = 1003;
 
     /// A member that supports this command or a later one also supports the extensions above.
@@ -181,7 +214,13 @@ impl CommandBody {
     /// The command and extension numbers that a member announces.
     pub fn announced() -> Vec<u16> {
         let later = [Self::OPAQUE_PORTS, Self::CLIENT_LIMITS, Self::INNER_CLAIMS];
-        Self::KNOWN.iter().copied().chain(later).collect()
+        let formats = (1..=format::LATEST).filter_map(Self::format_number);
+        Self::KNOWN.iter().copied().chain(later).chain(formats).collect()
+    }
+
+    /// The extension number for commands in the format `version`, unless all releases read it.
+    pub fn format_number(version: u16) -> Option<u16> {
+        (version > format::BASELINE).then(|| 2000 + version)
     }
 
     /// The command's name in the audit log. A conditional change uses the inner change's name.

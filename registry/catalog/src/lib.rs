@@ -11,12 +11,13 @@
 //! addresses.
 //!
 //! Stored types use a serde format that is not self-describing, so the order of fields and variants
-//! *is* the encoding. Changing it requires a new [`Command::VERSION`] or [`Catalog::VERSION`].
+//! *is* the encoding. A new field needs a [`causeway_model::Since`] marker.
 
 mod apply;
 mod catalog;
 mod command;
 mod command_support;
+mod document_kinds;
 mod event;
 mod event_log;
 mod id;
@@ -32,15 +33,17 @@ mod tests;
 mod validation;
 mod vip;
 
+pub use apply::CatalogDocument;
 pub use catalog::{AppliedCommand, Catalog, CommandOutcome};
+pub use command::documents::*;
 pub use command::{
     ActivateRoot, AddGateway, AdmitWorkload, AllocateVips, ChangeAll, ChangeIf, Command,
     CommandBody, ConfirmRoots, CreateInvite, CreateToken, DeclarePorts, DefineService,
     DrainGateway, DropKeys, DropRoot, EstablishLink, Export, ExportTo, InitCluster,
     LinkPrecondition, MergeRule, NameGateway, OperatorRole, PauseLink, Precondition, Reinstate,
-    RemoveAccessPolicy, RemoveAttestor, RemoveGateway, RemoveLink, RemoveRoute, RemoveService,
+    RemoveGateway, RemoveLink, RemoveService,
     ResourceChange, Revoke, RevokeInvite, RevokeToken, RotateKeys, ServiceDeclaration,
-    SetAccessPolicy, SetAttestor, SetLinkPolicy, SetRoute, StageRoot, TokenKind, TokenUser,
+    SetLinkPolicy, StageRoot, TokenKind, TokenUser,
     Unexport, UpdateGateway, UpdateLinkPeer, UseToken,
 };
 pub use command_support::{CommandSupport, SupportVerdict};

@@ -13,7 +13,7 @@ use crate::disk::{self, put, unencodable};
 use crate::format::{EntryId, SnapshotHeader, StoredVote};
 use crate::member::{DiskId, RaftMember};
 use crate::raft::{RaftMembership, SnapshotMeta, StoredMembership};
-use crate::record::{RecordError, RecordKind, decode_record, encode_catalog, encode_record};
+use crate::record::{RecordError, RecordKind, decode_record, encode_record};
 use crate::registry::Registry;
 use crate::{StoreError, disk::DatabaseError};
 use causeway_catalog::Catalog;
@@ -138,7 +138,7 @@ impl Registry {
             trust_domain: facts.trust_domain.clone(),
             revision: catalog.revision(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
-            catalog: encode_catalog(&catalog).map_err(unencodable)?,
+            catalog: encode_record(RecordKind::Snapshot, &catalog).map_err(unencodable)?,
         };
         let record = encode_record(RecordKind::Backup, &head).map_err(unencodable)?;
         Ok([&MAGIC[..], &record].concat())
@@ -231,8 +231,8 @@ fn write_restored_state(
     put(transaction, RecordKind::Vote, &StoredVote { term: 1, node: node.0, committed: false })?;
     put(transaction, RecordKind::Purged, &last)?;
     put(transaction, RecordKind::SnapshotMeta, &SnapshotHeader::from(&meta))?;
-    let record =
-        encode_catalog(catalog).map_err(|error| unencodable(RecordKind::Snapshot, &error))?;
+    let record = encode_record(RecordKind::Snapshot, catalog)
+        .map_err(|error| unencodable(RecordKind::Snapshot, &error))?;
     transaction.open_table(disk::STATE)?.insert(RecordKind::Snapshot.name(), record.as_slice())?;
     Ok(())
 }

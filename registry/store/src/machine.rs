@@ -10,7 +10,7 @@ use crate::raft::{
     ApplyResult, EntryPayload, LogId, RaftEntry, RaftSnapshot, SnapshotMeta, StorageError,
     StoredMembership, TypeConfig,
 };
-use crate::record::{RecordError, RecordKind, decode_record, encode_catalog};
+use crate::record::{RecordError, RecordKind, decode_record, encode_record};
 use crate::replica::CatalogReplica;
 use causeway_catalog::{Catalog, CatalogEvent};
 use causeway_model::Revision;
@@ -121,7 +121,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
         };
         let (catalog, head) = (self.catalog.clone(), SnapshotHeader::from(&meta));
         let build = self.disk.write(move |transaction| {
-            let record = encode_catalog(&catalog)
+            let record = encode_record(RecordKind::Snapshot, &catalog)
                 .map_err(|error| crate::disk::unencodable(RecordKind::Snapshot, &error))?;
             store(transaction, &head, &record)?;
             Ok(record)

@@ -9,7 +9,7 @@ use crate::member::DiskId;
 use crate::propose::{CommittedChange, ProposeError};
 use bytes::Bytes;
 use causeway_catalog::Command;
-use causeway_model::NodeId;
+use causeway_model::{NodeId, format};
 use causeway_wire::codec::{MAX_FRAME, from_slice, to_vec};
 use causeway_wire::peer::RegistryMethod;
 use openraft::raft::{AppendEntriesResponse, VoteResponse};
@@ -27,8 +27,6 @@ pub(crate) const MAX_ENTRIES_LEN: usize = 512 << 10;
 pub(crate) const SNAPSHOT_CHUNK: u64 = 512 << 10;
 /// Maximum accepted snapshot size, in bytes: several times the largest catalog.
 pub(crate) const MAX_SNAPSHOT_LEN: usize = 256 << 20;
-
-const VERSION: u8 = 1;
 
 /// Raft's append-entries. Each entry is a record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -202,7 +200,8 @@ impl From<ProposeError> for LeaderError {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, RaftCallError> {
-    let bytes = to_vec(value).map_err(|error| refused(error.reason(), &error))?;
+    let (version, bytes) = format::encode(|| to_vec(value));
+    let bytes = bytes.map_err(|error| refused(error.reason(), &error))?;
     if bytes.len() >= MAX_BODY {
         let size = bytes.len() + 1;
         return Err(refused(
@@ -211,25 +210,23 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, RaftCallError> 
         ));
     }
     let mut body = Vec::with_capacity(bytes.len() + 1);
-    body.push(VERSION);
+    body.push(u8::try_from(version).unwrap_or(u8::MAX));
     body.extend_from_slice(&bytes);
     Ok(body)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, RaftCallError> {
-    match body.split_first() {
-        Some((&VERSION, bytes)) => {
-            from_slice(bytes).map_err(|error| refused(error.reason(), &error))
-        }
-        Some((version, _)) => Err(refused(
-            "unknown-version",
-            &format!(
-                "the body has version {version}, but this release supports {VERSION}: upgrade the \
-                 older gateway"
-            ),
-        )),
-        None => Err(refused("malformed", &"the body is empty")),
-    }
+    let (&version, bytes) =
+        body.split_first().ok_or_else(|| refused("malformed", &"the body is empty"))?;
+    let Some(decoded) = format::decode(version.into(), || from_slice(bytes)) else {
+        let known = format::header_version(format::LATEST);
+        let message = format!(
+            "the body has version {version}, but this release supports {known}: upgrade the older \
+             gateway"
+        );
+        return Err(refused("unknown-version", &message));
+    };
+    decoded.map_err(|error| refused(error.reason(), &error))
 }
 
 pub(crate) fn refused(reason: &str, message: &impl ToString) -> RaftCallError {

@@ -7,7 +7,7 @@
 //! Integers use network byte order. The checksum is a truncated SHA-256 of the kind's name,
 //! version, length and payload, so a record cannot pass for one of another kind.
 
-use causeway_catalog::{Catalog, Command};
+use causeway_model::format;
 use causeway_wire::CodecError;
 use causeway_wire::codec::{from_slice_unlimited, to_vec_unlimited};
 use serde::Serialize;
@@ -55,22 +55,11 @@ impl RecordKind {
         }
     }
 
-    /// The number of zero bytes to append to upgrade a payload of `version`; `None` if it is
-    /// unsupported.
-    fn missing_bytes(self, version: u16) -> Option<usize> {
-        match self {
-            Self::Snapshot => Catalog::missing_fields(version),
-            _ => (version == self.version()).then_some(0),
-        }
-    }
-
-    /// The newest version this release reads. It is also the version written, except for a catalog
-    /// that fits an older one.
+    /// The newest version this release reads.
     pub(crate) fn version(self) -> u16 {
         match self {
-            Self::Entry => Command::VERSION,
-            Self::Snapshot => Catalog::VERSION,
-            _ => 1,
+            Self::Snapshot => format::LATEST,
+            _ => format::header_version(format::LATEST),
         }
     }
 }
@@ -101,20 +90,17 @@ fn checksum(kind: RecordKind, head: &[u8], payload: &[u8]) -> [u8; CHECKSUM_LEN]
     sum
 }
 
-/// Encodes `value` as a record.
+/// Encodes `value` as a record, in the oldest version that can hold it.
 pub(crate) fn encode_record<T: Serialize>(
     kind: RecordKind,
     value: &T,
 ) -> Result<Vec<u8>, CodecError> {
-    wrap(kind, kind.version(), &to_vec_unlimited(value)?)
-}
-
-/// Encodes a catalog in the oldest version that can hold it.
-pub(crate) fn encode_catalog(catalog: &Catalog) -> Result<Vec<u8>, CodecError> {
-    let payload = to_vec_unlimited(catalog)?;
-    let version = catalog.layout();
-    let missing_bytes = Catalog::missing_fields(version).unwrap_or_default();
-    wrap(RecordKind::Snapshot, version, &payload[..payload.len().saturating_sub(missing_bytes)])
+    let encode = || to_vec_unlimited(value);
+    let (version, payload) = match kind {
+        RecordKind::Snapshot => format::in_oldest_version(format::OLDEST_RELEASED, encode),
+        _ => format::encode(encode),
+    };
+    wrap(kind, version, &payload?)
 }
 
 fn wrap(kind: RecordKind, version: u16, payload: &[u8]) -> Result<Vec<u8>, CodecError> {
@@ -152,16 +138,20 @@ pub(crate) fn decode_record<T: DeserializeOwned>(
     }
     // checked after the checksum, so that a corrupt version is not mistaken for a later release
     let found = u16::from_be_bytes([head[0], head[1]]);
-    match kind.missing_bytes(found) {
-        Some(0) => Ok(from_slice_unlimited(payload)?),
-        Some(zeros) => Ok(from_slice_unlimited(&[payload, &vec![0; zeros]].concat())?),
-        None => Err(RecordError::Version { found, known: kind.version() }),
-    }
+    let (known, decode) = (kind.version(), || from_slice_unlimited(payload));
+    let decoded = match kind {
+        RecordKind::Snapshot => {
+            (1..=known).contains(&found).then(|| format::in_version(found, decode))
+        }
+        _ => format::decode(found, decode),
+    };
+    Ok(decoded.ok_or(RecordError::Version { found, known })??)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_catalog::Catalog;
     use proptest::prelude::*;
 
     proptest! {

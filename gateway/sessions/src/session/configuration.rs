@@ -207,10 +207,12 @@ impl SidecarSession<'_> {
         };
         let mut own: Vec<_> = routes.iter().filter_map(own).collect();
         if self.sidecar.protocol < ASSIGNMENTS {
-            own = for_first_release(own, name);
+            own = most_specific(own, name);
         }
+        let version = causeway_wire::control::format_version(self.sidecar.protocol);
         let view = |(name, record): (RouteName, RouteRecord)| {
-            Some(RouteView { name, created: record.created, spec: record.route.to_json().ok()? })
+            let spec = record.route.downgrade(version).ok()?.to_json().ok()?;
+            Some(RouteView { name, created: record.created, spec })
         };
         let views = own.into_iter().filter_map(view).collect();
         self.sent.routes.insert(name.clone(), routes);
@@ -225,7 +227,7 @@ impl SidecarSession<'_> {
 }
 
 /// Filters the routes of `service` for a sidecar too old to support caller-specific routes.
-fn for_first_release(
+fn most_specific(
     mut routes: Vec<(RouteName, RouteRecord)>,
     service: &ServiceName,
 ) -> Vec<(RouteName, RouteRecord)> {
@@ -235,9 +237,6 @@ fn for_first_release(
     };
     if routes.iter().any(names) {
         routes.retain(names);
-    }
-    for (_, record) in &mut routes {
-        record.route = record.route.for_first_release().into();
     }
     routes
 }

@@ -72,7 +72,7 @@ async fn sidecars_of_earlier_releases_get_routes_that_they_can_read() {
     propose(&gateway, SetRoute { name: "a.shop".parse().unwrap(), route: route.clone().into() })
         .await;
     let earlier = VersionInfo { protocol: ASSIGNMENTS - 1, ..own_version() };
-    for (version, expected) in [(earlier, route.for_first_release()), (own_version(), route)] {
+    for (version, expected) in [(earlier, route.downgrade(2).unwrap()), (own_version(), route)] {
         let mut sidecar = of_release(&gateway, version, workload(&gateway)).await;
         sidecar.send(Subscribe { services: vec![SERVICE.parse().unwrap()] }).await;
         let spec = sidecar.receive(|message| match message {

@@ -2,28 +2,31 @@
 
 use super::{CorsMethod, HeaderKey, OriginPattern};
 use crate::{BoundedU32, BoundedVec};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Controls which cross-origin requests browsers allow.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Cors {
-    /// The allowed origins.
+    /// Allowed origins: `https://shop.example`, `https://*.shop.example` or *.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub allow_origins: BoundedVec<OriginPattern, 0, 64>,
-    /// The allowed methods, in addition to GET, HEAD and POST.
+    /// Allowed methods in addition to GET, HEAD and POST; * for all.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub allow_methods: BoundedVec<CorsMethod, 0, 16>,
-    /// The allowed request headers; `*` for all.
+    /// Request headers that scripts may send; * for all.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub allow_headers: BoundedVec<HeaderKey, 0, 64>,
-    /// The response headers that scripts may read; `*` for all.
+    /// Response headers that scripts may read; * for all.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub expose_headers: BoundedVec<HeaderKey, 0, 64>,
-    /// Whether requests may include cookies and other credentials.
+    /// Whether requests may include credentials such as cookies.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("default" = false))]
     pub allow_credentials: bool,
     /// How long browsers may cache a preflight response, in seconds.
+    #[schemars(title = "seconds")]
     pub max_age: BoundedU32<1, { i32::MAX as u32 }>,
 }
 

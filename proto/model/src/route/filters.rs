@@ -5,17 +5,18 @@ use super::{
     RouteDuration, validate::checked,
 };
 use crate::{BoundedU32, BoundedVec};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
 
 /// Headers to set, add and remove, applied in this order.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct HeaderModifier {
-    /// Headers that replace existing values.
+    /// Headers to set, replacing existing values.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub set: BoundedVec<HeaderEntry, 0, 16>,
-    /// Headers that are appended to existing values.
+    /// Headers to add, keeping existing values.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub add: BoundedVec<HeaderEntry, 0, 16>,
     /// Headers to remove.
@@ -24,7 +25,7 @@ pub struct HeaderModifier {
 }
 
 /// A header to set or add.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HeaderEntry {
     /// Its name.
@@ -34,7 +35,7 @@ pub struct HeaderEntry {
 }
 
 /// A path rewrite. The query is unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "PathModifierDoc", into = "PathModifierDoc")]
 pub enum PathModifier {
     /// Replaces the whole path.
@@ -43,18 +44,21 @@ pub enum PathModifier {
     PrefixMatch(AbsolutePath),
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct PathModifierDoc {
+    /// The type, matching the field that is set. Optional.
     #[serde(skip_serializing_if = "Option::is_none")]
     r#type: Option<PathModifierType>,
+    /// Replaces the whole path.
     #[serde(skip_serializing_if = "Option::is_none")]
     replace_full_path: Option<AbsolutePath>,
+    /// Replaces the matched prefix.
     #[serde(skip_serializing_if = "Option::is_none")]
     replace_prefix_match: Option<AbsolutePath>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 enum PathModifierType {
     ReplaceFullPath,
     ReplacePrefixMatch,
@@ -89,7 +93,7 @@ impl From<PathModifier> for PathModifierDoc {
 }
 
 /// Rewrites the host or path of a request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct UrlRewrite {
     /// The new host.
@@ -101,7 +105,7 @@ pub struct UrlRewrite {
 }
 
 /// A redirect. Unset fields are taken from the request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RequestRedirect {
     /// The new scheme.
@@ -115,13 +119,14 @@ pub struct RequestRedirect {
     pub path: Option<PathModifier>,
     /// The new port. If only the scheme is set, its default port is used.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(title = "port")]
     pub port: Option<NonZeroU16>,
-    /// 301, 302, 303, 307 or 308.
+    /// The response status.
     pub status_code: RedirectStatus,
 }
 
 /// The scheme of a redirect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RedirectScheme {
     /// `http`, port 80.
@@ -131,9 +136,14 @@ pub enum RedirectScheme {
 }
 
 /// The status of a redirect (RFC 9110 section 15.4). The default is 302.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "u16", into = "u16")]
+#[schemars(extend("enum" = RedirectStatus::CODES))]
 pub struct RedirectStatus(u16);
+
+impl RedirectStatus {
+    const CODES: [u16; 5] = [301, 302, 303, 307, 308];
+}
 
 impl Default for RedirectStatus {
     fn default() -> Self {
@@ -145,7 +155,7 @@ impl TryFrom<u16> for RedirectStatus {
     type Error = &'static str;
 
     fn try_from(code: u16) -> Result<Self, &'static str> {
-        if matches!(code, 301..=303 | 307 | 308) {
+        if Self::CODES.contains(&code) {
             Ok(Self(code))
         } else {
             Err("expected 301, 302, 303, 307 or 308")
@@ -164,8 +174,9 @@ pub(super) fn all() -> Percent {
 }
 
 /// Injects faults, to test how callers handle them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
+#[schemars(!remote)]
 pub struct FaultInjection {
     /// Delays requests before forwarding them.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -188,7 +199,7 @@ impl FaultInjection {
 }
 
 /// A delay for a percentage of requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FaultDelay {
     /// The percentage of requests to delay.
@@ -199,14 +210,16 @@ pub struct FaultDelay {
 }
 
 /// An error response for a percentage of requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Self", deny_unknown_fields, rename_all = "camelCase")]
+#[schemars(!remote)]
 pub struct FaultAbort {
     /// The percentage of requests to fail.
     #[serde(default = "all")]
     pub percent: Percent,
     /// The HTTP status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(title = "HTTP status")]
     pub status_code: Option<BoundedU32<400, 599>>,
     /// The gRPC status, as an alternative to the HTTP status.
     #[serde(default, skip_serializing_if = "Option::is_none")]

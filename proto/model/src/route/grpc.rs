@@ -2,10 +2,11 @@
 
 use super::{GrpcName, Pattern};
 use crate::ParseError;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A condition on the gRPC service, the method, or both.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "GrpcMethodDoc", into = "GrpcMethodDoc")]
 pub enum GrpcMethodMatch {
     /// Any method of this service.
@@ -25,18 +26,23 @@ impl GrpcMethodMatch {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct GrpcMethodDoc {
+    /// How the names are compared.
     #[serde(default)]
     r#type: GrpcMatchType,
+    /// The service. Defaults to any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(title = "gRPC service")]
     service: Option<String>,
+    /// The method. Defaults to any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(title = "method")]
     method: Option<String>,
 }
 
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 enum GrpcMatchType {
     #[default]
     Exact,

@@ -2,25 +2,27 @@
 
 use super::{CookieKey, HeaderKey, Percent, RouteDuration, validate::checked};
 use crate::BoundedU32;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A request rate limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct RateLimit {
     /// The sustained rate.
     pub requests_per_second: BoundedU32<1, 1_000_000>,
-    /// The burst size. Defaults to `requests_per_second`.
+    /// Maximum burst after an idle period. Defaults to one second of requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub burst: Option<BoundedU32<1, 1_000_000>>,
-    /// Where the limit is enforced. Defaults to [`RateLimitScope::Sidecar`]. Earlier releases
-    /// cannot parse a route that sets it.
+    /// Scope of the limit. sidecar: each calling sidecar limits its own requests. client: each
+    /// endpoint's sidecar limits the requests of each identity, across all of its replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("default" = RateLimitScope::Sidecar))]
     pub per: Option<RateLimitScope>,
 }
 
 /// Where a rate limit is enforced. Each sidecar counts independently.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RateLimitScope {
     /// Each calling sidecar limits the requests that it sends.
@@ -37,28 +39,28 @@ impl RateLimit {
 }
 
 /// Circuit breaker settings. Unset limits do not apply.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields, rename_all = "camelCase")]
+#[schemars(!remote)]
 pub struct CircuitBreaker {
-    /// Maximum number of in-flight requests to a backend.
+    /// Maximum concurrent requests to a backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_requests: Option<BoundedU32<1, 1_000_000>>,
-    /// Maximum number of requests queued behind `max_requests`. Further requests are refused
-    /// immediately.
+    /// Maximum requests queued while maxRequests is reached. Defaults to none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_pending_requests: Option<BoundedU32<1, 1_000_000>>,
-    /// Maximum number of opaque connections to a backend.
+    /// Maximum connections to a backend on a tcp port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_connections: Option<BoundedU32<1, 1_000_000>>,
-    /// Opens the breaker after this many consecutive errors.
+    /// The breaker opens after this many consecutive errors.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consecutive_errors: Option<BoundedU32<1, 10_000>>,
-    /// Opens the breaker when the success rate is too low.
+    /// The breaker opens when the success rate is too low.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub success_rate: Option<SuccessRate>,
-    /// How long the breaker initially stays open. Doubles each time a probe fails.
+    /// How long the breaker initially stays open; doubles when probes fail.
     pub open_for: RouteDuration,
-    /// The number of consecutive successful probes needed to close the breaker.
+    /// Consecutive requests that must succeed before the breaker closes.
     pub probes: BoundedU32<1, 100>,
 }
 
@@ -95,15 +97,15 @@ impl CircuitBreaker {
 }
 
 /// The minimum success rate of a circuit breaker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct SuccessRate {
-    /// The breaker opens below this percentage.
+    /// Minimum success rate.
     pub percent: Percent,
-    /// The measurement window.
+    /// Period over which the rate is measured.
     #[serde(default = "ten_seconds")]
     pub window: RouteDuration,
-    /// The minimum number of requests in the window before the rate is evaluated.
+    /// Minimum number of requests before the rate is evaluated.
     #[serde(default = "twenty")]
     pub min_requests: BoundedU32<1, 1_000_000>,
 }
@@ -117,7 +119,7 @@ fn twenty() -> BoundedU32<1, 1_000_000> {
 }
 
 /// The key that pins requests to an endpoint for as long as that endpoint exists.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SessionAffinity {
     /// The value of this header.

@@ -2,13 +2,14 @@
 
 use super::{AbsolutePath, GrpcMethodMatch, HeaderKey, HttpMethod, Pattern, QueryKey};
 use crate::{BoundedVec, ParseError};
+use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
 /// Conditions that must all match. An empty match matches every request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RouteMatch {
     /// The path.
@@ -17,10 +18,10 @@ pub struct RouteMatch {
     /// The HTTP or gRPC method.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<MethodMatch>,
-    /// The headers.
+    /// Header conditions; all must match.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub headers: BoundedVec<HeaderMatch, 0, 16>,
-    /// The query parameters.
+    /// Query parameter conditions; all must match.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub query_params: BoundedVec<QueryMatch, 0, 16>,
 }
@@ -59,7 +60,7 @@ impl RouteMatch {
 }
 
 /// A condition on the normalized path.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "PathMatchDoc", into = "PathMatchDoc")]
 pub enum PathMatch {
     /// The exact path.
@@ -70,16 +71,19 @@ pub enum PathMatch {
     Pattern(Pattern),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct PathMatchDoc {
+    /// How the path is compared. A prefix matches whole segments.
     #[serde(default)]
     r#type: PathMatchType,
+    /// The path, prefix or regular expression.
     #[serde(default = "root")]
+    #[schemars(title = "path")]
     value: String,
 }
 
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 enum PathMatchType {
     Exact,
     #[default]
@@ -115,7 +119,8 @@ impl From<PathMatch> for PathMatchDoc {
 }
 
 /// A condition on the method: a string as in an HTTPRoute, or a mapping as in a GRPCRoute.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(untagged)]
 pub enum MethodMatch {
     /// The HTTP method.
     Http(HttpMethod),
@@ -162,7 +167,7 @@ pub type HeaderMatch = FieldMatch<HeaderKey>;
 pub type QueryMatch = FieldMatch<QueryKey>;
 
 /// A condition on a header or query parameter.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(
     try_from = "FieldMatchDoc<N>",
     into = "FieldMatchDoc<N>",
@@ -186,17 +191,21 @@ pub enum ValueMatch {
     Present,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct FieldMatchDoc<N> {
+    /// How the value is compared.
     #[serde(default)]
     r#type: ValueMatchType,
+    /// The name.
     name: N,
+    /// The value or regular expression. Omit it for the type Present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(title = "value")]
     value: Option<String>,
 }
 
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 enum ValueMatchType {
     #[default]
     Exact,

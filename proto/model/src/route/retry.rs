@@ -1,23 +1,25 @@
 //! Timeouts, retries and hedging.
 
 use super::{GrpcCode, Percent, RouteDuration, validate::checked};
-use crate::{BoundedU32, BoundedVec};
+use crate::{BoundedU32, BoundedVec, Since};
+use schemars::JsonSchema;
 use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Request timeouts. Unset or zero (`0s`, as in an HTTPRoute) means no timeout.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields, rename_all = "camelCase")]
+#[schemars(!remote)]
 pub struct RouteTimeouts {
-    /// The timeout for the whole request, including retries.
+    /// Timeout for the whole request, including all attempts.
     #[serde(deserialize_with = "limit", skip_serializing_if = "Option::is_none")]
     pub request: Option<RouteDuration>,
-    /// The timeout for each attempt, until the response starts.
+    /// Timeout for each attempt, until the response starts.
     #[serde(deserialize_with = "limit", skip_serializing_if = "Option::is_none")]
     pub backend_request: Option<RouteDuration>,
-    /// The timeout for each attempt, until the response is complete. An HTTPRoute calls this
-    /// `backendRequest`.
-    #[serde(deserialize_with = "limit", skip_serializing_if = "Option::is_none")]
+    /// Timeout for each attempt, until the response is complete. Equivalent to backendRequest in an
+    /// HTTPRoute.
+    #[serde(deserialize_with = "limit", skip_serializing_if = "Since::<3>::omit")]
     pub backend_response: Option<RouteDuration>,
 }
 
@@ -41,6 +43,18 @@ fn is_zero(text: &str) -> bool {
 checked!(RouteTimeouts);
 
 impl RouteTimeouts {
+    /// Serializes `timeouts`. A version without `backendResponse` gets it as `backendRequest`.
+    pub(super) fn with_fallback<S: Serializer>(
+        timeouts: &Option<Self>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let mut timeouts = *timeouts;
+        if let Some(timeouts) = timeouts.as_mut().filter(|_| !Since::<3>::is_present()) {
+            timeouts.backend_request = timeouts.backend_request.or(timeouts.backend_response);
+        }
+        timeouts.serialize(serializer)
+    }
+
     fn validation_errors(&self) -> Vec<&'static str> {
         let longer = |each: Option<RouteDuration>| {
             self.request.zip(each).is_some_and(|(request, each)| each > request)
@@ -61,26 +75,28 @@ impl RouteTimeouts {
 }
 
 /// Which failures are retried, how often, and with what backoff.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields, rename_all = "camelCase")]
+#[schemars(!remote)]
 pub struct RetryPolicy {
     /// Maximum number of retries after the first attempt.
     pub attempts: BoundedU32<1, 10>,
-    /// The failures to retry. Others are returned to the caller.
+    /// Failures that trigger a retry. Others are returned to the caller.
     pub on: BoundedVec<RetryOn, 0, 5>,
-    /// The HTTP statuses to retry.
+    /// HTTP statuses that trigger a retry.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub codes: BoundedVec<BoundedU32<400, 599>, 0, 32>,
-    /// The gRPC statuses to retry, if the response contains only the status.
+    /// gRPC statuses that trigger a retry if the response contains only the status, for example
+    /// unavailable.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub grpc_codes: BoundedVec<GrpcCode, 0, 16>,
-    /// Declares requests safe to repeat regardless of their method.
+    /// Whether requests are safe to repeat regardless of their method.
     pub idempotent: bool,
-    /// The maximum backoff before the first retry. Doubles with each retry.
+    /// Maximum delay before the first retry; doubles with each retry.
     pub backoff: RouteDuration,
-    /// The upper limit on the backoff.
+    /// Upper limit for the delay between retries.
     pub max_backoff: RouteDuration,
-    /// Limits the extra load from retries.
+    /// Limits the load added by retries. The larger of the two allowances applies.
     pub budget: RetryBudgetSpec,
 }
 
@@ -117,7 +133,7 @@ impl RetryPolicy {
 }
 
 /// A retryable failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum RetryOn {
     /// The connection could not be established.
     #[serde(rename = "connect-failure")]
@@ -138,23 +154,24 @@ pub enum RetryOn {
 
 /// Sends a second, concurrent attempt for requests that are safe to repeat. The first response
 /// wins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct HedgePolicy {
-    /// How long to wait for the first endpoint before also sending to another.
+    /// How long to wait for the first endpoint's response. A typical value is slightly above the
+    /// 95th percentile latency.
     pub after: RouteDuration,
-    /// Limits the extra load from hedges.
+    /// Limits the load added by hedged requests. The larger of the two allowances applies.
     #[serde(default)]
     pub budget: RetryBudgetSpec,
 }
 
 /// Limits retries over the last ten seconds to the larger of a percentage and a minimum rate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RetryBudgetSpec {
-    /// Allowed retries as a percentage of requests.
+    /// Extra attempts allowed, as a percentage of the requests in the last ten seconds.
     pub percent: Percent,
-    /// Retries per second that are allowed regardless of the request rate.
+    /// Extra attempts allowed per second, regardless of the request rate.
     pub min_per_second: BoundedU32<0, 10_000>,
 }
 

@@ -1,49 +1,58 @@
 //! Route rules and their validation.
 
+use super::backend::BackendRefs;
 use super::{
     BackendRef, CircuitBreaker, Filters, HedgePolicy, MethodMatch, PathMatch, PathModifier,
     RateLimit, RateLimitScope, RetryPolicy, RouteMatch, RouteTimeouts, SessionAffinity, UrlRewrite,
     validate::checked,
 };
 use crate::{BoundedVec, Label};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How matching requests are handled.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields, rename_all = "camelCase")]
+#[schemars(!remote)]
 pub struct RouteRule {
     /// The rule's name in logs and metrics, unique in the route.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(title = "name in logs")]
     pub name: Option<Label>,
-    /// The rule applies if any of these match. Empty means all requests.
+    /// The rule applies to requests that match any entry, or to all requests if omitted. At most
+    /// 128 per route.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub matches: BoundedVec<RouteMatch, 0, 64>,
-    /// Filters for requests and responses.
+    /// Filters applied to requests and responses, each at most once.
     #[serde(skip_serializing_if = "Filters::is_empty")]
     pub filters: Filters,
-    /// The weighted backends. If empty, requests go to the service that the client requested.
+    /// Weighted backends for the requests. Defaults to the service itself.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    pub backend_refs: BoundedVec<BackendRef, 0, 16>,
-    /// The timeouts.
+    #[schemars(schema_with = "BackendRef::list_schema")]
+    pub backend_refs: BackendRefs,
+    /// Request timeouts. A shorter deadline from the caller takes precedence. 0s means no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(serialize_with = "RouteTimeouts::with_fallback")]
     pub timeouts: Option<RouteTimeouts>,
-    /// The retry policy.
+    /// Retry policy, for requests with a body of at most 64 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryPolicy>,
-    /// The hedging policy for slow requests.
+    /// Also sends a slow request to another endpoint and uses the first response. Applies to
+    /// requests that are safe to repeat (see retry.idempotent), with a body of at most 64 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hedge: Option<HedgePolicy>,
-    /// The rate limit.
+    /// Request rate limit. Excess requests get 429.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate_limit: Option<RateLimit>,
-    /// The circuit breaker for each backend.
+    /// Limits that protect a backend from overload. Omitted limits do not apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub circuit_breaker: Option<CircuitBreaker>,
-    /// The session affinity.
+    /// Requests with the same value of this key go to the same endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_affinity: Option<SessionAffinity>,
-    /// Whether to adapt each backend's concurrency limit to what it can handle without queueing.
+    /// Whether to limit concurrent requests to what a backend can handle without queuing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("default" = false))]
     pub adaptive_concurrency: bool,
 }
 

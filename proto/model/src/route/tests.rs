@@ -313,7 +313,7 @@ fn routes_are_downgraded_for_the_first_release() {
             "timeouts": { "request": "2s", "backendRequest": "1s" },
         }],
     });
-    assert_eq!(serde_json::to_value(route.for_first_release()).unwrap(), first);
+    assert_eq!(serde_json::to_value(route.downgrade(2).unwrap()).unwrap(), first);
     assert!(route.needs_later_release() && !read(&first).unwrap().needs_later_release());
 }
 

@@ -8,7 +8,8 @@ use crate::disk::{self, RegistryDisk, STATE};
 use crate::propose::ProposeError;
 use crate::record::RecordKind;
 use causeway_catalog::{CommandBody, CommandSupport, SupportVerdict};
-use causeway_model::NodeId;
+use causeway_model::{NodeId, format};
+use causeway_wire::codec::to_vec_unlimited;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -51,20 +52,28 @@ impl Registry {
         command: &CommandBody,
         deadline: Instant,
     ) -> Result<(), ProposeError> {
-        let number = command.required_number();
-        if number <= self.inner.known_to_all {
-            return Ok(());
-        }
         let until = deadline.min(Instant::now() + ANNOUNCEMENT_TIMEOUT);
-        loop {
-            match self.support_verdict(number) {
-                SupportVerdict::Supported => return Ok(()),
-                SupportVerdict::Pending(_) if Instant::now() < until => sleep(POLL_INTERVAL).await,
-                SupportVerdict::Pending(node) | SupportVerdict::Unsupported(node) => {
-                    return Err(too_old(node, command));
+        for number in self.required_numbers(command) {
+            loop {
+                match self.support_verdict(number) {
+                    SupportVerdict::Supported => break,
+                    SupportVerdict::Pending(_) if Instant::now() < until => {
+                        sleep(POLL_INTERVAL).await;
+                    }
+                    SupportVerdict::Pending(node) | SupportVerdict::Unsupported(node) => {
+                        return Err(too_old(node, command, number));
+                    }
                 }
             }
         }
+        Ok(())
+    }
+
+    /// What a member must have announced to read `command` and all the fields that it uses.
+    fn required_numbers(&self, command: &CommandBody) -> Vec<u16> {
+        let (version, _) = format::encode(|| to_vec_unlimited(command));
+        let numbers = [Some(command.required_number()), CommandBody::format_number(version)];
+        numbers.into_iter().flatten().filter(|&number| number > self.inner.known_to_all).collect()
     }
 
     fn support_verdict(&self, number: u16) -> SupportVerdict {
@@ -84,15 +93,12 @@ impl Registry {
         leader: NodeId,
         command: &CommandBody,
     ) -> Result<(), ProposeError> {
-        let number = command.required_number();
-        if number > self.inner.known_to_all && self.inner.commands.borrow().lacks(leader, number) {
-            return Err(too_old(leader, command));
-        }
-        Ok(())
+        let mut numbers = self.required_numbers(command).into_iter();
+        let lacking = numbers.find(|&number| self.inner.commands.borrow().lacks(leader, number));
+        lacking.map_or(Ok(()), |number| Err(too_old(leader, command, number)))
     }
 }
 
-fn too_old(node: NodeId, command: &CommandBody) -> ProposeError {
-    let number = command.required_number();
+fn too_old(node: NodeId, command: &CommandBody, number: u16) -> ProposeError {
     ProposeError::MemberTooOld { node, command: command.name().to_owned(), number }
 }

@@ -20,7 +20,7 @@ mod presence;
 mod values;
 
 use causeway_catalog::{Catalog, Command, CommandBody, CommandRefusal};
-use causeway_model::{ClaimName, IssuerKeys, Revision};
+use causeway_model::{ClaimName, IssuerKeys, Revision, format};
 use causeway_wire::codec::{from_slice_unlimited, to_vec_unlimited};
 use folder::{Golden, Sample};
 use serde::Serialize;
@@ -38,34 +38,26 @@ fn stored<T>(name: String, value: T) -> Sample
 where
     T: Serialize + DeserializeOwned + PartialEq + Debug + 'static,
 {
-    Sample::bytes(
-        name,
-        to_vec_unlimited(&value).unwrap(),
-        move |bytes| match from_slice_unlimited::<T>(bytes) {
+    let (version, bytes) = format::encode(|| to_vec_unlimited(&value).unwrap());
+    Sample::bytes(name, bytes, move |bytes| {
+        match format::decode(version, || from_slice_unlimited::<T>(bytes)).unwrap() {
             Ok(read) if read == value => Ok(()),
             Ok(read) => Err(format!("reads as {read:?}")),
             Err(error) => Err(error.to_string()),
-        },
-    )
+        }
+    })
 }
 
 /// A sample of a whole catalog. One from an earlier release only has to round-trip, because its
 /// audit texts may differ.
 fn snapshot(name: &str, catalog: &Catalog) -> Sample {
-    let zeros = Catalog::missing_fields(catalog.layout()).unwrap();
-    let written = move |catalog: &Catalog| {
-        let mut bytes = to_vec_unlimited(catalog).unwrap();
-        assert_eq!(
-            bytes.split_off(bytes.len() - zeros),
-            vec![0; zeros],
-            "what an older layout lacks is not empty"
-        );
-        bytes
+    let written = |catalog: &Catalog| {
+        format::in_oldest_version(format::OLDEST_RELEASED, || to_vec_unlimited(catalog).unwrap())
     };
-    Sample::bytes(name, written(catalog), move |bytes| {
-        let whole = [bytes, &vec![0; zeros]].concat();
-        let read: Catalog = from_slice_unlimited(&whole).map_err(|error| error.to_string())?;
-        (written(&read) == bytes)
+    let (version, bytes) = written(catalog);
+    Sample::bytes(name, bytes, move |bytes| {
+        let read = format::in_version(version, || from_slice_unlimited(bytes));
+        (written(&read.map_err(|error| error.to_string())?).1 == bytes)
             .then_some(())
             .ok_or_else(|| "is written in another way".to_owned())
     })

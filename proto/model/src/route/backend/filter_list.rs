@@ -1,13 +1,15 @@
 //! Converts between the Gateway API's list of filters and a struct with one field per filter.
 
 use super::BackendRef;
-use crate::BoundedVec;
 use crate::route::filters::all;
 use crate::route::{Cors, FaultInjection, HeaderModifier, Percent, RequestRedirect, UrlRewrite};
+use crate::{BoundedVec, Since};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde_json::Value;
 use serde::{Deserialize, Serialize};
 
 /// The filters of a rule or backend. Their order in the document is irrelevant.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "BoundedVec<FilterDoc, 0, 16>", into = "Vec<FilterDoc>")]
 pub struct Filters {
     /// Changes to request headers.
@@ -32,6 +34,23 @@ impl Filters {
         *self == Self::default()
     }
 
+    /// The schema of the filters that are allowed on a backend.
+    pub(super) fn backend_schema(generator: &mut SchemaGenerator) -> Schema {
+        let rule_only = ["requestRedirect", "faultInjection", "cors"];
+        let is_allowed = |name: &str| !rule_only.iter().any(|one| one.eq_ignore_ascii_case(name));
+        let mut list = Self::json_schema(generator);
+        if let Some(Value::Object(fields)) = list.pointer_mut("/items/properties") {
+            fields.retain(|name, _| is_allowed(name));
+        }
+        if let Some(Value::Array(types)) = list.pointer_mut("/items/properties/type/enum") {
+            types.retain(|name| name.as_str().is_none_or(is_allowed));
+        }
+        let description =
+            "Filters for this backend's requests and responses, in addition to the rule's filters.";
+        list.insert("description".to_owned(), description.into());
+        list
+    }
+
     /// Returns an error if any filter is not allowed on a backend.
     pub(in crate::route) fn backend_filter_error(&self) -> Option<&'static str> {
         let for_all = self.redirect.is_some() || self.fault.is_some() || self.cors.is_some();
@@ -43,7 +62,7 @@ impl Filters {
 }
 
 /// Mirrors requests to another backend and discards the responses.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct RequestMirror {
     /// The mirror backend. Its weight is ignored.
@@ -57,28 +76,36 @@ pub struct RequestMirror {
 const MAX_MIRRORS: usize = 4;
 
 /// The document form of a filter. The field that is set determines the kind; `type` is optional.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct FilterDoc {
+    /// The filter type, matching the field that is set. Optional.
     #[serde(skip_serializing_if = "Option::is_none")]
     r#type: Option<FilterType>,
+    /// Modifies request headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     request_header_modifier: Option<HeaderModifier>,
+    /// Modifies response headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     response_header_modifier: Option<HeaderModifier>,
+    /// Rewrites the host or path sent to the server.
     #[serde(skip_serializing_if = "Option::is_none")]
     url_rewrite: Option<UrlRewrite>,
+    /// Responds with a redirect. Omitted parts are taken from the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     request_redirect: Option<RequestRedirect>,
+    /// Mirrors requests to another backend and discards the responses. At most 4 mirrors.
     #[serde(skip_serializing_if = "Option::is_none")]
     request_mirror: Option<RequestMirror>,
+    /// Injects faults, for testing.
     #[serde(skip_serializing_if = "Option::is_none")]
     fault_injection: Option<FaultInjection>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Cross-origin resource sharing. The sidecar responds to preflight requests itself.
+    #[serde(skip_serializing_if = "Since::<3>::omit")]
     cors: Option<Cors>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 enum FilterType {
     RequestHeaderModifier,
     ResponseHeaderModifier,
@@ -92,6 +119,11 @@ enum FilterType {
 }
 
 impl FilterDoc {
+    /// Whether the format version in scope has this filter, so that more than `type` is written.
+    fn is_written(&self) -> bool {
+        !matches!(serde_json::to_value(self), Ok(Value::Object(doc)) if doc.len() == 1)
+    }
+
     /// The type of the single field that is set.
     fn kind(&self) -> Result<FilterType, &'static str> {
         let given = [
@@ -195,6 +227,7 @@ impl From<Filters> for Vec<FilterDoc> {
         if let cors @ Some(_) = filters.cors {
             docs.push(FilterDoc { cors, ..of(FilterType::Cors) });
         }
+        docs.retain(FilterDoc::is_written);
         docs
     }
 }
