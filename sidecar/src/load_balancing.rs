@@ -20,10 +20,11 @@ use causeway_balance::{EndpointFault, SuspectClusters};
 use causeway_model::{ClusterId, PortKey, ServiceName};
 use causeway_wire::CloseCode;
 use cluster_rtt::ClusterRtts;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
@@ -126,7 +127,7 @@ impl LoadBalancers {
 
     /// Returns the balancer for `port` of `service`, creating it if needed.
     pub(crate) fn for_port(&self, service: &ServiceName, port: PortKey) -> Arc<PortBalancer> {
-        let mut balancers = lock(&self.balancers);
+        let mut balancers = self.balancers.lock();
         let known = balancers
             .by_service
             .get(service)
@@ -168,7 +169,7 @@ impl LoadBalancers {
 
     /// Whether `cluster` is suspected of being unreachable.
     pub(crate) fn is_suspect(&self, cluster: ClusterId) -> bool {
-        self.suspected.load(Relaxed) > 0 && lock(&self.suspects).suspects.contains(cluster)
+        self.suspected.load(Relaxed) > 0 && self.suspects.lock().suspects.contains(cluster)
     }
 
     /// Waits until any cluster becomes suspect.
@@ -178,24 +179,24 @@ impl LoadBalancers {
 
     /// The class of the path to `cluster`.
     pub(crate) fn path_class(&self, cluster: ClusterId) -> u8 {
-        lock(&self.paths).class(cluster)
+        self.paths.lock().class(cluster)
     }
 
     /// Whether `cluster` should be dialed to measure its round-trip time.
     pub(crate) fn needs_measurement(&self, cluster: ClusterId) -> bool {
-        lock(&self.paths).is_due(cluster, Instant::now())
+        self.paths.lock().is_due(cluster, Instant::now())
     }
 
     /// Periodically updates the round-trip times to clusters from the open connections.
     pub(crate) fn measure(&self, peers: impl FnOnce() -> Vec<Arc<PeerConnection>>) {
-        lock(&self.paths).measure(peers, Instant::now());
+        self.paths.lock().measure(peers, Instant::now());
     }
 
     /// How long `cluster` may be unresponsive before it becomes suspect. At least the attempt
     /// timeout if its round-trip time is unknown.
     pub(crate) fn suspect_after(&self, cluster: ClusterId) -> Duration {
         let least = self.config.suspect_after.get();
-        match lock(&self.paths).round_trip(cluster) {
+        match self.paths.lock().round_trip(cluster) {
             Some(rtt) => least.max(rtt.saturating_mul(SUSPECT_ROUND_TRIPS)),
             None if self.is_own(cluster) => least,
             None => least.max(self.config.attempt_timeout.get()),
@@ -208,7 +209,7 @@ impl LoadBalancers {
             return;
         }
         let now = Instant::now();
-        let mut state = lock(&self.suspects);
+        let mut state = self.suspects.lock();
         let Some(blamed) = state.suspects.on_response(cluster, target, now) else { return };
         state.last_suspected.insert(cluster, now);
         self.update_suspect_count(&state);
@@ -257,7 +258,7 @@ impl LoadBalancers {
         timed_out: Option<(PeerTarget, Instant)>,
     ) -> SuspicionOutcome {
         let now = Instant::now();
-        let mut state = lock(&self.suspects);
+        let mut state = self.suspects.lock();
         state.last_suspected.insert(cluster, now);
         if !state.suspects.suspect(cluster, timed_out, now) {
             return SuspicionOutcome::Unchanged;
@@ -272,7 +273,7 @@ impl LoadBalancers {
 
     /// Clears a suspicion that is no longer being probed.
     pub(crate) fn clear_suspicion(&self, cluster: ClusterId) {
-        let mut state = lock(&self.suspects);
+        let mut state = self.suspects.lock();
         state.suspects.on_response(cluster, None, Instant::now());
         self.update_suspect_count(&state);
     }
@@ -304,7 +305,7 @@ impl LoadBalancers {
         let cluster = target.cluster();
         // a timeout while the cluster was suspect is not the endpoint's fault
         let was_suspect =
-            lock(&self.suspects).last_suspected.get(&cluster).is_some_and(|last| *last >= began);
+            self.suspects.lock().last_suspected.get(&cluster).is_some_and(|last| *last >= began);
         if self.has_gateway()
             && !was_suspect
             && (cluster == self.own_cluster || snapshot.has_received())
@@ -320,7 +321,7 @@ impl LoadBalancers {
             return;
         }
         let balancers: Vec<Arc<PortBalancer>> = {
-            let balancers = lock(&self.balancers);
+            let balancers = self.balancers.lock();
             balancers
                 .by_service
                 .values()
@@ -332,10 +333,6 @@ impl LoadBalancers {
             balancer.record_failure(target, fault, began);
         }
     }
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -14,13 +14,14 @@ use cache::{MissingNamePart, NameCache};
 use causeway_control::{EndpointLookupError, VipQueryError};
 use causeway_model::{PortSet, ServiceName, Vip, VipName};
 use causeway_wire::view::{EndpointView, ServiceView};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::any::Any;
 use std::fmt;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout_at};
@@ -93,14 +94,13 @@ impl ActiveName {
 
     /// Sets or clears the reason why traffic to its virtual address would not reach the sidecar.
     pub(crate) fn set_unavailable_reason(&self, why: Option<String>) {
-        *self.unavailable_reason.lock().unwrap_or_else(PoisonError::into_inner) =
-            why.map(Into::into);
+        *self.unavailable_reason.lock() = why.map(Into::into);
     }
 
     /// Why its virtual address must not be handed out: clients would reach another program, or
     /// nothing.
     pub(crate) fn unavailable_reason(&self) -> Option<Arc<str>> {
-        self.unavailable_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.unavailable_reason.lock().clone()
     }
 
     /// Whether it was requested since startup, rather than only restored.
@@ -111,7 +111,7 @@ impl ActiveName {
     /// Its ports across all clusters; `None` while no cluster offers it.
     pub(crate) fn ports(&self) -> Option<PortSet> {
         let view = self.view.borrow().clone()?;
-        let mut known = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.ports.lock();
         if let Some((of, ports)) = &*known
             && Arc::ptr_eq(of, &view)
         {
@@ -134,7 +134,7 @@ impl ActiveName {
 
     /// Returns whether a preconnect is due, and if so records it.
     fn try_begin_warming(&self, now: Instant) -> bool {
-        let mut warmed = self.warmed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warmed = self.warmed.lock();
         let due = warmed.is_none_or(|at| now.saturating_duration_since(at) >= WARM_INTERVAL);
         if due {
             *warmed = Some(now);
@@ -257,7 +257,7 @@ impl NameTable {
             ))
         })?;
         let found = self.look_up(&name, deadline).await;
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.write();
         let (found, evicted) = match found? {
             Ok(found) => table.add(found),
             Err(missing) => {
@@ -296,7 +296,7 @@ impl NameTable {
         for (name, vip) in remembered.into_iter().skip(excess) {
             let subscribed = self.directory.subscribe(&name);
             let name = ActiveName::new(name, vip, subscribed);
-            let (name, _) = self.table.write().unwrap_or_else(PoisonError::into_inner).add(name);
+            let (name, _) = self.table.write().add(name);
             if let Some(observer) = self.observer.get() {
                 observer.name_in_use(&name);
             }
@@ -316,10 +316,7 @@ impl NameTable {
                 () = tokio::time::sleep(REFRESH_INTERVAL) => {}
                 () = stop.cancelled() => return,
             }
-            self.table
-                .write()
-                .unwrap_or_else(PoisonError::into_inner)
-                .expire_unknown(Instant::now());
+            self.table.write().expire_unknown(Instant::now());
             let all = self.table().all().collect::<Vec<_>>();
             if let Some(observer) = self.observer.get() {
                 all.iter().for_each(|name| observer.name_in_use(name));
@@ -360,7 +357,7 @@ impl NameTable {
     }
 
     fn table(&self) -> RwLockReadGuard<'_, NameCache> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner)
+        self.table.read()
     }
 }
 

@@ -30,12 +30,13 @@ use futures_util::future::Shared;
 use half_closed::HalfClosedStreams;
 use identity_header::IdentityHeader;
 use liveness::ConnectionLiveness;
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -234,7 +235,7 @@ impl PeerConnection {
 
     /// Records that a stream header is being sent, which a live peer acknowledges immediately.
     pub(crate) fn expect_ack(&self) {
-        let mut liveness = self.liveness.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut liveness = self.liveness.lock();
         if !liveness.is_awaiting_ack() {
             let now = Instant::now();
             liveness.update(self.connection.stats().udp_rx.datagrams, now);
@@ -277,7 +278,7 @@ impl PeerConnection {
             sleep(if suspect { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
             let (stats, now) = (self.connection.stats(), Instant::now());
             let now_suspect = {
-                let mut liveness = self.liveness.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut liveness = self.liveness.lock();
                 liveness.update(stats.udp_rx.datagrams, now);
                 liveness.is_suspect(now, stats.path.rtt, keep_alive)
             };
@@ -378,7 +379,7 @@ impl PeerConnection {
                 () = sleep(limit.map_or(interval, |limit| interval.min(limit))) => {}
                 () = self.wake.notified() => continue,
             }
-            let since = *self.last_used.lock().unwrap_or_else(PoisonError::into_inner);
+            let since = *self.last_used.lock();
             let long = limit.is_some_and(|limit| since.elapsed() >= limit);
             let over = (long || self.is_expired()) && !is_needed() || self.superseded.load(Relaxed);
             if self.streams() == 0 && over {
@@ -403,7 +404,7 @@ impl StreamLease {
 
 impl Drop for StreamLease {
     fn drop(&mut self) {
-        *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.0.last_used.lock() = Instant::now();
         self.0.streams.fetch_sub(1, Relaxed);
     }
 }

@@ -1,6 +1,6 @@
 //! Limits how often something happens per second.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 /// Allows a number of events in each period of one second.
@@ -13,7 +13,7 @@ pub(crate) struct PerSecondQuota {
 impl PerSecondQuota {
     /// Counts an event at `now`. Returns whether it is among the first `limit` of its period.
     pub(crate) fn admit(&self, limit: u32, now: Instant) -> bool {
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.used.lock();
         let current = used
             .filter(|(start, _)| now.saturating_duration_since(*start) < Duration::from_secs(1));
         let (start, count) = current.unwrap_or((now, 0));

@@ -20,8 +20,9 @@ pub(crate) use table::{PortRouteTable, RoutedRequest};
 use crate::names::SubscribedService;
 use causeway_control::RouteCache;
 use causeway_model::{ServiceName, VipName};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -47,10 +48,6 @@ impl OutboundRouting {
         Self { cached, subscribe, tables: Mutex::default() }
     }
 
-    fn tables(&self) -> MutexGuard<'_, BTreeMap<ServiceName, RouteTablesByPort>> {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The routes that apply to `route`, if any. Must be called inside a runtime.
     pub(crate) fn table_for(&self, route: &OutboundRoute) -> Option<Arc<PortRouteTable>> {
         if route.is_direct() { None } else { self.table(&route.service, route.port.port) }
@@ -60,7 +57,7 @@ impl OutboundRouting {
     /// runtime.
     pub(crate) fn table(&self, service: &ServiceName, port: u16) -> Option<Arc<PortRouteTable>> {
         let cached = Arc::clone(self.cached.borrow().get(service)?);
-        let mut tables = self.tables();
+        let mut tables = self.tables.lock();
         let before = tables.get(service).and_then(|ports| ports.get(&port));
         if let Some(table) = before.filter(|table| table.is_compiled_from(&cached)) {
             return Some(Arc::clone(table));
@@ -83,7 +80,7 @@ impl OutboundRouting {
         while let Some(Ok(())) = end.run_until_cancelled(cached.changed()).await {
             let now = Arc::clone(&cached.borrow_and_update());
             let used: Vec<(ServiceName, u16)> = {
-                let mut tables = self.tables();
+                let mut tables = self.tables.lock();
                 tables.retain(|service, _| now.get(service).is_some());
                 tables
                     .iter()

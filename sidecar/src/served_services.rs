@@ -14,8 +14,9 @@ use causeway_control::ControlClient;
 use causeway_model::{Health, PortSet, ServiceName};
 use causeway_runtime::{Readiness, Tasks};
 use causeway_wire::control::{Assigned, MAX_SERVED, ServedService};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -56,16 +57,12 @@ impl ServedHealth {
         Self(Arc::new(Mutex::new(HealthSources { application, ..HealthSources::default() })))
     }
 
-    fn sources(&self) -> MutexGuard<'_, HealthSources> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns a callback that takes check results and reports the combined health to gateways.
     pub(crate) fn callback(&self, control: &ControlClient) -> HealthCallback {
         let (service_health, control) = (self.clone(), control.clone());
         Arc::new(move |service, health| {
             // held while reporting, to keep changes in order
-            let mut sources = service_health.sources();
+            let mut sources = service_health.0.lock();
             sources.application.insert(service.clone(), health);
             control.report_health(service, sources.health(service));
         })
@@ -166,7 +163,7 @@ impl AssignmentFollower {
         let config = SidecarConfig { serve: assigned, health: Vec::new(), ..self.config.clone() };
         let refusing = RefusingPorts::find(&config, &self.app).await;
         {
-            let mut sources = self.service_health.sources();
+            let mut sources = self.service_health.0.lock();
             for service in config.services().keys().filter(|service| !self.is_configured(service)) {
                 sources
                     .application
@@ -199,7 +196,7 @@ impl AssignmentFollower {
 
     fn register(&self, assignment: &Assigned, next: &[ServeSpec]) {
         // held while reporting, as in `ServedHealth::callback`
-        let mut sources = self.service_health.sources();
+        let mut sources = self.service_health.0.lock();
         sources.platform = platform(assignment);
         let served = services(next).into_iter();
         let served = served.map(|(name, ports)| ServedService {
@@ -212,7 +209,7 @@ impl AssignmentFollower {
 
     /// Applies an assignment in which only the health changed.
     fn set_platform(&self, assignment: &Assigned) {
-        let mut sources = self.service_health.sources();
+        let mut sources = self.service_health.0.lock();
         sources.platform = platform(assignment);
         for service in &assignment.services {
             self.control.report_health(&service.name, sources.health(&service.name));

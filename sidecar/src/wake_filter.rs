@@ -3,10 +3,11 @@
 //! One task relays both directions of a connection and watches for its end. Without this filter,
 //! every wakeup would poll all of those futures, each taking its own locks.
 
+use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// Polls a pending future again only after it has signaled a wakeup.
@@ -58,16 +59,12 @@ impl WakeFilter {
 impl WakeFlag {
     /// Registers `task` for wakeups. Returns whether it replaced a different waker.
     fn register(&self, task: &Waker) -> bool {
-        let mut known = self.task();
+        let mut known = self.task.lock();
         let other = !known.will_wake(task);
         if other {
             known.clone_from(task);
         }
         other
-    }
-
-    fn task(&self) -> MutexGuard<'_, Waker> {
-        self.task.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -78,7 +75,7 @@ impl Wake for WakeFlag {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.woken.store(true, Ordering::Release);
-        self.task().wake_by_ref();
+        self.task.lock().wake_by_ref();
     }
 }
 

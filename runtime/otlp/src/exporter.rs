@@ -11,8 +11,8 @@ use crate::span_export::SpanExport;
 use crate::span_queue::SpanSender;
 use causeway_runtime::Metrics;
 use opentelemetry::KeyValue;
+use parking_lot::Mutex;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long a span waits for its batch to fill.
@@ -80,7 +80,7 @@ impl OtlpExporter {
     /// Exports the queued spans and the final metrics. Blocks for at most `timeout`.
     pub fn shutdown(&self, timeout: Duration) {
         self.spans.close();
-        let _ = self.ended.lock().unwrap_or_else(PoisonError::into_inner).recv_timeout(timeout);
+        let _ = self.ended.lock().recv_timeout(timeout);
     }
 }
 

@@ -3,9 +3,10 @@
 use crate::context::{SpanId, TraceId};
 use opentelemetry::KeyValue;
 use opentelemetry::trace::SpanKind;
+use parking_lot::{Condvar, Mutex};
 use prometheus_client::metrics::counter::Counter;
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 /// Maximum number of queued spans: about 1.5 MiB with 20 attributes each.
@@ -63,7 +64,7 @@ struct QueuedSpans {
 impl SpanSender {
     /// Queues a span. Drops and counts it if the queue is full or the exporter has stopped.
     pub fn send(&self, span: FinishedSpan) {
-        let mut queue = self.lock();
+        let mut queue = self.shared.queue.lock();
         if queue.closed || queue.spans.len() >= MAX_QUEUED_SPANS {
             self.shared.dropped.inc();
             return;
@@ -78,22 +79,18 @@ impl SpanSender {
     /// closed and empty.
     pub(crate) fn next_batch(&self, delay: Duration) -> Option<Vec<FinishedSpan>> {
         let waits = |queue: &mut QueuedSpans| !queue.closed && queue.spans.len() < BATCH_SPANS;
-        let woken = self.shared.wake.wait_timeout_while(self.lock(), delay, waits);
-        let (mut queue, _) = woken.unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.shared.queue.lock();
+        self.shared.wake.wait_while_for(&mut queue, waits, delay);
         let count = queue.spans.len().min(BATCH_SPANS);
         (count > 0 || !queue.closed).then(|| queue.spans.drain(..count).collect())
     }
 
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        self.shared.queue.lock().closed = true;
         self.shared.wake.notify_one();
     }
 
     pub(crate) fn dropped(&self) -> Counter {
         self.shared.dropped.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, QueuedSpans> {
-        self.shared.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

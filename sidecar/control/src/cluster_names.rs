@@ -3,8 +3,9 @@
 
 use causeway_model::{ClusterName, TrustDomain};
 use causeway_wire::control::MAX_BUNDLES;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// Cluster names by trust domain, for logs. Clones share the map.
 #[derive(Clone, Debug, Default)]
@@ -13,7 +14,7 @@ pub struct ClusterNames(Arc<RwLock<BTreeMap<TrustDomain, ClusterName>>>);
 impl ClusterNames {
     /// The name of the cluster with `domain`, if known.
     pub fn get(&self, domain: &TrustDomain) -> Option<ClusterName> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(domain).cloned()
+        self.0.read().get(domain).cloned()
     }
 
     /// Records a name received from a gateway.
@@ -21,7 +22,7 @@ impl ClusterNames {
         if self.get(domain).as_ref() == Some(name) {
             return;
         }
-        let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.write();
         if known.len() < MAX_BUNDLES || known.contains_key(domain) {
             known.insert(domain.clone(), name.clone());
         }

@@ -1,10 +1,10 @@
 //! Buffers the denials of dry-run access policies until they are reported to a gateway.
 
-use crate::sync::lock;
 use causeway_model::DryRunRefusal;
 use causeway_policy::DryRunCounter;
 use causeway_wire::control::{DryRunReport, MAX_DRY_RUN_REFUSALS};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// Unreported denials of dry-run access policies. Clones share the buffer.
@@ -22,12 +22,12 @@ impl Default for DryRunBuffer {
 impl DryRunBuffer {
     /// Counts `refusal`. It is reported to a gateway within a few seconds.
     pub fn add(&self, refusal: DryRunRefusal) {
-        lock(&self.0).add(Instant::now(), refusal);
+        self.0.lock().add(Instant::now(), refusal);
     }
 
     /// Removes and returns the pending report, if any. The caller must send it.
     pub fn take(&self) -> Option<DryRunReport> {
-        let mut tally = lock(&self.0);
+        let mut tally = self.0.lock();
         if tally.is_empty() {
             return None;
         }
@@ -41,7 +41,7 @@ impl DryRunBuffer {
 
     /// Restores a report that could not be sent.
     pub(crate) fn put_back(&self, report: DryRunReport) {
-        let (mut tally, now) = (lock(&self.0), Instant::now());
+        let (mut tally, now) = (self.0.lock(), Instant::now());
         report.refusals.into_iter().for_each(|refusal| tally.add(now, refusal));
         tally.add_others(report.others);
     }

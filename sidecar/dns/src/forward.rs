@@ -19,8 +19,9 @@ use exchange::DnsExchangeError;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use loop_detection::DnsLoopDetector;
+use parking_lot::Mutex;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use upstream::DnsUpstream;
@@ -65,7 +66,7 @@ impl DnsForwarder {
 
     /// The cached answer to `question` and its age in seconds.
     pub(crate) fn cached(&self, question: &DnsQuestion) -> Option<(Arc<UpstreamAnswer>, u32)> {
-        let cached = self.cache().get(&DnsCacheKey::of(question), Instant::now());
+        let cached = self.cache.lock().get(&DnsCacheKey::of(question), Instant::now());
         match cached {
             Some(_) => self.metrics.cache_hits.inc(),
             None => self.metrics.cache_misses.inc(),
@@ -79,7 +80,7 @@ impl DnsForwarder {
         let pending = self.in_flight.join(key.clone(), async {
             let forwarded = self.query_upstreams(question).await;
             if let DnsForwardResult::Answer(answer) = &forwarded {
-                let mut cache = self.cache();
+                let mut cache = self.cache.lock();
                 cache.insert(key, answer, Instant::now());
                 self.metrics.cache_bytes.set(i64::try_from(cache.bytes()).unwrap_or(i64::MAX));
             }
@@ -144,10 +145,6 @@ impl DnsForwarder {
             () = watch => {}
             () = stop.cancelled() => {}
         }
-    }
-
-    fn cache(&self) -> std::sync::MutexGuard<'_, DnsCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

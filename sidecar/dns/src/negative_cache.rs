@@ -2,8 +2,8 @@
 //! gateways.
 
 use causeway_model::VipName;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Further names are not cached.
@@ -22,12 +22,12 @@ impl NegativeCache {
     }
 
     pub(crate) fn contains(&self, name: &VipName, now: Instant) -> bool {
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = self.names.lock();
         names.get(name).is_some_and(|&until| now < until)
     }
 
     pub(crate) fn insert(&self, name: VipName, now: Instant) {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         if names.len() >= MAX_ENTRIES {
             names.retain(|_, &mut until| now < until);
         }
@@ -53,6 +53,6 @@ mod tests {
         assert!(!absent.contains(&name(0), later));
         absent.insert(name(MAX_ENTRIES), later);
         assert!(absent.contains(&name(MAX_ENTRIES), later));
-        assert_eq!(absent.names.lock().unwrap().len(), 1);
+        assert_eq!(absent.names.lock().len(), 1);
     }
 }

@@ -1,8 +1,9 @@
 //! Coalesces concurrent identical lookups into one.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The lookups in flight, by key. Bounded by the callers, since each entry has at least one waiter.
@@ -25,7 +26,7 @@ struct InFlightGuard<K: Eq + Hash, V> {
 
 impl<K: Eq + Hash, V> Drop for InFlightGuard<K, V> {
     fn drop(&mut self) {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.key);
+        self.in_flight.lock().remove(&self.key);
     }
 }
 
@@ -34,7 +35,7 @@ impl<K: Eq + Hash + Clone, V: Clone> SingleFlight<K, V> {
     /// that lookup is dropped.
     pub(crate) async fn join(&self, key: K, work: impl Future<Output = V>) -> Option<V> {
         let sender = {
-            let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut in_flight = self.in_flight.lock();
             match in_flight.get(&key) {
                 Some(receiver) => Err(receiver.clone()),
                 None => {
@@ -89,7 +90,7 @@ mod tests {
             assert_eq!(task.await.unwrap(), Some(7));
         }
         assert_eq!(runs.load(Ordering::Relaxed), 1);
-        assert!(flights.in_flight.lock().unwrap().is_empty());
+        assert!(flights.in_flight.lock().is_empty());
         assert_eq!(flights.join(1, async { 8 }).await, Some(8));
     }
 
@@ -100,7 +101,7 @@ mod tests {
             let flights = Arc::clone(&flights);
             async move { flights.join(1, std::future::pending()).await }
         });
-        while flights.in_flight.lock().unwrap().is_empty() {
+        while flights.in_flight.lock().is_empty() {
             tokio::task::yield_now().await;
         }
         let second = tokio::spawn({
@@ -112,6 +113,6 @@ mod tests {
         assert!(first.await.unwrap_err().is_cancelled());
         let value = second.await.unwrap();
         assert!(value.is_none() || value == Some(9));
-        assert!(flights.in_flight.lock().unwrap().is_empty());
+        assert!(flights.in_flight.lock().is_empty());
     }
 }

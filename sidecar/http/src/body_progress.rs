@@ -1,10 +1,10 @@
 //! Observes whether the reader of a body is waiting for its sender.
 
 use hyper::body::{Body, Frame, SizeHint};
+use parking_lot::{Mutex, MutexGuard};
 use std::fmt::Display;
 use std::ops::Deref;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -30,7 +30,7 @@ pub struct BodyProgress(Mutex<BodyProgressState>);
 impl BodyProgress {
     /// Locks the state.
     pub fn state(&self) -> MutexGuard<'_, BodyProgressState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records the result of a read.

@@ -10,7 +10,8 @@ use crate::head::{ResponseHead, sanitize_from_app, sanitize_from_peer};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::{HeaderMap, Response, StatusCode};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// Maximum number of interim responses per request. The client's sidecar treats more as a protocol
@@ -71,7 +72,7 @@ impl InterimResponses {
             return client.send(head);
         }
         let Ok(frame) = frame(&head) else { return };
-        let mut queue = self.lock();
+        let mut queue = self.shared.queue.lock();
         let bytes = queue.bytes + frame.len();
         if queue.count < MAX_INTERIM && bytes <= MAX_BYTES {
             (queue.count, queue.bytes) = (queue.count + 1, bytes);
@@ -83,16 +84,12 @@ impl InterimResponses {
 
     /// Takes the queued frames.
     pub fn take(&self) -> Vec<Bytes> {
-        std::mem::take(&mut self.lock().frames)
+        std::mem::take(&mut self.shared.queue.lock().frames)
     }
 
     /// Waits until there may be frames to [take](Self::take). Supports one waiter at a time.
     pub async fn wait(&self) {
         self.shared.wake.notified().await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, InterimQueue> {
-        self.shared.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

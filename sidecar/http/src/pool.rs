@@ -3,10 +3,11 @@
 
 use crate::http1::{HalfCloseHandle, Http1Connection, Http1Tunnel};
 use crate::http2::{Http2ConnectError, Http2Connection, Http2StreamPermit};
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::error::Error;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
@@ -134,7 +135,7 @@ impl<K> Default for AppConnectionPool<K> {
 impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
     /// Takes an open connection to `key` with spare capacity.
     pub fn take(&self, key: &K, version: AppHttpVersion) -> Option<AppSender> {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let entry = entries.get_mut(key)?;
         entry.unused_checks = 0;
         match version {
@@ -154,7 +155,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
 
     /// Whether the application was recently found not to support HTTP/2.
     pub fn is_http1_only(&self, key: &K) -> bool {
-        let entries = self.lock();
+        let entries = self.0.lock();
         entries
             .get(key)
             .and_then(|entry| entry.http1_only_since)
@@ -164,7 +165,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
     /// Waits until no other task is opening an HTTP/2 connection to `key`. Try [`take`](Self::take)
     /// again afterwards.
     pub async fn lock_connect(&self, key: &K) -> tokio::sync::OwnedMutexGuard<()> {
-        let lock = Arc::clone(&self.entry(&mut self.lock(), key).connect_lock);
+        let lock = Arc::clone(&self.entry(&mut self.0.lock(), key).connect_lock);
         lock.lock_owned().await
     }
 
@@ -185,7 +186,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
         guard: impl Send + 'static,
     ) -> Result<AppSender, AppPoolError> {
         let connection = Http2Connection::new(tcp, guard).await;
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let entry = self.entry(&mut entries, key);
         let connection = match connection {
             Ok(connection) => connection,
@@ -212,7 +213,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
         if !connection.wait_until_reusable().await {
             return;
         }
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let entry = self.entry(&mut all, key);
         if entry.http1.len() >= MAX_IDLE {
             entry.http1.retain(Http1Connection::is_idle);
@@ -224,7 +225,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
 
     /// Closes the idle HTTP/1.1 connections of `key`, and lets its entry expire at the next check.
     pub fn close(&self, key: &K) {
-        if let Some(entry) = self.lock().get_mut(key) {
+        if let Some(entry) = self.0.lock().get_mut(key) {
             (entry.http1, entry.unused_checks) = (Vec::new(), MAX_UNUSED_CHECKS);
         }
     }
@@ -244,16 +245,12 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
         loop {
             sleep(REAP_INTERVAL).await;
             let Some(pool) = pool.upgrade().map(Self) else { return };
-            let mut all = pool.lock();
+            let mut all = pool.0.lock();
             if !all.get_mut(&key).is_some_and(PoolEntry::reap) {
                 all.remove(&key);
                 return;
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<K, PoolEntry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -269,6 +266,6 @@ mod tests {
             sleep(REAP_INTERVAL).await;
             assert!(pool.take(&"active", AppHttpVersion::Http1).is_none());
         }
-        assert_eq!(pool.lock().keys().collect::<Vec<_>>(), [&"active"]);
+        assert_eq!(pool.0.lock().keys().collect::<Vec<_>>(), [&"active"]);
     }
 }

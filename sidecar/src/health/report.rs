@@ -3,8 +3,9 @@
 use super::metrics::HealthMetrics;
 use super::state::HealthCheckResult;
 use causeway_model::{Health, ServiceName};
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -48,7 +49,7 @@ impl HealthReporter {
     /// may be down.
     pub(super) fn set(&self, index: usize, healthy: bool) {
         // held during the callback to keep changes in order
-        let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ports = self.ports.lock();
         let Some((service, required)) =
             ports.get(index).map(|port| (port.service.clone(), port.required))
         else {
@@ -110,7 +111,7 @@ mod tests {
         let told: Arc<Mutex<Vec<(String, Health)>>> = Arc::default();
         let note = Arc::clone(&told);
         let on_change: HealthCallback = Arc::new(move |service, service_health| {
-            note.lock().unwrap().push((service.to_string(), service_health))
+            note.lock().push((service.to_string(), service_health))
         });
         let port = |(name, required): &(&str, bool)| PortHealth {
             service: name.parse().unwrap(),
@@ -122,7 +123,7 @@ mod tests {
             HealthReporter::new(ports.iter().map(port), on_change, HealthMetrics::default());
         move |sets| {
             sets.iter().for_each(|&(index, healthy)| report.set(index, healthy));
-            std::mem::take(&mut *told.lock().unwrap())
+            std::mem::take(&mut *told.lock())
         }
     }
 

@@ -14,9 +14,10 @@ use causeway_model::{
 use causeway_policy::{Claims, InboundPolicy};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use token_cache::TokenCache;
 use tokio::sync::watch;
 use trusted_issuers::TrustedIssuers;
@@ -198,7 +199,7 @@ impl EndUserVerifier {
     }
 
     fn lock(&self) -> MutexGuard<'_, VerifierCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 
     /// Locks the cache, resetting it if `policy` changed. Key sources used by both versions are

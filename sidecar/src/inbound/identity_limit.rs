@@ -1,8 +1,9 @@
 //! The limit on peer connections per identity, so that one client cannot take every slot.
 
 use causeway_model::SpiffeId;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Counts connections by identity.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +22,7 @@ impl IdentityCounts {
     /// Takes a slot for `identity`; `None` if it already has `max`. Instances of a workload share
     /// an identity. Each has one connection, or two during certificate renewal.
     pub(super) fn try_acquire(&self, identity: &SpiffeId, max: u32) -> Option<IdentitySlot> {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         let count = open.entry(identity.clone()).or_default();
         if *count >= max {
             return None;
@@ -29,15 +30,11 @@ impl IdentityCounts {
         *count += 1;
         Some(IdentitySlot { counts: self.clone(), identity: identity.clone() })
     }
-
-    fn lock(&self) -> MutexGuard<'_, FxHashMap<SpiffeId, u32>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for IdentitySlot {
     fn drop(&mut self) {
-        let mut open = self.counts.lock();
+        let mut open = self.counts.open.lock();
         if let Some(count) = open.get_mut(&self.identity) {
             *count -= 1;
             if *count == 0 {
@@ -64,6 +61,6 @@ mod tests {
         shares.pop();
         assert!(counts.try_acquire(&id("web"), 300).is_some());
         drop((shares, other));
-        assert!(counts.lock().is_empty());
+        assert!(counts.open.lock().is_empty());
     }
 }

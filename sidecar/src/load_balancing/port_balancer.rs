@@ -1,6 +1,5 @@
 //! The balancer and metrics of one service port.
 
-use super::lock;
 use crate::metrics::{BalanceMetrics, PortBalancerMetrics};
 use crate::peer::PeerTarget;
 use causeway_balance::{
@@ -8,7 +7,7 @@ use causeway_balance::{
     TrafficVolume,
 };
 use causeway_model::{PortKey, ServiceName};
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 /// How long to wait for the first bytes, plus up to 1 ms of timer slack. Local HTTP requests start
@@ -58,27 +57,27 @@ impl PortBalancer {
 
     /// How long to wait for the client's first bytes before assuming a server-first protocol.
     pub(crate) fn detection_timeout(&self) -> Duration {
-        *lock(&self.detection_timeout)
+        *self.detection_timeout.lock()
     }
 
     /// Adjusts the detection timeout, based on earlier connections.
     pub(crate) fn set_detection_timeout(&self, detection_timeout: Duration) {
-        *lock(&self.detection_timeout) = detection_timeout;
+        *self.detection_timeout.lock() = detection_timeout;
     }
 
     /// The endpoint that the client has affinity to.
     pub(crate) fn affinity(&self) -> Option<PeerTarget> {
-        lock(&self.affinity).filter(|(_, until)| Instant::now() < *until).map(|(target, _)| target)
+        self.affinity.lock().filter(|(_, until)| Instant::now() < *until).map(|(target, _)| target)
     }
 
     /// Keeps the client with `target` until it has been idle for `timeout`.
     pub(crate) fn set_affinity(&self, target: PeerTarget, timeout: Duration) {
-        *lock(&self.affinity) = Instant::now().checked_add(timeout).map(|until| (target, until));
+        *self.affinity.lock() = Instant::now().checked_add(timeout).map(|until| (target, until));
     }
 
     /// The class of recent traffic.
     pub(crate) fn class(&self) -> TrafficClass {
-        lock(&self.volume).class()
+        self.volume.lock().class()
     }
 
     /// Records `bytes` more on an open connection.
@@ -92,7 +91,7 @@ impl PortBalancer {
     }
 
     fn update_volume(&self, note: impl FnOnce(&mut TrafficVolume)) {
-        let mut volume = lock(&self.volume);
+        let mut volume = self.volume.lock();
         let before = volume.class();
         note(&mut volume);
         let class = volume.class();
@@ -104,7 +103,7 @@ impl PortBalancer {
     /// Returns how long a connection that finds only unhealthy endpoints waits for a healthy one.
     /// `max_wait` counts from the first such connection, so a long outage does not delay them all.
     pub(crate) fn healthy_wait_deadline(&self, now: Instant, max_wait: Duration) -> Instant {
-        let mut unhealthy_period = lock(&self.unhealthy_period);
+        let mut unhealthy_period = self.unhealthy_period.lock();
         let is_recent = |(_, last): &(Instant, Instant)| {
             now.saturating_duration_since(*last) < UNHEALTHY_RESET_AFTER
         };
@@ -119,7 +118,7 @@ impl PortBalancer {
         candidates: &[EndpointCandidate<PeerTarget>],
     ) -> Option<BalancerChoice<PeerTarget>> {
         let random = [rand::random(), rand::random(), rand::random()];
-        let mut balancer = lock(&self.balancer);
+        let mut balancer = self.balancer.lock();
         let choice = balancer.choose(candidates, Instant::now(), random)?;
         let ejected = balancer.ejected();
         drop(balancer);
@@ -145,23 +144,23 @@ impl PortBalancer {
 
     /// Whether `target` may be dialed ahead of demand.
     pub(crate) fn may_connect(&self, target: PeerTarget) -> bool {
-        lock(&self.balancer).may_connect(target, Instant::now())
+        self.balancer.lock().may_connect(target, Instant::now())
     }
 
     pub(super) fn record_accepted(&self, target: PeerTarget, took: Duration) {
-        lock(&self.balancer).accepted(target, took, Instant::now());
+        self.balancer.lock().accepted(target, took, Instant::now());
     }
 
     pub(super) fn record_response(&self, target: PeerTarget, took: Option<Duration>) {
-        lock(&self.balancer).answered(target, took, Instant::now());
+        self.balancer.lock().answered(target, took, Instant::now());
     }
 
     pub(super) fn record_wait(&self, target: PeerTarget, after: Duration) {
-        lock(&self.balancer).waited(target, after, Instant::now());
+        self.balancer.lock().waited(target, after, Instant::now());
     }
 
     pub(super) fn release(&self, target: PeerTarget, trial: bool) {
-        let mut balancer = lock(&self.balancer);
+        let mut balancer = self.balancer.lock();
         balancer.ended(target, trial, Instant::now());
         let ejected = balancer.ejected();
         drop(balancer);
@@ -170,7 +169,7 @@ impl PortBalancer {
 
     /// Records a failure of `target` in an attempt that started at `began`.
     pub(super) fn record_failure(&self, target: PeerTarget, fault: EndpointFault, began: Instant) {
-        let mut balancer = lock(&self.balancer);
+        let mut balancer = self.balancer.lock();
         let Some(ejection) = balancer.failed(target, fault, began, Instant::now(), rand::random())
         else {
             return;
@@ -192,6 +191,6 @@ impl PortBalancer {
     /// The number of endpoints that are ejected or awaiting a trial.
     #[cfg(test)]
     pub(crate) fn ejected(&self) -> usize {
-        lock(&self.balancer).ejected()
+        self.balancer.lock().ejected()
     }
 }

@@ -1,9 +1,10 @@
 //! Kubernetes addresses of services, learned from the cluster DNS server's answers.
 
 use causeway_model::ServiceName;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Maximum number of cached addresses.
 const MAX_ADDRESSES: usize = 16_384;
@@ -30,7 +31,7 @@ pub(crate) struct KnownAddresses(Arc<Mutex<AddressIndex>>);
 impl KnownAddresses {
     /// Records that `service` has `ips`. Drops the older half when the cache is full.
     pub(super) fn learn(&self, service: &ServiceName, ips: &[IpAddr], are_pods: bool) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         for ip in ips {
             known.learned += 1;
             let (origin, at) =
@@ -47,7 +48,7 @@ impl KnownAddresses {
 
     /// The latest origin of `ip`.
     pub(crate) fn get(&self, ip: IpAddr) -> Option<AddressOrigin> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         known.by_ip.get(&ip).map(|(origin, _)| origin.clone())
     }
 }

@@ -2,10 +2,11 @@
 
 use super::{ActiveName, SubscribedService, offered_ports};
 use causeway_model::{Vip, VipName};
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,7 +40,7 @@ struct UnknownName {
 impl UnknownName {
     /// Whether the name is still unknown for a query at `now`.
     fn is_still_unknown(&self, now: Instant) -> bool {
-        let mut last_query = self.last_query.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_query = self.last_query.lock();
         match &self.missing {
             MissingNamePart::Offers(subscribed) => {
                 *last_query = now;
@@ -70,7 +71,7 @@ impl UnknownName {
     }
 
     fn last_query(&self) -> Instant {
-        *self.last_query.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.last_query.lock()
     }
 }
 

@@ -17,10 +17,11 @@ use causeway_balance::TrafficClass;
 use causeway_model::ClusterId;
 use causeway_transport::{close, close_reason_text};
 use causeway_wire::CloseCode;
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 use std::future::pending;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -405,7 +406,7 @@ impl PeerPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, PeerPoolState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

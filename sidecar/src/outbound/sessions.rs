@@ -4,10 +4,11 @@ use crate::peer::hello::HelloDetails;
 use causeway_identity::{Svid, TICKET_LIFETIME};
 use causeway_model::{ClusterId, SpiffeId, WorkloadId};
 use causeway_wire::data::EarlyHello;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use rustls::ClientConfig;
 use rustls_pki_types::CertificateDer;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Instant, SystemTime};
 
 /// Maximum number of sessions. The oldest is dropped first.
@@ -38,7 +39,7 @@ pub(crate) struct ResumableSessions(Mutex<FxHashMap<(ClusterId, WorkloadId), Res
 
 impl ResumableSessions {
     pub(super) fn insert(&self, session: ResumableSession) {
-        let mut sessions = self.lock();
+        let mut sessions = self.0.lock();
         sessions.insert((session.early.hello.cluster, session.early.hello.instance), session);
         if sessions.len() > MAX_SESSIONS {
             let oldest =
@@ -55,14 +56,10 @@ impl ResumableSessions {
         instance: WorkloadId,
         own: &Arc<Svid>,
     ) -> Option<ResumableSession> {
-        self.lock().remove(&(cluster, instance)).filter(|session| {
+        self.0.lock().remove(&(cluster, instance)).filter(|session| {
             session.verified_at.elapsed() < TICKET_LIFETIME
                 && SystemTime::now() < session.valid_until
                 && session.own.ptr_eq(&Arc::downgrade(own))
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, FxHashMap<(ClusterId, WorkloadId), ResumableSession>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

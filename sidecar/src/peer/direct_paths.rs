@@ -5,9 +5,10 @@
 
 use causeway_model::{SpiffeId, WorkloadId};
 use causeway_transport::{Connection, Overlay, Side, exporter, source_towards};
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -94,7 +95,7 @@ impl DirectPaths {
             addr,
             key,
         };
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         entries.entry(peer).or_default().push(entry);
         if let Some(why) = conflict(peer, addr, &entries) {
             tracing::warn!(
@@ -114,7 +115,7 @@ impl DirectPaths {
     /// If no gateway can carry the packet that closes the connection, the path outlives it briefly.
     fn remove(&self, peer: WorkloadId, connection: usize) {
         let mut is_needed = !self.overlay.has_live_gateway();
-        for entry in self.lock().get_mut(&peer).into_iter().flatten() {
+        for entry in self.entries.lock().get_mut(&peer).into_iter().flatten() {
             if entry.connection == connection {
                 (entry.closing, entry.preferred) = (true, false);
                 is_needed |= entry.detached;
@@ -138,7 +139,7 @@ impl DirectPaths {
     }
 
     fn retain(&self, peer: WorkloadId, keep: impl Fn(&DirectClaim) -> bool) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         let Some(list) = entries.get_mut(&peer) else { return };
         let gone: Vec<SocketAddr> =
             list.iter().filter(|entry| !keep(entry)).map(|entry| entry.addr).collect();
@@ -171,10 +172,6 @@ impl DirectPaths {
         let detached = entries.get(&peer).into_iter().flatten().any(|entry| entry.detached);
         self.overlay.set_detached(peer, detached);
     }
-
-    fn lock(&self) -> MutexGuard<'_, DirectClaims> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Keeps a direct address in use.
@@ -202,7 +199,7 @@ impl DirectPathGuard {
     }
 
     fn set_detached(&self) {
-        let mut entries = self.paths.lock();
+        let mut entries = self.paths.entries.lock();
         for entry in entries.get_mut(&self.peer).into_iter().flatten() {
             entry.detached |= entry.connection == self.connection;
         }

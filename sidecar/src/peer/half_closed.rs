@@ -1,8 +1,8 @@
 //! Half-close signals received for inbound requests.
 
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use tokio::sync::Notify;
 
 /// Maximum number of stored signals. A signal that arrives after its request ended is never
@@ -19,7 +19,7 @@ pub(crate) struct HalfClosedStreams {
 impl HalfClosedStreams {
     /// Records that the client on `stream` has half-closed.
     pub(crate) fn insert(&self, stream: u64) {
-        let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streams = self.streams.lock();
         if streams.len() >= MAX_STREAMS {
             streams.pop_first();
         }
@@ -34,7 +34,7 @@ impl HalfClosedStreams {
             let mut notify = pin!(self.notify.notified());
             // register before checking, so that no notification is missed
             notify.as_mut().enable();
-            if self.streams.lock().unwrap_or_else(PoisonError::into_inner).remove(&stream) {
+            if self.streams.lock().remove(&stream) {
                 return;
             }
             notify.await;
@@ -65,6 +65,6 @@ mod tests {
     fn stored_signals_are_bounded() {
         let notified = HalfClosedStreams::default();
         (0..5000).for_each(|stream| notified.insert(stream));
-        assert_eq!(notified.streams.lock().unwrap().len(), MAX_STREAMS);
+        assert_eq!(notified.streams.lock().len(), MAX_STREAMS);
     }
 }

@@ -5,9 +5,10 @@
 //! process-wide budget.
 
 use causeway_transport::{Connection, FlowControl, TransportSettings, WindowBudget};
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -95,13 +96,13 @@ impl StalledReaders {
 
     /// Whether some stalled readers got no extra window and may block other streams.
     pub(crate) fn lacks_windows(&self) -> bool {
-        let stalls = self.lock();
+        let stalls = self.stalls.lock();
         stalls.windows < stalls.count.saturating_sub(self.spare.free_stalls())
     }
 
     /// Updates the stall count, and acquires or releases windows to match.
     fn change(&self, change: impl FnOnce(u32) -> u32) {
-        let mut stalls = self.lock();
+        let mut stalls = self.stalls.lock();
         stalls.count = change(stalls.count);
         let (before, wanted) =
             (stalls.windows, stalls.count.saturating_sub(self.spare.free_stalls()));
@@ -119,10 +120,6 @@ impl StalledReaders {
             let window = u64::from(self.spare.transport.stream_receive_window);
             self.flow_control.set_stalled_window(u64::from(stalls.windows) * window);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, StallCounts> {
-        self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,12 +8,13 @@
 use causeway_identity::{BundleStore, PeerTrust, SvidSource, VerifyError};
 use causeway_transport::{Connection, close, peer_chain};
 use causeway_wire::CloseCode;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use rustls_pki_types::CertificateDer;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
 /// Why this side closed a connection.
@@ -82,12 +83,6 @@ struct MonitoredConnections {
     next: AtomicU64,
 }
 
-impl MonitoredConnections {
-    fn lock(&self) -> MutexGuard<'_, FxHashMap<u64, Arc<MonitoredConnection>>> {
-        self.monitored.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Monitors the trust status of peer connections. Clones share state.
 #[derive(Clone)]
 pub(crate) struct TrustMonitor {
@@ -129,7 +124,7 @@ impl TrustMonitor {
             local_close: OnceLock::new(),
         });
         let key = self.table.next.fetch_add(1, Relaxed);
-        self.table.lock().insert(key, Arc::clone(&monitored));
+        self.table.monitored.lock().insert(key, Arc::clone(&monitored));
         let guard = TrustGuard { table: Arc::clone(&self.table), key, monitored };
         // catches changes from before the insert; the task catches later ones
         match guard.monitored.evaluate(&self.bundles) {
@@ -155,7 +150,8 @@ impl TrustMonitor {
     /// Evaluates all connections against the current bundles.
     pub(crate) fn evaluate_all(&self) {
         // copy the list to avoid holding the lock
-        let all: Vec<Arc<MonitoredConnection>> = self.table.lock().values().cloned().collect();
+        let all: Vec<Arc<MonitoredConnection>> =
+            self.table.monitored.lock().values().cloned().collect();
         for monitored in all {
             if let Some(local_close) = monitored.evaluate(&self.bundles) {
                 let (identity, reason) = (monitored.peer_trust.id(), local_close.code.reason());
@@ -173,7 +169,7 @@ impl TrustMonitor {
 impl TrustMonitor {
     /// The number of monitored connections.
     pub(crate) fn monitored(&self) -> usize {
-        self.table.lock().len()
+        self.table.monitored.lock().len()
     }
 }
 
@@ -198,7 +194,7 @@ impl TrustGuard {
 
 impl Drop for TrustGuard {
     fn drop(&mut self) {
-        self.table.lock().remove(&self.key);
+        self.table.monitored.lock().remove(&self.key);
     }
 }
 

@@ -5,8 +5,9 @@ use causeway_policy::route::{
     AdaptiveLimit, Breaker, BreakerOutcome, BreakerPermit, BreakerTransition, CompiledRule,
     RouteBackend,
 };
+use parking_lot::Mutex;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -101,11 +102,7 @@ impl BackendLimiter {
     /// Whether its settings match `spec`.
     pub(super) fn matches(&self, spec: &route::RouteRule) -> bool {
         self.spec == spec.circuit_breaker
-            && self.state().limit.is_some() == spec.adaptive_concurrency
-    }
-
-    fn state(&self) -> MutexGuard<'_, BackendLimiterState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+            && self.state.lock().limit.is_some() == spec.adaptive_concurrency
     }
 
     /// The limit selected by `of`, if configured.
@@ -118,7 +115,7 @@ impl BackendLimiter {
 
     /// Acquires a request permit. At the limit, waits in the queue unless that is full.
     pub(super) async fn acquire(self: &Arc<Self>) -> Result<BackendPermit, BackendLimitError> {
-        let others_wait = self.state().waiting > 0;
+        let others_wait = self.state.lock().waiting > 0;
         let full =
             match if others_wait { Err(self.max_requests_error()) } else { self.try_acquire() } {
                 Err(full @ BackendLimitError::MaxRequests { .. }) => full,
@@ -149,7 +146,7 @@ impl BackendLimiter {
     /// Joins the queue unless it is full. Also returns whether the request is first.
     fn enqueue(self: &Arc<Self>) -> Option<(QueuedRequest, bool)> {
         let max = self.configured_limit(|spec| spec.max_pending_requests)?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (state.waiting < max).then(|| {
             state.waiting += 1;
             (QueuedRequest(Arc::clone(self)), state.waiting == 1)
@@ -167,7 +164,7 @@ impl BackendLimiter {
     pub(super) fn try_acquire_connection(
         self: &Arc<Self>,
     ) -> Result<BackendConnectionPermit, BackendLimitError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(max) = self
             .configured_limit(|spec| spec.max_connections)
             .filter(|max| state.connections >= *max)
@@ -181,7 +178,7 @@ impl BackendLimiter {
     /// Acquires a request permit without waiting.
     pub(super) fn try_acquire(self: &Arc<Self>) -> Result<BackendPermit, BackendLimitError> {
         let (now, backend) = (Instant::now(), || self.backend.clone());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(max) =
             self.configured_limit(|spec| spec.max_requests).filter(|max| state.in_flight >= *max)
         {
@@ -226,7 +223,7 @@ impl BackendPermit {
     /// Records the outcome. The request stays in flight until the permit is dropped.
     pub(crate) fn record(&mut self, end: BackendOutcome) {
         let now = Instant::now();
-        let mut state = self.limiter.state();
+        let mut state = self.limiter.state.lock();
         if let Some(limit) = &mut state.limit {
             if end == BackendOutcome::Lost {
                 limit.record_loss(now)
@@ -259,7 +256,7 @@ impl BackendPermit {
 
 impl Drop for BackendPermit {
     fn drop(&mut self) {
-        let mut state = self.limiter.state();
+        let mut state = self.limiter.state.lock();
         state.in_flight = state.in_flight.saturating_sub(1);
         if !self.recorded {
             state.limit.iter_mut().for_each(AdaptiveLimit::record_cancel);
@@ -278,7 +275,7 @@ struct QueuedRequest(Arc<BackendLimiter>);
 
 impl Drop for QueuedRequest {
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         state.waiting = state.waiting.saturating_sub(1);
     }
 }
@@ -288,7 +285,7 @@ pub(crate) struct BackendConnectionPermit(Arc<BackendLimiter>);
 
 impl Drop for BackendConnectionPermit {
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         state.connections = state.connections.saturating_sub(1);
     }
 }

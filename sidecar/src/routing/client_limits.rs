@@ -10,8 +10,9 @@ use causeway_model::route::{ParentRef, RateLimit, RouteRule};
 use causeway_model::{RequestPathError, ServiceName, SpiffeId};
 use causeway_policy::route::{ClientLimiter, RouteTable, RuleId};
 use http::request;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -62,7 +63,7 @@ impl ClientRateLimits {
     /// the port must be a served one.
     pub(crate) fn for_port(&self, service: &ServiceName, port: u16) -> Option<Arc<PortRateLimits>> {
         let cached = Arc::clone(self.cached.borrow().get(service)?);
-        let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut services = self.services.lock();
         let before = services.get(service).and_then(|ports| ports.get(&port));
         let limits = match before.filter(|limits| Arc::ptr_eq(&limits.cached, &cached)) {
             Some(limits) => Arc::clone(limits),

@@ -5,10 +5,11 @@ use causeway_model::route;
 use causeway_policy::route::{
     CompiledRule, RateLimiter, RetryBudget, RouteBackend, golden_ratio_sequence,
 };
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// State together with the settings it was created for.
@@ -28,7 +29,7 @@ impl<S: PartialEq, T> SpecBoundState<S, T> {
     }
 
     pub(super) fn get(&self) -> MutexGuard<'_, T> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -10,9 +10,10 @@ use causeway_control::{
 use causeway_model::{ClusterId, ServiceName, WorkloadId};
 use causeway_policy::{AccessRules, InboundPolicy};
 use causeway_runtime::{ReadyGuard, Tasks};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +36,7 @@ impl ControlDiscovery {
 
     /// Subscribes to `service` for the life of the sidecar.
     pub(super) fn subscribe(&self, service: &ServiceName) -> ServiceWatch {
-        let mut subscriptions = self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscriptions = self.subscriptions.lock();
         let subscription =
             subscriptions.entry(service.clone()).or_insert_with(|| self.control.subscribe(service));
         subscription.receiver()

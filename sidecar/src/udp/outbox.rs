@@ -6,10 +6,11 @@
 
 use bytes::{Bytes, BytesMut};
 use causeway_wire::datagram::put_capsule;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// Maximum queued payloads per flow: 200 ms at 5,000 per second, enough to open a flow over any
@@ -82,7 +83,7 @@ impl FlowOutbox {
     /// Queues a payload. Returns `false` if the queue or the budget is full.
     pub(crate) fn push(&self, payload: &[u8]) -> bool {
         let size = payload.len() + OVERHEAD;
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let fits = queue.payloads.len() < MAX_PAYLOADS && queue.bytes + size <= MAX_BYTES;
         if !fits || !self.budget.try_reserve(size) {
             return false;
@@ -97,7 +98,7 @@ impl FlowOutbox {
     /// Encodes the next batch of payloads as capsules; empty if none is queued.
     pub(crate) fn capsules(&self) -> Bytes {
         let mut out = BytesMut::new();
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         while out.len() < MAX_BATCH_BYTES
             && let Some(payload) = queue.next(&self.budget)
         {
@@ -114,12 +115,12 @@ impl FlowOutbox {
 
     /// Replays the retained payloads.
     pub(crate) fn rewind(&self) {
-        self.lock().sent = 0;
+        self.queue.lock().sent = 0;
     }
 
     /// Stops retaining payloads and drops those already sent. Runs `then` under the lock.
     pub(crate) fn accept(&self, then: impl FnOnce()) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         queue.retains = false;
         while queue.sent > 0 {
             queue.sent -= 1;
@@ -130,14 +131,10 @@ impl FlowOutbox {
 
     /// Drops all payloads.
     pub(crate) fn clear(&self) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         self.budget.release(queue.bytes);
         *queue =
             OutboxQueue { payloads: VecDeque::new(), bytes: 0, sent: 0, retains: queue.retains };
-    }
-
-    fn lock(&self) -> MutexGuard<'_, OutboxQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -211,7 +208,7 @@ mod tests {
             (0..70).map(|_| FlowOutbox::new(&budget, SentPayloads::Retain)).collect();
         for flow in &flows {
             while flow.push(&payload) {}
-            assert!(flow.lock().bytes <= MAX_BYTES);
+            assert!(flow.queue.lock().bytes <= MAX_BYTES);
         }
         assert!(budget.used() <= MAX_TOTAL_BYTES);
         assert!(!flows[69].push(&payload), "all may take no more");

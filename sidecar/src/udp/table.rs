@@ -6,11 +6,12 @@ use crate::metrics::{UdpDirectionMetrics, UdpDropReason};
 use bytes::Bytes;
 use causeway_transport::{Connection, ConnectionError};
 use causeway_wire::datagram::FlowId;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 use tokio::task::AbortHandle;
@@ -42,7 +43,7 @@ impl FlowTable {
     /// Allocates a flow id on the client side; `None` if all are in use. Ids rotate, so that late
     /// datagrams of an ended flow do not reach a new one.
     pub(crate) fn allocate(&self, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         if open.flows.len() > usize::from(u16::MAX) {
             return None;
         }
@@ -57,7 +58,7 @@ impl FlowTable {
 
     /// Claims the id that the client chose; `None` if it is in use.
     pub(crate) fn claim(&self, id: FlowId, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         if open.flows.contains_key(&id.0) {
             return None;
         }
@@ -101,7 +102,7 @@ impl FlowTable {
         connection: &Connection,
         all: &UdpDirectionMetrics,
     ) -> bool {
-        let (open, now) = (self.lock(), Instant::now());
+        let (open, now) = (self.open.lock(), Instant::now());
         open.deliver(first, now, all);
         for _ in 1..DATAGRAMS_PER_YIELD {
             let mut cx = Context::from_waker(Waker::noop());
@@ -111,10 +112,6 @@ impl FlowTable {
             }
         }
         true
-    }
-
-    fn lock(&self) -> MutexGuard<'_, OpenFlows> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -132,7 +129,7 @@ impl OpenFlows {
 
 impl Drop for FlowSlot {
     fn drop(&mut self) {
-        self.table.lock().flows.remove(&self.id.0);
+        self.table.open.lock().flows.remove(&self.id.0);
     }
 }
 
@@ -180,7 +177,7 @@ mod tests {
         assert_eq!((first.id, second.id), (FlowId(0), FlowId(1)));
         drop(first);
         assert_eq!(table.allocate(&sink).unwrap().id, FlowId(2));
-        table.lock().next = u16::MAX;
+        table.open.lock().next = u16::MAX;
         let last = table.allocate(&sink).unwrap();
         let around = table.allocate(&sink).unwrap();
         assert_eq!((last.id, around.id), (FlowId(u16::MAX), FlowId(0)));
@@ -197,7 +194,7 @@ mod tests {
         let all: Vec<FlowSlot> = std::iter::from_fn(|| table.allocate(&sink)).collect();
         assert_eq!(all.len(), 1 << 16);
         drop(all);
-        assert!(table.lock().flows.is_empty());
+        assert!(table.open.lock().flows.is_empty());
     }
 
     #[test]
@@ -207,9 +204,9 @@ mod tests {
         let place = table.allocate(&sink).unwrap();
         let all = metrics.direction(TrafficDirection::Outbound);
         let payload = [&place.id.prefix()[..], b"known"].concat();
-        table.lock().deliver(payload.into(), Instant::now(), all);
-        table.lock().deliver(Bytes::from_static(&[9, 9, 1]), Instant::now(), all);
-        table.lock().deliver(Bytes::from_static(&[9]), Instant::now(), all);
+        table.open.lock().deliver(payload.into(), Instant::now(), all);
+        table.open.lock().deliver(Bytes::from_static(&[9, 9, 1]), Instant::now(), all);
+        table.open.lock().deliver(Bytes::from_static(&[9]), Instant::now(), all);
         assert_eq!(sink.counts.datagrams(), [0, 1, 0]);
         let registry = causeway_runtime::Metrics::new();
         registry.registry(|registry| metrics.register(registry));

@@ -1,9 +1,10 @@
 //! Counts the bytes of open connections and streams without taking the sink's lock.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::Notify;
 
@@ -23,7 +24,7 @@ pub(crate) struct LiveCounts {
 
 impl LiveCounts {
     pub(crate) fn waiting(&self) -> MutexGuard<'_, OverdueTimes> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// Bytes so far: to the server and to the client.

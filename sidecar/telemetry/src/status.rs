@@ -3,8 +3,9 @@
 use causeway_wire::telemetry::{
     MAX_PEER_PATHS, MAX_PROBLEMS, SidecarProblem, SidecarStatus, bounded_text,
 };
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use tokio::sync::Notify;
 
 type StatusSource = Box<dyn Fn(&mut SidecarStatus) + Send + Sync>;
@@ -22,7 +23,7 @@ impl DataPathStatus {
         problems.sort_by(|a, b| a.service.cmp(&b.service));
         problems.truncate(MAX_PROBLEMS);
         problems.iter_mut().for_each(|problem| problem.text = bounded_text(&problem.text));
-        let mut all = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.problems.lock();
         let known = all.entry(reason).or_default();
         // texts contain measured values, so a new text waits for the next status
         if !known.iter().map(|old| &old.service).eq(problems.iter().map(|new| &new.service)) {
@@ -37,7 +38,7 @@ impl DataPathStatus {
         if let Some(source) = self.source.get() {
             source(&mut status);
         }
-        let problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
+        let problems = self.problems.lock();
         status.problems.extend(problems.values().flatten().cloned());
         status.problems.truncate(MAX_PROBLEMS);
         status.paths.truncate(MAX_PEER_PATHS);

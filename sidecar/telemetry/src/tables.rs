@@ -8,7 +8,8 @@ use crate::taps::TapBuffer;
 use crate::transfers::TransferTable;
 use causeway_model::{ClusterName, Locality, SpiffeId, TrustDomain};
 use causeway_wire::data::WorkloadDescription;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// Looks up the name of the cluster with a trust domain.
 pub type ClusterNameLookup = Box<dyn Fn(&TrustDomain) -> Option<ClusterName> + Send + Sync>;
@@ -47,7 +48,7 @@ pub(crate) struct SharedTables(Arc<Mutex<TrafficTables>>);
 
 impl SharedTables {
     pub(crate) fn lock(&self) -> MutexGuard<'_, TrafficTables> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -11,7 +11,7 @@ pub use summaries::AddressStatus;
 
 use super::subscriptions::ServiceCache;
 use crate::state_dir::SavedAddresses;
-use crate::sync::{lock, send_if_changed};
+use crate::sync::send_if_changed;
 use causeway_model::{NodeId, ServiceName};
 use causeway_wire::addresses::{
     AddressAnswer, AddressIs, AddressQuery, BalancingRules, Placement, ServiceBalancing,
@@ -19,10 +19,11 @@ use causeway_wire::addresses::{
 };
 use causeway_wire::control::ADDRESSES;
 use gateway_values::GatewayValues;
+use parking_lot::Mutex;
 use queries::AddressQueries;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 use summaries::GatewaySummaries;
 use tokio::sync::watch;
@@ -90,7 +91,7 @@ impl AddressCache {
     /// Waits until the status of `addr` is not [`AddressStatus::Vacant`]. Returns at once if a
     /// gateway has confirmed that it is a host outside the mesh.
     pub async fn wait_listed(&self, addr: SocketAddr) {
-        if !lock(&self.queries).keep_if_host(&AddressQuery::Destination(addr)) {
+        if !self.queries.lock().keep_if_host(&AddressQuery::Destination(addr)) {
             let is_listed =
                 |all: &GatewaySummaries| all.status(addr) != Some(AddressStatus::Vacant);
             drop(self.summaries.subscribe().wait_for(is_listed).await);
@@ -99,7 +100,7 @@ impl AddressCache {
 
     /// Follows the answer to `query`. `None` if too many queries are in use.
     pub fn watch(&self, query: AddressQuery) -> Option<AddressWatch> {
-        let (mut queries, now) = (lock(&self.queries), Instant::now());
+        let (mut queries, now) = (self.queries.lock(), Instant::now());
         queries.find(&query, now).or_else(|| {
             let added = queries.add(query, now);
             self.queries_changed.send_replace(());
@@ -117,7 +118,7 @@ impl AddressCache {
         }
         let is_vacant = self.summaries.borrow().status(addr) == Some(AddressStatus::Vacant);
         if is_vacant {
-            lock(&self.queries).mark_host(&AddressQuery::Destination(addr));
+            self.queries.lock().mark_host(&AddressQuery::Destination(addr));
         }
         Some(answer)
     }
@@ -128,7 +129,7 @@ impl AddressCache {
         is_outside.is_some_and(|is_outside| {
             !is_outside || {
                 let listing = self.summaries.borrow().gateways_with(addr);
-                lock(&self.queries).is_answered_by(&AddressQuery::Destination(addr), &listing)
+                self.queries.lock().is_answered_by(&AddressQuery::Destination(addr), &listing)
             }
         })
     }
@@ -159,7 +160,7 @@ impl AddressCache {
     /// Whether the services that `node` sends follow this workload's egress rules. A gateway that
     /// has restarted does not know them until its controller reports.
     pub(super) fn applies_egress_rules(&self, node: NodeId) -> bool {
-        let placements = lock(&self.placements);
+        let placements = self.placements.lock();
         !placements.is_orphaned() && placements.entries().iter().any(|(from, _)| *from == node)
             || !self.known_placement().is_some_and(|placement| placement.restricts_egress)
     }
@@ -170,7 +171,7 @@ impl AddressCache {
 
     /// The messages for a gateway that watches the queries in `sent`.
     pub(super) fn query_changes(&self, sent: &mut BTreeSet<u64>) -> Vec<WatchAddresses> {
-        lock(&self.queries).changes(sent)
+        self.queries.lock().changes(sent)
     }
 
     pub(super) fn on_session_opened(&self, node: NodeId, protocol: u16) {
@@ -182,13 +183,13 @@ impl AddressCache {
         self.summaries.send_modify(|all| all.close(node));
         self.note_missing_support();
         send_if_changed(&self.closed, self.summaries.borrow().closed());
-        lock(&self.queries).remove_gateway(node, &self.services);
+        self.queries.lock().remove_gateway(node, &self.services);
         self.edit_placements(|all| all.remove(node));
     }
 
     fn note_missing_support(&self) {
         if self.summaries.borrow().is_unsupported() {
-            let mut placements = lock(&self.placements);
+            let mut placements = self.placements.lock();
             *placements = GatewayValues::default();
             send_if_changed(&self.placement, PlacementStatus::Unsupported);
         }
@@ -203,7 +204,7 @@ impl AddressCache {
     }
 
     pub(super) fn update_answer(&self, node: NodeId, answer: AddressIs) {
-        lock(&self.queries).insert(node, answer, &self.services);
+        self.queries.lock().insert(node, answer, &self.services);
         // wakes `destination`
         self.summaries.send_modify(|_| {});
     }
@@ -213,7 +214,7 @@ impl AddressCache {
     }
 
     fn edit_placements(&self, edit: impl FnOnce(&mut GatewayValues<Placement>)) {
-        let mut placements = lock(&self.placements);
+        let mut placements = self.placements.lock();
         edit(&mut placements);
         if let Some(newest) = placements.values().max_by_key(|placement| placement.revision) {
             send_if_changed(&self.placement, PlacementStatus::Known(newest.clone()));
@@ -228,7 +229,7 @@ impl AddressCache {
 
     /// Returns the state to save, and drops what is no longer used.
     pub(super) fn snapshot(&self, now: Instant) -> SavedAddresses {
-        if lock(&self.queries).expire(now) {
+        if self.queries.lock().expire(now) {
             self.queries_changed.send_replace(());
         }
         self.balancing.send_modify(|all| all.retain(|name, _| self.services.contains(name)));

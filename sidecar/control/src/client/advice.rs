@@ -1,9 +1,8 @@
 //! Deduplicates operator advice from gateways. Every gateway repeats it on each registration, but
 //! it is logged once.
 
-use crate::sync::lock;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 /// Maximum number of distinct messages. Further ones are not logged.
 const MAX_MESSAGES: usize = 256;
@@ -15,7 +14,7 @@ pub(super) struct LoggedAdvice(Mutex<BTreeSet<String>>);
 impl LoggedAdvice {
     /// Records `message` and returns whether it should be logged.
     pub(super) fn is_new(&self, message: &str) -> bool {
-        let mut known = lock(&self.0);
+        let mut known = self.0.lock();
         known.len() < MAX_MESSAGES && known.insert(message.to_owned())
     }
 }

@@ -1,9 +1,9 @@
 //! The services that a platform controller assigned to this workload, as received from gateways.
 
-use crate::sync::lock;
 use causeway_model::NodeId;
 use causeway_wire::control::Assigned;
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The latest assignment.
@@ -32,7 +32,7 @@ impl AssignmentCache {
     /// controller may lag behind another's, so an older revision is accepted only from the current
     /// source or after that source is gone.
     pub(super) fn update(&self, node: NodeId, received: Assigned) -> bool {
-        let mut source = lock(&self.source);
+        let mut source = self.source.lock();
         let stale = self
             .current
             .borrow()
@@ -52,7 +52,7 @@ impl AssignmentCache {
 
     /// Handles the end of the session with `node`.
     pub(super) fn on_session_closed(&self, node: NodeId) {
-        lock(&self.source).take_if(|source| *source == node);
+        self.source.lock().take_if(|source| *source == node);
     }
 }
 

@@ -1,11 +1,11 @@
 //! Watches that fire when a workload instance is gone.
 
 use crate::metrics::ClientMetrics;
-use crate::sync::lock;
 use causeway_model::{ClusterId, WorkloadId};
 use causeway_wire::control::MAX_WATCHED;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -50,7 +50,7 @@ impl InstanceWatches {
         cluster: ClusterId,
         workload: WorkloadId,
     ) -> InstanceWatchGuard {
-        let (instance, mut entries) = ((cluster, workload), lock(&self.entries));
+        let (instance, mut entries) = ((cluster, workload), self.entries.lock());
         if !entries.by_instance.contains_key(&instance) && entries.by_instance.len() >= MAX_WATCHED
         {
             self.metrics.watches_refused.inc();
@@ -74,7 +74,7 @@ impl InstanceWatches {
     }
 
     fn release(&self, instance: InstanceKey, id: u64) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let Some(entry) = entries.by_instance.get_mut(&instance).filter(|entry| entry.id == id)
         else {
             return;
@@ -90,7 +90,7 @@ impl InstanceWatches {
 
     /// Fires the watches on `instances`. Returns how many of them were watched.
     pub(super) fn mark_gone(&self, instances: &[InstanceKey]) -> usize {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let ended: Vec<WatchEntry> =
             instances.iter().filter_map(|instance| entries.by_instance.remove(instance)).collect();
         let count = entries.by_instance.len();
@@ -106,7 +106,7 @@ impl InstanceWatches {
 
     /// The watched instances.
     pub(super) fn instances(&self) -> Vec<InstanceKey> {
-        lock(&self.entries).by_instance.keys().copied().collect()
+        self.entries.lock().by_instance.keys().copied().collect()
     }
 
     /// Changes whenever [`InstanceWatches::instances`] does.

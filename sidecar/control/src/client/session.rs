@@ -11,7 +11,6 @@ use super::shared_state::ClientState;
 use super::vips::{VipQuery, VipQueryReply};
 use crate::bootstrap::clocks_agree;
 use crate::control_stream::{ControlStream, ControlStreamError};
-use crate::sync::lock;
 use crate::timestamp::format_timestamp;
 use causeway_identity::{ServerRule, Svid, client_config};
 use causeway_model::{NodeId, SpiffeId};
@@ -25,8 +24,9 @@ use causeway_wire::view::Refusal;
 use causeway_wire::{CloseCode, alpn};
 use inbound::SessionReader;
 use outbound::SessionWriter;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -128,7 +128,7 @@ impl PendingRequests {
 
 impl SessionContext {
     fn pending(&self) -> MutexGuard<'_, PendingRequests> {
-        lock(&self.pending)
+        self.pending.lock()
     }
 
     async fn emit(&self, event: SessionEvent) {

@@ -21,7 +21,7 @@ use crate::dry_runs::DryRunBuffer;
 use crate::metrics::ClientMetrics;
 use crate::routes::{RouteCache, RouteUpdates};
 use crate::state_dir::{StateDir, StateSnapshot};
-use crate::sync::{lock, send_if_changed};
+use crate::sync::send_if_changed;
 use crate::trust_bundles::{PendingBundles, merge_revocations, trusted_bundles};
 use causeway_identity::{BundleStore, Svid, SvidSource, TrustBundle};
 use causeway_model::{
@@ -33,9 +33,10 @@ use causeway_transport::{Overlay, OverlayAttachment};
 use causeway_wire::CidKeys;
 use causeway_wire::control::{Bundles, Exposed, Register};
 use causeway_wire::view::{CidSecret, ProbeSecret, ServiceRoutes};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -228,7 +229,7 @@ impl ClientState {
             sessions: Mutex::default(),
         };
         shared.update_vip_metric();
-        shared.install_keys(&lock(&shared.keys));
+        shared.install_keys(&shared.keys.lock());
         (shared, enroller)
     }
 
@@ -277,12 +278,12 @@ impl ClientState {
 
     /// The request channels of all established sessions.
     pub(super) fn sessions(&self) -> Vec<mpsc::Sender<SessionRequest>> {
-        lock(&self.sessions).values().cloned().collect()
+        self.sessions.lock().values().cloned().collect()
     }
 
     /// Adds or removes the session with `node`.
     pub(super) fn set_session(&self, node: NodeId, requests: Option<mpsc::Sender<SessionRequest>>) {
-        let mut sessions = lock(&self.sessions);
+        let mut sessions = self.sessions.lock();
         match requests {
             Some(requests) => sessions.insert(node, requests),
             None => sessions.remove(&node),
@@ -298,17 +299,9 @@ impl ClientState {
         if self.services.remove_gateway(node) {
             self.services_changed();
         }
-        for (service, routes) in self.route_updates().remove_gateway(node) {
+        for (service, routes) in self.route_updates.lock().remove_gateway(node) {
             self.change_routes(|known| known.set(&service, routes));
         }
-    }
-
-    fn route_updates(&self) -> MutexGuard<'_, RouteUpdates> {
-        lock(&self.route_updates)
-    }
-
-    fn gates(&self) -> MutexGuard<'_, RevisionGates> {
-        lock(&self.gates)
     }
 
     /// Drops service data from lost gateways after its grace period.
@@ -328,7 +321,7 @@ impl ClientState {
     pub(super) fn update_routes(&self, node: NodeId, received: ServiceRoutes) -> bool {
         let service = received.service.clone();
         // hold the lock so that another session cannot interleave
-        let mut updates = self.route_updates();
+        let mut updates = self.route_updates.lock();
         match updates.insert(node, received) {
             Ok(routes) => self.change_routes(|known| known.set(&service, routes)),
             Err(error) => {
@@ -354,7 +347,7 @@ impl ClientState {
         let kept = |service: &ServiceName| {
             served.iter().any(|served| served.name == *service) || self.services.contains(service)
         };
-        let mut updates = self.route_updates();
+        let mut updates = self.route_updates.lock();
         updates.retain(kept);
         self.routes.send_if_modified(|known| {
             let forgets = known.services().any(|service| !kept(service));
@@ -380,7 +373,7 @@ impl ClientState {
     /// skipped.
     pub(super) fn update_bundles(&self, received: &Bundles, pending: &mut PendingBundles) -> bool {
         // hold the lock so that another session cannot interleave
-        let mut gates = self.gates();
+        let mut gates = self.gates.lock();
         if received.revision < gates.bundles.revision() {
             // the newer bundles supersede these
             pending.clear();
@@ -422,7 +415,7 @@ impl ClientState {
 
     /// Acknowledges the cluster's own `roots` after an attempt to save them.
     pub(super) fn on_save_attempted(&self, roots: Vec<Vec<u8>>) {
-        let mut gates = self.gates();
+        let mut gates = self.gates.lock();
         if gates.saved_roots != roots {
             gates.saved_roots = roots;
             self.acknowledge_bundles(&gates);
@@ -456,7 +449,7 @@ impl ClientState {
         svid: Svid,
         bundle: TrustBundle,
     ) -> Result<Arc<Svid>, String> {
-        let gates = self.gates();
+        let gates = self.gates.lock();
         if gates.bundles.revision() == Revision::default() {
             let known = self.bundles.get(&bundle.trust_domain);
             let kept = merge_revocations(bundle, known.as_deref())
@@ -474,7 +467,7 @@ impl ClientState {
     /// Resets trust tracking after a rejoin so that the next bundle update is applied. If the
     /// credential's root was not trusted before, an older revision is accepted too.
     pub(super) fn on_rejoined(&self, trusted_before: bool) {
-        let mut gates = self.gates();
+        let mut gates = self.gates.lock();
         let revision = if trusted_before { gates.bundles.revision() } else { Revision::default() };
         gates.bundles = RevisionGate::since(revision);
         self.acknowledge_bundles(&gates);
@@ -497,7 +490,7 @@ impl ClientState {
         }
         received.iter_mut().for_each(|(_, domains)| domains.sort());
         received.sort();
-        let mut gates = self.gates();
+        let mut gates = self.gates.lock();
         if gates.exports.accept(revision, fingerprint(&received)) {
             self.exported.send_if_modified(|known| merge_exports(known, received));
         }
@@ -530,7 +523,7 @@ impl ClientState {
             return false;
         }
         let received = OverlayKeys { cids, probe };
-        let mut keys = lock(&self.keys);
+        let mut keys = self.keys.lock();
         if received.supersedes(&keys) {
             *keys = received;
             self.install_keys(&keys);
@@ -555,7 +548,7 @@ impl ClientState {
         let services = self.services.snapshot(Instant::now());
         self.prune_routes();
         // hold the lock so that the bundles match the revision
-        let gates = self.gates();
+        let gates = self.gates.lock();
         StateSnapshot {
             cluster: self.cluster.clone(),
             bundles: trusted_bundles(&self.bundles),

@@ -4,12 +4,13 @@
 //! gateway is reachable.
 
 use crate::metrics::ClientMetrics;
-use crate::sync::{lock, send_if_changed};
+use crate::sync::send_if_changed;
 use causeway_model::{ClusterId, Locality, NodeId, ServiceName};
 use causeway_wire::control::MAX_SUBSCRIPTIONS;
 use causeway_wire::view::{MAX_ENDPOINTS, MAX_IDENTITIES, Offer, ServiceView};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -98,7 +99,7 @@ impl ServiceCache {
 
     /// Adds a subscriber to `name`.
     pub(super) fn subscribe(self: &Arc<Self>, name: &ServiceName) -> ServiceSubscription {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         if !entries.by_name.contains_key(name)
             && entries.by_name.len() >= MAX_SUBSCRIPTIONS
             && !entries.evict()
@@ -128,7 +129,7 @@ impl ServiceCache {
     }
 
     fn release(&self, name: &ServiceName) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         entries.releases += 1;
         let release = entries.releases;
         let Some(entry) = entries.by_name.get_mut(name) else { return };
@@ -151,7 +152,7 @@ impl ServiceCache {
         if !is_within_limits(&view) {
             return PublishOutcome::Refused;
         }
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let Some(entry) = entries.by_name.get_mut(&view.name).filter(|entry| entry.users > 0)
         else {
             return PublishOutcome::Ignored;
@@ -165,7 +166,7 @@ impl ServiceCache {
     /// Handles the end of the session with `node`. Returns whether any merged view changed.
     pub(super) fn remove_gateway(&self, node: NodeId) -> bool {
         let mut changed = false;
-        for entry in lock(&self.entries).by_name.values_mut() {
+        for entry in self.entries.lock().by_name.values_mut() {
             entry.reports.remove_gateway(node);
             changed |= entry.publish();
         }
@@ -174,7 +175,7 @@ impl ServiceCache {
 
     /// Drops expired reports from lost gateways. Returns whether any merged view changed.
     pub(super) fn expire(&self, now: Instant) -> bool {
-        let (mut entries, mut changed, mut expiring) = (lock(&self.entries), false, false);
+        let (mut entries, mut changed, mut expiring) = (self.entries.lock(), false, false);
         if !entries.expiring {
             return false;
         }
@@ -190,7 +191,7 @@ impl ServiceCache {
 
     /// Whether `name` is subscribed or was used recently.
     pub(super) fn contains(&self, name: &ServiceName) -> bool {
-        lock(&self.entries).by_name.contains_key(name)
+        self.entries.lock().by_name.contains_key(name)
     }
 
     /// The lists of services to send to a gateway, in order. The last has all that have
@@ -199,7 +200,7 @@ impl ServiceCache {
     /// A service that had no subscribers for a moment since the previous list has missed updates.
     /// It is left out of a first list, so that the gateway sends it again.
     pub(super) fn lists(&self, cursor: &mut SubscriptionCursor) -> Vec<Vec<ServiceName>> {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let previous = cursor.0.replace(entries.releases).unwrap_or(u64::MAX);
         let in_use = entries.by_name.iter().filter(|(_, entry)| entry.users > 0);
         let all: Vec<_> = in_use.clone().map(|(name, _)| name.clone()).collect();
@@ -217,7 +218,7 @@ impl ServiceCache {
 
     /// Returns the services to save, and evicts those unused for an hour.
     pub(super) fn snapshot(&self, now: Instant) -> Vec<ServiceView> {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         entries.by_name.retain(|_, entry| {
             entry.users > 0 || now.saturating_duration_since(entry.idle_since) < IDLE_RETENTION
         });
@@ -228,7 +229,7 @@ impl ServiceCache {
 
     /// Number of services with cached data.
     pub(super) fn count_known(&self) -> usize {
-        lock(&self.entries).by_name.values().filter(|entry| entry.view.borrow().is_some()).count()
+        self.entries.lock().by_name.values().filter(|entry| entry.view.borrow().is_some()).count()
     }
 }
 

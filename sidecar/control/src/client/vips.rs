@@ -9,13 +9,12 @@ mod error;
 pub use error::VipQueryError;
 pub(super) use error::is_unknown_reason;
 
-use crate::sync::lock;
 use cache::VipCache;
 use causeway_model::{Vip, VipName};
 use causeway_wire::control::{AskVip, FindVip, ToGateway};
 use causeway_wire::view::Refusal;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::watch;
 
 /// A name and its virtual address.
@@ -74,17 +73,17 @@ impl VipResolver {
 
     /// The cached virtual address of `name`.
     pub(super) fn vip(&self, name: &VipName) -> Option<Vip> {
-        self.cache.read().unwrap_or_else(PoisonError::into_inner).vip(name)
+        self.cache.read().vip(name)
     }
 
     /// All cached entries, roughly oldest first.
     pub(super) fn entries(&self) -> Vec<NamedVip> {
-        self.cache.read().unwrap_or_else(PoisonError::into_inner).all()
+        self.cache.read().all()
     }
 
     /// Number of cached entries.
     pub(super) fn count(&self) -> usize {
-        self.cache.read().unwrap_or_else(PoisonError::into_inner).len()
+        self.cache.read().len()
     }
 
     /// The cached result of `query`.
@@ -92,7 +91,7 @@ impl VipResolver {
         match query {
             VipQuery::Name(name) => self.vip(name).map(|vip| (name.clone(), vip)),
             VipQuery::Address(vip) => {
-                let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
+                let cache = self.cache.read();
                 cache.name(*vip).map(|name| (name, *vip))
             }
         }
@@ -100,12 +99,12 @@ impl VipResolver {
 
     /// Caches an entry. Returns whether it is new.
     pub(super) fn insert(&self, (name, vip): NamedVip) -> bool {
-        self.cache.write().unwrap_or_else(PoisonError::into_inner).insert(name, vip)
+        self.cache.write().insert(name, vip)
     }
 
     pub(super) fn in_flight(
         &self,
     ) -> MutexGuard<'_, HashMap<VipQuery, watch::Receiver<Option<VipQueryResult>>>> {
-        lock(&self.in_flight)
+        self.in_flight.lock()
     }
 }

@@ -7,8 +7,8 @@ use crate::metrics::DnsMetrics;
 use crate::question::{DnsQuestion, DnsTransport};
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -30,10 +30,6 @@ pub(super) struct DnsLoopDetector {
 }
 
 impl DnsLoopDetector {
-    fn outstanding(&self) -> std::sync::MutexGuard<'_, HashMap<Vec<u8>, bool>> {
-        self.outstanding.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Requests a probe round after an upstream timeout, which a loop would cause.
     pub(super) fn request_check(&self) {
         self.recheck.notify_one();
@@ -41,7 +37,7 @@ impl DnsLoopDetector {
 
     /// Marks the probe with this name as returned. Returns false if there is no such probe.
     pub(super) fn mark_returned(&self, raw_name: &[u8]) -> bool {
-        let mut outstanding = self.outstanding();
+        let mut outstanding = self.outstanding.lock();
         match outstanding.get_mut(&raw_name.to_ascii_lowercase()) {
             Some(mark_returned) => {
                 *mark_returned = true;
@@ -103,12 +99,12 @@ impl DnsLoopDetector {
     async fn probe_once(&self, upstream: &DnsUpstream, timeout: Duration) -> bool {
         let Some(question) = question() else { return false };
         let name = question.raw_name().to_vec();
-        self.outstanding().insert(name.clone(), false);
+        self.outstanding.lock().insert(name.clone(), false);
         // The answer does not matter. In a loop, it arrives only after this server has seen the
         // probe.
         let _ =
             tokio::time::timeout(timeout, exchange::send_query(upstream.address, &question)).await;
-        self.outstanding().remove(&name).unwrap_or_default()
+        self.outstanding.lock().remove(&name).unwrap_or_default()
     }
 }
 
@@ -132,9 +128,9 @@ mod tests {
         let probes = DnsLoopDetector::default();
         let (one, other) = (question().unwrap(), question().unwrap());
         assert_ne!(one.raw_name(), other.raw_name());
-        probes.outstanding().insert(one.raw_name().to_vec(), false);
+        probes.outstanding.lock().insert(one.raw_name().to_vec(), false);
         assert!(!probes.mark_returned(other.raw_name()));
         assert!(probes.mark_returned(&one.raw_name().to_ascii_uppercase()));
-        assert_eq!(probes.outstanding().remove(one.raw_name()), Some(true));
+        assert_eq!(probes.outstanding.lock().remove(one.raw_name()), Some(true));
     }
 }

@@ -1,7 +1,7 @@
 //! The health and loop state of an upstream.
 
+use parking_lot::Mutex;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long a failed upstream is tried last. Doubles with each further failure.
@@ -28,32 +28,28 @@ impl DnsUpstream {
         Self { address, state: Mutex::default() }
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, DnsUpstreamHealth> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn record_success(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (state.failures, state.down_until) = (0, None);
     }
 
     pub(super) fn record_failure(&self, now: Instant) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.down_until = Some(now + INITIAL_BACKOFF * (1 << state.failures.min(MAX_DOUBLINGS)));
         state.failures = state.failures.saturating_add(1);
     }
 
     /// Sets whether it is looping. Returns whether that changed.
     pub(super) fn set_looping(&self, looping: bool) -> bool {
-        std::mem::replace(&mut self.state().looping, looping) != looping
+        std::mem::replace(&mut self.state.lock().looping, looping) != looping
     }
 
     pub(super) fn is_looping(&self) -> bool {
-        self.state().looping
+        self.state.lock().looping
     }
 
     fn down_until(&self, now: Instant) -> Option<Instant> {
-        self.state().down_until.filter(|&until| now < until)
+        self.state.lock().down_until.filter(|&until| now < until)
     }
 }
 

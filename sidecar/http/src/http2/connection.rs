@@ -3,10 +3,11 @@
 use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE, STREAM_WINDOW};
 use bytes::Bytes;
 use h2::client::{Builder, SendRequest};
+use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -127,7 +128,7 @@ impl Http2Connection {
         if self.shared.open.load(Relaxed) > 0 {
             return Duration::ZERO;
         }
-        self.shared.last_used.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.shared.last_used.lock().elapsed()
     }
 }
 
@@ -176,7 +177,7 @@ async fn drive(
 impl Drop for Http2StreamPermit {
     fn drop(&mut self) {
         let shared = &self.0.shared;
-        *shared.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *shared.last_used.lock() = Instant::now();
         shared.open.fetch_sub(1, Relaxed);
     }
 }

@@ -5,9 +5,10 @@
 
 use super::MAX_INTERIM;
 use crate::head::ResponseHead;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 #[derive(Debug, Default)]
@@ -31,7 +32,7 @@ pub(crate) fn interim_channel() -> (InterimSender, InterimReceiver) {
 impl InterimSender {
     /// Queues `head`, or drops it if [`MAX_INTERIM`] are waiting.
     pub fn send(&self, head: ResponseHead) {
-        let mut unsent = self.lock();
+        let mut unsent = self.0.lock();
         if unsent.heads.len() < MAX_INTERIM {
             unsent.heads.push_back(head);
         }
@@ -41,22 +42,18 @@ impl InterimSender {
             receiver.wake();
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, InterimChannelState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl InterimReceiver {
     /// The next head, if one is waiting.
     pub(crate) fn try_recv(&mut self) -> Option<ResponseHead> {
-        self.0.lock().heads.pop_front()
+        self.0.0.lock().heads.pop_front()
     }
 
     /// Waits for the next head, even if no sender is left. Cancel safe.
     pub(crate) fn recv(&mut self) -> impl Future<Output = ResponseHead> {
         poll_fn(|cx| {
-            let mut unsent = self.0.lock();
+            let mut unsent = self.0.0.lock();
             if let Some(head) = unsent.heads.pop_front() {
                 return Poll::Ready(head);
             }
@@ -90,7 +87,7 @@ mod tests {
     async fn a_head_wakes_the_waiting_receiver() {
         let (sender, mut receiver) = interim_channel();
         let waiting = tokio::spawn(async move { receiver.recv().await });
-        while sender.lock().receiver.is_none() {
+        while sender.0.lock().receiver.is_none() {
             tokio::task::yield_now().await;
         }
         sender.send(head(103));

@@ -3,9 +3,9 @@
 use super::socket::connect_as;
 use causeway_capture::{INBOUND_PORT, SourceSelector};
 use causeway_model::VipRange;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 
@@ -37,7 +37,7 @@ impl ClientSourceDialer {
     }
 
     fn selector(&self, own: IpAddr) -> Option<SourceSelector> {
-        let mut selectors = self.selectors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut selectors = self.selectors.lock();
         match selectors.get(&own) {
             Some(Ok(selector)) => return Some(*selector),
             Some(Err(checked)) if checked.elapsed() < RECHECK_INTERVAL => return None,

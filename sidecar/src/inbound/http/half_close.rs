@@ -2,9 +2,10 @@
 
 use crate::access_log::AccessLogEntry;
 use causeway_http::HalfCloseHandle;
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Instant;
 use tokio::sync::Notify;
 
@@ -20,7 +21,7 @@ pub(crate) struct HalfCloseForwarder {
 impl HalfCloseForwarder {
     /// Sets the request's connection; `None` if it is shared, and so cannot be half-closed.
     pub(crate) fn set_connection(&self, connection: Option<HalfCloseHandle>) {
-        *self.connection.lock().unwrap_or_else(PoisonError::into_inner) = connection;
+        *self.connection.lock() = connection;
         self.changed.notify_one();
     }
 
@@ -34,7 +35,7 @@ impl HalfCloseForwarder {
         closed.await;
         self.closed_at.get_or_init(Instant::now);
         loop {
-            let connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let connection = self.connection.lock().clone();
             let ended = async {
                 if let Some(connection) = connection {
                     connection.after_request().await;

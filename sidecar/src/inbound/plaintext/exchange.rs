@@ -21,10 +21,11 @@ use causeway_http::{
 use causeway_wire::CloseCode;
 use http::{Request, Response, Version};
 use http_body_util::{BodyExt, Full};
+use parking_lot::Mutex;
 use response::{PlaintextExchange, RequestedUpgrade};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::SetOnce;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -164,7 +165,7 @@ impl PlaintextSession {
         if let Some(sender) = self.pool.take(&(), version) {
             return Ok((sender, true));
         }
-        let dialed = self.dialed.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let dialed = self.dialed.lock().take();
         let (tcp, descriptor) = match dialed {
             Some(dialed) => dialed,
             None => self.call.dial().await?,

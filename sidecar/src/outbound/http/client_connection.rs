@@ -8,7 +8,8 @@ use crate::caller_exit::{BUFFERED_BYTES, DELIVERY_TIMEOUT, SHORT_DELIVERY, wait_
 use crate::peer::{PeerConnection, PeerTarget};
 use causeway_http::{PINNED_CONNECTION, RequestHead, binds_connection};
 use causeway_wire::data::{HalfClosed, PINNED_CONNECTIONS, StreamHeader, UnpinConnection};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -81,19 +82,19 @@ impl ClientConnection {
 
     /// Marks `head` for the pinned connection, if it or an earlier request logs in.
     pub(super) fn pin(&self, head: &mut RequestHead) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         if state.pin.is_some() || binds_connection(&head.headers) {
             head.add_mesh_header(PINNED_CONNECTION, *state.pin.get_or_insert_with(rand::random));
         }
     }
 
     pub(super) fn is_pinned(&self) -> bool {
-        self.state().pin.is_some()
+        self.0.state.lock().pin.is_some()
     }
 
     /// The endpoint that has the pinned connection.
     pub(super) fn pinned_endpoint(&self) -> Option<PeerTarget> {
-        self.state().pinned.as_ref().map(|pinned| pinned.target)
+        self.0.state.lock().pinned.as_ref().map(|pinned| pinned.target)
     }
 
     /// Records that the open request goes to `peer`. A half-close is signalled for `stream`.
@@ -140,7 +141,7 @@ impl ClientConnection {
         self.update(|state| state.is_half_closed = true);
         // the client then counts as gone, so that the server does no useless work
         let unsupported = async {
-            while !self.state().is_unsupported {
+            while !self.0.state.lock().is_unsupported {
                 self.0.changed.notified().await;
             }
         };
@@ -149,19 +150,20 @@ impl ClientConnection {
             () = Box::pin(wait_caller_gone(tcp)) => {}
         }
         let left = *self.0.exit.get_or_init(std::time::Instant::now);
-        let release_at = || self.state().delivered_at.unwrap_or((left + DELIVERY_TIMEOUT).into());
+        let release_at =
+            || self.0.state.lock().delivered_at.unwrap_or((left + DELIVERY_TIMEOUT).into());
         while timeout_at(release_at(), self.0.changed.notified()).await.is_ok() {}
     }
 
     /// Releases the pinned connection, after the last request.
     pub(super) fn unpin(&self) {
-        if let Some(pinned) = self.state().pinned.take() {
+        if let Some(pinned) = self.0.state.lock().pinned.take() {
             pinned.unpin();
         }
     }
 
     fn update(&self, change: impl FnOnce(&mut ClientConnectionState)) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         change(&mut state);
         if !state.is_half_closed {
             return;
@@ -173,9 +175,5 @@ impl ClientConnection {
             upstream => state.is_unsupported |= upstream.is_some(),
         }
         self.0.changed.notify_one();
-    }
-
-    fn state(&self) -> MutexGuard<'_, ClientConnectionState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

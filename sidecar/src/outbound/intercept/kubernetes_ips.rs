@@ -7,9 +7,10 @@ use crate::routing::OutboundRoute;
 use causeway_dns::{AddressOwner, ClusterIpLookup};
 use causeway_model::{PortKey, ServiceName, VipName};
 use ipnet::IpNet;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -132,7 +133,7 @@ impl KubernetesIps {
         service: ServiceName,
         names: &NameTable,
     ) -> Result<Option<Arc<ActiveName>>, NameTableError> {
-        let outside = || self.outside.lock().unwrap_or_else(PoisonError::into_inner);
+        let outside = || self.outside.lock();
         let was_outside = outside().contains(&service);
         let lookup = names.find(VipName { service: service.clone(), cluster: None });
         let found = match was_outside {

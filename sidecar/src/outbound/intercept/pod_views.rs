@@ -4,9 +4,10 @@ use crate::names::{ActiveName, NameTable, ServiceWatch};
 use causeway_control::EndpointLookupError;
 use causeway_model::{Health, ServiceName};
 use causeway_wire::view::{EndpointView, ServiceView};
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 type PodKey = (ServiceName, IpAddr);
@@ -27,7 +28,7 @@ impl PodViews {
     ) -> Result<Option<ServiceWatch>, EndpointLookupError> {
         let key = (name.name.service.clone(), ip);
         if let Some(known) =
-            self.views().get(&key).filter(|known| endpoint(&known.borrow()).is_some())
+            self.0.lock().get(&key).filter(|known| endpoint(&known.borrow()).is_some())
         {
             return Ok(Some(known.subscribe()));
         }
@@ -35,7 +36,7 @@ impl PodViews {
         let mut all = name.view.clone();
         let whole = all.borrow_and_update().clone().ok_or(EndpointLookupError)?;
         let now = restrict_to_endpoint(&whole, Some(found));
-        let mut views = self.views();
+        let mut views = self.0.lock();
         if let Some(known) = views.get(&key) {
             known.send_replace(Some(now));
             return Ok(Some(known.subscribe()));
@@ -62,7 +63,7 @@ impl PodViews {
             tokio::select! {
                 changed = all.changed() => if changed.is_err() { break },
                 () = sender.closed() => {
-                    let mut views = self.views();
+                    let mut views = self.0.lock();
                     if sender.receiver_count() == 0 {
                         views.remove(&key);
                         return;
@@ -87,12 +88,8 @@ impl PodViews {
             };
             sender.send_replace(Some(restrict_to_endpoint(&view, now)));
         }
-        self.views().remove(&key);
+        self.0.lock().remove(&key);
         drop(name);
-    }
-
-    fn views(&self) -> MutexGuard<'_, FxHashMap<PodKey, PodViewSender>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -141,7 +138,7 @@ mod tests {
     impl Cluster {
         /// Sets the instance at `DB_0` and publishes `others` as the service's endpoints.
         fn sender(&self, at: Option<u64>, others: &[u64]) {
-            *self.at.lock().unwrap() = at;
+            *self.at.lock() = at;
             let locality = Locality { region: "east".into(), zone: "1".into() };
             let cluster = ClusterFacts {
                 name: "iad".parse().unwrap(),
@@ -195,7 +192,7 @@ mod tests {
             _: ServiceName,
             ip: IpAddr,
         ) -> Answer<Result<Option<EndpointView>, EndpointLookupError>> {
-            let there = self.at.lock().unwrap().filter(|_| ip == IpAddr::from(DB_0));
+            let there = self.at.lock().filter(|_| ip == IpAddr::from(DB_0));
             Box::pin(async move { Ok(there.map(of_instance)) })
         }
     }
@@ -239,7 +236,7 @@ mod tests {
         assert!(same.same_channel(&view));
         drop((view, same));
         let forgotten = async {
-            while !pods.views().is_empty() {
+            while !pods.0.lock().is_empty() {
                 tokio::task::yield_now().await;
             }
         };

@@ -15,13 +15,14 @@ use crate::socket_ownership::ListenerTasks;
 use application_ports::ListenAddr;
 use causeway_model::{PortKey, Transport, Vip, VipName, VipRange};
 use causeway_wire::view::ServiceView;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use sockets::HandoverRegistration;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -116,7 +117,7 @@ impl NameObserver for VipListeners {
             return;
         }
         let view = name.view.borrow().clone();
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let listeners = open.entry(name.name.clone()).or_default();
         let same = matches!(
             (&listeners.bound_view, &view),
@@ -141,7 +142,7 @@ impl NameObserver for VipListeners {
     }
 
     fn name_evicted(&self, name: &VipName) {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        self.open.lock().remove(name);
     }
 }
 

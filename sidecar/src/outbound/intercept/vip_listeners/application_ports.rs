@@ -5,10 +5,10 @@
 
 use crate::host_ports::{has_wildcard_listener, is_listening, is_observable};
 use causeway_model::Transport;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long a port stays reserved after a program was seen on it. Kubernetes restarts a crashed
@@ -54,7 +54,7 @@ impl ApplicationPorts {
                 &format!("it should listen on {at}, but does not yet"),
             ));
         }
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let Some(last) = seen.get_mut(&key) else { return Ok(()) };
         if has_wildcard_listener(addr, transport) {
             *last = now;
@@ -68,10 +68,7 @@ impl ApplicationPorts {
     /// Called when a port is in use. Reserves it if a wildcard listener holds it.
     pub(super) fn record_conflict(&self, (addr, transport): ListenAddr, now: Instant) {
         if has_wildcard_listener(addr, transport) {
-            self.seen
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert((addr.port(), transport), now);
+            self.seen.lock().insert((addr.port(), transport), now);
         }
     }
 }
@@ -111,7 +108,7 @@ mod tests {
     fn a_wildcard_port_stays_reserved_during_a_restart() {
         let (ports, now) = (ApplicationPorts::default(), Instant::now());
         let listen_addr = ("240.0.0.9:9001".parse().unwrap(), Transport::Tcp);
-        ports.seen.lock().unwrap().insert((9001, Transport::Tcp), now);
+        ports.seen.lock().insert((9001, Transport::Tcp), now);
         assert!(
             ports
                 .check(listen_addr, true, now + RESERVATION_TTL / 2)

@@ -5,9 +5,10 @@ use super::application_ports::{ApplicationPorts, ListenAddr};
 use causeway_capture::{CaptureSocketError, any_ip};
 use causeway_model::Transport;
 use causeway_runtime::{HandoverSet, HandoverSocket};
+use parking_lot::Mutex;
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +32,8 @@ impl InheritedVipSockets {
     /// handover. No more follow.
     pub(crate) fn complete(&self, late: Vec<(String, HandoverSocket)>) {
         let of_vips = late.into_iter().filter(|(name, _)| name.starts_with(VIP_SOCKET_PREFIX));
-        self.sockets()
+        self.sockets
+            .lock()
             .extend(of_vips.filter_map(|(_, socket)| Some((socket.local_addr()?, socket))));
         self.all_received.cancel();
     }
@@ -43,26 +45,22 @@ impl InheritedVipSockets {
 
     /// The addresses of the unclaimed sockets.
     pub(super) fn unclaimed(&self) -> Vec<SocketAddr> {
-        self.sockets().iter().map(|(addr, _)| *addr).collect()
+        self.sockets.lock().iter().map(|(addr, _)| *addr).collect()
     }
 
     /// Closes the unclaimed sockets.
     pub(super) fn close(&self) {
-        self.sockets().clear();
+        self.sockets.lock().clear();
     }
 
     fn claim(&self, addr: SocketAddr, transport: Transport) -> Option<HandoverSocket> {
-        let mut sockets = self.sockets();
+        let mut sockets = self.sockets.lock();
         let fits = |(bound, socket): &(SocketAddr, HandoverSocket)| {
             *bound == addr
                 && matches!(socket, HandoverSocket::Udp(_)) == (transport == Transport::Udp)
         };
         let at = sockets.iter().position(fits)?;
         Some(sockets.swap_remove(at).1)
-    }
-
-    fn sockets(&self) -> MutexGuard<'_, Vec<(SocketAddr, HandoverSocket)>> {
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
