@@ -36,6 +36,10 @@ fn start_or_join_query(
     query: VipQuery,
 ) -> Result<watch::Receiver<Option<VipQueryResult>>, VipQueryError> {
     let mut in_flight = shared.vips.in_flight();
+    // an identical query may have ended since the caller looked at the cache
+    if let Some(known) = shared.vips.cached(&query) {
+        return Ok(watch::channel(Some(Ok(known))).1);
+    }
     let full = in_flight.len() >= MAX_PENDING_VIP_REQUESTS;
     let slot = match in_flight.entry(query.clone()) {
         Entry::Occupied(same) => return Ok(same.get().clone()),

@@ -21,6 +21,17 @@ fn asked(world: &World) -> usize {
     world.heard.lock().unwrap().iter().filter(question).count()
 }
 
+/// Whether no gateway received a question twice. A query goes to a second gateway if the first is
+/// slow, so the total depends on timing.
+fn is_each_asked_once(world: &World) -> bool {
+    let mut seen = std::collections::HashSet::new();
+    world.heard.lock().unwrap().iter().all(|(node, message)| match message {
+        ToGateway::AskVip(ask) => seen.insert((*node, Some(ask.name.clone()), None)),
+        ToGateway::FindVip(find) => seen.insert((*node, None, Some(find.vip))),
+        _ => true,
+    })
+}
+
 /// Starts three gateways with one VIP, and a sidecar with two sessions.
 async fn start(world: &Arc<World>, state_dir: Option<&Path>) -> (Vec<FakeGateway>, Sidecar) {
     let gateways = three(world);
@@ -46,10 +57,11 @@ async fn a_name_is_queried_once_and_cached_across_a_restart() {
     for asking in at_once {
         assert_eq!(asking.await.unwrap(), Ok(vip(7)));
     }
-    assert_eq!(asked(&world), 1);
+    assert!(is_each_asked_once(&world));
     assert_eq!(control.cached_vip(&vip_name("pay.shop")), Some(vip(7)));
     assert_eq!(control.vip_name(vip(7)).await, Ok(vip_name("pay.shop")));
-    assert_eq!(asked(&world), 1, "it is known in both directions");
+    let is_reverse = |(_, message): &(NodeId, ToGateway)| matches!(message, ToGateway::FindVip(_));
+    assert!(!world.heard.lock().unwrap().iter().any(is_reverse), "it is known in both directions");
     world.vips.lock().unwrap().insert(vip_name("pay.shop@phx"), vip(8));
     assert_eq!(control.vip_name(vip(8)).await, Ok(vip_name("pay.shop@phx")));
     assert_eq!(control.cached_vip(&vip_name("pay.shop@phx")), Some(vip(8)));
@@ -61,7 +73,7 @@ async fn a_name_is_queried_once_and_cached_across_a_restart() {
     let sidecar = Sidecar::start(join(config(None, Some(dir.path()))).await.unwrap());
     assert_eq!(sidecar.control.cached_vip(&vip_name("pay.shop")), Some(vip(7)));
     assert_eq!(sidecar.control.vip(vip_name("pay.shop@phx")).await, Ok(vip(8)));
-    assert_eq!(asked(&world), 2);
+    assert!(is_each_asked_once(&world));
     sidecar.stop().await;
     drop(gateways);
 }
