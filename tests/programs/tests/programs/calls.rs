@@ -1,5 +1,6 @@
 //! The calls that each client makes, and their expected results.
 
+use crate::accounts::{APPLICATION, Account, run_while_it_prints};
 use crate::mesh::Clusters;
 use crate::servers::{PASSWORD, Program, Servers, key};
 use crate::system_resolver::{Family, address, application};
@@ -73,14 +74,14 @@ fn redis(clusters: &Clusters, family: Family) -> String {
     let value = "x".repeat(100_000);
     assert_eq!(application(clusters, &format!("{cli} set key {value}")).ok(), "OK");
     assert_eq!(application(clusters, &format!("{cli} get key")).ok(), value);
-    // Many commands on one connection, by name instead of address.
-    let said = application(
-        clusters,
-        "seq 1 2000 | sed 's/.*/incr count/' | redis-cli -h cache.shop.mesh | tail -n 1",
-    )
-    .ok();
-    assert!(said.parse::<u32>().is_ok_and(|count| count % 2000 == 0), "{said}");
-    format!("{said} increments")
+    // Many commands on one connection, by name instead of address. Each waits for the previous
+    // reply and for ten process wakeups, so the total time depends on the machine's load.
+    let line = "redis-cli -h cache.shop.mesh -r 2000 incr count";
+    let client = clusters.network.hosts.name("client");
+    let counts = run_while_it_prints(&client, Account::User(APPLICATION), line);
+    let last: u32 = counts.last().and_then(|count| count.parse().ok()).expect("a number");
+    assert_eq!((counts.len(), last % 2000), (2000, 0), "{last}");
+    format!("{last} increments")
 }
 
 fn postgres(clusters: &Clusters, family: Family) -> String {
