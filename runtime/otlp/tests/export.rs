@@ -242,6 +242,26 @@ fn rejected_items_are_counted_and_not_sent_again() {
 }
 
 #[test]
+fn an_unreadable_reply_is_not_retried_and_fails_only_over_grpc() {
+    // over the limit for replies; gRPC has its status after the message, and HTTP before it
+    let long = vec![0; 100_000];
+    for (protocol, reply, failed) in [
+        ("http/protobuf", b"not OTLP".to_vec(), 0),
+        ("http/protobuf", long.clone(), 0),
+        ("grpc", long, 1),
+    ] {
+        let (collector, metrics) = (collector(vec![Ok(reply); 2]), Metrics::new());
+        let exporter = start(&collector.url, protocol, Some(&collector.root), &metrics).unwrap();
+        exporter.spans().send(span());
+        exporter.shutdown(SOON);
+        assert_eq!(collector.requests.try_iter().count(), 2, "{protocol}");
+        let counts =
+            ["exported_spans", "failed_spans", "failed_pushes"].map(|name| count(&metrics, name));
+        assert_eq!(counts, [1 - failed, failed, failed], "{protocol}");
+    }
+}
+
+#[test]
 fn a_push_continues_when_the_collector_closes_its_connections() {
     let (listener, metrics) = (TcpListener::bind("127.0.0.1:0").unwrap(), Metrics::new());
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -1,6 +1,6 @@
 //! Reuse and closing of HTTP connections.
 
-use super::mesh::{SOON, WINDOW, ask, pair, pair_limited, until};
+use super::mesh::{SOON, Setup, WINDOW, application, ask, pair, pair_limited, until};
 use super::protocol_detection::declare;
 use super::requests::{all, get, http_pair, one, web};
 use crate::metrics::TrafficDirection;
@@ -74,6 +74,46 @@ async fn an_authenticated_connection_is_not_pooled() {
         all(response).await;
         assert_eq!(connections.load(Relaxed), count + 1, "{name}: {value}");
     }
+}
+
+#[tokio::test]
+async fn a_login_is_released_when_its_client_moves_to_another_endpoint() {
+    let (listener, addr) = application().await;
+    let pair = http_pair(addr).await;
+    let other = Setup {
+        forwarder: &pair.forwarder,
+        cluster: &pair.cluster,
+        instance: 3,
+        account: "pay",
+        trusts: &[&pair.cluster],
+        upstream: Some(web("b").await.0),
+        direct: false,
+        window: WINDOW,
+    };
+    let (_other, mut sender) = (other.start().await, one(pair.listen).await);
+    let mut send = async |request| {
+        sender.ready().await.unwrap();
+        let response = timeout(SOON, sender.send_request(request)).await.unwrap().unwrap();
+        assert_eq!(response.status(), StatusCode::OK);
+        all(response).await;
+    };
+    let respond = async |mut tcp: TcpStream| {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(tcp.read_u8().await.unwrap());
+        }
+        tcp.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+        tcp
+    };
+    let mut login = get("/");
+    login.headers_mut().insert("authorization", "NTLM TlRM".parse().unwrap());
+    let accept = async { respond(listener.accept().await.unwrap().0).await };
+    let ((), pinned) = tokio::join!(send(login), accept);
+    let ((), mut pinned) = tokio::join!(send(get("/")), respond(pinned));
+
+    declare(&pair, "80/http", &[3]);
+    send(get("/")).await;
+    assert_eq!(rest(&mut pinned).await, "", "it closes while the client is still connected");
 }
 
 #[tokio::test]

@@ -47,6 +47,20 @@ fn the_number_of_groups_is_bounded_and_no_request_is_lost() {
 }
 
 #[test]
+fn unknown_grpc_methods_get_no_group() {
+    let (sink, call) = (TrafficSink::default(), ExampleCall::new());
+    let mut record = TrafficRecord { method: Some("POST"), ..call.request() };
+    record.parties.protocol = Protocol::Grpc;
+    // UNIMPLEMENTED, and NOT_FOUND from a method that exists
+    for (path, status) in [("/shop.Pay/Guess", 12), ("/shop.Pay/Refund", 5)] {
+        sink.record(&TrafficRecord { path: Some(path), grpc_status: Some(status), ..record });
+    }
+    let mut found = groups(&sink);
+    assert_eq!(found.remove("other"), Some(1));
+    assert!(found.len() == 1 && found.keys().all(|name| name.ends_with("/Refund")), "{found:?}");
+}
+
+#[test]
 fn hidden_paths_leave_the_routes() {
     let (sink, call) = (TrafficSink::default(), ExampleCall::new());
     sink.set_report_paths(false);
