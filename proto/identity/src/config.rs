@@ -17,12 +17,13 @@ pub use resumption::{TICKET_LIFETIME, with_resumption, with_tickets};
 pub use tunnel::{tunnel_client_config, tunnel_server_config};
 pub use web::{external_client_config, web_server_config};
 
-use crate::{BundleStore, IdentityError, ServerRule, SvidSource, tls};
+use crate::{BundleStore, IdentityError, ServerRule, SvidSource, VerifyError, tls};
 use root_resolver::RootChainResolver;
 use rustls::client::Resumption;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::{ClientConfig, NoKeyLog, ServerConfig};
 use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
 use verifier::{ClientVerifier, ServerVerifier};
 
 /// Whether a client must have an SVID.
@@ -47,12 +48,28 @@ pub fn client_config(
     svid: Option<&SvidSource>,
     alpn: &[u8],
 ) -> Result<Arc<ClientConfig>, IdentityError> {
+    reporting_client_config(rule, bundles, svid, alpn, None)
+}
+
+/// Like [`client_config`], and sends the cause of each refused server to `refusals` while it has
+/// room. A QUIC connection error keeps only the text of that cause.
+///
+/// # Errors
+/// [`IdentityError::Tls`] if rustls refuses the configuration.
+pub fn reporting_client_config(
+    rule: ServerRule,
+    bundles: &BundleStore,
+    svid: Option<&SvidSource>,
+    alpn: &[u8],
+    refusals: Option<SyncSender<VerifyError>>,
+) -> Result<Arc<ClientConfig>, IdentityError> {
     let builder = ClientConfig::builder_with_provider(tls::provider())
         .with_protocol_versions(tls::VERSIONS)
         .map_err(IdentityError::Tls)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ServerVerifier {
             rule,
+            refusals,
             bundles: bundles.clone(),
         }));
     let mut config = match svid {

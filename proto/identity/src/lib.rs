@@ -31,8 +31,8 @@ pub use cloud_instance::{
 };
 pub use config::{
     ClientAuth, TICKET_LIFETIME, client_config, explain_handshake_error, external_client_config,
-    server_config, tunnel_client_config, tunnel_server_config, verify_error, web_server_config,
-    with_resumption, with_tickets,
+    reporting_client_config, server_config, tunnel_client_config, tunnel_server_config,
+    verify_error, web_server_config, with_resumption, with_tickets,
 };
 pub use error::IdentityError;
 pub use key::KeyPair;

@@ -9,7 +9,7 @@ mod issued_svid;
 mod preflight;
 
 pub(crate) use enroll::{Enroller, clocks_agree};
-pub(crate) use issued_svid::verify_issued;
+pub(crate) use issued_svid::{SvidRequestError, verify_issued};
 
 use crate::access_policies::ServedPolicies;
 use crate::config::WorkloadConfig;

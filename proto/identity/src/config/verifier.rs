@@ -2,16 +2,20 @@
 
 use super::ClientAuth;
 use super::handshake_error::to_tls;
-use crate::{BundleStore, CertUsage, ServerRule, timestamp, tls, verify_chain, verify_server};
+use crate::{
+    BundleStore, CertUsage, ServerRule, VerifyError, timestamp, tls, verify_chain, verify_server,
+};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use std::sync::mpsc::SyncSender;
 
 /// Verifies a server by its SPIFFE ID. The server name is ignored.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub(super) rule: ServerRule,
+    pub(super) refusals: Option<SyncSender<VerifyError>>,
     pub(super) bundles: BundleStore,
 }
 
@@ -40,6 +44,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         verify_server(&self.rule, &self.bundles, &chain(leaf, rest), timestamp::from_tls(now))
+            .inspect_err(|error| self.refusals.iter().for_each(|to| _ = to.try_send(error.clone())))
             .map_err(to_tls)?;
         Ok(ServerCertVerified::assertion())
     }

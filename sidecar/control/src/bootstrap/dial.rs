@@ -1,6 +1,8 @@
 //! Connects to any gateway from a list of addresses.
 
-use causeway_identity::{BundleStore, IdentityError, ServerRule, SvidSource, client_config};
+use causeway_identity::{
+    BundleStore, IdentityError, ServerRule, SvidSource, VerifyError, reporting_client_config,
+};
 use causeway_model::{ClusterId, GatewayFacts, GatewayRole, HostPort, NodeId};
 use causeway_transport::tunnel::resolve_gateway;
 use causeway_transport::{BootstrapEndpoint, Connection, race_targets};
@@ -59,27 +61,33 @@ impl FailedAddresses {
 
 /// The failure cause for each address.
 #[derive(Debug, Default)]
-pub(super) struct DialFailures(pub(super) Vec<(String, String)>);
+pub(super) struct DialFailures {
+    causes: Vec<(String, String)>,
+    /// The causes of those that failed because their certificate was refused.
+    refusals: Vec<VerifyError>,
+}
 
 impl DialFailures {
     /// Whether every address presented a certificate from a root other than the pinned one.
     pub(super) fn is_wrong_root(&self) -> bool {
-        self.all_contain("wrong-fingerprint")
+        self.are_all_refused(|error| matches!(error, VerifyError::WrongFingerprint { .. }))
     }
 
     /// Whether every address presented a certificate from a trust domain other than the pinned one.
     pub(super) fn is_wrong_domain(&self) -> bool {
-        self.all_contain("wrong-identity")
+        self.are_all_refused(|error| matches!(error, VerifyError::WrongIdentity { .. }))
     }
 
-    fn all_contain(&self, word: &str) -> bool {
-        !self.0.is_empty() && self.0.iter().all(|(_, cause)| cause.contains(word))
+    fn are_all_refused(&self, has_cause: fn(&VerifyError) -> bool) -> bool {
+        !self.causes.is_empty()
+            && self.refusals.len() == self.causes.len()
+            && self.refusals.iter().all(has_cause)
     }
 }
 
 impl std::fmt::Display for DialFailures {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for (n, (address, cause)) in self.0.iter().enumerate() {
+        for (n, (address, cause)) in self.causes.iter().enumerate() {
             write!(f, "{}{address}: {cause}", if n == 0 { "" } else { "; " })?;
         }
         Ok(())
@@ -118,7 +126,8 @@ pub(super) async fn connect_any(
     auth: DialAuth<'_>,
 ) -> Result<Result<DialedGateway, DialFailures>, IdentityError> {
     let DialAuth { rule, bundles, svid } = auth;
-    let tls = client_config(rule, bundles, svid, alpn::CTL)?;
+    let (refused, refusals) = std::sync::mpsc::sync_channel(MAX_DIAL_ADDRESSES);
+    let tls = reporting_client_config(rule, bundles, svid, alpn::CTL, Some(refused))?;
     let (mut targets, mut failed) = resolve_all(endpoint, hosts).await;
     targets.sort_by_key(|target| failed_addrs.rank(target.addr));
     targets.truncate(MAX_DIAL_ADDRESSES);
@@ -128,7 +137,8 @@ pub(super) async fn connect_any(
     Ok(match race_targets(targets, ATTEMPT_DELAY, CONNECT_TIMEOUT, connect).await {
         Ok((DialTarget { peer, addr }, connection)) => Ok(DialedGateway { connection, peer, addr }),
         Err(causes) => {
-            failed.0.extend(causes.into_iter().map(|(target, cause)| (target.peer, cause)));
+            failed.causes.extend(causes.into_iter().map(|(target, cause)| (target.peer, cause)));
+            failed.refusals.extend(refusals.try_iter());
             Err(failed)
         }
     })
@@ -152,11 +162,11 @@ async fn resolve_all(
             Ok(addrs) if addrs.is_empty() => {
                 let cause =
                     "no address in the overlay's IP family; listen on [::] for both families";
-                failed.0.push((host.to_string(), cause.to_owned()));
+                failed.causes.push((host.to_string(), cause.to_owned()));
             }
             Ok(addrs) => targets
                 .extend(addrs.into_iter().map(|addr| DialTarget { peer: name(host, addr), addr })),
-            Err(cause) => failed.0.push((host.to_string(), cause)),
+            Err(cause) => failed.causes.push((host.to_string(), cause)),
         }
     }
     (targets, failed)
@@ -218,12 +228,15 @@ mod tests {
     #[test]
     fn every_cause_is_named_with_its_address() {
         let cause = |text: &str| ("10.0.0.1:7443".to_owned(), text.to_owned());
-        let both = DialFailures(vec![cause("x wrong-fingerprint: y"), cause("no answer")]);
+        let causes = vec![cause("x wrong-fingerprint: y"), cause("no answer")];
+        let mut both = DialFailures { causes, refusals: vec![VerifyError::NoCertificate] };
         assert_eq!(
             both.to_string(),
             "10.0.0.1:7443: x wrong-fingerprint: y; 10.0.0.1:7443: no answer"
         );
-        assert!(!both.is_wrong_root() && !DialFailures::default().is_wrong_root());
-        assert!(DialFailures(vec![cause("wrong-fingerprint: y")]).is_wrong_root());
+        assert!(!both.are_all_refused(|_| true) && !DialFailures::default().is_wrong_root());
+        both.causes.pop();
+        assert!(both.are_all_refused(|_| true));
+        assert!(!both.is_wrong_root(), "the text does not decide");
     }
 }

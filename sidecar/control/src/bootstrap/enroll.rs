@@ -154,8 +154,10 @@ impl Enroller {
         let (key, domain) = (self.key.clone(), &self.expected.trust_domain);
         let verified =
             issued_svid::verify_issued(issued, key, domain, Some(&roots), SystemTime::now());
-        let (svid, bundle) = verified
-            .map_err(|cause| BootstrapError::InvalidSvid { peer: dialed.peer.clone(), cause })?;
+        let (svid, bundle) = verified.map_err(|cause| BootstrapError::InvalidSvid {
+            peer: dialed.peer.clone(),
+            cause: cause.to_string(),
+        })?;
         let other = self.svid.as_ref().map(SvidSource::current).filter(|old| old.id() != svid.id());
         if let Some(old) = other {
             let cause = format!(

@@ -1,10 +1,38 @@
 //! Verification of an SVID that a gateway issued on join or renewal.
 
 use crate::trust_bundles;
-use causeway_identity::{BundleStore, CertUsage, KeyPair, Svid, TrustBundle, verify_chain};
-use causeway_model::{SpiffeRole, TrustDomain};
+use causeway_identity::{
+    BundleStore, CertUsage, IdentityError, KeyPair, Svid, TrustBundle, VerifyError, verify_chain,
+};
+use causeway_model::{SpiffeId, SpiffeRole, TrustDomain};
 use causeway_wire::control::Issued;
-use std::time::SystemTime;
+use causeway_wire::view::Refusal;
+use std::time::{Duration, SystemTime};
+
+/// Why a request for an SVID gave no usable one.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SvidRequestError {
+    #[error("no control connection")]
+    NoSession,
+    #[error("the control connection closed")]
+    SessionClosed,
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
+    #[error("{} ({})", .0.message, .0.reason)]
+    Refused(Refusal),
+    #[error("the bundle is for trust domain {0}, expected {1}")]
+    OtherDomain(TrustDomain, TrustDomain),
+    #[error("the bundle does not contain the pinned root")]
+    OtherRoot,
+    #[error("{0} is not a workload identity")]
+    NotAWorkload(SpiffeId),
+    #[error("the gateway issued a different identity, {0}")]
+    OtherIdentity(SpiffeId),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Untrusted(#[from] VerifyError),
+}
 
 /// Verifies `issued` and returns its SVID and bundle.
 ///
@@ -17,23 +45,22 @@ pub(crate) fn verify_issued(
     trust_domain: &TrustDomain,
     pins: Option<&[[u8; 32]]>,
     now: SystemTime,
-) -> Result<(Svid, TrustBundle), String> {
+) -> Result<(Svid, TrustBundle), SvidRequestError> {
     let named = &issued.bundle.trust_domain;
     if named != trust_domain {
-        return Err(format!("the bundle is for trust domain {named}, expected {trust_domain}"));
+        return Err(SvidRequestError::OtherDomain(named.clone(), trust_domain.clone()));
     }
-    let bundle = trust_bundles::bundle(issued.bundle).map_err(|error| error.to_string())?;
+    let bundle = trust_bundles::bundle(issued.bundle)?;
     if pins.is_some_and(|pins| !pins.iter().any(|pin| bundle.has_root(pin))) {
-        return Err("the bundle does not contain the pinned root".to_owned());
+        return Err(SvidRequestError::OtherRoot);
     }
-    let svid = Svid::new(issued.chain, key).map_err(|error| error.to_string())?;
+    let svid = Svid::new(issued.chain, key)?;
     if !matches!(svid.id().role(), SpiffeRole::Workload { .. }) {
-        return Err(format!("{} is not a workload identity", svid.id()));
+        return Err(SvidRequestError::NotAWorkload(svid.id().clone()));
     }
     let store = BundleStore::new();
-    store.set(bundle.clone()).map_err(|error| error.to_string())?;
-    verify_chain(&store, svid.chain(), CertUsage::Client, now)
-        .map_err(|error| error.to_string())?;
+    store.set(bundle.clone())?;
+    verify_chain(&store, svid.chain(), CertUsage::Client, now)?;
     Ok((svid, bundle))
 }
 
@@ -43,7 +70,6 @@ mod tests {
     use causeway_identity::ClusterCa;
     use causeway_model::Revocation;
     use causeway_wire::view::BundleView;
-    use std::time::Duration;
 
     const HOUR: Duration = Duration::from_secs(3600);
 
@@ -73,7 +99,7 @@ mod tests {
             issued.bundle.revoked.push(Revocation { subject, issued_before });
             verify_issued(issued, key.clone(), own.trust_domain(), None, SystemTime::now())
         };
-        assert!(judge(u64::MAX).unwrap_err().contains("was revoked"));
+        assert!(judge(u64::MAX).unwrap_err().to_string().contains("was revoked"));
         // Only earlier certificates are revoked, and the returned bundle keeps that revocation.
         assert_eq!(judge(7).unwrap().1.revoked.len(), 1);
     }
@@ -102,7 +128,7 @@ mod tests {
                 "not a workload",
             ),
         ] {
-            let error = judge(bad, key).unwrap_err();
+            let error = judge(bad, key).unwrap_err().to_string();
             assert!(error.contains(word), "{error} has no {word:?}");
         }
     }

@@ -113,12 +113,27 @@ struct SessionContext {
 struct PendingRequests {
     last_id: u32,
     registration: Option<(u32, Instant)>,
-    renewals: BTreeMap<u32, oneshot::Sender<Result<Issued, String>>>,
+    renewals: BTreeMap<u32, oneshot::Sender<Result<Issued, Refusal>>>,
     vips: BTreeMap<u32, (VipQuery, oneshot::Sender<VipQueryReply>)>,
     endpoints: BTreeMap<u32, oneshot::Sender<EndpointReply>>,
 }
 
 impl PendingRequests {
+    /// Adds `waiting` to one `table`, which keeps the newest `limit` entries. Returns its id.
+    fn add<T>(
+        &mut self,
+        table: fn(&mut Self) -> &mut BTreeMap<u32, T>,
+        limit: usize,
+        waiting: T,
+    ) -> u32 {
+        let (id, table) = (self.next_id(), table(self));
+        if table.len() >= limit {
+            table.pop_first();
+        }
+        table.insert(id, waiting);
+        id
+    }
+
     fn next_id(&mut self) -> u32 {
         // id 0 means no specific request
         self.last_id = self.last_id.wrapping_add(1).max(1);
@@ -161,7 +176,7 @@ impl GatewaySession {
         let error = match ControlStream::open(&connection, Some(self.shared.workload)).await {
             Ok(stream) => match self.check_welcome(&stream.welcome) {
                 Ok(()) => self.serve(&connection, stream, svid.clone()).await,
-                Err(cause) => return SessionLoss::new(cause),
+                Err(lost) => return lost,
             },
             Err(error) => error,
         };
@@ -187,13 +202,13 @@ impl GatewaySession {
         }
     }
 
-    fn check_welcome(&self, welcome: &Welcome) -> Result<(), String> {
+    fn check_welcome(&self, welcome: &Welcome) -> Result<(), SessionLoss> {
         let cluster = &self.shared.cluster;
         if welcome.cluster.id != cluster.id || welcome.node != self.node {
-            return Err(format!(
+            return Err(SessionLoss::new(format!(
                 "unexpected peer: gateway {} of cluster {}",
                 welcome.node, welcome.cluster.name
-            ));
+            )));
         }
         let (ours, theirs) = (unix_secs(SystemTime::now()), welcome.unix_time);
         if !clocks_agree(ours, theirs) {

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 /// A request to send on a session.
 pub(super) enum SessionRequest {
     /// Renew the SVID.
-    Renew { csr: Vec<u8>, reply: oneshot::Sender<Result<Issued, String>> },
+    Renew { csr: Vec<u8>, reply: oneshot::Sender<Result<Issued, Refusal>> },
     /// Look up a virtual address or its name.
     Vip { query: VipQuery, reply: oneshot::Sender<VipQueryReply> },
     /// Look up an endpoint.

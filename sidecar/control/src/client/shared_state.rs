@@ -14,7 +14,7 @@ use super::subscriptions::ServiceCache;
 use super::svid_status::SvidStatus;
 use super::vips::{NamedVip, VipResolver};
 use crate::access_policies::ServedPolicies;
-use crate::bootstrap::{Enroller, JoinedSidecar, RestoredState};
+use crate::bootstrap::{Enroller, JoinedSidecar, RestoredState, SvidRequestError};
 use crate::cluster_names::ClusterNames;
 use crate::config::ControlConfig;
 use crate::dry_runs::DryRunBuffer;
@@ -448,16 +448,14 @@ impl ClientState {
         &self,
         svid: Svid,
         bundle: TrustBundle,
-    ) -> Result<Arc<Svid>, String> {
+    ) -> Result<Arc<Svid>, SvidRequestError> {
         let gates = self.gates.lock();
         if gates.bundles.revision() == Revision::default() {
             let known = self.bundles.get(&bundle.trust_domain);
-            let kept = merge_revocations(bundle, known.as_deref())
-                .and_then(|bundle| self.bundles.set(bundle));
-            kept.map_err(|error| error.to_string())?;
+            self.bundles.set(merge_revocations(bundle, known.as_deref())?)?;
         }
         // peers would also reject an SVID from a root that has not been distributed yet
-        self.bundles.peer_trust(svid.chain()).map_err(|error| error.to_string())?;
+        self.bundles.peer_trust(svid.chain())?;
         self.svid.replace(svid);
         let current = self.svid.current();
         self.svid_status.on_renewed(&current, &self.bundles);

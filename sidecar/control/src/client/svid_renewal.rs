@@ -5,13 +5,13 @@
 use super::session_request::SessionRequest;
 use super::shared_state::ClientState;
 use super::svid_status::RequestedRenewal;
-use crate::bootstrap::verify_issued;
+use crate::bootstrap::{SvidRequestError, verify_issued};
 use crate::timestamp::format_timestamp;
 use causeway_identity::{KeyPair, MAX_CLOCK_SKEW, Svid};
 use causeway_runtime::clock::{ClockWatch, unix_secs};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -96,7 +96,8 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
             );
             None
         }
-        Err(cause) => {
+        Err(error) => {
+            let cause = error.to_string();
             shared.metrics.renewals_failed.inc();
             let svid = shared.svid.current();
             let expires_at = format_timestamp(unix_secs(svid.not_after()));
@@ -110,48 +111,41 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
     }
 }
 
-async fn renew(shared: &ClientState) -> Result<Arc<Svid>, String> {
-    let key = KeyPair::generate().map_err(|error| error.to_string())?;
-    let csr = key.csr().map_err(|error| error.to_string())?;
-    let mut cause = "no control connection".to_owned();
+/// Asks one gateway after the other, until one issues a usable SVID.
+async fn renew(shared: &ClientState) -> Result<Arc<Svid>, SvidRequestError> {
+    let (key, mut last) = (KeyPair::generate()?, SvidRequestError::NoSession);
     for session in shared.sessions() {
-        let (reply, response) = oneshot::channel();
-        let request = async {
-            session.send(SessionRequest::Renew { csr: csr.clone(), reply }).await.ok()?;
-            response.await.ok()
-        };
-        let issued = match tokio::time::timeout(RESPONSE_TIMEOUT, request).await {
-            Ok(Some(Ok(issued))) => issued,
-            Ok(Some(Err(refused))) => {
-                cause = refused;
-                continue;
-            }
-            Ok(None) => {
-                cause = "the control connection closed".to_owned();
-                continue;
-            }
-            Err(_) => {
-                cause = format!("no answer within {RESPONSE_TIMEOUT:?}");
-                continue;
-            }
-        };
-        let domain = &shared.cluster.trust_domain;
-        match verify_issued(issued, key.clone(), domain, None, SystemTime::now()) {
-            Ok((svid, _)) if svid.id() != shared.svid.current().id() => {
-                cause = format!("the gateway issued a different identity, {}", svid.id());
-            }
-            Ok((svid, bundle)) => match shared.install_renewed_svid(svid, bundle) {
-                Ok(current) => {
-                    shared.save_identity(current.clone()).await;
-                    shared.dirty.notify_one();
-                    return Ok(current);
-                }
-                Err(useless) => cause = useless,
-            },
-            Err(bad) => cause = bad,
+        match renew_through(&session, key.clone(), shared).await {
+            Ok(svid) => return Ok(svid),
+            Err(error) => last = error,
         }
     }
-    Err(cause)
+    Err(last)
+}
+
+async fn renew_through(
+    session: &mpsc::Sender<SessionRequest>,
+    key: KeyPair,
+    shared: &ClientState,
+) -> Result<Arc<Svid>, SvidRequestError> {
+    let (csr, (reply, response)) = (key.csr()?, oneshot::channel());
+    let request = async {
+        session.send(SessionRequest::Renew { csr, reply }).await.ok()?;
+        response.await.ok()
+    };
+    let reply = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
+    let reply = reply.map_err(|_| SvidRequestError::Timeout(RESPONSE_TIMEOUT))?;
+    let issued =
+        reply.ok_or(SvidRequestError::SessionClosed)?.map_err(SvidRequestError::Refused)?;
+    let domain = &shared.cluster.trust_domain;
+    let (svid, bundle) = verify_issued(issued, key, domain, None, SystemTime::now())?;
+    if svid.id() != shared.svid.current().id() {
+        return Err(SvidRequestError::OtherIdentity(svid.id().clone()));
+    }
+    let current = shared.install_renewed_svid(svid, bundle)?;
+    shared.save_identity(current.clone()).await;
+    shared.dirty.notify_one();
+    Ok(current)
 }
 
 #[cfg(test)]

@@ -5,6 +5,9 @@ use causeway_control::{EndpointLookupError, VipQueryError};
 use causeway_model::{Vip, VipName};
 use causeway_wire::view::EndpointView;
 
+/// After this long, a query also goes to a second gateway.
+const HEDGE_DELAY: Duration = Duration::from_millis(300);
+
 fn vip_name(text: &str) -> VipName {
     text.parse().unwrap()
 }
@@ -21,8 +24,7 @@ fn asked(world: &World) -> usize {
     world.heard.lock().unwrap().iter().filter(question).count()
 }
 
-/// Whether no gateway received a question twice. A query goes to a second gateway if the first is
-/// slow, so the total depends on timing.
+/// Whether no gateway received a question twice.
 fn is_each_asked_once(world: &World) -> bool {
     let mut seen = std::collections::HashSet::new();
     world.heard.lock().unwrap().iter().all(|(node, message)| match message {
@@ -48,6 +50,7 @@ async fn a_name_is_queried_once_and_cached_across_a_restart() {
     let (gateways, sidecar) = start(&world, Some(dir.path())).await;
     let control = &sidecar.control;
     assert_eq!(control.cached_vip(&vip_name("pay.shop")), None);
+    let began = std::time::Instant::now();
     let at_once: Vec<_> = (0..50)
         .map(|_| {
             let control = control.clone();
@@ -58,6 +61,7 @@ async fn a_name_is_queried_once_and_cached_across_a_restart() {
         assert_eq!(asking.await.unwrap(), Ok(vip(7)));
     }
     assert!(is_each_asked_once(&world));
+    assert!(asked(&world) == 1 || began.elapsed() >= HEDGE_DELAY);
     assert_eq!(control.cached_vip(&vip_name("pay.shop")), Some(vip(7)));
     assert_eq!(control.vip_name(vip(7)).await, Ok(vip_name("pay.shop")));
     let is_reverse = |(_, message): &(NodeId, ToGateway)| matches!(message, ToGateway::FindVip(_));

@@ -100,16 +100,14 @@ impl SessionReader {
                 }
             }
             ToSidecar::Issued(issued) => {
-                let waiting = self.context.pending().renewals.remove(&issued.request);
-                if let Some(reply) = waiting {
+                if let Some(reply) = self.context.pending().renewals.remove(&issued.request) {
                     // the requester may have given up
                     let _ = reply.send(Ok(issued));
                 }
             }
             ToSidecar::VipIs(received) => self.handle_vip(received),
             ToSidecar::EndpointIs(received) => {
-                let waiting = self.context.pending().endpoints.remove(&received.request);
-                if let Some(reply) = waiting {
+                if let Some(reply) = self.context.pending().endpoints.remove(&received.request) {
                     let _ = reply.send(Ok(received.endpoint));
                 }
             }
@@ -258,13 +256,11 @@ impl SessionReader {
     }
 
     async fn handle_refusal(&mut self, refusal: Refusal) {
-        let requested = self.context.pending().vips.remove(&refusal.request);
-        if let Some((_, reply)) = requested {
+        if let Some((_, reply)) = self.context.pending().vips.remove(&refusal.request) {
             let _ = reply.send(Err(refusal));
             return;
         }
-        let requested = self.context.pending().endpoints.remove(&refusal.request);
-        if let Some(reply) = requested {
+        if let Some(reply) = self.context.pending().endpoints.remove(&refusal.request) {
             let _ = reply.send(Err(refusal));
             return;
         }
@@ -277,7 +273,7 @@ impl SessionReader {
             if refusal.reason == CloseCode::Revoked.reason() {
                 self.shared.on_svid_revoked(&self.context.svid, refusal.message.clone());
             }
-            let _ = reply.send(Err(format!("{} ({})", refusal.message, refusal.reason)));
+            let _ = reply.send(Err(refusal));
         } else if let Some((_, requested)) = registering {
             let fatal = self.refusals.is_fatal(
                 registration_severity(&refusal.reason),

@@ -294,31 +294,16 @@ impl SessionWriter {
     }
 
     async fn send_request(&mut self, request: SessionRequest) -> Result<(), FrameError> {
+        let pending = || self.context.pending();
         match request {
             SessionRequest::Renew { csr, reply } => {
-                let request = {
-                    let mut pending = self.context.pending();
-                    while pending.renewals.len() >= MAX_RENEWALS {
-                        pending.renewals.pop_first();
-                    }
-                    let request = pending.next_id();
-                    pending.renewals.insert(request, reply);
-                    request
-                };
+                let request = pending().add(|all| &mut all.renewals, MAX_RENEWALS, reply);
                 self.send(Renew { request, csr }).await
             }
             SessionRequest::Vip { query, reply } => {
-                let message = {
-                    let mut pending = self.context.pending();
-                    while pending.vips.len() >= MAX_PENDING_VIP_REQUESTS {
-                        pending.vips.pop_first();
-                    }
-                    let request = pending.next_id();
-                    let message = query.to_message(request);
-                    pending.vips.insert(request, (query, reply));
-                    message
-                };
-                self.send(message).await
+                let waiting = (query.clone(), reply);
+                let request = pending().add(|all| &mut all.vips, MAX_PENDING_VIP_REQUESTS, waiting);
+                self.send(query.to_message(request)).await
             }
             // an older gateway would ignore the request
             SessionRequest::Endpoint { reply, .. } if !self.supports_assignments => {
@@ -328,15 +313,8 @@ impl SessionWriter {
                 Ok(())
             }
             SessionRequest::Endpoint { query, reply } => {
-                let request = {
-                    let mut pending = self.context.pending();
-                    while pending.endpoints.len() >= MAX_PENDING_VIP_REQUESTS {
-                        pending.endpoints.pop_first();
-                    }
-                    let request = pending.next_id();
-                    pending.endpoints.insert(request, reply);
-                    request
-                };
+                let request =
+                    pending().add(|all| &mut all.endpoints, MAX_PENDING_VIP_REQUESTS, reply);
                 self.send(query.into_message(request)).await
             }
             SessionRequest::Deregister(done) => self.deregister(done).await,
