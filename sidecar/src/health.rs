@@ -261,7 +261,7 @@ impl HealthCheckTask {
         let CheckedPort { service, port, method, timeout, .. } = &self.target;
         let outcome = check::check(&self.app, service, *port, method, *timeout).await;
         let result = outcome.result();
-        self.report.record_check(service, result, began.elapsed());
+        self.report.metrics.record_check(service, result.as_str(), began.elapsed());
         if self.target.state.record(result) {
             self.report_change(&outcome);
             if self.target.state.is_healthy()

@@ -12,6 +12,7 @@ pub(crate) use resolver::MeshNameResolver;
 
 use cache::{MissingNamePart, NameCache};
 use causeway_control::{EndpointLookupError, VipQueryError};
+use causeway_dns::MeshNameError;
 use causeway_model::{PortSet, ServiceName, Vip, VipName};
 use causeway_wire::view::{EndpointView, ServiceView};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -163,17 +164,6 @@ fn offered_ports(view: &ServiceView) -> PortSet {
     PortSet::try_from(list).unwrap_or_default()
 }
 
-/// Why a name or virtual address could not be resolved.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NameTableError {
-    /// The service or address does not exist.
-    #[error("nothing in the mesh has that name or address")]
-    Unknown,
-    /// The lookup could not be completed.
-    #[error("{0}")]
-    Unavailable(String),
-}
-
 /// The names in use.
 pub(crate) struct NameTable {
     directory: Arc<dyn ServiceDirectory>,
@@ -212,7 +202,7 @@ impl NameTable {
     ///
     /// # Errors
     /// The address is unassigned, or the lookup failed.
-    pub(crate) async fn by_vip(&self, vip: Vip) -> Result<Arc<ActiveName>, NameTableError> {
+    pub(crate) async fn by_vip(&self, vip: Vip) -> Result<Arc<ActiveName>, MeshNameError> {
         if let Some(name) = self.table().by_vip(vip) {
             return Ok(name);
         }
@@ -221,7 +211,7 @@ impl NameTable {
     }
 
     /// Returns the name that owns `vip`, without marking it as in use.
-    async fn name_of(&self, vip: Vip) -> Result<VipName, NameTableError> {
+    async fn name_of(&self, vip: Vip) -> Result<VipName, MeshNameError> {
         self.directory.name_of(vip).await.map_err(lookup_error)
     }
 
@@ -229,13 +219,13 @@ impl NameTable {
     ///
     /// # Errors
     /// The service does not exist, or the lookup failed.
-    pub(crate) async fn find(&self, name: VipName) -> Result<Arc<ActiveName>, NameTableError> {
+    pub(crate) async fn find(&self, name: VipName) -> Result<Arc<ActiveName>, MeshNameError> {
         let now = Instant::now();
         let known = {
             let table = self.table();
             let known = table.by_name(&name);
             if known.is_none() && table.is_unknown(&name, now) {
-                return Err(NameTableError::Unknown);
+                return Err(MeshNameError::Unknown);
             }
             known
         };
@@ -252,7 +242,7 @@ impl NameTable {
         let deadline = now + LOOKUP_TIMEOUT;
         // wait instead of failing, since applications may resolve many names at startup
         let _permit = timeout_at(deadline, self.pending.acquire()).await.map_err(|_| {
-            NameTableError::Unavailable(format!(
+            MeshNameError::Unavailable(format!(
                 "too many concurrent name lookups (limit {MAX_PENDING})"
             ))
         })?;
@@ -262,7 +252,7 @@ impl NameTable {
             Ok(found) => table.add(found),
             Err(missing) => {
                 table.add_unknown(name, missing, Instant::now());
-                return Err(NameTableError::Unknown);
+                return Err(MeshNameError::Unknown);
             }
         };
         drop(table);
@@ -329,7 +319,7 @@ impl NameTable {
         &self,
         name: &VipName,
         deadline: Instant,
-    ) -> Result<Result<ActiveName, MissingNamePart>, NameTableError> {
+    ) -> Result<Result<ActiveName, MissingNamePart>, MeshNameError> {
         let mut subscribed = self.directory.subscribe(name);
         let offers = wait_for_ports(&mut subscribed.view, name, deadline).await?;
         if offers.is_empty() {
@@ -337,13 +327,13 @@ impl NameTable {
         }
         let result = timeout_at(deadline, self.directory.vip(name.clone())).await;
         let slow = |_| {
-            NameTableError::Unavailable(format!(
+            MeshNameError::Unavailable(format!(
                 "no gateway allocated a virtual address for {name} in time"
             ))
         };
         match result.map_err(slow)?.map_err(lookup_error) {
             Ok(vip) => Ok(Ok(ActiveName::new(name.clone(), vip, subscribed))),
-            Err(NameTableError::Unknown) => Ok(Err(MissingNamePart::Vip)),
+            Err(MeshNameError::Unknown) => Ok(Err(MissingNamePart::Vip)),
             Err(error) => Err(error),
         }
     }
@@ -366,21 +356,21 @@ async fn wait_for_ports(
     view: &mut ServiceWatch,
     name: &VipName,
     deadline: Instant,
-) -> Result<PortSet, NameTableError> {
+) -> Result<PortSet, MeshNameError> {
     let _ = timeout_at(deadline, view.wait_for(Option::is_some)).await;
     let ports = view.borrow().as_deref().map(offered_ports);
     ports.ok_or_else(|| {
-        NameTableError::Unavailable(format!(
+        MeshNameError::Unavailable(format!(
             "no gateway has sent information about {} yet",
             name.service
         ))
     })
 }
 
-fn lookup_error(error: VipQueryError) -> NameTableError {
+fn lookup_error(error: VipQueryError) -> MeshNameError {
     match error {
-        VipQueryError::Unknown { .. } => NameTableError::Unknown,
-        other => NameTableError::Unavailable(other.to_string()),
+        VipQueryError::Unknown { .. } => MeshNameError::Unknown,
+        other => MeshNameError::Unavailable(other.to_string()),
     }
 }
 

@@ -22,17 +22,9 @@ const BACKLOG: i32 = 4096;
 pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, CaptureSocketError> {
     let socket = open(addr, Type::STREAM)?;
     let bound = socket.bind_device(Some(b"lo"));
-    bound.map_err(|source| CaptureSocketError::System {
-        what: "bind to loopback",
-        addr,
-        source,
-    })?;
+    bound.map_err(CaptureSocketError::system("bind to loopback", addr))?;
     bind_virtual(&socket, addr)?;
-    socket.listen(BACKLOG).map_err(|source| CaptureSocketError::System {
-        what: "listen on",
-        addr,
-        source,
-    })?;
+    socket.listen(BACKLOG).map_err(CaptureSocketError::system("listen on", addr))?;
     Ok(socket.into())
 }
 
@@ -43,7 +35,7 @@ pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, CaptureSocketError> {
 pub fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, CaptureSocketError> {
     let socket = open(addr, Type::DGRAM)?;
     let attached = socket.attach_filter(&FROM_LOOPBACK);
-    attached.map_err(|source| CaptureSocketError::System { what: "set up", addr, source })?;
+    attached.map_err(CaptureSocketError::system("set up", addr))?;
     grow_receive_buffer(&socket, addr);
     bind_virtual(&socket, addr)?;
     Ok(socket.into())

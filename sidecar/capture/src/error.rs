@@ -162,6 +162,10 @@ pub enum CaptureSocketError {
 }
 
 impl CaptureSocketError {
+    pub(crate) fn system(what: &'static str, addr: SocketAddr) -> impl Fn(io::Error) -> Self {
+        move |source| Self::System { what, addr, source }
+    }
+
     /// The stable name of this error in logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {

@@ -13,7 +13,7 @@ const MIN_RECEIVE_BUFFER: usize = 1 << 20;
 /// Opens an unbound, non-blocking socket.
 pub(crate) fn open(addr: SocketAddr, kind: Type) -> Result<Socket, CaptureSocketError> {
     let protocol = if kind == Type::STREAM { Protocol::TCP } else { Protocol::UDP };
-    let failed = |what| move |source| CaptureSocketError::System { what, addr, source };
+    let failed = |what| CaptureSocketError::system(what, addr);
     let socket = Socket::new(Domain::for_address(addr), kind.nonblocking(), Some(protocol))
         .map_err(failed("open"))?;
     if addr.is_ipv6() {
@@ -37,11 +37,7 @@ pub(crate) fn bind_virtual(socket: &Socket, addr: SocketAddr) -> Result<(), Capt
         if !has_local_route(addr) {
             return Err(CaptureSocketError::NoRoute { addr });
         }
-        socket.set_freebind_v6(true).map_err(|source| CaptureSocketError::System {
-            what: "set up",
-            addr,
-            source,
-        })?;
+        socket.set_freebind_v6(true).map_err(CaptureSocketError::system("set up", addr))?;
     }
     bind(socket, addr)
 }

@@ -27,11 +27,7 @@ impl TransparentUdp {
     /// cannot be created.
     pub fn bind(addr: SocketAddr) -> Result<Self, CaptureSocketError> {
         let socket = bind_transparent(addr)?;
-        Self::from_std(socket).map_err(|source| CaptureSocketError::System {
-            what: "register",
-            addr,
-            source,
-        })
+        Self::from_std(socket).map_err(CaptureSocketError::system("register", addr))
     }
 
     /// Wraps a socket from [`bind_transparent`], possibly handed over by another process. Must be
@@ -91,7 +87,7 @@ fn set_transparent(socket: &Socket, addr: SocketAddr) -> Result<(), CaptureSocke
         _ => CaptureSocketError::System { what: "set up", addr, source },
     })?;
     batch::enable_original_destination(socket.as_fd(), v4)
-        .map_err(|source| CaptureSocketError::System { what: "set up", addr, source })
+        .map_err(CaptureSocketError::system("set up", addr))
 }
 
 #[cfg(test)]

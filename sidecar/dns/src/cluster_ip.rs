@@ -1,6 +1,5 @@
 //! Finds the Kubernetes Service of a ClusterIP with a reverse query to the cluster DNS.
 
-use crate::forward::DnsForwardResult;
 use crate::handler::DnsHandler;
 use crate::question::{DnsQuestion, DnsTransport};
 use crate::zone::{KubernetesName, ServedZones};
@@ -40,8 +39,8 @@ impl ClusterIpLookup {
         let answer = match forwarder.cached(&question) {
             Some((answer, _)) => answer,
             None => match forwarder.query(&question).await {
-                DnsForwardResult::Answer(answer) => answer,
-                DnsForwardResult::Failed(_) => return AddressOwner::Unknown,
+                Ok(answer) => answer,
+                Err(_) => return AddressOwner::Unknown,
             },
         };
         let mut message = Vec::new();

@@ -30,11 +30,7 @@ use upstream::DnsUpstream;
 const ROUNDS: u32 = 2;
 
 /// The result of a forwarded query.
-#[derive(Clone, Debug)]
-pub(crate) enum DnsForwardResult {
-    Answer(Arc<UpstreamAnswer>),
-    Failed(ExtendedDnsError),
-}
+pub(crate) type DnsForwardResult = Result<Arc<UpstreamAnswer>, ExtendedDnsError>;
 
 /// Queries upstreams and caches their answers.
 #[derive(Debug)]
@@ -79,16 +75,14 @@ impl DnsForwarder {
         let key = DnsCacheKey::of(question);
         let pending = self.in_flight.join(key.clone(), async {
             let forwarded = self.query_upstreams(question).await;
-            if let DnsForwardResult::Answer(answer) = &forwarded {
+            if let Ok(answer) = &forwarded {
                 let mut cache = self.cache.lock();
                 cache.insert(key, answer, Instant::now());
                 self.metrics.cache_bytes.set(i64::try_from(cache.bytes()).unwrap_or(i64::MAX));
             }
             forwarded
         });
-        pending
-            .await
-            .unwrap_or_else(|| DnsForwardResult::Failed(no_answer("an identical query timed out")))
+        pending.await.unwrap_or_else(|| Err(no_answer("an identical query timed out")))
     }
 
     async fn query_upstreams(&self, question: &DnsQuestion) -> DnsForwardResult {
@@ -99,15 +93,15 @@ impl DnsForwarder {
                 match self.query_one(upstream, question).await {
                     // Another upstream may do better.
                     Ok(answer) if is_server_failure(answer.code()) => error_response = Some(answer),
-                    Ok(answer) => return DnsForwardResult::Answer(answer),
+                    Ok(answer) => return Ok(answer),
                     Err(failure) => last = Some(format!("{}: {failure}", upstream.address)),
                 }
             }
             if let Some(error_response) = error_response {
-                return DnsForwardResult::Answer(error_response);
+                return Ok(error_response);
             }
         }
-        DnsForwardResult::Failed(no_answer(
+        Err(no_answer(
             last.as_deref().unwrap_or("every upstream forwards queries back to this server"),
         ))
     }
@@ -141,10 +135,7 @@ impl DnsForwarder {
     /// Probes the upstreams for loops, at startup and after a timeout, until `stop`.
     pub(crate) async fn watch_for_loops(&self, stop: &CancellationToken) {
         let watch = self.probes.watch(&self.upstreams, self.upstream_timeout, &self.metrics);
-        tokio::select! {
-            () = watch => {}
-            () = stop.cancelled() => {}
-        }
+        stop.run_until_cancelled(watch).await;
     }
 }
 

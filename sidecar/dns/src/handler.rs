@@ -83,9 +83,12 @@ impl DnsLookup {
     }
 }
 
+/// The response code of an answer that has been written.
+type WrittenCode = Result<ResponseCode, ProtoError>;
+
 /// The result of trying to answer without waiting.
 enum ImmediateAnswer {
-    Written(Result<ResponseCode, ProtoError>),
+    Written(WrittenCode),
     Deferred(DnsLookup),
 }
 
@@ -226,26 +229,15 @@ impl DnsHandler {
     }
 
     fn look_up_other(&self, question: &DnsQuestion, out: &mut Vec<u8>) -> ImmediateAnswer {
-        let why = |text| ExtendedDnsError::new(ExtendedErrorCode::Prohibited, text);
-        let Some(forwarder) = &self.forwarder else {
-            let why = why("no upstream resolver is configured");
-            return ImmediateAnswer::Written(self.refuse(
-                question,
-                ResponseCode::Refused,
-                Some(&why),
-                out,
-            ));
+        let why = match &self.forwarder {
+            None => "no upstream resolver is configured",
+            Some(forwarder) if forwarder.is_own_probe(question) => {
+                "this query is a loop detection probe that came back"
+            }
+            Some(_) => return self.look_up_cached(question, DnsLookup::Other, out),
         };
-        if forwarder.is_own_probe(question) {
-            let why = why("this query is a loop detection probe that came back");
-            return ImmediateAnswer::Written(self.refuse(
-                question,
-                ResponseCode::Refused,
-                Some(&why),
-                out,
-            ));
-        }
-        self.look_up_cached(question, DnsLookup::Other, out)
+        let why = ExtendedDnsError::new(ExtendedErrorCode::Prohibited, why);
+        ImmediateAnswer::Written(self.refuse(question, ResponseCode::Refused, Some(&why), out))
     }
 
     /// Answers from the forwarder's cache, or defers to `lookup`.
@@ -342,7 +334,7 @@ impl DnsHandler {
         question: &DnsQuestion,
         name: VipName,
         out: &mut Vec<u8>,
-    ) -> Result<ResponseCode, ProtoError> {
+    ) -> WrittenCode {
         let resolved =
             self.resolve(name, KUBERNETES_LOOKUP_TIMEOUT.min(self.question_timeout)).await;
         match (resolved, self.zones.find_kubernetes(&question.name)) {
@@ -359,7 +351,7 @@ impl DnsHandler {
         question: &DnsQuestion,
         name: VipName,
         out: &mut Vec<u8>,
-    ) -> Result<ResponseCode, ProtoError> {
+    ) -> WrittenCode {
         let for_mesh = KUBERNETES_LOOKUP_TIMEOUT.min(self.question_timeout / 2);
         let forwarded = self.forward(question, self.question_timeout - for_mesh).await;
         if let Ok(answer) = &forwarded
@@ -375,11 +367,7 @@ impl DnsHandler {
             (Ok(resolved), Some((zone, _)), _) if resolved.is_local => {
                 self.writer.write(question, zone, &ZoneLookup::Service(Ok(resolved), None), out)
             }
-            (_, _, Ok(error_response)) => {
-                error_response.write(question, 0, out);
-                Ok(error_response.code())
-            }
-            (_, _, Err(why)) => self.refuse(question, ResponseCode::ServFail, Some(&why), out),
+            (_, _, forwarded) => self.pass_on(question, forwarded, out),
         }
     }
 
@@ -392,7 +380,7 @@ impl DnsHandler {
         queried: QueriedName,
         answer: &UpstreamAnswer,
         out: &mut Vec<u8>,
-    ) -> Result<ResponseCode, ProtoError> {
+    ) -> WrittenCode {
         let ips = answer.addresses();
         if !ips.is_empty() {
             // A ClusterIP Service has one address per family, so several addresses must be pods.
@@ -408,7 +396,7 @@ impl DnsHandler {
         question: &DnsQuestion,
         name: VipName,
         out: &mut Vec<u8>,
-    ) -> Result<ResponseCode, ProtoError> {
+    ) -> WrittenCode {
         let resolved = self.resolve(name, self.question_timeout).await;
         match self.zones.find(&question.name) {
             Some((zone, ZoneNode::Service(_, ports))) => {
@@ -423,7 +411,7 @@ impl DnsHandler {
         question: &DnsQuestion,
         vip: Vip,
         out: &mut Vec<u8>,
-    ) -> Result<ResponseCode, ProtoError> {
+    ) -> WrittenCode {
         let resolve = tokio::time::timeout(self.question_timeout, self.names.resolve_name_of(vip));
         let name =
             resolve.await.unwrap_or_else(|_| Err(self.timeout_error(&question.name.to_string())));
@@ -438,15 +426,21 @@ impl DnsHandler {
         MeshNameError::Unavailable(format!("resolving {what} timed out after {timeout:?}"))
     }
 
-    async fn finish_other(
-        &self,
-        question: &DnsQuestion,
-        out: &mut Vec<u8>,
-    ) -> Result<ResponseCode, ProtoError> {
+    async fn finish_other(&self, question: &DnsQuestion, out: &mut Vec<u8>) -> WrittenCode {
         if self.forwarder.is_none() {
             return self.refuse(question, ResponseCode::Refused, None, out);
         }
-        match self.forward(question, self.question_timeout).await {
+        self.pass_on(question, self.forward(question, self.question_timeout).await, out)
+    }
+
+    /// Writes an upstream's answer, or why there is none.
+    fn pass_on(
+        &self,
+        question: &DnsQuestion,
+        forwarded: DnsForwardResult,
+        out: &mut Vec<u8>,
+    ) -> WrittenCode {
+        match forwarded {
             Ok(answer) => {
                 answer.write(question, 0, out);
                 Ok(answer.code())
@@ -456,20 +450,13 @@ impl DnsHandler {
     }
 
     /// Forwards a query to the upstreams, with a timeout.
-    async fn forward(
-        &self,
-        question: &DnsQuestion,
-        timeout: Duration,
-    ) -> Result<Arc<UpstreamAnswer>, ExtendedDnsError> {
+    async fn forward(&self, question: &DnsQuestion, timeout: Duration) -> DnsForwardResult {
         let no_answer = |text| ExtendedDnsError::new(ExtendedErrorCode::NoReachableAuthority, text);
         let Some(forwarder) = &self.forwarder else {
             return Err(no_answer("no upstream resolver is configured".to_owned()));
         };
-        match tokio::time::timeout(timeout, forwarder.query(question)).await {
-            Ok(DnsForwardResult::Answer(answer)) => Ok(answer),
-            Ok(DnsForwardResult::Failed(why)) => Err(why),
-            Err(_) => Err(no_answer(format!("no upstream resolver answered within {timeout:?}"))),
-        }
+        let late = |_| Err(no_answer(format!("no upstream resolver answered within {timeout:?}")));
+        tokio::time::timeout(timeout, forwarder.query(question)).await.unwrap_or_else(late)
     }
 
     fn refuse(
@@ -478,11 +465,11 @@ impl DnsHandler {
         code: ResponseCode,
         why: Option<&ExtendedDnsError>,
         out: &mut Vec<u8>,
-    ) -> Result<ResponseCode, ProtoError> {
+    ) -> WrittenCode {
         DnsReplyBuilder::new(out, question, code, why)?.recursive(self.forwarder.is_some()).finish()
     }
 
-    fn to_action(&self, result: Result<ResponseCode, ProtoError>) -> DnsAction {
+    fn to_action(&self, result: WrittenCode) -> DnsAction {
         match result {
             Ok(code) => {
                 self.metrics.count_answer(code);

@@ -17,12 +17,14 @@ pub struct ResolvedVip {
 }
 
 /// Why a name could not be resolved.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MeshNameError {
     /// The name does not exist (NXDOMAIN).
+    #[error("nothing in the mesh has that name or address")]
     Unknown,
     /// The lookup failed temporarily for this reason (SERVFAIL, with the reason if the client uses
     /// EDNS).
+    #[error("{0}")]
     Unavailable(String),
 }
 

@@ -1,12 +1,9 @@
 //! Derives a service's health from the health of its ports.
 
 use super::metrics::HealthMetrics;
-use super::state::HealthCheckResult;
 use causeway_model::{Health, ServiceName};
 use parking_lot::Mutex;
-use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Called when a service's health changes.
@@ -27,7 +24,7 @@ pub(super) struct PortHealth {
 pub(super) struct HealthReporter {
     ports: Mutex<Vec<PortHealth>>,
     on_change: HealthCallback,
-    metrics: HealthMetrics,
+    pub(super) metrics: HealthMetrics,
 }
 
 impl HealthReporter {
@@ -70,22 +67,6 @@ impl HealthReporter {
             self.metrics.transitions(&service, now);
             (self.on_change)(&service, now);
         }
-    }
-
-    /// Counts a check.
-    pub(super) fn record_check(
-        &self,
-        service: &ServiceName,
-        result: HealthCheckResult,
-        took: Duration,
-    ) {
-        self.metrics.record_check(service, result.as_str(), took);
-    }
-}
-
-impl fmt::Debug for HealthReporter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HealthReporter").field("ports", &self.ports).finish_non_exhaustive()
     }
 }
 

@@ -8,7 +8,7 @@ pub(super) use port_policies::{PortAccess, PortPolicies};
 
 use super::InboundProxy;
 use super::end_user::{EndUser, RejectedToken};
-use super::refusal::{HEADER_TIMEOUT, StreamRefusal};
+use super::refusal::{HEADER_TIMEOUT, StreamRefusal, violation};
 use crate::access_log::{AccessLogEntry, DryRunDenial, HttpLogFields};
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::PeerConnection;
@@ -316,10 +316,6 @@ fn apply_client_limit(
         head.set_path(parts.uri.path()).map_err(|error| violation(&error))?;
     }
     Ok(())
-}
-
-fn violation(detail: &impl ToString) -> StreamRefusal {
-    StreamRefusal::new(CloseCode::ProtocolViolation, detail)
 }
 
 /// Authorizes `operation`. If rules match on paths, returns the normalized path, which the

@@ -6,7 +6,7 @@ pub(super) mod upstream_error;
 
 use super::application::AppPoolKey;
 use super::authorization::{AdmittedRequest, RequestRejection, authorize_request};
-use super::refusal::{StreamRefusal, denial_text};
+use super::refusal::{StreamRefusal, denial_text, violation};
 use super::{InboundProxy, dial_application};
 use crate::access_log::{AccessLogEntry, grpc_status};
 use crate::local_response::ErrorFormat;
@@ -129,15 +129,10 @@ async fn forward_request(
     half_close: &HalfCloseForwarder,
     access: &mut AccessLogEntry,
 ) {
-    let Ok(_permit) = Arc::clone(&inbound.streams).try_acquire_owned() else {
-        return responder
-            .refuse(&CloseCode::Overloaded.into(), peer, ErrorFormat::Http, access)
-            .await;
-    };
-    let Some(addr) = inbound.app.addr(&header.service, header.port) else {
-        return responder
-            .refuse(&CloseCode::PortUnknown.into(), peer, ErrorFormat::Http, access)
-            .await;
+    let permit = Arc::clone(&inbound.streams).try_acquire_owned();
+    let (Ok(_), Some(addr)) = (&permit, inbound.app.addr(&header.service, header.port)) else {
+        let code = if permit.is_ok() { CloseCode::PortUnknown } else { CloseCode::Overloaded };
+        return responder.refuse(&code.into(), peer, ErrorFormat::Http, access).await;
     };
     // over HTTP/2, tunneled bytes are an ordinary body
     let (format, tunnels) = (
@@ -318,12 +313,7 @@ impl UpstreamRequest<'_> {
             access.mark_connected();
             self.half_close.set_connection(sender.half_close());
             let request = self.head.request_in(upstream_version(sender.version(), self.head), body);
-            let mut request = request.map_err(|error| {
-                UpstreamRequestError::Refused(StreamRefusal::new(
-                    CloseCode::ProtocolViolation,
-                    &error,
-                ))
-            })?;
+            let mut request = request.map_err(|error| violation(&error))?;
             // only now, so that policies see the caller's headers
             access.trace.write_headers(request.headers_mut());
             sent += 1;

@@ -129,3 +129,7 @@ pub(super) fn refuse_without_header(
     }
     stream.abort(CloseCode::ProtocolViolation);
 }
+
+pub(super) fn violation(detail: &impl ToString) -> StreamRefusal {
+    StreamRefusal::new(CloseCode::ProtocolViolation, detail)
+}

@@ -4,7 +4,7 @@
 use super::InboundProxy;
 use super::authorization::{authorize, wait_revoked};
 use super::refusal::{
-    HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, refuse_stream, send_reply,
+    HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, refuse_stream, send_reply, violation,
 };
 use crate::access_log::AccessLogEntry;
 use crate::metrics::{FlowCounters, TrafficDirection};
@@ -76,14 +76,13 @@ async fn admit(
     access: &mut AccessLogEntry,
 ) -> Result<AdmittedFlow, StreamRefusal> {
     authorize(inbound, peer, &header.service, &operation(header), access)?;
-    let violation = |detail: String| StreamRefusal::new(CloseCode::ProtocolViolation, &detail);
     let id = match timeout(HEADER_TIMEOUT, read_frame(stream.halves().1, MAX_STREAM_HEADER)).await {
         Ok(Ok(DataMessage::Flow(FlowStart { id }))) => id,
         Ok(Ok(_)) => {
-            return Err(violation("the flow header is not followed by a flow id".to_owned()));
+            return Err(violation(&"the flow header is not followed by a flow id"));
         }
-        Ok(Err(error)) => return Err(violation(error.to_string())),
-        Err(_) => return Err(violation(format!("no flow id within {HEADER_TIMEOUT:?}"))),
+        Ok(Err(error)) => return Err(violation(&error)),
+        Err(_) => return Err(violation(&format!("no flow id within {HEADER_TIMEOUT:?}"))),
     };
     let overloaded = |detail: String| StreamRefusal::new(CloseCode::Overloaded, &detail);
     let flow = Arc::clone(&inbound.flows.permits).try_acquire_owned().map_err(|_| {
@@ -100,7 +99,7 @@ async fn admit(
     let socket = Arc::new(UdpSocket::from_std(socket).map_err(unreachable)?);
     let counts = FlowCounters::new(inbound.metrics.udp.direction(TrafficDirection::Inbound));
     let sink = Arc::new(FlowSink::new(FlowSocket::Connected(Arc::clone(&socket)), counts));
-    let taken = || violation(format!("flow id {id} is already in use on this connection"));
+    let taken = || violation(&format!("flow id {id} is already in use on this connection"));
     let slot = peer.flows.claim(id, &sink).ok_or_else(taken)?;
     Ok(AdmittedFlow { socket, sink, slot, permits: [flow, descriptor] })
 }

@@ -52,7 +52,7 @@ fn balancers_are_keyed_by_service_and_port_and_evicted_when_unused() {
     for n in 0..5000 {
         drop(balances.for_port(&format!("s{n}.shop").parse().unwrap(), PortKey::tcp(80)));
     }
-    assert!(lock(&balances.balancers).count <= MAX_PORT_BALANCERS);
+    assert!(balances.balancers.lock().count <= MAX_PORT_BALANCERS);
     assert!(Arc::ptr_eq(&one, &line(&balances, 80, &[target(1, 1)])), "somebody holds it");
 }
 

@@ -1,7 +1,7 @@
 //! Resolves mesh names for the DNS server, which starts before the sidecar has joined.
 
+use super::NameTable;
 use super::addresses::KnownAddresses;
-use super::{NameTable, NameTableError};
 use causeway_dns::{MeshNameError, MeshNames, ResolvedVip};
 use causeway_model::{Vip, VipName};
 use std::net::IpAddr;
@@ -101,7 +101,7 @@ impl MeshNames for MeshNameResolver {
         let names = Arc::clone(&self.names);
         Box::pin(async move {
             let names = names.wait().await;
-            let found = names.find(name).await.map_err(name_error)?;
+            let found = names.find(name).await?;
             // a service in use that has lost all offers no longer exists
             let ports = found.ports().ok_or(MeshNameError::Unknown)?;
             if let Some(why) = found.unavailable_reason() {
@@ -114,13 +114,6 @@ impl MeshNames for MeshNameResolver {
 
     fn resolve_name_of(&self, vip: Vip) -> ResolveFuture<VipName> {
         let names = Arc::clone(&self.names);
-        Box::pin(async move { names.wait().await.name_of(vip).await.map_err(name_error) })
-    }
-}
-
-fn name_error(error: NameTableError) -> MeshNameError {
-    match error {
-        NameTableError::Unknown => MeshNameError::Unknown,
-        NameTableError::Unavailable(why) => MeshNameError::Unavailable(why),
+        Box::pin(async move { names.wait().await.name_of(vip).await })
     }
 }

@@ -26,7 +26,6 @@ impl Fake {
     fn told(&self, service: &str) -> Told {
         self.views
             .lock()
-            .unwrap()
             .entry(service.to_owned())
             .or_insert_with(|| watch::channel(None).0)
             .clone()
@@ -53,7 +52,7 @@ impl ServiceDirectory for Fake {
         if self.silent.load(Relaxed) {
             return Box::pin(async { Err(VipQueryError::NoGateway) });
         }
-        let mut vips = self.vips.lock().unwrap();
+        let mut vips = self.vips.lock();
         let at = vips.iter().position(|known| *known == name).unwrap_or_else(|| {
             vips.push(name);
             vips.len() - 1
@@ -62,7 +61,7 @@ impl ServiceDirectory for Fake {
     }
 
     fn name_of(&self, vip: Vip) -> DirectoryFuture<Result<VipName, VipQueryError>> {
-        let known = self.vips.lock().unwrap().get(vip.get() as usize - 1).cloned();
+        let known = self.vips.lock().get(vip.get() as usize - 1).cloned();
         let unknown =
             || VipQueryError::Unknown { reason: "vip-unknown".into(), message: String::new() };
         Box::pin(async move { known.ok_or_else(unknown) })
@@ -150,7 +149,7 @@ async fn a_name_without_offers_is_cached_as_unknown() {
     let (fake, names, _warmed) = table(8);
     fake.tell("gone.shop", &[]);
     for _ in 0..3 {
-        assert_eq!(names.find(name("gone.shop")).await.unwrap_err(), NameTableError::Unknown);
+        assert_eq!(names.find(name("gone.shop")).await.unwrap_err(), MeshNameError::Unknown);
     }
     assert_eq!(fake.asked(), 1, "asked for once");
     // The name resolves as soon as it has an offer.
@@ -224,14 +223,14 @@ async fn a_vip_resolves_whether_or_not_its_name_is_in_use() {
     let (fake, names, _warmed) = table(8);
     let questions = MeshNameResolver::of(&names);
     fake.tell("pay.shop", &["80"]);
-    fake.vips.lock().unwrap().push(name("pay.shop"));
+    fake.vips.lock().push(name("pay.shop"));
     assert_eq!(questions.name_of(vip(0)), None);
     assert_eq!(questions.resolve_name_of(vip(0)).await, Ok(name("pay.shop")));
     assert_eq!(fake.asked(), 0, "a reverse question does not bring it into use");
     assert_eq!(names.by_vip(vip(0)).await.unwrap().name, name("pay.shop"));
     assert_eq!(
         (fake.asked(), names.by_vip(vip(1)).await.unwrap_err()),
-        (1, NameTableError::Unknown)
+        (1, MeshNameError::Unknown)
     );
 }
 
@@ -241,10 +240,10 @@ async fn the_least_recently_used_name_is_evicted() {
     struct Heard(Mutex<Vec<String>>);
     impl NameObserver for Heard {
         fn name_in_use(&self, name: &Arc<ActiveName>) {
-            self.0.lock().unwrap().push(format!("+{}", name.name));
+            self.0.lock().push(format!("+{}", name.name));
         }
         fn name_evicted(&self, name: &VipName) {
-            self.0.lock().unwrap().push(format!("-{name}"));
+            self.0.lock().push(format!("-{name}"));
         }
     }
     let (fake, names, _warmed) = table(2);
@@ -254,7 +253,7 @@ async fn the_least_recently_used_name_is_evicted() {
         fake.tell(service, &["80"]);
         names.find(name(service)).await.unwrap();
     }
-    assert_eq!(*heard.0.lock().unwrap(), ["+a.shop", "+b.shop", "+a.shop", "-b.shop", "+c.shop"]);
+    assert_eq!(*heard.0.lock(), ["+a.shop", "+b.shop", "+a.shop", "-b.shop", "+c.shop"]);
     let table = names.table();
     assert!(table.by_name(&name("b.shop")).is_none() && table.by_vip(vip(1)).is_none());
     assert_eq!(table.all().count(), 2);
@@ -340,7 +339,7 @@ async fn restored_names_are_in_use_before_the_first_query() {
     impl NameObserver for Followed {
         fn name_in_use(&self, name: &Arc<ActiveName>) {
             let ports = name.ports().map(|ports| numbers(&ports));
-            self.0.lock().unwrap().push((name.name.clone(), ports));
+            self.0.lock().push((name.name.clone(), ports));
         }
 
         fn name_evicted(&self, _: &VipName) {}
@@ -355,7 +354,7 @@ async fn restored_names_are_in_use_before_the_first_query() {
     assert_eq!(names.by_vip(vip(1)).await.unwrap().name, name("b.shop"));
     assert_eq!(names.table().by_name(&name("a.shop")).map(|name| name.vip), None);
     // A restored name without a view yet is unavailable, not unknown.
-    assert!(matches!(names.find(name("c.shop")).await, Err(NameTableError::Unavailable(_))));
+    assert!(matches!(names.find(name("c.shop")).await, Err(MeshNameError::Unavailable(_))));
     // The observer is notified of new ports even if a query sees them first.
     let stop = CancellationToken::new();
     tokio::spawn(Arc::clone(&names).run_refresh(stop.clone()));
@@ -363,7 +362,7 @@ async fn restored_names_are_in_use_before_the_first_query() {
     assert!(names.find(name("c.shop")).await.unwrap().ports().is_some());
     tokio::time::sleep(2 * REFRESH_INTERVAL).await;
     stop.cancel();
-    let told = followed.0.lock().unwrap();
+    let told = followed.0.lock();
     let last = |of: &str| told.iter().rev().find(|(told, _)| *told == name(of)).unwrap().1.clone();
     assert_eq!((told[0].0.clone(), told[1].1.clone()), (name("b.shop"), None));
     assert_eq!(

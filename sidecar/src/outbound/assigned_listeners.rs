@@ -72,12 +72,7 @@ impl AssignedListeners {
         let subscribed =
             self.services.subscribe(&VipName { service: listener.service.clone(), cluster: None });
         let port = PortKey::tcp(listener.port);
-        let route = OutboundRoute {
-            service: listener.service.clone(),
-            port,
-            view: subscribed.view,
-            dialed: None,
-        };
+        let route = OutboundRoute::new(listener.service.clone(), port, subscribed.view);
         let closed = CancellationToken::new();
         let (outbound, ownership, guard) =
             (Arc::clone(&self.outbound), ownership.clone(), closed.clone().drop_guard());

@@ -236,17 +236,14 @@ impl RequestProxy {
         if let Some(error) = error.filter(|_| version != Version::HTTP_2) {
             return invalid_body_response(&error, format, access);
         }
+        let refuse = |reason, text, access| {
+            refuse_request(reason, text, RefusingHop::Server, format, access)
+        };
         match received {
             Ok(received) if is_denied(&received.head.headers) => {
                 access.record_response(received.head.status, &received.head.headers);
                 let text = Box::pin(read_denial_text(received)).await;
-                refuse_request(
-                    CloseCode::Denied.reason(),
-                    text,
-                    RefusingHop::Server,
-                    format,
-                    access,
-                )
+                refuse(CloseCode::Denied.reason(), text, access)
             }
             Ok(received) if version != Version::HTTP_2 && received.head.is_tunnel(&method) => {
                 tunnel(received, upgrade, access, self.admission.force_close.clone())
@@ -257,13 +254,7 @@ impl RequestProxy {
             {
                 let text =
                     "the application's response uses a transfer coding, which requires HTTP/1.1";
-                refuse_request(
-                    "upstream-invalid",
-                    text.to_owned(),
-                    RefusingHop::Server,
-                    format,
-                    access,
-                )
+                refuse("upstream-invalid", text.to_owned(), access)
             }
             Ok(received) => relay_response(received, version, routed, access),
             Err(failure) => failure_response(&failure, format, access),

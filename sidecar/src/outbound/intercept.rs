@@ -22,18 +22,20 @@ use super::http::refuse_with_response;
 use super::udp::VipRouteLookup;
 use super::{AcceptedConnection, ConnectionProxy, OutboundAdmission, accept_loop};
 use crate::config::OutsidePolicy;
-use crate::names::{NameTable, NameTableError};
+use crate::names::NameTable;
 use crate::routing::OutboundRoute;
 use crate::wake_filter::poll_when_woken;
 use address_route::AddressRoute;
 use causeway_capture::original_destination;
 use causeway_control::{AddressStatus, ControlClient};
+use causeway_dns::MeshNameError;
 use causeway_model::{PortKey, Transport, VipRange};
+use futures_util::future::BoxFuture;
 use registry_addresses::NO_ANSWER;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -214,10 +216,7 @@ impl Interceptor {
 }
 
 impl VipRouteLookup for MeshHandle {
-    fn route(
-        &self,
-        to: SocketAddr,
-    ) -> Pin<Box<dyn Future<Output = Result<OutboundRoute, OutboundError>> + Send>> {
+    fn route(&self, to: SocketAddr) -> BoxFuture<'static, Result<OutboundRoute, OutboundError>> {
         let (names, range) = (Arc::clone(&self.names), self.vip_range);
         Box::pin(async move { route(&names, range, to, Transport::Udp).await })
     }
@@ -233,8 +232,8 @@ async fn route(
     let unknown = || OutboundError::VipUnknown { addr: to };
     let vip = range.vip(to.ip()).ok_or_else(unknown)?;
     let name = names.by_vip(vip).await.map_err(|error| match error {
-        NameTableError::Unknown => unknown(),
-        NameTableError::Unavailable(why) => OutboundError::VipUnavailable { addr: to, why },
+        MeshNameError::Unknown => unknown(),
+        MeshNameError::Unavailable(why) => OutboundError::VipUnavailable { addr: to, why },
     })?;
     Ok(OutboundRoute::to(&name, PortKey { port: to.port(), transport }))
 }

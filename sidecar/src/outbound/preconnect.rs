@@ -92,10 +92,7 @@ impl Preconnector {
         };
         let Ok(Some(known)) = timeout(CHECK_INTERVAL, known).await else { return };
         if let Some(port) = known.offers.iter().find_map(|offer| offer.ports.iter().next()) {
-            self.connect_if_remote(
-                &known,
-                &OutboundRoute { service, port: port.key(), view, dialed: None },
-            );
+            self.connect_if_remote(&known, &OutboundRoute::new(service, port.key(), view));
         }
     }
 

@@ -5,19 +5,14 @@ use super::trust::TrustMonitor;
 use causeway_identity::{BundleStore, SvidSource};
 use causeway_model::{ClusterId, Locality, TrustDomain, WorkloadId};
 use causeway_wire::data::{DataHello, WorkloadDescription, own_version};
-use std::fmt;
+use futures_util::future::BoxFuture;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 
 /// Instance updates from the control plane.
 pub(crate) trait InstanceDiscovery: Send + Sync + 'static {
     /// Watches an instance, and resolves when the control plane reports that it is gone.
-    fn gone(
-        &self,
-        cluster: ClusterId,
-        instance: WorkloadId,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    fn gone(&self, cluster: ClusterId, instance: WorkloadId) -> BoxFuture<'static, ()>;
 }
 
 /// This sidecar's identity and trust state in the mesh.
@@ -57,14 +52,5 @@ impl MeshMembership {
             instance: self.instance,
             direct: direct_addrs,
         }
-    }
-}
-
-impl fmt::Debug for MeshMembership {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MeshMembership")
-            .field("cluster", &self.cluster)
-            .field("instance", &self.instance)
-            .finish_non_exhaustive()
     }
 }

@@ -11,7 +11,6 @@ use causeway_wire::CloseCode;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use rustls_pki_types::CertificateDer;
-use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -195,12 +194,6 @@ impl TrustGuard {
 impl Drop for TrustGuard {
     fn drop(&mut self) {
         self.table.monitored.lock().remove(&self.key);
-    }
-}
-
-impl fmt::Debug for TrustGuard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("TrustGuard").field(self.monitored.peer_trust.id()).finish()
     }
 }
 

@@ -28,9 +28,13 @@ pub(crate) struct DialedAddress {
 }
 
 impl OutboundRoute {
+    pub(crate) fn new(service: ServiceName, port: PortKey, view: ServiceWatch) -> Self {
+        Self { service, port, view, dialed: None }
+    }
+
     /// The route to `port` of `name`.
     pub(crate) fn to(name: &ActiveName, port: PortKey) -> Self {
-        Self { service: name.name.service.clone(), port, view: name.view.clone(), dialed: None }
+        Self::new(name.name.service.clone(), port, name.view.clone())
     }
 
     /// Whether the application chose the endpoint itself.

@@ -10,9 +10,9 @@ use causeway_control::{
 use causeway_model::{ClusterId, ServiceName, WorkloadId};
 use causeway_policy::{AccessRules, InboundPolicy};
 use causeway_runtime::{ReadyGuard, Tasks};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -44,11 +44,7 @@ impl ControlDiscovery {
 }
 
 impl InstanceDiscovery for ControlDiscovery {
-    fn gone(
-        &self,
-        cluster: ClusterId,
-        instance: WorkloadId,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    fn gone(&self, cluster: ClusterId, instance: WorkloadId) -> BoxFuture<'static, ()> {
         let watch = self.control.watch_instance(cluster, instance);
         Box::pin(async move { watch.gone().await })
     }

@@ -78,11 +78,8 @@ impl DataPathBuilder<'_> {
         let outbound = self.outbound(&membership, spare, Arc::clone(&routing));
         let routes = routing.follow(self.tasks.token());
         self.tasks.spawn_on(&runtime.data, "routes", routes);
-        let route = |spec: &ListenSpec, port| OutboundRoute {
-            service: spec.service.clone(),
-            port,
-            view: discovery.subscribe(&spec.service),
-            dialed: None,
+        let route = |spec: &ListenSpec, port| {
+            OutboundRoute::new(spec.service.clone(), port, discovery.subscribe(&spec.service))
         };
         for (spec, listener) in listeners.tcp {
             let route = route(&spec, PortKey::tcp(spec.port));

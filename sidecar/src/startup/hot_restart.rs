@@ -23,7 +23,7 @@ impl SidecarHotRestart {
         dir: Option<PathBuf>,
         ownership: SocketOwnership,
     ) -> Self {
-        let (predecessor, inherited, handover_set) = sockets.into_parts();
+        let StartupSockets { predecessor, inherited, handover_set, .. } = sockets;
         Self { predecessor, inherited, handover_set, dir, ownership }
     }
 

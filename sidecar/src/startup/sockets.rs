@@ -14,11 +14,11 @@ use std::sync::Arc;
 /// Provides listening sockets and registers them for handover.
 #[derive(Debug, Default)]
 pub(super) struct StartupSockets {
-    predecessor: Option<Predecessor>,
-    handover_set: Option<HandoverSet>,
+    pub(super) predecessor: Option<Predecessor>,
+    pub(super) handover_set: Option<HandoverSet>,
     lock: Option<Arc<DirLock>>,
     /// Inherited virtual address sockets, if needed.
-    inherited: Option<InheritedVipSockets>,
+    pub(super) inherited: Option<InheritedVipSockets>,
 }
 
 impl StartupSockets {
@@ -114,13 +114,6 @@ impl StartupSockets {
     /// Where to register sockets bound later; `None` if handover is disabled.
     pub(super) fn handover_set(&self) -> Option<HandoverSet> {
         self.handover_set.clone()
-    }
-
-    /// Returns the previous process, the inherited sockets and the offers to the next process.
-    pub(super) fn into_parts(
-        self,
-    ) -> (Option<Predecessor>, Option<InheritedVipSockets>, Option<HandoverSet>) {
-        (self.predecessor, self.inherited, self.handover_set)
     }
 }
 

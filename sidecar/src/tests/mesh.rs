@@ -399,12 +399,7 @@ impl Node {
     pub(super) fn listen(&self) -> SocketAddr {
         let listener = bind_tcp("test", "--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = listener.local_addr().unwrap();
-        let route = OutboundRoute {
-            dialed: None,
-            service: service(),
-            port: PortKey::tcp(80),
-            view: self.view.subscribe(),
-        };
+        let route = OutboundRoute::new(service(), PortKey::tcp(80), self.view.subscribe());
         self.tasks.spawn("listen", Arc::clone(&self.outbound).listen(listener, route));
         addr
     }
@@ -412,12 +407,7 @@ impl Node {
     /// Whether protocol detection on `tcp`, a connection to the test service, completes or is
     /// skipped without waiting.
     pub(super) async fn classifies_at_once(&self, tcp: &TcpStream) -> bool {
-        let mut route = OutboundRoute {
-            dialed: None,
-            service: service(),
-            port: PortKey::tcp(80),
-            view: self.view.subscribe(),
-        };
+        let mut route = OutboundRoute::new(service(), PortKey::tcp(80), self.view.subscribe());
         tokio::select! {
             biased;
             begins = self.outbound.classify(tcp, &mut route) => begins.is_ok(),
@@ -429,12 +419,7 @@ impl Node {
     pub(super) fn listen_udp(&self, port: u16) -> SocketAddr {
         let socket = udp::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = socket.local_addr().unwrap();
-        let route = OutboundRoute {
-            dialed: None,
-            service: service(),
-            port: PortKey::udp(port),
-            view: self.view.subscribe(),
-        };
+        let route = OutboundRoute::new(service(), PortKey::udp(port), self.view.subscribe());
         let flows = UdpListener::new(
             &self.flows,
             FlowSource::port(socket).unwrap(),
@@ -522,12 +507,7 @@ impl Node {
     pub(super) async fn task_sizes(&self, target: PeerTarget) -> (usize, usize) {
         let (_listener, addr) = application().await;
         let tcp = TcpStream::connect(addr).await.unwrap();
-        let route = OutboundRoute {
-            dialed: None,
-            service: service(),
-            port: PortKey::tcp(80),
-            view: self.view.subscribe(),
-        };
+        let route = OutboundRoute::new(service(), PortKey::tcp(80), self.view.subscribe());
         let taken = self.outbound.admission.admit(tcp, addr, None, None).unwrap();
         let outbound = Arc::clone(&self.outbound).proxy_connection(taken, route);
         let peer = self.pool.up(target).unwrap();

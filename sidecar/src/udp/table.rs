@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
-use tokio::task::AbortHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 #[derive(Debug, Default)]
 struct OpenFlows {
@@ -36,8 +36,7 @@ pub(crate) struct FlowSlot {
 }
 
 /// Reads a connection's datagrams until dropped or until the connection closes.
-#[derive(Debug)]
-pub(crate) struct DatagramReader(AbortHandle);
+pub(crate) type DatagramReader = AbortOnDropHandle<()>;
 
 impl FlowTable {
     /// Allocates a flow id on the client side; `None` if all are in use. Ids rotate, so that late
@@ -78,7 +77,7 @@ impl FlowTable {
             // the connection's owner handles the close
             let _ = table.run(&connection, &all).await;
         });
-        DatagramReader(task.abort_handle())
+        AbortOnDropHandle::new(task)
     }
 
     async fn run(
@@ -130,12 +129,6 @@ impl OpenFlows {
 impl Drop for FlowSlot {
     fn drop(&mut self) {
         self.table.open.lock().flows.remove(&self.id.0);
-    }
-}
-
-impl Drop for DatagramReader {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 

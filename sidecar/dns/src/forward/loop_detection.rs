@@ -38,13 +38,10 @@ impl DnsLoopDetector {
     /// Marks the probe with this name as returned. Returns false if there is no such probe.
     pub(super) fn mark_returned(&self, raw_name: &[u8]) -> bool {
         let mut outstanding = self.outstanding.lock();
-        match outstanding.get_mut(&raw_name.to_ascii_lowercase()) {
-            Some(mark_returned) => {
-                *mark_returned = true;
-                true
-            }
-            None => false,
-        }
+        outstanding
+            .get_mut(&raw_name.to_ascii_lowercase())
+            .map(|returned| *returned = true)
+            .is_some()
     }
 
     /// Probes every upstream at startup and when requested.

@@ -117,10 +117,7 @@ impl Http2Connection {
 
     /// Whether it accepts no more requests.
     pub(crate) fn is_closed(&self) -> bool {
-        matches!(
-            *self.shared.state.borrow(),
-            Http2ConnectionState::Closed | Http2ConnectionState::OtherProtocol
-        )
+        self.shared.state.borrow().is_final()
     }
 
     /// The time since its last request ended; zero while it is in use.
@@ -132,15 +129,17 @@ impl Http2Connection {
     }
 }
 
+impl Http2ConnectionState {
+    fn is_final(self) -> bool {
+        matches!(self, Self::Closed | Self::OtherProtocol)
+    }
+}
+
 impl Http2Shared {
     /// Sets the state, unless the connection is already closed.
     fn set_state(&self, now: Http2ConnectionState) {
         self.state.send_if_modified(|state| {
-            let changes = *state != now
-                && !matches!(
-                    state,
-                    Http2ConnectionState::Closed | Http2ConnectionState::OtherProtocol
-                );
+            let changes = *state != now && !state.is_final();
             if changes {
                 *state = now;
             }

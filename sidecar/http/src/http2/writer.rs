@@ -16,6 +16,12 @@ pub(super) enum Http2WriteError<E> {
     Body(E),
 }
 
+impl<E> From<h2::Error> for Http2WriteError<E> {
+    fn from(_: h2::Error) -> Self {
+        Self::Stream
+    }
+}
+
 /// Writes one body.
 #[derive(Debug)]
 pub(super) struct Http2Writer<B> {
@@ -38,7 +44,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
                 self.wait_for_capacity().await?;
             }
             if let Some((data, last)) = self.next.take() {
-                self.stream.send_data(data, last).map_err(|_| Http2WriteError::Stream)?;
+                self.stream.send_data(data, last)?;
                 if last {
                     return Ok(());
                 }
@@ -50,19 +56,13 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
                 frame = self.body.frame() => frame,
             };
             let Some(frame) = frame.transpose().map_err(Http2WriteError::Body)? else {
-                return self
-                    .stream
-                    .send_data(Bytes::new(), true)
-                    .map_err(|_| Http2WriteError::Stream);
+                return Ok(self.stream.send_data(Bytes::new(), true)?);
             };
             match frame.into_data() {
                 Ok(data) => self.next = Some((data, self.body.is_end_stream())),
                 Err(frame) => {
                     if let Ok(trailers) = frame.into_trailers() {
-                        return self
-                            .stream
-                            .send_trailers(trailers)
-                            .map_err(|_| Http2WriteError::Stream);
+                        return Ok(self.stream.send_trailers(trailers)?);
                     }
                 }
             }

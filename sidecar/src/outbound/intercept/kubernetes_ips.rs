@@ -2,8 +2,9 @@
 //! like its Service's name; a pod address, as returned for headless Services, routes to that pod.
 
 use super::pod_views::PodViews;
-use crate::names::{ActiveName, AddressOrigin, KnownAddresses, NameTable, NameTableError};
+use crate::names::{ActiveName, AddressOrigin, KnownAddresses, NameTable};
 use crate::routing::OutboundRoute;
+use causeway_dns::MeshNameError;
 use causeway_dns::{AddressOwner, ClusterIpLookup};
 use causeway_model::{PortKey, ServiceName, VipName};
 use ipnet::IpNet;
@@ -105,7 +106,7 @@ impl KubernetesIps {
         FoundService { service, kind }: FoundService,
         original: SocketAddr,
         names: &Arc<NameTable>,
-    ) -> Result<Option<OutboundRoute>, NameTableError> {
+    ) -> Result<Option<OutboundRoute>, MeshNameError> {
         let Some(name) = self.find(service, names).await? else { return Ok(None) };
         let port = PortKey::tcp(original.port());
         if name.ports().and_then(|ports| ports.protocol(port)).is_none() || !name.is_local() {
@@ -117,8 +118,7 @@ impl KubernetesIps {
         }
         let view = self.pods.view(&name, original.ip(), names);
         if kind == AddressKind::Pod {
-            let view =
-                view.await.map_err(|error| NameTableError::Unavailable(error.to_string()))?;
+            let view = view.await.map_err(|error| MeshNameError::Unavailable(error.to_string()))?;
             return Ok(view.map(|view| OutboundRoute { view, ..route }));
         }
         match timeout(REVERSE_DNS_TIMEOUT, view).await {
@@ -132,12 +132,12 @@ impl KubernetesIps {
         &self,
         service: ServiceName,
         names: &NameTable,
-    ) -> Result<Option<Arc<ActiveName>>, NameTableError> {
+    ) -> Result<Option<Arc<ActiveName>>, MeshNameError> {
         let outside = || self.outside.lock();
         let was_outside = outside().contains(&service);
         let lookup = names.find(VipName { service: service.clone(), cluster: None });
         let found = match was_outside {
-            true => timeout(RECHECK_TIMEOUT, lookup).await.unwrap_or(Err(NameTableError::Unknown)),
+            true => timeout(RECHECK_TIMEOUT, lookup).await.unwrap_or(Err(MeshNameError::Unknown)),
             false => lookup.await,
         };
         let mut outside = outside();
@@ -146,7 +146,7 @@ impl KubernetesIps {
                 outside.remove(&service);
                 Ok(Some(name))
             }
-            Err(NameTableError::Unknown) => {
+            Err(MeshNameError::Unknown) => {
                 if outside.insert(service) && outside.len() > MAX_OUTSIDE {
                     outside.pop_first();
                 }

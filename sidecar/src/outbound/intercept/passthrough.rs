@@ -78,21 +78,14 @@ impl OutsideConnection {
             RelaySide::One => access.meter.add_to_mesh(bytes),
             RelaySide::Other => access.meter.add_from_mesh(bytes),
         };
+        let idle = admission.limits.idle_timeout.get();
         let broken = tokio::select! {
-            result = relay_plain(tcp, &upstream, count) => match result {
+            result = relay_plain(tcp, &upstream, count) => Some(("outside-reset", match result {
                 Ok(()) => return access.set_reason("outside"),
-                Err(RelaySide::One) => Some((
-                    "outside-reset",
-                    "the application reset the connection"
-                )),
-                Err(RelaySide::Other) => Some((
-                    "outside-reset",
-                    "the destination reset the connection"
-                )),
-            },
-            () = access.meter.idle(
-                admission.limits.idle_timeout.get()
-            ) => Some((RelayEnd::Idle.reason(), "")),
+                Err(RelaySide::One) => "the application reset the connection",
+                Err(RelaySide::Other) => "the destination reset the connection",
+            })),
+            () = access.meter.idle(idle) => Some((RelayEnd::Idle.reason(), "")),
             () = admission.force_close.cancelled() => None,
         };
         if let Some((reason, detail)) = broken {

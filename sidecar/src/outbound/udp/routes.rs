@@ -3,8 +3,8 @@
 use crate::outbound::error::OutboundError;
 use crate::routing::OutboundRoute;
 use crate::udp::FlowKey;
+use futures_util::future::BoxFuture;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 
 /// Resolves virtual addresses to routes.
@@ -13,10 +13,7 @@ pub(crate) trait VipRouteLookup: Send + Sync + 'static {
     ///
     /// # Errors
     /// The address is unassigned, or the lookup failed.
-    fn route(
-        &self,
-        to: SocketAddr,
-    ) -> Pin<Box<dyn Future<Output = Result<OutboundRoute, OutboundError>> + Send>>;
+    fn route(&self, to: SocketAddr) -> BoxFuture<'static, Result<OutboundRoute, OutboundError>>;
 }
 
 /// How a listener's flows are routed.

@@ -89,12 +89,7 @@ impl Pod {
             name: service.clone(),
             offers: vec![offer],
         })));
-        let route = OutboundRoute {
-            service,
-            port: PortKey::tcp(port),
-            view: view.subscribe(),
-            dialed: None,
-        };
+        let route = OutboundRoute::new(service, PortKey::tcp(port), view.subscribe());
         let (listener, addr) = application().await;
         tokio::spawn(Arc::clone(outbound).listen(listener.into_std().unwrap(), route));
         addr
