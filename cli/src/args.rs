@@ -11,8 +11,8 @@ const AFTER_HELP: &str = "Start here:\n  causeway demo             run two linke
     causeway dashboard        see services and traffic in a browser\n  causeway COMMAND \
     --help   show flags, defaults and examples\n\nSelecting a cluster:\n  --context NAME, else \
     $CAUSEWAY_CONTEXT, else the only existing context\n  --admin URL --credential FILE, for a \
-    cluster without a context\n  --kube-context CONTEXT, for a cluster on Kubernetes (uses \
-    kubectl)\n\nOn its first start, `causeway gateway` writes a context to $CAUSEWAY_CONTEXT_DIR, \
+    cluster without a context\n  --kube-context CONTEXT, for a cluster on Kubernetes\n\n\
+    On its first start, `causeway gateway` writes a context to $CAUSEWAY_CONTEXT_DIR, \
     else $XDG_CONFIG_HOME/causeway/contexts, else ~/.config/causeway/contexts.\n\nValues:\n  \
     durations need a unit: 15s, 10m, 24h\n  addresses are IP:PORT, for IPv6 [::]:7443\n  services \
     are SERVICE.NAMESPACE, for example payments.shop\n\nExit codes:\n  0 success\n  1 failure; the \
@@ -20,7 +20,7 @@ const AFTER_HELP: &str = "Start here:\n  causeway demo             run two linke
 
 /// Connects services across clusters into one mesh over QUIC, encrypted end to end.
 #[derive(Debug, Parser)]
-#[command(name = "causeway", version, after_help = AFTER_HELP)]
+#[command(name = "causeway", version = env!("CAUSEWAY_RELEASE"), after_help = AFTER_HELP)]
 pub(crate) struct CausewayCli {
     #[command(subcommand)]
     command: Command,
@@ -41,7 +41,7 @@ enum Command {
     /// Back up the cluster's registry to a file
     Backup(commands::backup::BackupArgs),
     /// Create a new gateway's data directory from a backup
-    Restore(commands::backup::RestoreArgs),
+    Restore(commands::restore::Args),
     /// Manage the cluster's certificate authority and root rotation
     #[command(subcommand)]
     Ca(commands::ca::Command),

@@ -8,6 +8,8 @@
 //! `context.rs` (which cluster), `api/` and `kube/` (how to reach it), `output/` and `error.rs`.
 
 #![forbid(unsafe_code)]
+// Other systems leave the code unused that only gateways and sidecars need.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
 mod api;
 mod args;
@@ -17,12 +19,15 @@ mod demo;
 mod error;
 mod kube;
 mod output;
+mod stop_request;
 mod value_parsers;
 
 use clap::Parser;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    causeway_runtime::release::set(env!("CAUSEWAY_RELEASE"));
+    causeway_wire::view::VersionInfo::set_release(env!("CAUSEWAY_RELEASE"));
     match args::CausewayCli::parse().run() {
         Ok(code) => code,
         Err(error) => output::report_error(&error),

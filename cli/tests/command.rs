@@ -24,7 +24,7 @@ fn help_and_version_go_to_stdout() {
     let help = causeway(&["--help"], dir.path());
     assert!(help.status.success() && text(&help.stdout).contains("causeway demo"), "{help:?}");
     let version = causeway(&["--version"], dir.path());
-    assert_eq!(text(&version.stdout), format!("causeway {}\n", env!("CARGO_PKG_VERSION")));
+    assert_eq!(text(&version.stdout), format!("causeway {}\n", env!("CAUSEWAY_RELEASE")));
 }
 
 #[test]

@@ -24,8 +24,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   podSelector:
     matchLabels:
@@ -54,8 +54,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   podSelector:
     matchLabels:
@@ -73,8 +73,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   # Effectively unlimited.
   hard: { pods: 1G }
@@ -92,8 +92,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   maxUnavailable: 1
   selector:
@@ -109,8 +109,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   maxUnavailable: 1
   selector:
@@ -126,8 +126,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 automountServiceAccountToken: false
 ---
 # Source: causeway/templates/proxy.yaml
@@ -139,8 +139,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 automountServiceAccountToken: false
 ---
 # Source: causeway/templates/definitions.yaml
@@ -1739,8 +1739,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
   annotations:
     api-approved.kubernetes.io: https://github.com/kubernetes/enhancements/pull/1748
     helm.sh/resource-policy: keep
@@ -1857,8 +1857,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
   annotations:
     api-approved.kubernetes.io: https://github.com/kubernetes/enhancements/pull/1748
     helm.sh/resource-policy: keep
@@ -2014,8 +2014,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 rules:
   - { apiGroups: [""], resources: [services, pods, namespaces, nodes], verbs: [get, list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch] }
@@ -2078,8 +2078,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -2099,8 +2099,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -2120,8 +2120,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: causeway-causeway-system }
 subjects:
   - { kind: ServiceAccount, name: causeway-gateway, namespace: causeway-system }
@@ -2135,8 +2135,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 rules:
   - apiGroups: [""]
     resources: [secrets]
@@ -2175,8 +2175,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 rules:
   - { apiGroups: [""], resources: [secrets], resourceNames: [causeway-viewer], verbs: [get] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-pin], verbs: [get] }
@@ -2202,8 +2202,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 rules:
   - { apiGroups: [""], resources: [secrets], resourceNames: [causeway-operator], verbs: [get] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-pin], verbs: [get] }
@@ -2229,8 +2229,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 rules:
   - { apiGroups: [""], resources: [secrets], resourceNames: [causeway-admin], verbs: [get] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-pin], verbs: [get] }
@@ -2255,8 +2255,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: causeway-gateway }
 subjects:
   - { kind: ServiceAccount, name: causeway-gateway, namespace: causeway-system }
@@ -2270,8 +2270,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   clusterIP: None
   # Gateways must find each other before they are ready.
@@ -2290,8 +2290,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   # Sidecars recognize Service addresses by the addresses of this one.
   ipFamilyPolicy: PreferDualStack
@@ -2310,8 +2310,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   ipFamilyPolicy: PreferDualStack
   selector:
@@ -2330,8 +2330,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   type: NodePort
   externalTrafficPolicy: Local
@@ -2355,8 +2355,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   type: NodePort
   externalTrafficPolicy: Local
@@ -2380,8 +2380,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   type: NodePort
   externalTrafficPolicy: Local
@@ -2405,8 +2405,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   selector:
     matchLabels:
@@ -2419,8 +2419,8 @@ spec:
         app.kubernetes.io/component: agent
         app.kubernetes.io/part-of: causeway
         app.kubernetes.io/instance: causeway
-        app.kubernetes.io/version: "0.1.0"
-        helm.sh/chart: causeway-0.1.0
+        app.kubernetes.io/version: "0.2.0"
+        helm.sh/chart: causeway-0.2.0
     spec:
       automountServiceAccountToken: false
       # The agent enters the network namespaces of this node's pods.
@@ -2428,7 +2428,7 @@ spec:
       hostPID: true
       containers:
         - name: agent
-          image: "MY-REGISTRY/causeway-image:0.1.0"
+          image: "MY-REGISTRY/causeway-image:0.2.0"
           imagePullPolicy: IfNotPresent
           command: [/usr/bin/causeway-controller, agent]
           args:
@@ -2461,8 +2461,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   replicas: 2
   selector:
@@ -2477,8 +2477,8 @@ spec:
         app.kubernetes.io/component: proxy
         app.kubernetes.io/part-of: causeway
         app.kubernetes.io/instance: causeway
-        app.kubernetes.io/version: "0.1.0"
-        helm.sh/chart: causeway-0.1.0
+        app.kubernetes.io/version: "0.2.0"
+        helm.sh/chart: causeway-0.2.0
     spec:
       serviceAccountName: causeway-proxy
       automountServiceAccountToken: false
@@ -2490,7 +2490,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: proxy
-          image: "MY-REGISTRY/causeway-image:0.1.0"
+          image: "MY-REGISTRY/causeway-image:0.2.0"
           imagePullPolicy: IfNotPresent
           args:
             - sidecar
@@ -2564,8 +2564,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 spec:
   serviceName: causeway-gateway
   replicas: 3
@@ -2581,8 +2581,8 @@ spec:
         app.kubernetes.io/component: gateway
         app.kubernetes.io/part-of: causeway
         app.kubernetes.io/instance: causeway
-        app.kubernetes.io/version: "0.1.0"
-        helm.sh/chart: causeway-0.1.0
+        app.kubernetes.io/version: "0.2.0"
+        helm.sh/chart: causeway-0.2.0
       annotations:
         kubectl.kubernetes.io/default-container: gateway
     spec:
@@ -2598,7 +2598,7 @@ spec:
       initContainers:
         # Decides whether the gateway joins the cluster, creates it or resumes.
         - name: prepare
-          image: "MY-REGISTRY/causeway-image:0.1.0"
+          image: "MY-REGISTRY/causeway-image:0.2.0"
           imagePullPolicy: IfNotPresent
           command: [/usr/bin/causeway-controller, prepare]
           args:
@@ -2635,7 +2635,7 @@ spec:
             - { name: join, mountPath: /var/run/secrets/causeway, readOnly: true }
       containers:
         - name: gateway
-          image: "MY-REGISTRY/causeway-image:0.1.0"
+          image: "MY-REGISTRY/causeway-image:0.2.0"
           imagePullPolicy: IfNotPresent
           args:
             - gateway
@@ -2683,7 +2683,7 @@ spec:
             - { name: run, mountPath: /run/causeway }
             - { name: data, mountPath: /var/lib/causeway }
         - name: controller
-          image: "MY-REGISTRY/causeway-image:0.1.0"
+          image: "MY-REGISTRY/causeway-image:0.2.0"
           imagePullPolicy: IfNotPresent
           command: [/usr/bin/causeway-controller, run]
           args:
@@ -2693,7 +2693,7 @@ spec:
             - "--log=info"
             - "--log-format=text"
             - --context=/run/causeway/contexts/local.toml
-            - "--sidecar-image=MY-REGISTRY/causeway-image:0.1.0"
+            - "--sidecar-image=MY-REGISTRY/causeway-image:0.2.0"
             - --sidecar-pull-policy=IfNotPresent
             - "--sidecar-cpu=10m"
             - "--sidecar-memory=32Mi"
@@ -2785,8 +2785,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 webhooks:
   - name: try-1.namespace.inject.causeway.mesh
     admissionReviewVersions: [v1]
@@ -3052,8 +3052,8 @@ metadata:
   labels:
     app.kubernetes.io/part-of: causeway
     app.kubernetes.io/instance: causeway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: causeway-0.1.0
+    app.kubernetes.io/version: "0.2.0"
+    helm.sh/chart: causeway-0.2.0
 webhooks:
   - name: validate.causeway.mesh
     admissionReviewVersions: [v1]

@@ -2,7 +2,7 @@
 //! metrics, HTTP servers, atomic files, TCP reads and socket handover.
 //!
 //! This crate has no mesh concepts (clusters, services, gateways) or protocols. Its only global
-//! state is the log subscriber and the signal handlers.
+//! state is the release, the log subscriber and the signal handlers.
 
 #![forbid(unsafe_code)]
 
@@ -14,12 +14,14 @@ pub mod config;
 pub mod cpu_wait;
 pub mod drain;
 pub mod files;
+#[cfg(target_os = "linux")]
 pub mod handover;
 pub mod https;
 pub mod limits;
 pub mod logs;
 pub mod metrics;
 pub mod readiness;
+pub mod release;
 pub mod runtimes;
 pub mod signals;
 pub mod suggest;
@@ -35,6 +37,7 @@ pub use channel::channel;
 pub use config::{ConfigDuration, ConfigError, ConfigErrors, ConfigReader, ConfigSection, Secret};
 pub use drain::{Drain, DrainGuard, DrainOutcome, DrainTrigger};
 pub use files::{DirLock, DiskError, LockError};
+#[cfg(target_os = "linux")]
 pub use handover::{
     HandoverError, HandoverListener, HandoverSet, HandoverSocket, Predecessor, Successor, take_over,
 };

@@ -3,6 +3,7 @@
 //! Provides the `causeway` prefix, the standard `process_*` metrics and `causeway_build_info`. Each
 //! component defines its own metrics struct and registers it here.
 
+mod metric_set;
 mod process;
 mod text_format;
 
@@ -63,7 +64,7 @@ impl Metrics {
             prefixed: Registry::with_prefix("causeway"),
         };
         registries.standard.register_collector(Box::<ProcessCollector>::default());
-        let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
+        let build = Info::new(crate::release::labels());
         registries.prefixed.register("build", "Build information", build);
         let channels = ChannelMetrics::default();
         let sub = registries.prefixed.sub_registry_with_prefix("channel");
@@ -158,7 +159,7 @@ mod tests {
             text.contains(concat!(
                 "causeway_build_info{version=\"",
                 env!("CARGO_PKG_VERSION"),
-                "\"} 1\n"
+                "\",commit=\"unknown\"} 1\n"
             )),
             "{text}"
         );

@@ -1,8 +1,11 @@
 //! `causeway gateways`: lists, drains and removes the gateways of this cluster.
 
+#[cfg(target_os = "linux")]
 mod recover;
 
-use super::listing::ListingArgs;
+#[cfg(not(target_os = "linux"))]
+use super::linux_only::Args as RecoverArgs;
+use super::query::QueryArgs;
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
 use crate::error::CliError;
@@ -11,6 +14,7 @@ use anyhow::Result;
 use causeway_api::text::pluralize;
 use causeway_api::{DrainRequest, GatewayDetail};
 use causeway_runtime::ConfigDuration;
+#[cfg(target_os = "linux")]
 use recover::RecoverArgs;
 use serde::Deserialize;
 use std::time::{Duration, Instant};
@@ -31,7 +35,7 @@ pub(crate) struct Args {
     #[command(subcommand)]
     verb: Option<Command>,
     #[command(flatten)]
-    listing: ListingArgs,
+    query: QueryArgs,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -93,7 +97,7 @@ struct RemoveArgs {
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
         match &self.verb {
-            None => self.listing.show("/v1/gateways", table),
+            None => self.query.show("/v1/gateways", table),
             Some(Command::Drain(args)) => args.run(),
             Some(Command::Undrain(args)) => args.run(),
             Some(Command::Remove(args)) => args.run(),
@@ -224,6 +228,7 @@ fn table(gateways: &[GatewayDetail]) -> String {
         "PACKETS/S",
         "CLUSTER-ADDRS",
         "LINK-ADDRS",
+        "RELEASE",
     ];
     let mut table = TextTable::new(header);
 
@@ -244,6 +249,7 @@ fn table(gateways: &[GatewayDetail]) -> String {
             &output::optional(gateway.packets_per_second),
             &list(&gateway.cluster_addrs),
             &list(&gateway.link_addrs),
+            &gateway.release.clone().unwrap_or_default(),
         ]);
     }
     table.to_string()
@@ -284,7 +290,7 @@ mod tests {
             lag: alive.filter(|alive| *alive).map(|_| 0),
             attached: alive.filter(|alive| *alive).map(|_| 7),
             packets_per_second: None,
-            release: None,
+            release: alive.filter(|alive| *alive).map(|_| "0.2.0+1a2b3c4".into()),
             up_seconds: None,
             heard_ms_ago: None,
         }
@@ -299,13 +305,13 @@ mod tests {
         ];
         let expected = "\
 NODE  NAME    ROLE     REGISTRY  STATE     ZONE  ALIVE  RTT    LAG  SIDECARS  \
-    PACKETS/S  CLUSTER-ADDRS  LINK-ADDRS
+    PACKETS/S  CLUSTER-ADDRS  LINK-ADDRS  RELEASE
 01    iad-01  gateway  leader    in use    z     -      -      -    -         \
-    -          10.0.0.1:7443  -
+    -          10.0.0.1:7443  -           -
 02    iad-02  gateway  learner   draining  z     yes    0.2ms  0    7         \
-    -          10.0.0.1:7443  -
+    -          10.0.0.1:7443  -           0.2.0+1a2b3c4
 03    iad-03  gateway  none      in use    z     no     -      -    -         \
-    -          10.0.0.1:7443  -";
+    -          10.0.0.1:7443  -           -";
         assert_eq!(table(&gateways), expected);
     }
 

@@ -2,18 +2,19 @@
 
 mod masking;
 
+use super::backup::stage_file;
 use super::get::fetch_all_kinds;
+use super::query::QueryArgs;
 use crate::api::{AdminClient, AdminRequest, LiveClient};
-use crate::context::ClusterArgs;
 use crate::error::CliError;
-use crate::output::{self, OutputArgs, instant, with_progress};
+use crate::output::{self, instant, with_progress};
 use anyhow::{Context, Result};
 use causeway_api::ServicePage;
 use causeway_runtime::logs::escape_invisible;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -48,9 +49,7 @@ pub(crate) struct Args {
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 /// What the command prints.
@@ -67,7 +66,7 @@ impl Args {
         let now = instant(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs());
         let default = || format!("causeway-support-{}.json", now.replace([':', '-'], "")).into();
         let path = self.file.clone().unwrap_or_else(default);
-        let api = LiveClient::for_target(&self.target)?;
+        let api = LiveClient::for_target(&self.query.target)?;
         let (mut parts, mut errors) = (Map::new(), BTreeMap::new());
         for (name, part) in with_progress("collecting the bundle", || collect(&api))? {
             match part {
@@ -76,7 +75,7 @@ impl Args {
             }
         }
         let names = parts.keys().cloned().collect();
-        let release = env!("CARGO_PKG_VERSION");
+        let release = env!("CAUSEWAY_RELEASE");
         let mut bundle =
             json!({ "created": now, "client_release": release, "errors": errors, "parts": parts });
         masking::mask(&mut bundle, &api.current().access().file.credential);
@@ -85,7 +84,7 @@ impl Args {
         errors.iter().for_each(|(name, why)| output::warn(&format!("cannot read {name}: {why}")));
         let file = path.display().to_string();
         let summary = BundleSummary { file, bytes: text.len(), parts: names, errors };
-        self.output.show(&summary, |BundleSummary { file, bytes, parts, .. }| {
+        self.query.output.show(&summary, |BundleSummary { file, bytes, parts, .. }| {
             format!("wrote {} parts ({bytes} bytes) to {file}; secrets are masked", parts.len())
         })
     }
@@ -115,12 +114,7 @@ fn services(api: &AdminClient) -> Result<Value> {
 
 /// Creates a private file that appears only once it is complete, and replaces nothing.
 fn create(path: &Path, bytes: &[u8]) -> Result<()> {
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let written = tempfile::NamedTempFile::new_in(dir).and_then(|mut file| {
-        file.write_all(bytes)?;
-        Ok(file.persist_noclobber(path)?)
-    });
-    match written {
+    match stage_file(path, bytes).and_then(|file| Ok(file.persist_noclobber(path)?)) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             let what = format!("{} already exists", path.display());

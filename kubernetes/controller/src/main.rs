@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Runs next to a gateway on Kubernetes. Started by the Helm chart, not by hand.
 #[derive(Parser)]
-#[command(name = "causeway-controller", version)]
+#[command(name = "causeway-controller", version = env!("CAUSEWAY_RELEASE"))]
 struct ControllerCli {
     #[command(subcommand)]
     command: Command,
@@ -132,6 +132,7 @@ fn access_mode(text: &str) -> serde_json::Result<AccessMode> {
 }
 
 fn main() -> ExitCode {
+    causeway_runtime::release::set(env!("CAUSEWAY_RELEASE"));
     let done = match ControllerCli::parse().command {
         Command::Run(args) => run(*args),
         Command::Prepare(args) => causeway_controller::prepare(&args),

@@ -6,6 +6,7 @@ use causeway_model::{
     ServiceName, SpiffeId, TrustDomain, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
+use std::sync::OnceLock;
 
 /// Maximum number of endpoints in one offer.
 pub const MAX_ENDPOINTS: usize = 16;
@@ -156,10 +157,19 @@ pub struct VersionInfo {
     pub protocol: u16,
 }
 
+static RELEASE: OnceLock<&str> = OnceLock::new();
+
 impl VersionInfo {
+    /// Sets the release of [`Self::current`], because only the binary knows its commit. Only the
+    /// first call has an effect.
+    pub fn set_release(release: &'static str) {
+        RELEASE.get_or_init(|| release);
+    }
+
     /// This release.
     pub fn current() -> Self {
-        Self { release: env!("CARGO_PKG_VERSION").to_owned(), protocol: 1 }
+        let release = RELEASE.get().copied().unwrap_or(env!("CARGO_PKG_VERSION"));
+        Self { release: release.to_owned(), protocol: 1 }
     }
 }
 

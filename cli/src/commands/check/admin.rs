@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 /// The release of this binary.
-const RELEASE: &str = env!("CARGO_PKG_VERSION");
+const RELEASE: &str = env!("CAUSEWAY_RELEASE");
 
 /// Runs the checks. Also returns the gateway's status if it responded.
 pub(super) fn check(api: &AdminClient) -> (Vec<CheckResult>, Option<StatusResponse>) {

@@ -129,10 +129,26 @@ fn a_dns_loop_is_named() {
     wait_cause(&mesh, "iad", &format!("dns-loop sidecar {id} iad"));
 }
 
+fn own_release() -> String {
+    let printed = Command::new(binary()).arg("--version").output().unwrap().stdout;
+    String::from_utf8(printed).unwrap().trim().strip_prefix("causeway ").unwrap().to_owned()
+}
+
+#[test]
+fn gateways_report_the_release_of_their_binary() {
+    let (mesh, own) = (Mesh::new("own-release"), own_release());
+    let iad = mesh.cluster("iad").start();
+    assert_eq!(mesh.gateways("iad")[0]["release"], own.as_str());
+    assert_eq!(mesh.json(&["status", "--context", "iad"])["release"], own.as_str());
+    let (version, commit) = own.split_once('+').unwrap_or((&own, "unknown"));
+    let expected = format!(r#"causeway_build_info{{version="{version}",commit="{commit}"}} 1"#);
+    assert!(iad.gateways[0].scrape().text().contains(&expected), "{expected}");
+}
+
 #[test]
 fn mixed_releases_are_named() {
     let mesh = Mesh::new("diagnose-releases");
-    let (own, binary) = (env!("CARGO_PKG_VERSION"), binary().display());
+    let (own, binary) = (own_release(), binary().display());
     let other = own.replace(|digit: char| digit.is_ascii_digit(), "9");
     let pattern = own.replace('.', "\\.");
     shell(&mesh, &format!("LC_ALL=C sed 's/{pattern}/{other}/g' {binary} >other; chmod +x other"))
@@ -140,10 +156,6 @@ fn mixed_releases_are_named() {
     let mut iad = mesh.cluster("iad").start();
     iad.set_binary(&mesh.path("other"));
     iad.add_at(loopback(), &[]);
-    if mesh.gateways("iad-2").iter().all(|gateway| gateway["release"] != other.as_str()) {
-        let why = "an optimized binary does not contain its release as text";
-        return skip("diagnosis::hosts::mixed_releases_are_named", why);
-    }
     let cause = wait_cause(&mesh, "iad", "mixed-releases cluster iad iad");
     assert!(cause["detail"].as_str().unwrap().contains(&format!("runs {other}")), "{cause}");
 }
