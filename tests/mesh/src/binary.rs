@@ -71,21 +71,11 @@ fn build(profile: &Path) {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
         .current_dir(workspace())
-        .args([
-            "build",
-            "--quiet",
-            "--package",
-            "causeway",
-            "--bin",
-            "causeway",
-            "--profile",
-            name,
-            "--target-dir",
-        ])
+        .args(["build", "--quiet", "--bin", "causeway", "--profile", name, "--target-dir"])
         .arg(target)
         .status()
         .expect("cargo runs");
-    assert!(status.success(), "cargo build -p causeway: {status}");
+    assert!(status.success(), "cargo build: {status}");
 }
 
 fn is_fresh(binary: &Path) -> bool {

@@ -35,7 +35,7 @@ fn memory_used_to_apply_documents_is_released() {
     let path = |name: &str| mesh.path(name).display().to_string();
     let (empty, many, all) = (path("empty.json"), path("many.json"), path("all.yaml"));
     let apply = |file: &str| mesh.run(&["apply", "-f", file, "--context", iad.name()]);
-    let resident = || iad.gateways[0].process.resident();
+    let resident = || iad.gateways[0].process.anonymous_pss();
     let given_back = |before: u64, after: &str| {
         wait_until(SOON, &format!("the gateway gives back what {after} needed"), || {
             resident() < before + KEPT

@@ -131,7 +131,7 @@ impl Pair {
     }
 
     fn resident(&self) -> [u64; 2] {
-        self.sidecars().map(|(sidecar, _)| sidecar.process.resident())
+        self.sidecars().map(|(sidecar, _)| sidecar.process.anonymous_pss())
     }
 
     fn descriptors(&self) -> [usize; 2] {

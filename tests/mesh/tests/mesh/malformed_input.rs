@@ -182,12 +182,12 @@ fn garbage_at_every_port_changes_nothing() {
     let before = gateway.scrape();
     round(&mut rng);
     round(&mut rng);
-    let resident = [gateway.process.resident(), pay.process.resident()];
+    let resident = [gateway.process.anonymous_pss(), pay.process.anonymous_pss()];
     for _ in 0..if is_measured() { 3 } else { 1 } {
         round(&mut rng);
     }
     for (process, resident) in [&gateway.process, &pay.process].into_iter().zip(resident) {
-        let grown = process.resident().saturating_sub(resident);
+        let grown = process.anonymous_pss().saturating_sub(resident);
         assert!(grown < GROWTH, "{} grew by {grown} bytes, seed {SEED}", process.name());
     }
     for reason in ["malformed", "bad-probe", "unknown-source"] {

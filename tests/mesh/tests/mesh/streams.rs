@@ -166,7 +166,7 @@ fn a_reader_that_stalls_stops_the_writer_and_bounds_memory() {
         Ok::<u64, io::Error>(at)
     });
     let path = Path::to("back-pressure", service);
-    let before = [&path.client, &path.server].map(|sidecar| sidecar.process.resident());
+    let before = [&path.client, &path.server].map(|sidecar| sidecar.process.anonymous_pss());
 
     let mut stream = path.connect();
     stream.set_nonblocking(true).unwrap();
@@ -188,7 +188,7 @@ fn a_reader_that_stalls_stops_the_writer_and_bounds_memory() {
                     // No write has succeeded for two seconds, so all buffers are full.
                     assert!(sent < AHEAD, "the mesh took {sent} bytes that nobody reads");
                     for (sidecar, before) in [&path.client, &path.server].into_iter().zip(before) {
-                        let grown = sidecar.process.resident().saturating_sub(before);
+                        let grown = sidecar.process.anonymous_pss().saturating_sub(before);
                         assert!(grown < AHEAD, "{} grew by {grown} bytes", sidecar.process.name());
                     }
                     go.send(()).unwrap();
