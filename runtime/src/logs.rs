@@ -30,11 +30,16 @@ pub const DEFAULT_FILTER: &str = "info";
 /// Library log levels, added when the filter sets a global `info` or `warn` and does not mention
 /// the library. These libraries log every connection, and openraft logs every heartbeat to an
 /// unreachable node, which Causeway reports once.
-const LIBRARY_DIRECTIVES: [&str; 10] = [
+const LIBRARY_DIRECTIVES: [&str; 14] = [
     "openraft=warn",
     "openraft::replication=off",
+    "openraft::core::heartbeat=off",
+    // failed and abandoned changes, which their callers report
+    "openraft::raft::api::management=off",
+    "openraft::raft::responder=error",
     // warns about every response made stale by a membership or leader change, so on every join
     "openraft::core::raft_core=error",
+    "openraft::proposer=error",
     "openraft::engine::handler::replication_handler=error",
     "quinn=warn",
     "quinn_proto=warn",

@@ -9,10 +9,9 @@
 //! probe keys and the sealed CA key.
 
 use crate::config::StoreConfig;
-use crate::disk::{self, put, unencodable};
-use crate::format::{EntryId, SnapshotHeader, StoredVote};
+use crate::disk::{self, put};
+use crate::format::{EntryId, SnapshotHeader, StoredMembers, StoredVote};
 use crate::member::{DiskId, RaftMember};
-use crate::raft::{RaftMembership, SnapshotMeta, StoredMembership};
 use crate::record::{RecordError, RecordKind, decode_record, encode_record};
 use crate::registry::Registry;
 use crate::{StoreError, disk::DatabaseError};
@@ -221,18 +220,15 @@ fn write_restored_state(
 ) -> Result<(), DatabaseError> {
     let last = EntryId { term: 1, node: node.0, index: catalog.revision().0 };
     let voters = vec![BTreeSet::from([node.0])];
-    let members =
-        RaftMembership::new(voters, BTreeMap::from([(node.0, RaftMember { disk: Some(disk) })]));
-    let meta = SnapshotMeta {
-        last_log_id: Some(last.into()),
-        last_membership: StoredMembership::new(Some(last.into()), members),
-        snapshot_id: format!("restored-{}", last.index),
+    let all = BTreeMap::from([(node.0, RaftMember { disk: Some(disk) })]);
+    let head = SnapshotHeader {
+        last: Some(last),
+        members_at: Some(last),
+        members: StoredMembers { voters, all },
+        name: format!("restored-{}", last.index),
     };
     put(transaction, RecordKind::Vote, &StoredVote { term: 1, node: node.0, committed: false })?;
     put(transaction, RecordKind::Purged, &last)?;
-    put(transaction, RecordKind::SnapshotMeta, &SnapshotHeader::from(&meta))?;
-    let record = encode_record(RecordKind::Snapshot, catalog)
-        .map_err(|error| unencodable(RecordKind::Snapshot, &error))?;
-    transaction.open_table(disk::STATE)?.insert(RecordKind::Snapshot.name(), record.as_slice())?;
-    Ok(())
+    put(transaction, RecordKind::SnapshotMeta, &head)?;
+    put(transaction, RecordKind::Snapshot, catalog)
 }

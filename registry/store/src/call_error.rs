@@ -25,6 +25,11 @@ pub enum RaftCallError {
 }
 
 impl RaftCallError {
+    /// Whether the other node could not decode the call.
+    pub(crate) fn is_malformed(&self) -> bool {
+        self.reason() == "malformed"
+    }
+
     /// The stable code for logs, metrics and responses.
     pub fn reason(&self) -> &str {
         match self {

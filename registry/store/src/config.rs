@@ -106,11 +106,12 @@ impl StoreConfig {
             election_timeout_min: ms(self.timing.election_min),
             election_timeout_max: ms(self.timing.election_max),
             install_snapshot_timeout: ms(SNAPSHOT_CHUNK_TIMEOUT),
-            snapshot_max_chunk_size: crate::message::SNAPSHOT_CHUNK,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             max_in_snapshot_log_to_keep: self.keep_entries,
-            // beyond this lag, a snapshot is cheaper than the log
-            replication_lag_threshold: self.snapshot_every.saturating_add(self.keep_entries),
+            // a learner that lost its disk rejoins with the same ID
+            allow_log_reversion: Some(true),
+            // a restarted leader that campaigns at once can depose its successor
+            enable_leader_restore: Some(false),
             ..Config::default()
         };
         config.validate().map_err(|error| StoreError::Config { cause: error.to_string() })

@@ -15,6 +15,7 @@ use crate::member::DiskId;
 use crate::record::{RecordError, RecordKind, decode_record, encode_record};
 use causeway_model::NodeId;
 use causeway_wire::CodecError;
+use parking_lot::RwLock;
 use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase, TableDefinition, WriteTransaction,
 };
@@ -22,7 +23,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The log: records by index.
@@ -204,7 +205,7 @@ impl RegistryDisk {
         }
         let disk = self.clone();
         let done = tokio::task::spawn_blocking(move || {
-            let database = disk.database.read().unwrap_or_else(PoisonError::into_inner);
+            let database = disk.database.read();
             let database =
                 database.as_ref().ok_or_else(|| StoreError::Closed { path: disk.path.clone() })?;
             work(database).map_err(|fault| to_store_error(&disk.path, action, fault))
@@ -222,7 +223,7 @@ impl RegistryDisk {
     pub(crate) async fn close(self: &Arc<Self>) -> Result<(), StoreError> {
         let disk = self.clone();
         let closed = tokio::task::spawn_blocking(move || {
-            let database = disk.database.write().unwrap_or_else(PoisonError::into_inner).take();
+            let database = disk.database.write().take();
             let closed = database.map_or(Ok(()), Database::close);
             closed.map_err(|error| to_store_error(&disk.path, "close", error.into()))
         });

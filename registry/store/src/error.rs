@@ -153,3 +153,9 @@ impl StoreError {
         }
     }
 }
+
+impl From<StoreError> for std::io::Error {
+    fn from(error: StoreError) -> Self {
+        Self::other(error)
+    }
+}

@@ -221,7 +221,7 @@ impl DatabaseReport {
         }
         let Some(members) = members.or_else(|| snapshot_membership(found)) else { return };
         self.voters = members.voter_ids().map(NodeId).collect();
-        self.learners = members.learner_ids().map(NodeId).collect();
+        self.learners = members.non_write_voter_ids().map(NodeId).collect();
         self.changing_voters = members.get_joint_config().len() > 1;
     }
 }

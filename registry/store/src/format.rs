@@ -6,7 +6,7 @@ use crate::raft::{
     EntryPayload, LogId, RaftEntry, RaftMembership, RaftVote, SnapshotMeta, StoredMembership,
 };
 use causeway_catalog::Command;
-use openraft::{CommittedLeaderId, LeaderId};
+use openraft::impls::leader_id_adv::LeaderId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ impl From<LogId> for EntryId {
 
 impl From<EntryId> for LogId {
     fn from(id: EntryId) -> Self {
-        Self::new(CommittedLeaderId::new(id.term, id.node), id.index)
+        Self::new(LeaderId { term: id.term, node_id: id.node }, id.index)
     }
 }
 
@@ -46,15 +46,18 @@ impl From<RaftVote> for StoredVote {
 
 impl From<StoredVote> for RaftVote {
     fn from(ballot: StoredVote) -> Self {
-        Self { leader_id: LeaderId::new(ballot.term, ballot.node), committed: ballot.committed }
+        Self {
+            leader_id: LeaderId { term: ballot.term, node_id: ballot.node },
+            committed: ballot.committed,
+        }
     }
 }
 
 /// Group membership: the voter sets (two during joint consensus) and all members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredMembers {
-    voters: Vec<BTreeSet<u64>>,
-    all: BTreeMap<u64, RaftMember>,
+    pub(crate) voters: Vec<BTreeSet<u64>>,
+    pub(crate) all: BTreeMap<u64, RaftMember>,
 }
 
 impl From<&RaftMembership> for StoredMembers {
@@ -67,8 +70,12 @@ impl From<&RaftMembership> for StoredMembers {
 }
 
 impl From<StoredMembers> for RaftMembership {
-    fn from(members: StoredMembers) -> Self {
-        Self::new(members.voters, members.all)
+    fn from(mut members: StoredMembers) -> Self {
+        for &voter in members.voters.iter().flatten() {
+            members.all.entry(voter).or_default();
+        }
+        // fails only for a voter that is not a member
+        Self::new(members.voters, members.all).unwrap_or_default()
     }
 }
 
@@ -117,18 +124,21 @@ impl From<LogEntry> for RaftEntry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeader {
     pub(crate) last: Option<EntryId>,
-    members_at: Option<EntryId>,
-    members: StoredMembers,
-    name: String,
+    pub(crate) members_at: Option<EntryId>,
+    pub(crate) members: StoredMembers,
+    /// Unused, but part of the format.
+    pub(crate) name: String,
 }
 
 impl From<&SnapshotMeta> for SnapshotHeader {
     fn from(meta: &SnapshotMeta) -> Self {
+        let name =
+            |id: LogId| format!("T{}-N{}-{}", id.leader_id.term, id.leader_id.node_id, id.index);
         Self {
             last: meta.last_log_id.map(Into::into),
             members_at: meta.last_membership.log_id().map(Into::into),
             members: meta.last_membership.membership().into(),
-            name: meta.snapshot_id.clone(),
+            name: meta.last_log_id.map_or_else(|| "empty".to_owned(), name),
         }
     }
 }
@@ -141,7 +151,6 @@ impl From<SnapshotHeader> for SnapshotMeta {
                 head.members_at.map(Into::into),
                 head.members.into(),
             ),
-            snapshot_id: head.name,
         }
     }
 }
@@ -177,12 +186,12 @@ mod tests {
 
     #[test]
     fn a_membership_entry_round_trips() {
-        let membership = RaftMembership::new(
-            vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])],
-            BTreeMap::from([(4, RaftMember { disk: Some(DiskId(9)) })]),
-        );
+        let membership = RaftMembership::from(StoredMembers {
+            voters: vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])],
+            all: BTreeMap::from([(4, RaftMember { disk: Some(DiskId(9)) })]),
+        });
         let entry = RaftEntry {
-            log_id: LogId::new(CommittedLeaderId::new(2, 1), 9),
+            log_id: EntryId { term: 2, node: 1, index: 9 }.into(),
             payload: EntryPayload::Membership(membership),
         };
         let record = encode_record(RecordKind::Entry, &LogEntry::from(entry.clone())).unwrap();

@@ -34,8 +34,8 @@
 //!
 //! # Leadership
 //! openraft uses a leader lease: after a message from the leader, a voter elects nobody else for
-//! the maximum election timeout. [`Registry::transfer_leadership`] therefore lets the lease expire
-//! before the successor starts an election. Changes wait for less than half a second.
+//! the maximum election timeout. [`Registry::transfer_leadership`] overrides the lease. Members of
+//! release 0.1 cannot do that, so a transfer that needs them waits for it to expire.
 
 mod backup;
 mod call_error;

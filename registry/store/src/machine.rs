@@ -5,19 +5,19 @@
 use crate::StoreError;
 use crate::disk::{DatabaseError, RegistryDisk, STATE, get, put};
 use crate::format::SnapshotHeader;
-use crate::log::storage_error;
 use crate::raft::{
-    ApplyResult, EntryPayload, LogId, RaftEntry, RaftSnapshot, SnapshotMeta, StorageError,
-    StoredMembership, TypeConfig,
+    ApplyResult, EntryPayload, LogId, RaftEntry, RaftSnapshot, SnapshotMeta, StoredMembership,
+    TypeConfig,
 };
 use crate::record::{RecordError, RecordKind, decode_record, encode_record};
 use crate::replica::CatalogReplica;
 use causeway_catalog::{Catalog, CatalogEvent};
 use causeway_model::Revision;
-use openraft::storage::RaftStateMachine;
-use openraft::{ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{OptionalSend, RaftSnapshotBuilder};
 use redb::WriteTransaction;
-use std::io::Cursor;
+use std::io;
 use std::sync::Arc;
 
 /// This node's catalog and last applied log entry.
@@ -111,13 +111,12 @@ fn store(
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
-    async fn build_snapshot(&mut self) -> Result<RaftSnapshot, StorageError> {
-        let subject = || ErrorSubject::Snapshot(None);
-        let name = self.last_applied.map_or_else(|| "empty".to_owned(), |id| id.to_string());
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let meta = SnapshotMeta {
             last_log_id: self.last_applied,
             last_membership: self.membership.clone(),
-            snapshot_id: name,
         };
         let (catalog, head) = (self.catalog.clone(), SnapshotHeader::from(&meta));
         let build = self.disk.write(move |transaction| {
@@ -126,33 +125,38 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
             store(transaction, &head, &record)?;
             Ok(record)
         });
-        let record =
-            build.await.map_err(|error| storage_error(subject(), ErrorVerb::Write, &error))?;
+        let record = build.await?;
         tracing::info!(
             applied = %revision(self.last_applied), bytes = record.len(),
             "took a snapshot of the registry"
         );
-        Ok(RaftSnapshot { meta, snapshot: Box::new(Cursor::new(record)) })
+        Ok(RaftSnapshot { meta, snapshot: record })
     }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.last_applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = RaftEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut events = Vec::new();
-        let responses =
-            entries.into_iter().map(|entry| self.apply_one(entry, &mut events)).collect();
+        let (mut events, mut responses) = (Vec::new(), Vec::new());
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let result = self.apply_one(entry, &mut events);
+            responses.extend(responder.map(|responder| (responder, result)));
+        }
+        // publish first, so that a proposer can read its own change
         self.replica.publish(&self.catalog, revision(self.last_applied), &events);
-        Ok(responses)
+        for (responder, result) in responses {
+            responder.send(result);
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -160,25 +164,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let subject = ErrorSubject::Snapshot(Some(meta.signature()));
-        let (head, record) = (SnapshotHeader::from(meta), snapshot.into_inner());
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, record: Vec<u8>) -> io::Result<()> {
+        let head = SnapshotHeader::from(meta);
         let install = self.disk.write(move |transaction| {
             let catalog = decode_snapshot(&record)
                 .map_err(|error| DatabaseError::record("snapshot from the leader", &error))?;
             store(transaction, &head, &record)?;
             Ok(catalog)
         });
-        let catalog =
-            install.await.map_err(|error| storage_error(subject, ErrorVerb::Write, &error))?;
+        let catalog = install.await?;
         self.restore(meta, catalog);
         tracing::info!(
             applied = %revision(self.last_applied),
@@ -187,7 +181,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let read = self.disk.read(|transaction| {
             let state = transaction.open_table(STATE)?;
             let Some(head) = get::<SnapshotHeader>(&state, RecordKind::SnapshotMeta)? else {
@@ -196,15 +190,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let missing = || DatabaseError::damaged(RecordKind::Snapshot.name(), "it is missing");
             let record =
                 state.get(RecordKind::Snapshot.name())?.ok_or_else(missing)?.value().to_vec();
-            Ok(Some((head, record)))
+            Ok(Some(RaftSnapshot { meta: head.into(), snapshot: record }))
         });
-        let read = read.await;
-        let stored = read.map_err(|error| {
-            storage_error(ErrorSubject::Snapshot(None), ErrorVerb::Read, &error)
-        })?;
-        Ok(stored.map(|(head, record)| RaftSnapshot {
-            meta: head.into(),
-            snapshot: Box::new(Cursor::new(record)),
-        }))
+        Ok(read.await?)
     }
 }

@@ -5,8 +5,8 @@
 
 use crate::member::DiskId;
 use causeway_model::NodeId;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -30,12 +30,8 @@ pub(crate) struct MemberTracker {
 }
 
 impl MemberTracker {
-    fn nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, TrackedMember>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn update(&self, node: NodeId, note: impl FnOnce(&mut TrackedMember)) {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         if nodes.len() < MAX_NODES || nodes.contains_key(&node) {
             note(nodes.entry(node).or_default());
         }
@@ -80,17 +76,17 @@ impl MemberTracker {
 
     /// The state of `node`, if its timestamps belong to `term`.
     fn get_in_term(&self, node: NodeId, term: u64) -> Option<TrackedMember> {
-        self.nodes().get(&node).filter(|member| member.term == term).cloned()
+        self.nodes.lock().get(&node).filter(|member| member.term == term).cloned()
     }
 
     /// The database ID of `node`.
     pub(crate) fn disk(&self, node: NodeId) -> Option<DiskId> {
-        self.nodes().get(&node)?.disk
+        self.nodes.lock().get(&node)?.disk
     }
 
     /// Removes a node that left the group.
     pub(crate) fn remove(&self, node: NodeId) {
-        self.nodes().remove(&node);
+        self.nodes.lock().remove(&node);
     }
 }
 

@@ -7,12 +7,13 @@ use crate::RaftCallError;
 use crate::format::{EntryId, SnapshotHeader, StoredVote};
 use crate::member::DiskId;
 use crate::propose::{CommittedChange, ProposeError};
+use crate::raft::TypeConfig;
 use bytes::Bytes;
 use causeway_catalog::Command;
 use causeway_model::{NodeId, format};
 use causeway_wire::codec::{MAX_FRAME, from_slice, to_vec};
 use causeway_wire::peer::RegistryMethod;
-use openraft::raft::{AppendEntriesResponse, VoteResponse};
+use openraft::raft::VoteResponse;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ pub(crate) const MAX_COMMAND_LEN: usize = 256 << 10;
 /// Maximum bytes of log entries per call. A single entry is always sent.
 pub(crate) const MAX_ENTRIES_LEN: usize = 512 << 10;
 /// Snapshot bytes per call.
-pub(crate) const SNAPSHOT_CHUNK: u64 = 512 << 10;
+pub(crate) const SNAPSHOT_CHUNK: usize = 512 << 10;
 /// Maximum accepted snapshot size, in bytes: several times the largest catalog.
 pub(crate) const MAX_SNAPSHOT_LEN: usize = 256 << 20;
 
@@ -55,28 +56,6 @@ pub(crate) enum AppendOutcome {
     HigherVote(StoredVote),
 }
 
-impl From<AppendEntriesResponse<u64>> for AppendOutcome {
-    fn from(response: AppendEntriesResponse<u64>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::All,
-            AppendEntriesResponse::PartialSuccess(upto) => Self::UpTo(upto.map(Into::into)),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
-        }
-    }
-}
-
-impl From<AppendOutcome> for AppendEntriesResponse<u64> {
-    fn from(appended: AppendOutcome) -> Self {
-        match appended {
-            AppendOutcome::All => Self::Success,
-            AppendOutcome::UpTo(upto) => Self::PartialSuccess(upto.map(Into::into)),
-            AppendOutcome::Conflict => Self::Conflict,
-            AppendOutcome::HigherVote(ballot) => Self::HigherVote(ballot.into()),
-        }
-    }
-}
-
 /// Raft's request-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RaftVoteRequest {
@@ -93,8 +72,8 @@ pub(crate) struct RaftVoteReply {
     last: Option<EntryId>,
 }
 
-impl From<VoteResponse<u64>> for RaftVoteReply {
-    fn from(response: VoteResponse<u64>) -> Self {
+impl From<VoteResponse<TypeConfig>> for RaftVoteReply {
+    fn from(response: VoteResponse<TypeConfig>) -> Self {
         Self {
             ballot: response.vote.into(),
             granted: response.vote_granted,
@@ -103,7 +82,7 @@ impl From<VoteResponse<u64>> for RaftVoteReply {
     }
 }
 
-impl From<RaftVoteReply> for VoteResponse<u64> {
+impl From<RaftVoteReply> for VoteResponse<TypeConfig> {
     fn from(voted: RaftVoteReply) -> Self {
         Self {
             vote: voted.ballot.into(),
@@ -111,6 +90,16 @@ impl From<RaftVoteReply> for VoteResponse<u64> {
             last_log_id: voted.last.map(Into::into),
         }
     }
+}
+
+/// The body of [`RegistryMethod::Elect`]. Release 0.1 refuses it as malformed. It knows only the
+/// empty body, which starts an ordinary election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TransferRequest {
+    /// From the leader to its successor, which campaigns once it has the log up to `last`.
+    TakeOver { disk: Option<DiskId>, leader: StoredVote, last: Option<EntryId> },
+    /// From the successor to the voters, which ignore the lease of `leader`.
+    Vote { request: RaftVoteRequest, leader: StoredVote },
 }
 
 /// A chunk of a snapshot record.

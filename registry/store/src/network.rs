@@ -1,29 +1,28 @@
 //! Raft calls to other nodes, over an abstract transport.
 
 mod pending_append;
+mod transfer;
 
 use crate::call_error::{RaftCallError, WRONG_DISK};
 use crate::format::LogEntry;
 use crate::member::RaftMember;
 use crate::member_tracker::MemberTracker;
 use crate::message::{
-    AppendRequest, RaftVoteReply, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply, decode,
-    encode,
+    AppendOutcome, AppendRequest, RaftVoteRequest, SNAPSHOT_CHUNK, SnapshotChunk,
+    SnapshotChunkReply, decode, encode,
 };
-use crate::raft::{RaftVote, TypeConfig};
+use crate::raft::{RaftSnapshot, RaftVote, TypeConfig};
 use crate::record::{RecordKind, encode_record};
 use bytes::Bytes;
 use causeway_model::NodeId;
 use causeway_wire::peer::RegistryMethod;
-use openraft::error::{
-    InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Timeout, Unreachable,
-};
-use openraft::network::{Backoff, RPCOption};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{RPCTypes, RaftNetwork, RaftNetworkFactory, SnapshotSegmentId};
+use openraft::{RPCTypes, RaftNetworkFactory};
 use pending_append::PendingAppend;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -34,9 +33,6 @@ use std::time::Duration;
 /// Delay before a leader retries an unreachable member. Shorter than the time after which the
 /// member starts an election.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(150);
-
-/// How much earlier than openraft this side times out a vote request.
-const VOTE_MARGIN: Duration = Duration::from_millis(5);
 
 /// The pending response to a call.
 pub type RaftCallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, RaftCallError>> + Send>>;
@@ -58,108 +54,104 @@ pub trait RaftTransport: Send + Sync + 'static {
 }
 
 /// Creates openraft's clients for other nodes.
+#[derive(Clone)]
 pub(crate) struct RaftClientFactory {
-    me: NodeId,
-    peers: Arc<dyn RaftTransport>,
-    tracker: Arc<MemberTracker>,
-}
-
-impl RaftClientFactory {
-    pub(crate) fn new(
-        me: NodeId,
-        peers: Arc<dyn RaftTransport>,
-        tracker: Arc<MemberTracker>,
-    ) -> Self {
-        Self { me, peers, tracker }
-    }
+    pub(crate) me: NodeId,
+    /// The duration of a leader's lease.
+    pub(crate) lease: Duration,
+    pub(crate) peers: Arc<dyn RaftTransport>,
+    pub(crate) tracker: Arc<MemberTracker>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
     type Network = RaftClient;
 
     async fn new_client(&mut self, target: u64, member: &RaftMember) -> RaftClient {
-        RaftClient {
-            me: self.me,
-            target: NodeId(target),
-            member: *member,
-            pending: PendingAppend::default(),
-            peers: self.peers.clone(),
-            tracker: self.tracker.clone(),
-        }
+        let pending = PendingAppend::default();
+        RaftClient { shared: self.clone(), target: NodeId(target), member: *member, pending }
     }
 }
 
 /// A client for one other node.
 pub(crate) struct RaftClient {
-    me: NodeId,
+    shared: RaftClientFactory,
     target: NodeId,
     member: RaftMember,
     pending: PendingAppend,
-    peers: Arc<dyn RaftTransport>,
-    tracker: Arc<MemberTracker>,
 }
 
-type RpcError<E> = RPCError<u64, RaftMember, E>;
+type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 impl RaftClient {
-    async fn call<Q, A, E>(
+    async fn call<A: DeserializeOwned>(
         &self,
         method: RegistryMethod,
-        action: RPCTypes,
         term: u64,
-        request: &Q,
+        request: &(impl Serialize + Sync),
         timeout: Duration,
-    ) -> Result<A, RpcError<E>>
-    where
-        Q: Serialize + Sync,
-        A: DeserializeOwned,
-        E: std::error::Error,
-    {
-        self.tracker.record_request(self.target, term);
-        let call = async {
-            let body = encode(request)?;
-            decode(&self.peers.call(self.target, method, body, timeout).await?)
-        };
-        self.handle_reply(call.await, method, action, term, timeout)
+    ) -> Result<A, RaftCallError> {
+        self.shared.tracker.record_request(self.target, term);
+        let body = self.shared.peers.call(self.target, method, encode(request)?, timeout).await;
+        let reply = body.and_then(|body| decode(&body));
+        self.record_outcome(method, term, reply.as_ref().err());
+        reply
     }
 
-    #[allow(clippy::result_large_err, reason = "openraft's error type")]
-    fn handle_reply<A, E: std::error::Error>(
-        &self,
-        reply: Result<A, RaftCallError>,
-        method: RegistryMethod,
-        action: RPCTypes,
-        term: u64,
-        timeout: Duration,
-    ) -> Result<A, RpcError<E>> {
-        let reply = reply.inspect(|_| self.tracker.record_response(self.target, term));
-        reply.map_err(|error| match error {
-            RaftCallError::Refused { reason, message } if reason == WRONG_DISK => {
+    fn record_outcome(&self, method: RegistryMethod, term: u64, error: Option<&RaftCallError>) {
+        match error {
+            None => self.shared.tracker.record_response(self.target, term),
+            Some(RaftCallError::Timeout) => {}
+            Some(RaftCallError::Refused { reason, message }) if reason == WRONG_DISK => {
                 tracing::warn!(
                     to = %self.target, %message,
                     "a member returned with a different database"
                 );
-                Unreachable::new(&RaftCallError::Refused { reason, message }).into()
             }
-            RaftCallError::Timeout => {
-                Timeout { action, id: self.me.0, target: self.target.0, timeout }.into()
-            }
-            // makes openraft back off; an immediate retry would be refused again
-            error => {
+            Some(error) => {
                 tracing::debug!(to = %self.target, ?method, %error, "a call to a member failed");
-                Unreachable::new(&error).into()
             }
-        })
+        }
+    }
+
+    /// Sends `snapshot` in chunks. Returns the member's vote.
+    async fn send_snapshot(
+        &self,
+        vote: RaftVote,
+        snapshot: RaftSnapshot,
+        chunk_timeout: Duration,
+    ) -> Result<RaftVote, Unreachable<TypeConfig>> {
+        let record = Bytes::from(snapshot.snapshot);
+        for offset in (0..record.len()).step_by(SNAPSHOT_CHUNK) {
+            let end = record.len().min(offset + SNAPSHOT_CHUNK);
+            let chunk = SnapshotChunk {
+                disk: self.member.disk,
+                ballot: vote.into(),
+                head: (&snapshot.meta).into(),
+                offset: offset as u64,
+                data: record.slice(offset..end),
+                done: end == record.len(),
+            };
+            let call =
+                self.call(RegistryMethod::Snapshot, chunk.ballot.term, &chunk, chunk_timeout);
+            match call.await.map_err(|error| Unreachable::new(&error))? {
+                SnapshotChunkReply::Taken(own) if own == chunk.ballot && !chunk.done => {}
+                SnapshotChunkReply::Taken(own) => return Ok(own.into()),
+                SnapshotChunkReply::StartAgain => break,
+            }
+        }
+        Err(Unreachable::from_string("the member lacks earlier chunks of the snapshot"))
     }
 }
 
-impl RaftNetwork<TypeConfig> for RaftClient {
+impl RaftNetworkV2<TypeConfig> for RaftClient {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RpcError<RaftError<u64>>> {
-        let term = rpc.vote.leader_id.term;
+    ) -> RpcResult<AppendResult<TypeConfig>> {
+        let (term, timeout) = (rpc.vote.leader_id.term, option.hard_ttl());
         let last = rpc.entries.last().map(|entry| entry.log_id.into());
         let record =
             |entry| encode_record(RecordKind::Entry, &LogEntry::from(entry)).map(Bytes::from);
@@ -171,79 +163,77 @@ impl RaftNetwork<TypeConfig> for RaftClient {
             committed: rpc.leader_commit.map(Into::into),
             entries: records.map_err(|error| Unreachable::new(&error))?,
         };
-        self.tracker.record_request(self.target, term);
-        let reply = self.pending.send(&*self.peers, self.target, &append, last).await;
-        let reply = self.handle_reply(
-            reply,
-            RegistryMethod::Append,
-            RPCTypes::AppendEntries,
-            term,
-            option.hard_ttl(),
-        )?;
-        self.tracker.record_disk(self.target, reply.disk);
-        Ok(reply.appended.into())
+        self.shared.tracker.record_request(self.target, term);
+        let call = self.pending.send(&*self.shared.peers, self.target, &append, last);
+        let reply =
+            tokio::time::timeout(timeout, call).await.unwrap_or(Err(RaftCallError::Timeout));
+        self.record_outcome(RegistryMethod::Append, term, reply.as_ref().err());
+        let reply = reply.map_err(|error| match error {
+            RaftCallError::Timeout => {
+                let (id, target) = (self.shared.me.0, self.target.0);
+                RPCError::Timeout(Timeout { action: RPCTypes::AppendEntries, id, target, timeout })
+            }
+            // makes openraft back off; an immediate retry would be refused again
+            error => Unreachable::new(&error).into(),
+        })?;
+        self.shared.tracker.record_disk(self.target, reply.disk);
+        Ok(match reply.appended {
+            AppendOutcome::All => Ok(last.or(append.previous).map(Into::into)),
+            AppendOutcome::UpTo(last) => Ok(last.map(Into::into)),
+            AppendOutcome::HigherVote(ballot) => Err(AppendError::HigherVote(ballot.into())),
+            AppendOutcome::Conflict => {
+                let invalid = || Unreachable::from_string("a conflict before the first log entry");
+                let log_id = rpc.prev_log_id.ok_or_else(invalid)?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+        })
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
+        vote: RaftVote,
+        snapshot: RaftSnapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, RpcError<RaftError<u64, InstallSnapshotError>>> {
-        let term = rpc.vote.leader_id.term;
-        let chunk = SnapshotChunk {
-            disk: self.member.disk,
-            ballot: rpc.vote.into(),
-            head: (&rpc.meta).into(),
-            offset: rpc.offset,
-            data: rpc.data.into(),
-            done: rpc.done,
-        };
-        let taken: SnapshotChunkReply = self
-            .call(
-                RegistryMethod::Snapshot,
-                RPCTypes::InstallSnapshot,
-                term,
-                &chunk,
-                option.hard_ttl(),
-            )
-            .await?;
-        match taken {
-            SnapshotChunkReply::Taken(ballot) => {
-                Ok(InstallSnapshotResponse { vote: ballot.into() })
-            }
-            SnapshotChunkReply::StartAgain => {
-                let segment =
-                    |offset| SnapshotSegmentId { id: rpc.meta.snapshot_id.clone(), offset };
-                let mismatch = SnapshotMismatch { expect: segment(0), got: segment(rpc.offset) };
-                let error = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
-                Err(RemoteError::new(self.target.0, error).into())
-            }
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let sent = self.send_snapshot(vote, snapshot, option.hard_ttl());
+        tokio::select! {
+            vote = sent => Ok(SnapshotResponse::new(vote?)),
+            closed = cancel => Err(closed.into()),
         }
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<u64>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RpcError<RaftError<u64>>> {
-        let term = rpc.vote.leader_id.term;
+        rpc: VoteRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> RpcResult<VoteResponse<TypeConfig>> {
         let request = RaftVoteRequest {
             disk: self.member.disk,
             ballot: rpc.vote.into(),
             last: rpc.last_log_id.map(Into::into),
         };
-        let time_limit = option.hard_ttl().saturating_sub(VOTE_MARGIN);
-        let voted: Result<RaftVoteReply, RpcError<RaftError<u64>>> =
-            self.call(RegistryMethod::Vote, RPCTypes::Vote, term, &request, time_limit).await;
-        // treat a failure as a denied vote; otherwise openraft logs several errors per second while
-        // there is no majority
-        let refused =
-            VoteResponse { vote: RaftVote::new(0, 0), vote_granted: false, last_log_id: None };
-        Ok(voted.map_or(refused, Into::into))
+        let voted = self.request_vote(request, rpc.leadership_transfer_from.map(Into::into)).await;
+        Ok(voted.map_err(|error| Unreachable::new(&error))?.into())
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(UNREACHABLE_BACKOFF))
+    async fn transfer_leader(
+        &mut self,
+        rpc: TransferLeaderRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
+        // The other voters learn of it from the successor. If they dropped their lease now, they
+        // could campaign against a slow successor.
+        if *rpc.to_node_id() == self.target.0 {
+            let last = rpc.last_log_id().map(|&id| id.into());
+            let asked = self.request_takeover((*rpc.from_leader()).into(), last).await;
+            asked.map_err(|error| Unreachable::new(&error))?;
+        }
+        Ok(Ok(()))
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(UNREACHABLE_BACKOFF)))
     }
 }
 

@@ -77,6 +77,10 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
+    pub(crate) fn timeout(cause: impl Into<String>) -> Self {
+        Self::Timeout { cause: cause.into() }
+    }
+
     /// The stable code for logs, metrics and responses.
     pub fn reason(&self) -> &'static str {
         match self {

@@ -15,26 +15,32 @@ use crate::log::LogStore;
 use crate::machine::StateMachine;
 use crate::member::RaftMember;
 use crate::member_tracker::MemberTracker;
-use crate::message::{LeaderReply, LeaderRequest};
+use crate::message::{LeaderError, LeaderReply, LeaderRequest};
 use crate::network::{RaftClientFactory, RaftTransport};
 use crate::propose::{CommittedChange, ProposeError};
-use crate::raft::{Metrics, Raft};
+use crate::raft::{Metrics, RaftMetricsWatch, StoredMembership, TypeConfig};
 use crate::replica::CatalogReplica;
 use crate::snapshot::IncomingSnapshot;
 use crate::status::RegistryStatus;
 use causeway_catalog::{Catalog, Command, CommandBody, CommandSupport, EventReplay};
 use causeway_model::{NodeId, Revision};
-use openraft::error::{Fatal, InitializeError, RaftError};
+use openraft::Raft;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{Fatal, InitializeError, RaftError};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// Timeout for a change or a consistent read.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the only voter of a group waits to become leader.
+/// Timeout for each step of creating a group. They wait only for this host's disk and CPU, which
+/// can stall for many seconds, and a gateway exits if one fails.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the only voter of a group waits for its log to be applied before it starts anyway.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a cluster was not initialised.
@@ -81,7 +87,8 @@ struct Inner {
     /// All members support the commands up to this number.
     known_to_all: u16,
     commands: watch::Sender<CommandSupport>,
-    raft: Raft,
+    raft: Raft<TypeConfig, StateMachine>,
+    metrics: RaftMetricsWatch,
     peers: Arc<dyn RaftTransport>,
     disk: Arc<RegistryDisk>,
     replica: Arc<CatalogReplica>,
@@ -89,8 +96,8 @@ struct Inner {
     incoming: tokio::sync::Mutex<IncomingSnapshot>,
     /// Held during a membership change.
     membership_lock: tokio::sync::Mutex<()>,
-    /// Set while this leader refuses requests so that another node can take over.
-    transferring: AtomicBool,
+    /// Shared by changes in flight, and held exclusively during a leadership transfer.
+    write_gate: tokio::sync::RwLock<()>,
     /// The last leader seen, and when.
     leader_last_seen: Mutex<Option<(NodeId, Instant)>>,
     closing: Arc<AtomicBool>,
@@ -123,7 +130,12 @@ impl Registry {
         let machine = StateMachine::load(disk.clone(), replica.clone()).await?;
         let commands = watch::Sender::new(command_support::load(&disk).await?);
         let tracker = Arc::<MemberTracker>::default();
-        let network = RaftClientFactory::new(config.node, peers.clone(), tracker.clone());
+        let network = RaftClientFactory {
+            me: config.node,
+            lease: config.timing.election_max,
+            peers: peers.clone(),
+            tracker: tracker.clone(),
+        };
         let log = LogStore::new(disk.clone());
         let raft =
             Raft::new(config.node.0, Arc::new(config.raft_config()?), network, log, machine).await;
@@ -136,6 +148,7 @@ impl Registry {
                 timing: config.timing.clone(),
                 known_to_all: config.known_to_all,
                 commands,
+                metrics: raft.metrics(),
                 raft,
                 peers,
                 disk,
@@ -143,7 +156,7 @@ impl Registry {
                 tracker,
                 incoming: tokio::sync::Mutex::default(),
                 membership_lock: tokio::sync::Mutex::default(),
-                transferring: AtomicBool::new(false),
+                write_gate: tokio::sync::RwLock::default(),
                 leader_last_seen: Mutex::new(None),
                 closing,
                 disk_mismatch: watch::Sender::new(None),
@@ -159,8 +172,12 @@ impl Registry {
         let inner = &self.inner;
         // returns only after the engine has started and published its state
         inner.raft.with_raft_state(|_| ()).await.map_err(|fatal| stopped(&inner.disk, &fatal))?;
-        let last = inner.raft.metrics().borrow().last_log_index;
+        let last = self.metrics().last_log_index;
         let Some(last) = last.filter(|_| self.is_sole_voter()) else { return Ok(()) };
+        // it is elected again, which appends an entry
+        let elected = self.wait_for(|metrics| metrics.state.is_leader());
+        let _ = timeout(STARTUP_TIMEOUT, elected).await;
+        let last = self.metrics().last_log_index.unwrap_or(last);
         if let Err(lagging) = self.wait_applied(Revision(last), STARTUP_TIMEOUT).await {
             tracing::warn!(%lagging, "the registry is starting before its whole log is applied");
         }
@@ -193,19 +210,22 @@ impl Registry {
             Err(error) => return Err(InitError::NotReady(error.to_string())),
         }
         let me = self.inner.node.0;
-        let mut metrics = self.inner.raft.metrics();
         let leads =
             |metrics: &Metrics| metrics.current_leader == Some(me) && metrics.state.is_leader();
-        match timeout(STARTUP_TIMEOUT, metrics.wait_for(leads)).await {
+        match timeout(CREATE_TIMEOUT, self.wait_for(leads)).await {
             Ok(Ok(_)) => {}
             Ok(Err(_)) => return Err(InitError::NotReady(self.stop_cause())),
             Err(_) => {
                 return Err(InitError::NotReady(format!(
-                    "it did not become leader within {STARTUP_TIMEOUT:?}"
+                    "it did not become leader within {CREATE_TIMEOUT:?}"
                 )));
             }
         }
-        Ok(self.propose(command).await?)
+        // the only voter has no majority to confirm
+        self.write(&command, Instant::now() + CREATE_TIMEOUT).await.map_err(|error| match error {
+            LeaderError::Error(error) => error.into(),
+            LeaderError::NotLeader => InitError::NotReady("it lost its leadership".to_owned()),
+        })
     }
 
     /// Commits a change, forwarding it to the leader if necessary. Returns within 3 s.
@@ -277,7 +297,7 @@ impl Registry {
 
     /// This node's status.
     pub fn status(&self) -> RegistryStatus {
-        let metrics = self.inner.raft.metrics().borrow().clone();
+        let metrics = self.metrics().clone();
         let leader = metrics.current_leader.map(NodeId);
         let leader = leader.filter(|&leader| {
             let own = leader == self.inner.node && metrics.state.is_leader();
@@ -317,16 +337,41 @@ impl Registry {
 
     /// The voters. During a voter change, both the old and the new ones.
     pub fn voters(&self) -> BTreeSet<NodeId> {
-        let metrics = self.inner.raft.metrics();
-        metrics.borrow().membership_config.membership().voter_ids().map(NodeId).collect()
+        self.group().membership().voter_ids().map(NodeId).collect()
     }
 
     /// Whether a voter change is in progress, so that every commit needs a majority of both old and
     /// new voters. If the leader that started it is gone, [`Registry::set_voters`] with the new
     /// voters completes it.
     pub fn is_changing_voters(&self) -> bool {
-        let metrics = self.inner.raft.metrics();
-        metrics.borrow().membership_config.membership().get_joint_config().len() > 1
+        self.group().membership().get_joint_config().len() > 1
+    }
+
+    /// The engine's state. Holding it blocks the engine.
+    fn metrics(&self) -> impl std::ops::Deref<Target = Metrics> {
+        self.inner.metrics.borrow_watched()
+    }
+
+    /// The newest membership in the log.
+    fn group(&self) -> Arc<StoredMembership> {
+        self.metrics().membership_config.clone()
+    }
+
+    /// Waits until the engine's state meets `condition`. Fails if the engine stops.
+    async fn wait_for(
+        &self,
+        condition: impl Fn(&Metrics) -> bool + Send + Sync,
+    ) -> Result<(), ProposeError> {
+        let met = self.inner.raft.metrics().wait_until(condition).await;
+        met.map(drop).map_err(|_| ProposeError::failed(self.stop_cause()))
+    }
+
+    async fn wait_for_other_leader(&self, former: NodeId) -> Result<(), ProposeError> {
+        self.wait_for(|metrics| metrics.current_leader.is_some_and(|node| node != former.0)).await
+    }
+
+    fn is_leader(&self) -> bool {
+        self.metrics().state.is_leader()
     }
 
     fn is_sole_voter(&self) -> bool {
@@ -334,13 +379,11 @@ impl Registry {
     }
 
     fn is_member(&self, node: NodeId) -> bool {
-        let metrics = self.inner.raft.metrics();
-        metrics.borrow().membership_config.membership().get_node(&node.0).is_some()
+        self.group().membership().get_node(&node.0).is_some()
     }
 
     fn leader_seen_within(&self, leader: NodeId, time: Duration) -> bool {
-        let leader_last_seen =
-            *self.inner.leader_last_seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let leader_last_seen = *self.inner.leader_last_seen.lock();
         leader_last_seen.is_some_and(|(who, when)| who == leader && when.elapsed() <= time)
     }
 
@@ -358,7 +401,7 @@ impl Registry {
 }
 
 /// The error for a stopped engine. Prefers the disk's error, which is more specific.
-fn stopped(disk: &RegistryDisk, fatal: &Fatal<u64>) -> StoreError {
+fn stopped(disk: &RegistryDisk, fatal: &impl ToString) -> StoreError {
     let failure = disk.failure().borrow().clone();
     let own = || StoreError::Stopped { path: disk.path().to_owned(), cause: fatal.to_string() };
     failure.map_or_else(own, |error| StoreError::clone(&error))
@@ -366,13 +409,13 @@ fn stopped(disk: &RegistryDisk, fatal: &Fatal<u64>) -> StoreError {
 
 /// Records a failure if the engine stops unexpectedly.
 async fn monitor_raft(
-    mut metrics: watch::Receiver<Metrics>,
+    mut metrics: RaftMetricsWatch,
     disk: Arc<RegistryDisk>,
     closing: Arc<AtomicBool>,
 ) {
-    let ended = metrics.wait_for(|metrics| metrics.running_state.is_err()).await;
+    let ended = metrics.wait_until(|metrics| metrics.running_state.is_err()).await;
     let fatal = match ended {
-        Ok(metrics) => metrics.running_state.clone().err().unwrap_or(Fatal::Stopped),
+        Ok(metrics) => metrics.running_state.err().unwrap_or(Fatal::Stopped),
         Err(_) => Fatal::Panicked,
     };
     // every handle was dropped, or the node was shut down

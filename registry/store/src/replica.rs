@@ -2,7 +2,8 @@
 
 use causeway_catalog::{Catalog, CatalogEvent, EventLog, EventReplay};
 use causeway_model::Revision;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The state machine's published output. Catalogs are published atomically and in order.
@@ -25,10 +26,6 @@ impl CatalogReplica {
         }
     }
 
-    fn events(&self) -> MutexGuard<'_, EventLog> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         self.catalog.borrow().clone()
     }
@@ -42,7 +39,7 @@ impl CatalogReplica {
     }
 
     pub(crate) fn since(&self, revision: Revision) -> EventReplay {
-        self.events().since(revision)
+        self.events.lock().since(revision)
     }
 
     /// Publishes the catalog after a batch whose last log entry has the index `applied`.
@@ -52,7 +49,7 @@ impl CatalogReplica {
         applied: Revision,
         batch: &[(Revision, Vec<CatalogEvent>)],
     ) {
-        let mut events = self.events();
+        let mut events = self.events.lock();
         for (revision, new_events) in batch {
             events.record(*revision, new_events);
         }
@@ -67,7 +64,7 @@ impl CatalogReplica {
 
     /// Publishes a catalog loaded from a snapshot.
     pub(crate) fn replace(&self, catalog: &Arc<Catalog>, applied: Revision) {
-        self.events().reset(catalog.revision());
+        self.events.lock().reset(catalog.revision());
         self.catalog.send_replace(catalog.clone());
         self.applied.send_replace(applied);
     }

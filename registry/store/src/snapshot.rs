@@ -63,11 +63,10 @@ mod tests {
     use proptest::prelude::*;
 
     fn chunk(name: &str, offset: usize, data: &[u8], done: bool) -> SnapshotChunk {
-        let meta = SnapshotMeta { snapshot_id: name.to_owned(), ..SnapshotMeta::default() };
         SnapshotChunk {
             disk: None,
             ballot: StoredVote { term: 1, node: 1, committed: true },
-            head: (&meta).into(),
+            head: SnapshotHeader { name: name.to_owned(), ..(&SnapshotMeta::default()).into() },
             offset: offset as u64,
             data: Bytes::copy_from_slice(data),
             done,

@@ -97,7 +97,7 @@ impl RegistryStatus {
             applied,
             snapshot: Revision(metrics.snapshot.map_or(0, |id| id.index)),
             voters: members.voter_ids().map(NodeId).collect(),
-            learners: members.learner_ids().map(NodeId).collect(),
+            learners: members.non_write_voter_ids().map(NodeId).collect(),
             lag: lag
                 .map(|(&node, matched)| LearnerLag {
                     node: NodeId(node),

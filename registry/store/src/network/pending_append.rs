@@ -1,8 +1,9 @@
 //! Accepts late replies to append-entries calls.
 //!
-//! openraft abandons a call after one heartbeat interval and repeats it. If replies always took
-//! longer, nothing would be committed. The oldest call therefore stays open, and its reply also
-//! answers the repetitions.
+//! A call is abandoned and repeated after one heartbeat interval, so that a lost one does not cause
+//! an election. If replies always took longer, nothing would be committed. The oldest call
+//! therefore stays open, and its reply also answers the repetitions. This makes openraft's record
+//! of the last acknowledgment too recent, so reads must not rely on it: see `leadership_check`.
 
 use super::{RaftCallFuture, RaftTransport};
 use crate::call_error::RaftCallError;
@@ -10,7 +11,7 @@ use crate::format::{EntryId, StoredVote};
 use crate::message::{AppendOutcome, AppendReply, AppendRequest, decode, encode};
 use causeway_model::NodeId;
 use causeway_wire::peer::RegistryMethod;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -58,7 +59,7 @@ impl PendingAppend {
             sent_at: Instant::now(),
             reply: peers.call(to, RegistryMethod::Append, encode(request)?, APPEND_TIMEOUT),
         };
-        let pending = self.0.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let pending = self.0.get_mut();
         let (body, acknowledged) = match pending {
             Some(oldest) if oldest.is_repeated_by(&call) => tokio::select! {
                 body = call.reply => (body, last),

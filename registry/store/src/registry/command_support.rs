@@ -77,8 +77,7 @@ impl Registry {
     }
 
     fn support_verdict(&self, number: u16) -> SupportVerdict {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.metrics();
         let members = metrics.membership_config.membership().nodes().map(|(&node, _)| NodeId(node));
         let others = members.filter(|&node| node != self.inner.node).map(|node| {
             let unresponsive_for = self.inner.tracker.unresponsive_for(node, metrics.current_term);

@@ -6,12 +6,12 @@ use crate::call_error::{RaftCallError, STOPPED};
 use crate::message::{LeaderError, LeaderReply, LeaderRequest, MAX_COMMAND_LEN, decode};
 use crate::network::ping;
 use crate::propose::{CommittedChange, ProposeError};
-use crate::raft::{ApplyResult, RaftWriteError};
+use crate::raft::ApplyResult;
 use causeway_catalog::Command;
 use causeway_model::{NodeId, Revision};
 use causeway_wire::codec::to_vec_unlimited;
 use futures_util::future::join_all;
-use std::sync::atomic::Ordering;
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -59,8 +59,7 @@ impl Registry {
 
     /// The current leader, as known to this node.
     fn leader(&self) -> Result<Option<NodeId>, ProposeError> {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.metrics();
         if metrics.running_state.is_err() || self.inner.disk.failure().borrow().is_some() {
             return Err(ProposeError::failed(self.stop_cause()));
         }
@@ -73,7 +72,7 @@ impl Registry {
         request: &LeaderRequest,
         deadline: Instant,
     ) -> Result<LeaderReply, LeaderError> {
-        if self.inner.transferring.load(Ordering::SeqCst) {
+        if self.inner.write_gate.try_read().is_err() {
             return Err(LeaderError::NotLeader);
         }
         match request {
@@ -83,7 +82,7 @@ impl Registry {
             LeaderRequest::Propose(command) => {
                 self.check_majority(deadline).await?;
                 self.check_supported(&command.body, deadline).await?;
-                self.write(command.clone(), deadline).await.map(LeaderReply::Proposed)
+                self.write(command, deadline).await.map(LeaderReply::Proposed)
             }
             LeaderRequest::Members(change) => {
                 self.confirm_leadership(deadline).await?;
@@ -92,35 +91,35 @@ impl Registry {
         }
     }
 
-    async fn write(
+    pub(super) async fn write(
         &self,
-        command: Command,
+        command: &Command,
         deadline: Instant,
     ) -> Result<CommittedChange, LeaderError> {
-        let written = timeout_at(deadline, self.inner.raft.client_write(command)).await;
-        let response = match written {
-            Ok(Ok(response)) => response,
-            // a sole voter cannot lose an appended entry, so it was never appended
-            Ok(Err(RaftWriteError::APIError(_))) if self.is_sole_voter() => {
-                return Err(LeaderError::NotLeader);
-            }
-            Ok(Err(RaftWriteError::APIError(_))) => {
-                return Err(ProposeError::Timeout {
-                    cause: "leadership was lost during the change".to_owned(),
+        let _in_flight = self.inner.write_gate.try_read().map_err(|_| LeaderError::NotLeader)?;
+        let give_up = deadline.min(Instant::now() + CONFIRM_TIMEOUT);
+        loop {
+            let written = timeout_at(deadline, self.inner.raft.client_write(command.clone())).await;
+            let committed = match written {
+                Ok(Ok(response)) => to_committed(Revision(response.log_id.index), response.data),
+                // nothing was appended
+                Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal)))) => {
+                    let retry_at = Instant::now() + POLL_INTERVAL;
+                    if refusal.reason != ForwardReason::LeaseExpired || retry_at >= give_up {
+                        return Err(LeaderError::NotLeader);
+                    }
+                    // slow voters renew the lease with their next reply
+                    sleep(POLL_INTERVAL).await;
+                    continue;
                 }
-                .into());
-            }
-            Ok(Err(RaftWriteError::Fatal(_))) => {
-                return Err(ProposeError::failed(self.stop_cause()).into());
-            }
-            Err(_) => {
-                return Err(ProposeError::Timeout {
-                    cause: "no majority confirmed it in time".to_owned(),
+                Ok(Err(RaftError::APIError(_))) => {
+                    Err(ProposeError::timeout("leadership was lost during the change"))
                 }
-                .into());
-            }
-        };
-        to_committed(Revision(response.log_id.index), response.data).map_err(LeaderError::Error)
+                Ok(Err(RaftError::Fatal(_))) => Err(ProposeError::failed(self.stop_cause())),
+                Err(_) => Err(ProposeError::timeout("no majority confirmed it in time")),
+            };
+            return Ok(committed?);
+        }
     }
 
     /// Forwards `request` to `leader`.
@@ -166,14 +165,10 @@ impl Registry {
 
     /// Waits until another node is the leader and `leader` has had time to reply.
     async fn wait_leader_replaced(&self, leader: NodeId) {
-        let mut metrics = self.inner.raft.metrics();
-        let other = |leads: Option<u64>| leads.is_some_and(|leads| leads != leader.0);
-        let wait_leader_replaced =
-            metrics.wait_for(|metrics| other(metrics.current_leader)).await.is_ok();
-        match wait_leader_replaced {
-            true => sleep(POLL_INTERVAL).await,
+        match self.wait_for_other_leader(leader).await {
+            Ok(()) => sleep(self.inner.timing.heartbeat).await,
             // the engine stopped; the call has its own timeout
-            false => std::future::pending().await,
+            Err(_) => std::future::pending().await,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Confirms that a majority still follows this leader (the Raft dissertation, section 6.4).
 //!
-//! openraft's own check gives each voter one heartbeat interval to reply, which a busy one misses.
+//! openraft's own check relies on its heartbeats, which accept the late reply to an earlier call.
 
 use super::Registry;
 use crate::format::StoredVote;
@@ -11,6 +11,7 @@ use causeway_model::NodeId;
 use causeway_wire::peer::RegistryMethod;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use openraft::Instant as _;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -21,8 +22,7 @@ pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1050);
 impl Registry {
     /// A leader does not notice losing its quorum, so confirm it before appending to the log.
     pub(super) async fn check_majority(&self, deadline: Instant) -> Result<(), LeaderError> {
-        let answered =
-            self.inner.raft.metrics().borrow().millis_since_quorum_ack.map(Duration::from_millis);
+        let answered = self.metrics().last_quorum_acked.map(|at| at.elapsed());
         if answered.is_some_and(|time| time <= self.inner.timing.heartbeat * 2) {
             return Ok(());
         }
@@ -38,14 +38,13 @@ impl Registry {
     async fn read_index(&self) -> Result<u64, LeaderError> {
         let state = self.inner.raft.with_raft_state(|state| {
             let members = state.membership_state.effective().membership().clone();
-            (*state.vote_ref(), state.committed, members)
+            (*state.vote_ref(), state.local_committed().copied(), members)
         });
         let (vote, committed, members) =
             state.await.map_err(|_| ProposeError::failed(self.stop_cause()))?;
         // a new or restarted leader does not know yet how much of its log is committed
         let last = {
-            let metrics = self.inner.raft.metrics();
-            let metrics = metrics.borrow();
+            let metrics = self.metrics();
             metrics.last_log_index.filter(|_| metrics.vote == vote && metrics.state.is_leader())
         };
         let last = last.ok_or(LeaderError::NotLeader)?;

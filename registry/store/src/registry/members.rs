@@ -9,7 +9,7 @@ use crate::status::MemberStatus;
 use crate::voters::{MAX_VOTER_LAG, VoterCandidate, choose_voters, voters_after_removal};
 use causeway_model::{GatewayRole, NodeId};
 use openraft::ChangeMembers;
-use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -55,8 +55,7 @@ impl Registry {
         let voters = self.voters();
         let replication_lag = self.replication_lag();
         let leads = !replication_lag.is_empty();
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.metrics();
         let nodes = metrics.membership_config.membership().nodes().map(|(&node, _)| NodeId(node));
         let status = nodes.map(|node| MemberStatus {
             node,
@@ -109,13 +108,13 @@ impl Registry {
             return None;
         }
         let voters = self.voters();
-        choose_voters(&voters, &candidates).or_else(|| self.is_changing_voters().then_some(voters))
+        let unfinished = self.is_changing_voters() || !voters.contains(&self.inner.node);
+        choose_voters(&voters, &candidates).or(unfinished.then_some(voters))
     }
 
     /// How many entries each member is behind; empty unless this node is the leader.
     pub(super) fn replication_lag(&self) -> BTreeMap<NodeId, Option<u64>> {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.metrics();
         let last = metrics.last_log_index.unwrap_or(0);
         let members = metrics.replication.iter().flatten();
         let replication_lag = members.map(|(&node, matched)| match NodeId(node) {
@@ -133,7 +132,16 @@ impl Registry {
     }
 
     fn term(&self) -> u64 {
-        self.inner.raft.metrics().borrow().current_term
+        self.metrics().current_term
+    }
+
+    /// Waits until no other membership change or leadership transfer is in progress.
+    pub(super) async fn lock_membership(
+        &self,
+        deadline: Instant,
+    ) -> Result<tokio::sync::MutexGuard<'_, ()>, ProposeError> {
+        let locked = timeout_at(deadline, self.inner.membership_lock.lock()).await;
+        locked.map_err(|_| ProposeError::timeout("another membership change took too long"))
     }
 
     /// Applies a membership change as the leader.
@@ -142,11 +150,7 @@ impl Registry {
         change: &MemberChange,
         deadline: Instant,
     ) -> Result<(), LeaderError> {
-        let late = || ProposeError::Timeout {
-            cause: "another membership change took too long".to_owned(),
-        };
-        let _one =
-            timeout_at(deadline, self.inner.membership_lock.lock()).await.map_err(|_| late())?;
+        let _one = self.lock_membership(deadline).await?;
         match change {
             MemberChange::Add(node) => self.add(*node, deadline).await,
             MemberChange::Remove(node) => self.remove(*node, deadline).await,
@@ -209,7 +213,7 @@ impl Registry {
             return Err(ProposeError::membership("at least one voter is required").into());
         }
         if self.has_exact_voters(voters) {
-            return Ok(());
+            return self.step_down_if_learner(voters, deadline).await;
         }
         let current = self.voters();
         self.check_voters(&current, voters)?;
@@ -222,13 +226,25 @@ impl Registry {
         }
         self.bind_disks(voters.difference(&current), deadline).await?;
         let ids = voters.iter().map(|node| node.0).collect();
-        self.change(ChangeMembers::ReplaceAllVoters(ids), deadline).await
+        self.change(ChangeMembers::ReplaceAllVoters(ids), deadline).await?;
+        self.step_down_if_learner(voters, deadline).await
+    }
+
+    /// openraft lets a leader continue after it has lost its vote.
+    async fn step_down_if_learner(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        deadline: Instant,
+    ) -> Result<(), LeaderError> {
+        if self.is_leader() && !voters.contains(&self.inner.node) {
+            self.transfer_to(voters, deadline).await?;
+        }
+        Ok(())
     }
 
     /// Whether the voters are exactly `voters` and no change is in progress.
     fn has_exact_voters(&self, voters: &BTreeSet<NodeId>) -> bool {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.metrics();
         match &metrics.membership_config.membership().get_joint_config()[..] {
             [only] => only.iter().copied().map(NodeId).eq(voters.iter().copied()),
             _ => false,
@@ -291,8 +307,7 @@ impl Registry {
     }
 
     fn member(&self, node: NodeId) -> Option<RaftMember> {
-        let metrics = self.inner.raft.metrics();
-        metrics.borrow().membership_config.membership().get_node(&node.0).copied()
+        self.group().membership().get_node(&node.0).copied()
     }
 
     /// Applies one change, waiting for earlier ones to finish.
@@ -314,7 +329,8 @@ impl Registry {
                     return Err(LeaderError::NotLeader);
                 }
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                    ChangeMembershipError::InProgress(_),
+                    ChangeMembershipError::InProgress(_)
+                    | ChangeMembershipError::UncommittedLeaderLog(_),
                 ))) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 Err(RaftError::APIError(error)) => {
                     return Err(ProposeError::failed(error.to_string()).into());

@@ -8,17 +8,16 @@ use crate::format::{EntryId, LogEntry, StoredVote};
 use crate::machine::decode_snapshot;
 use crate::member::DiskId;
 use crate::message::{
-    AppendReply, AppendRequest, LeaderError, LeaderRequest, MAX_COMMAND_LEN, MemberChange,
-    RaftVoteReply, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply, decode, encode, refused,
+    AppendOutcome, AppendReply, AppendRequest, LeaderError, LeaderRequest, MAX_COMMAND_LEN,
+    MemberChange, RaftVoteReply, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply,
+    TransferRequest, decode, encode, refused,
 };
 use crate::raft::{RaftEntry, RaftSnapshot};
 use crate::record::{RecordKind, decode_record};
 use crate::snapshot::ChunkProgress;
 use causeway_model::NodeId;
 use causeway_wire::peer::RegistryMethod;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
-use std::io::Cursor;
-use std::sync::PoisonError;
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use tokio::time::Instant;
 
 impl Registry {
@@ -38,7 +37,7 @@ impl Registry {
         }
         match method {
             RegistryMethod::Append => encode(&self.handle_append(from, decode(&body)?).await?),
-            RegistryMethod::Vote => encode(&self.handle_vote(from, decode(&body)?).await?),
+            RegistryMethod::Vote => encode(&self.handle_vote(from, decode(&body)?, None).await?),
             RegistryMethod::Snapshot => {
                 encode(&self.handle_snapshot_chunk(from, &decode(&body)?).await?)
             }
@@ -53,46 +52,83 @@ impl Registry {
                 decode::<()>(&body)?;
                 self.handle_forwarded(from, LeaderRequest::ReadIndex, 0).await
             }
-            RegistryMethod::Elect => {
-                decode::<()>(&body)?;
-                encode(&self.handle_elect(from).await?)
+            RegistryMethod::Elect => self.handle_elect(from, &body).await,
+        }
+    }
+
+    /// Takes part in a leadership transfer.
+    async fn handle_elect(&self, from: NodeId, body: &[u8]) -> Result<Vec<u8>, RaftCallError> {
+        let raft = &self.inner.raft;
+        // a leader of release 0.1 has let its lease expire
+        if decode::<()>(body).is_ok() {
+            self.check_is_leader(from)?;
+            return encode(&raft.trigger().elect(false).await.map_err(|_| self.stopped_error())?);
+        }
+        match decode(body)? {
+            TransferRequest::Vote { request, leader } => {
+                encode(&self.handle_vote(from, request, Some(leader)).await?)
+            }
+            TransferRequest::TakeOver { disk, leader, last } => {
+                check_sender(from, leader)?;
+                self.check_disk(disk)?;
+                self.check_is_leader(from)?;
+                let (me, last) = (self.inner.node.0, last.map(Into::into));
+                let request = TransferLeaderRequest::new(leader.into(), me, last);
+                let started = raft.handle_transfer_leader(request).await;
+                let started = started.map_err(|_| self.stopped_error())?;
+                encode(&started.map_err(|error| refused("cannot-take-over", &error))?)
             }
         }
+    }
+
+    fn check_is_leader(&self, node: NodeId) -> Result<(), RaftCallError> {
+        if self.metrics().current_leader != Some(node.0) {
+            let message = format!("node {node} is not the leader and cannot transfer leadership");
+            return Err(refused("not-the-leader", &message));
+        }
+        Ok(())
     }
 
     async fn handle_append(
         &self,
         from: NodeId,
-        handle_append: AppendRequest,
+        append: AppendRequest,
     ) -> Result<AppendReply, RaftCallError> {
-        check_sender(from, handle_append.ballot)?;
-        self.check_disk(handle_append.disk)?;
-        let entries = decode_entries(&handle_append)?;
+        check_sender(from, append.ballot)?;
+        self.check_disk(append.disk)?;
+        let entries = decode_entries(&append)?;
         let request = AppendEntriesRequest {
-            vote: handle_append.ballot.into(),
-            prev_log_id: handle_append.previous.map(Into::into),
+            vote: append.ballot.into(),
+            prev_log_id: append.previous.map(Into::into),
             entries,
-            leader_commit: handle_append.committed.map(Into::into),
+            leader_commit: append.committed.map(Into::into),
         };
         let response =
             self.inner.raft.append_entries(request).await.map_err(|_| self.stopped_error())?;
+        let appended = match response {
+            Ok(_) => AppendOutcome::All,
+            Err(AppendError::Conflict { .. }) => AppendOutcome::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendOutcome::HigherVote(vote.into()),
+        };
         // a deposed leader does not count as seen
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(appended, AppendOutcome::HigherVote(_)) {
             self.record_leader_seen(from);
         }
-        Ok(AppendReply { disk: self.inner.disk.id(), appended: response.into() })
+        Ok(AppendReply { disk: self.inner.disk.id(), appended })
     }
 
     async fn handle_vote(
         &self,
         from: NodeId,
         vote_request: RaftVoteRequest,
+        transfer_from: Option<StoredVote>,
     ) -> Result<RaftVoteReply, RaftCallError> {
         check_sender(from, vote_request.ballot)?;
         self.check_disk(vote_request.disk)?;
         let request = VoteRequest {
             vote: vote_request.ballot.into(),
             last_log_id: vote_request.last.map(Into::into),
+            leadership_transfer_from: transfer_from.map(Into::into),
         };
         self.inner.raft.vote(request).await.map(Into::into).map_err(|_| self.stopped_error())
     }
@@ -104,7 +140,7 @@ impl Registry {
     ) -> Result<SnapshotChunkReply, RaftCallError> {
         check_sender(from, chunk.ballot)?;
         self.check_disk(chunk.disk)?;
-        let own = self.inner.raft.metrics().borrow().vote;
+        let own = self.metrics().vote;
         if own > chunk.ballot.into() {
             return Ok(SnapshotChunkReply::Taken(own.into()));
         }
@@ -123,10 +159,7 @@ impl Registry {
                 &format!("the snapshot is damaged or from another release: {error}"),
             ));
         }
-        let snapshot = RaftSnapshot {
-            meta: chunk.head.clone().into(),
-            snapshot: Box::new(Cursor::new(record)),
-        };
+        let snapshot = RaftSnapshot { meta: chunk.head.clone().into(), snapshot: record };
         let installed = self.inner.raft.install_full_snapshot(chunk.ballot.into(), snapshot).await;
         let vote = installed.map_err(|_| self.stopped_error())?.vote;
         if vote == chunk.ballot.into() {
@@ -174,13 +207,12 @@ impl Registry {
                 &format!("the command has {size} bytes, but the limit is {MAX_COMMAND_LEN}"),
             ));
         }
-        let leads = self.inner.raft.metrics().borrow().state.is_leader();
         let deadline = if matches!(request, LeaderRequest::Members(_)) {
             MEMBERSHIP_TIMEOUT
         } else {
             REQUEST_TIMEOUT
         };
-        let reply = match leads {
+        let reply = match self.is_leader() {
             true => self.execute_as_leader(&request, Instant::now() + deadline).await,
             false => Err(LeaderError::NotLeader),
         };
@@ -188,12 +220,10 @@ impl Registry {
     }
 
     fn record_leader_seen(&self, leader: NodeId) {
-        let mut last_seen =
-            self.inner.leader_last_seen.lock().unwrap_or_else(PoisonError::into_inner);
-        *last_seen = Some((leader, Instant::now()));
+        *self.inner.leader_last_seen.lock() = Some((leader, Instant::now()));
     }
 
-    pub(super) fn stopped_error(&self) -> RaftCallError {
+    fn stopped_error(&self) -> RaftCallError {
         refused(
             STOPPED,
             &format!("the registry of node {} has stopped: {}", self.inner.node, self.stop_cause()),

@@ -1,44 +1,31 @@
-//! Leadership transfer, which openraft does not provide.
+//! Leadership transfer: chooses a successor, and lets openraft hand over to it.
 //!
-//! The leader refuses new requests, stops its heartbeats and lets the chosen voter catch up. Once
-//! the lease has expired on every voter, it requests an election from that voter, which wins
-//! because it has the whole log. On failure, the leader resumes heartbeats or the voters elect
-//! another as if it had died.
+//! If the successor does not take over, the voters elect a leader as if this one had died.
 
 use super::Registry;
 use super::leader_requests::POLL_INTERVAL;
-use crate::RaftCallError;
-use crate::message::{LeaderError, encode, refused};
 use crate::propose::ProposeError;
 use causeway_model::NodeId;
-use causeway_wire::peer::RegistryMethod;
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-/// Extra wait beyond the lease, for messages still in flight.
-const LEASE_MARGIN: Duration = Duration::from_millis(30);
 /// Timeout for a leadership transfer, in addition to the lease.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(650);
 
-/// Suspends heartbeats and new requests until dropped.
-struct TransferGuard<'a> {
-    registry: &'a Registry,
-}
+/// Keeps this node from campaigning against its successor until dropped.
+struct TransferGuard<'a>(&'a Registry);
 
 impl<'a> TransferGuard<'a> {
     fn new(registry: &'a Registry) -> Self {
-        registry.inner.transferring.store(true, Ordering::SeqCst);
-        registry.inner.raft.runtime_config().heartbeat(false);
-        Self { registry }
+        registry.inner.raft.runtime_config().elect(false);
+        Self(registry)
     }
 }
 
 impl Drop for TransferGuard<'_> {
     fn drop(&mut self) {
-        self.registry.inner.raft.runtime_config().heartbeat(true);
-        self.registry.inner.transferring.store(false, Ordering::SeqCst);
+        self.0.inner.raft.runtime_config().elect(true);
     }
 }
 
@@ -47,26 +34,14 @@ impl Registry {
     /// node is the leader. Concurrent changes wait for the new leader.
     ///
     /// # Errors
-    /// No other voter is responsive and caught up, or none took over in time. This node then
-    /// remains the leader.
+    /// No other voter is responsive and caught up, or none took over in time.
     pub async fn transfer_leadership(&self) -> Result<(), ProposeError> {
         let deadline = Instant::now() + self.inner.timing.election_max + TRANSFER_TIMEOUT;
-        let late = || ProposeError::Timeout {
-            cause: "another membership change took too long".to_owned(),
-        };
-        let _one =
-            timeout_at(deadline, self.inner.membership_lock.lock()).await.map_err(|_| late())?;
+        let _one = self.lock_membership(deadline).await?;
         if !self.is_leader() {
             return Ok(());
         }
-        match self.transfer_to(&self.voters(), deadline).await {
-            Ok(()) | Err(LeaderError::NotLeader) => Ok(()),
-            Err(LeaderError::Error(error)) => Err(error),
-        }
-    }
-
-    fn is_leader(&self) -> bool {
-        self.inner.raft.metrics().borrow().state.is_leader()
+        self.transfer_to(&self.voters(), deadline).await
     }
 
     /// Transfers leadership to the best voter in `to`.
@@ -74,38 +49,31 @@ impl Registry {
         &self,
         to: &BTreeSet<NodeId>,
         deadline: Instant,
-    ) -> Result<(), LeaderError> {
+    ) -> Result<(), ProposeError> {
         let deadline =
             deadline.min(Instant::now() + self.inner.timing.election_max + TRANSFER_TIMEOUT);
-        let best_successor = self.wait_for_successor(to).await?;
+        let successor = self.wait_for_successor(to).await?;
+        timeout_at(deadline, self.hand_over(successor)).await.map_err(|_| {
+            ProposeError::timeout(format!(
+                "gateway {successor} did not take over leadership in time"
+            ))
+        })?
+    }
+
+    async fn hand_over(&self, successor: NodeId) -> Result<(), ProposeError> {
+        // changes in flight finish first, so that their outcome is known
+        let _no_writes = self.inner.write_gate.write().await;
+        // openraft cannot cancel a transfer, so start it only once the successor has the whole log
+        self.wait_for(|metrics| {
+            let matched = metrics.replication.as_ref().and_then(|all| *all.get(&successor.0)?);
+            matched.map(|id| id.index) == metrics.last_log_index || !metrics.state.is_leader()
+        })
+        .await?;
+        tracing::info!(to = %successor, "transferring registry leadership");
         let _guard = TransferGuard::new(self);
-        let mut metrics = self.inner.raft.metrics();
-        loop {
-            let index = timeout_at(deadline, self.wait_caught_up(best_successor))
-                .await
-                .map_err(|_| timeout_error(best_successor))?;
-            sleep(self.inner.timing.election_max + LEASE_MARGIN).await;
-            // repeat if in-flight writes extended the log in the meantime
-            if metrics.borrow().last_log_index == index {
-                break;
-            }
-        }
-        tracing::info!(to = %best_successor, "transferring registry leadership");
-        loop {
-            let asked = self.request_election(best_successor, deadline).await;
-            let me = self.inner.node.0;
-            let step = deadline.min(Instant::now() + self.inner.timing.election_min);
-            let other = metrics
-                .wait_for(|metrics| metrics.current_leader.is_some_and(|leader| leader != me));
-            match timeout_at(step, other).await {
-                Ok(Ok(_)) => return Ok(()),
-                Ok(Err(_)) => return Err(ProposeError::failed(self.stop_cause()).into()),
-                Err(_) if Instant::now() < deadline => {
-                    tracing::debug!(?asked, "repeating the election request")
-                }
-                Err(_) => return Err(timeout_error(best_successor).into()),
-            }
-        }
+        let started = self.inner.raft.trigger().transfer_leader(successor.0).await;
+        started.map_err(|_| ProposeError::failed(self.stop_cause()))?;
+        self.wait_for_other_leader(self.inner.node).await
     }
 
     /// Waits briefly for a successor in `to`, because a new leader has no responses yet.
@@ -133,48 +101,5 @@ impl Registry {
         });
         let draining = |node| self.catalog().is_draining(node);
         eligible.min_by_key(|&node| (draining(node), behind.get(&node).copied().flatten(), node))
-    }
-
-    /// Waits until `node` has the whole log, and returns its last index.
-    async fn wait_caught_up(&self, node: NodeId) -> Option<u64> {
-        let mut metrics = self.inner.raft.metrics();
-        let done = metrics.wait_for(|metrics| {
-            let matched = metrics
-                .replication
-                .as_ref()
-                .and_then(|members| members.get(&node.0).copied().flatten());
-            matched.map(|id| id.index) == metrics.last_log_index || !metrics.state.is_leader()
-        });
-        done.await.ok().and_then(|metrics| metrics.last_log_index)
-    }
-
-    async fn request_election(
-        &self,
-        best_successor: NodeId,
-        deadline: Instant,
-    ) -> Result<(), RaftCallError> {
-        let left =
-            deadline.saturating_duration_since(Instant::now()).min(self.inner.timing.election_min);
-        let call = self.inner.peers.call(best_successor, RegistryMethod::Elect, encode(&())?, left);
-        timeout(left, call).await.unwrap_or(Err(RaftCallError::Timeout)).map(drop)
-    }
-
-    /// Starts an election at the leader's request.
-    pub(super) async fn handle_elect(&self, from: NodeId) -> Result<(), RaftCallError> {
-        let metrics = self.inner.raft.metrics();
-        let leader = metrics.borrow().current_leader;
-        if leader != Some(from.0) {
-            return Err(refused(
-                "not-the-leader",
-                &format!("node {from} is not the leader and cannot transfer leadership"),
-            ));
-        }
-        self.inner.raft.trigger().elect().await.map_err(|_| self.stopped_error())
-    }
-}
-
-fn timeout_error(successor: NodeId) -> ProposeError {
-    ProposeError::Timeout {
-        cause: format!("gateway {successor} did not take over leadership in time"),
     }
 }

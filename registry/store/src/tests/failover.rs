@@ -230,3 +230,12 @@ async fn replies_that_are_slower_than_the_heartbeat_count() {
         assert!(group.node(3).current().await.unwrap().revision() >= revision);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replies_that_are_slower_than_the_lease_count() {
+    let group = Voters::new(3).await;
+    group.caught_up().await;
+    *group.mesh.delay.lock().unwrap() = Duration::from_millis(600);
+    group.node(1).current().await.unwrap();
+    group.node(1).propose(set_port(2)).await.unwrap();
+}

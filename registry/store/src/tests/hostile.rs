@@ -5,15 +5,14 @@ use crate::format::{EntryId, LogEntry, StoredVote};
 use crate::member::DiskId;
 use crate::message::{
     AppendOutcome, AppendReply, AppendRequest, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply,
-    decode, encode,
+    TransferRequest, decode, encode,
 };
-use crate::raft::{LogId, RaftEntry, SnapshotMeta};
+use crate::raft::{RaftEntry, SnapshotMeta};
 use crate::record::{RecordKind, encode_record};
 use crate::{RaftCallError, Registry};
 use bytes::Bytes;
 use causeway_model::NodeId;
 use causeway_wire::peer::RegistryMethod;
-use openraft::CommittedLeaderId;
 use openraft::entry::RaftEntry as _;
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -41,7 +40,7 @@ fn ballot(node: u64) -> StoredVote {
 }
 
 fn record(index: u64) -> Bytes {
-    let entry = RaftEntry::new_blank(LogId::new(CommittedLeaderId::new(9, 2), index));
+    let entry = RaftEntry::new_blank(EntryId { term: 9, node: 2, index }.into());
     encode_record(RecordKind::Entry, &LogEntry::from(entry)).unwrap().into()
 }
 
@@ -81,6 +80,11 @@ async fn inconsistent_calls_are_refused() {
     }
     let elect = encode(&()).unwrap();
     assert_eq!(refusal(&registry, 2, RegistryMethod::Elect, elect).await, "not-the-leader");
+    let take_over = TransferRequest::TakeOver { disk: None, leader: ballot(2), last: None };
+    for (from, reason) in [(2, "not-the-leader"), (1, "wrong-speaker")] {
+        let body = encode(&take_over).unwrap();
+        assert_eq!(refusal(&registry, from, RegistryMethod::Elect, body).await, reason);
+    }
     let mut vote = RaftVoteRequest { disk: Some(DiskId(1)), ballot: ballot(2), last: None };
     assert_eq!(
         refusal(&registry, 2, RegistryMethod::Vote, encode(&vote).unwrap()).await,
@@ -107,7 +111,7 @@ async fn inconsistent_calls_are_refused() {
 async fn an_invalid_snapshot_does_not_stop_the_node() {
     let (_dir, mesh, registry) = node().await;
     let meta = SnapshotMeta {
-        last_log_id: Some(LogId::new(CommittedLeaderId::new(9, 2), 500)),
+        last_log_id: Some(EntryId { term: 9, node: 2, index: 500 }.into()),
         ..SnapshotMeta::default()
     };
     let data = Bytes::from_static(b"noise");

@@ -40,7 +40,7 @@ async fn begin_change(group: &Voters, nodes: &[u64]) {
     let all =
         nodes.iter().zip(&disks).map(|(&node, disk)| (node, RaftMember { disk: Some(disk.id()) }));
     let joint = vec![BTreeSet::from([1]), nodes.iter().copied().collect()];
-    let membership = RaftMembership::new(joint, all.collect::<BTreeMap<_, _>>());
+    let membership = RaftMembership::new(joint, all.collect::<BTreeMap<_, _>>()).unwrap();
     for disk in disks {
         let before = last(&disk).await;
         let id = EntryId { index: before.index + 1, ..before };

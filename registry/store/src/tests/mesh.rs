@@ -38,6 +38,8 @@ pub(super) struct Mesh {
     one_way: Mutex<HashSet<(NodeId, NodeId)>>,
     /// How long each reply takes.
     pub(super) delay: Mutex<Duration>,
+    /// The nodes that refuse transfer requests, as release 0.1 does.
+    pub(super) without_transfer: Mutex<BTreeSet<NodeId>>,
     /// The methods that each node has called.
     pub(super) seen: Mutex<HashSet<(NodeId, RegistryMethod)>>,
 }
@@ -60,6 +62,10 @@ impl RaftTransport for Port {
         let (from, mesh) = (self.from, self.mesh.clone());
         Box::pin(async move {
             mesh.seen.lock().unwrap().insert((from, method));
+            let is_transfer = method == RegistryMethod::Elect && body.len() > 1;
+            if is_transfer && mesh.without_transfer.lock().unwrap().contains(&to) {
+                crate::message::decode::<()>(&body)?;
+            }
             match mesh.way(from, to) {
                 Err(Cut::Refused) => Err(RaftCallError::Unreachable("the link is cut".into())),
                 Err(Cut::Swallowed) => {
@@ -237,7 +243,7 @@ pub(super) async fn fill(registry: &Registry) {
             assert_eq!(refused.unwrap_err().reason(), "service-unknown");
         }
     }
-    let size = to_vec_unlimited(&*registry.catalog()).unwrap().len() as u64;
+    let size = to_vec_unlimited(&*registry.catalog()).unwrap().len();
     assert!(size > SNAPSHOT_CHUNK, "{size}");
 }
 

@@ -181,3 +181,32 @@ async fn invalid_settings_and_missing_directories_are_refused() {
     assert_eq!(error.reason(), "disk");
     assert!(error.to_string().contains(missing.to_str().unwrap()), "{error}");
 }
+
+#[test]
+fn a_cluster_is_created_although_each_disk_access_stalls_for_six_seconds() {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_all().max_blocking_threads(1).build().unwrap().block_on(async {
+        let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+        let registry = mesh.open(dir.path(), 1).await;
+        tokio::time::pause();
+        let stall = async {
+            loop {
+                // occupies the only thread that can access the disk
+                let (release, released) = std::sync::mpsc::channel::<()>();
+                let occupied = tokio::task::spawn_blocking(move || released.recv());
+                for _ in 0..60 {
+                    tokio::time::advance(Duration::from_millis(100)).await;
+                }
+                release.send(()).unwrap();
+                occupied.await.unwrap().unwrap();
+            }
+        };
+        let started = tokio::time::Instant::now();
+        tokio::select! {
+            biased;
+            () = stall => {}
+            created = registry.initialise(init()) => _ = created.unwrap(),
+        }
+        assert!(registry.is_initialised() && started.elapsed() >= Duration::from_secs(12));
+    });
+}

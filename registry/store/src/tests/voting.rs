@@ -281,3 +281,26 @@ async fn a_longer_election_timeout_lets_slow_voters_elect_a_leader() {
     *group.mesh.delay.lock().unwrap() = Duration::ZERO;
     group.node(leader).transfer_leadership().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_transfers_to_a_member_that_knows_only_ordinary_elections() {
+    let group = Voters::new(3).await;
+    *group.mesh.without_transfer.lock().unwrap() = ids(&[2, 3]);
+    group.node(1).transfer_leadership().await.unwrap();
+    assert_ne!(group.leader(&[1, 2, 3]).await, 1);
+    group.node(1).propose(set_port(2)).await.unwrap();
+    group.stop(&[1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_transfer_does_not_leave_the_group_without_a_leader() {
+    let group = Voters::new(3).await;
+    group.caught_up().await;
+    group.mesh.cut(1, Cut::Swallowed);
+    group.mesh.kill(2).await;
+    group.node(1).transfer_leadership().await.unwrap_err();
+    group.mesh.heal(1);
+    let leader = group.leader(&[1, 3]).await;
+    group.node(leader).propose(set_port(2)).await.unwrap();
+    group.stop(&[1, 3]).await;
+}
