@@ -7,6 +7,7 @@
 mod fixture;
 mod interface;
 mod mixed;
+mod raft;
 mod stored_data;
 mod upgrade;
 

@@ -3,7 +3,8 @@
 use super::fixture::{Backend, apply, cli, cli_json};
 use super::{Release, Releases};
 use crate::traffic::{ConnectionLoad, EchoStream, Traffic};
-use causeway_test_mesh::{Cluster, SOON, Sidecar, wait_until};
+use causeway_test_mesh::{Cluster, SOON, Sidecar, wait_for, wait_until};
+use serde_json::Value;
 
 /// HTTP requests per second.
 const RATE: u32 = 50;
@@ -27,7 +28,9 @@ fn an_upgrade_and_a_rollback_fail_no_request() {
     let mut mesh = LoadedMesh::start(&old);
 
     mesh.replace_gateways(&new);
+    wait_mix_reported(&new, "iad", "on 1 sidecar");
     mesh.replace_sidecars(&new);
+    wait_until(SOON, "the upgrade is complete", || mixed_releases(&new, "iad").is_none());
     // The old release must read what the new one writes to the log. That excludes changes that it
     // does not have, such as credentials or the batch that `apply` writes for several documents.
     let token = cli(&new.mesh, "iad", "token create --account late");
@@ -44,6 +47,22 @@ fn an_upgrade_and_a_rollback_fail_no_request() {
     mesh.requests.assert_no_failures();
     let (connections, slowest) = mesh.connections.assert_no_failures();
     println!("{requests} requests and {connections} connections; the slowest took {slowest:?}");
+}
+
+/// The cause `mixed-releases`, if `diagnose` reports it.
+fn mixed_releases(new: &Release, context: &str) -> Option<Value> {
+    let ran = new.mesh.run(&["diagnose", "-o", "json", "--context", context]);
+    let diagnosis: Value = serde_json::from_str(&ran.stdout).expect(&ran.stderr);
+    let causes = diagnosis["causes"].as_array().unwrap();
+    causes.iter().find(|cause| cause["reason"] == "mixed-releases").cloned()
+}
+
+/// Waits until `diagnose` reports mixed releases and mentions `text`.
+fn wait_mix_reported(new: &Release, context: &str, text: &str) {
+    let (cause, _) = wait_for(SOON, &format!("mixed-releases mentions {text:?}"), || {
+        mixed_releases(new, context).filter(|cause| cause.to_string().contains(text))
+    });
+    println!("diagnose at {context}: mixed-releases: {} {}", cause["summary"], cause["detail"]);
 }
 
 impl LoadedMesh {
@@ -71,7 +90,7 @@ impl LoadedMesh {
     fn replace_gateways(&mut self, release: &Release) {
         let stream = EchoStream::start(self.backend.tcp_addr(&self.client));
         for cluster in &mut self.clusters {
-            for gateway in &mut cluster.gateways {
+            for (at, gateway) in cluster.gateways.iter_mut().enumerate() {
                 let exit = gateway.process.terminate(SOON);
                 assert_eq!(exit.code(), Some(0), "{}", gateway.process.tail());
                 self.requests.wait_progress(u64::from(RATE / 2));
@@ -79,6 +98,9 @@ impl LoadedMesh {
                 gateway.restart();
                 gateway.wait_ready();
                 release.mesh.wait_voters(&gateway.context, 3);
+                if release.name == "new" && at == 0 {
+                    wait_mix_reported(release, &gateway.context, " runs 0.");
+                }
                 self.requests.wait_progress(u64::from(RATE));
                 stream.wait_progress();
             }
