@@ -6,6 +6,7 @@
 
 mod cycles;
 mod deploy;
+mod formats;
 mod imports;
 mod log_events;
 mod manifest;
@@ -16,6 +17,7 @@ mod sources;
 
 pub use cycles::import_cycles;
 pub use deploy::{Unit, UnitError};
+pub use formats::{FieldEncoding, field_layouts};
 pub use log_events::{LogFields, add_log_fields};
 pub use manifest::{Edge, Manifest, ManifestError, Workspace};
 pub use modules::{Module, ModulePath, ModuleTree, SourceError, parse, type_name};

@@ -2,8 +2,8 @@
 //! signatures and lost log targets.
 
 use causeway_test_layers::{
-    CRATES, LogFields, ModuleTree, Workspace, add_log_fields, import_cycles, parse, type_name,
-    unclear_signatures,
+    CRATES, FieldEncoding, LogFields, ModuleTree, Workspace, add_log_fields, field_layouts,
+    import_cycles, parse, type_name, unclear_signatures,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,6 +20,7 @@ const WIDTH_EXEMPTIONS: &[&str] = &[
     "deploy/helm/causeway/definitions.yaml",
     "deploy/kubernetes/install.yaml",
     "docs/conformance/",
+    "docs/reference/",
     // Expected output.
     "/golden/",
     "kubernetes/istio/examples/expected/",
@@ -183,5 +184,44 @@ fn log_targets_and_fields_are_stable() {
         &lost.chain(added).collect::<Vec<_>>(),
         "log filters and queries depend on these names. Keep the target of moved code in \
          runtime/src/logs/target-aliases.txt, and add new names to tests/layers/log-targets.txt",
+    );
+}
+
+/// The fields that format `version` has, of all types that releases exchange or store.
+#[cfg(test)]
+fn serialized_fields(version: u16) -> BTreeSet<String> {
+    let crates =
+        ["proto/model", "proto/wire", "registry/catalog", "registry/presence", "registry/store"];
+    let trees =
+        crates.iter().flat_map(|folder| ModuleTree::of_crate(&root().join(folder)).unwrap());
+    let mut lines = BTreeSet::new();
+    for module in trees.flat_map(|tree| tree.0.into_values()) {
+        let is_route = relative(&module.file).starts_with("proto/model/src/route");
+        let encoding = if is_route { FieldEncoding::Json } else { FieldEncoding::Bincode };
+        lines.extend(module.items.iter().flat_map(|item| field_layouts(item, encoding, version)));
+    }
+    lines
+}
+
+/// `UPDATE_GOLDEN` does not rewrite the list, because that would hide a missing marker.
+#[test]
+fn fields_added_since_the_last_release_are_marked() {
+    let file = root().join("tests/layers/golden/released-fields.txt");
+    if let Ok(version) = std::env::var("FREEZE_FORMAT") {
+        let lines = Vec::from_iter(serialized_fields(version.parse().unwrap()));
+        fs::write(&file, format!("version {version}\n{}\n", lines.join("\n"))).unwrap();
+    }
+    let released = fs::read_to_string(file).unwrap();
+    let (version, released) = released.strip_prefix("version ").unwrap().split_once('\n').unwrap();
+    let version: u16 = version.parse().unwrap();
+    assert!(released.contains("\nCatalog: revision"), "the list is incomplete");
+    let current = serialized_fields(version);
+    let changed: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
+    assert!(
+        changed.is_empty(),
+        "these released types have changed:\n{}\nMark each new field with Since::<{}>: see \
+         \"Adding a field\" in CONTRIBUTING.md",
+        changed.join("\n"),
+        version + 1
     );
 }
