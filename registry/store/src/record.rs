@@ -211,7 +211,7 @@ mod tests {
         let record = seal_as(RecordKind::Vote, 9, b"new");
         assert_eq!(
             decode_record::<u64>(RecordKind::Vote, &record),
-            Err(RecordError::Version { found: 9, known: 1 })
+            Err(RecordError::Version { found: 9, known: RecordKind::Vote.version() })
         );
     }
 }

@@ -205,7 +205,7 @@ fn a_cluster_is_created_although_each_disk_access_stalls_for_six_seconds() {
         tokio::select! {
             biased;
             () = stall => {}
-            created = registry.initialise(init()) => _ = created.unwrap(),
+            created = registry.initialise(init()) => drop(created.unwrap()),
         }
         assert!(registry.is_initialised() && started.elapsed() >= Duration::from_secs(12));
     });
