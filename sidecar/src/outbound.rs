@@ -38,6 +38,8 @@ pub(crate) use builder::{OutboundBuilder, OutboundComponents};
 pub(crate) use error::OutboundError;
 #[cfg(test)]
 pub(crate) use error::endpoint_fault;
+#[cfg(test)]
+pub(crate) use intercept::OutsideConnection;
 pub(crate) use intercept::{
     ApplicationPorts, InheritedVipSockets, Interceptor, KubernetesIps, MeshHandle,
     RegistryAddresses, VIP_SOCKET_PREFIX, VipListeners, VipSockets,

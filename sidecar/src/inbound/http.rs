@@ -6,7 +6,7 @@ pub(super) mod upstream_error;
 
 use super::application::AppPoolKey;
 use super::authorization::{AdmittedRequest, RequestRejection, authorize_request};
-use super::refusal::{StreamRefusal, denial_text, violation};
+use super::refusal::{denial_text, violation};
 use super::{InboundProxy, dial_application};
 use crate::access_log::{AccessLogEntry, grpc_status};
 use crate::local_response::ErrorFormat;

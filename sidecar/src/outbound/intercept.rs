@@ -12,6 +12,7 @@ mod registry_addresses;
 mod vip_listeners;
 
 pub(crate) use kubernetes_ips::KubernetesIps;
+pub(crate) use passthrough::OutsideConnection;
 pub(crate) use registry_addresses::RegistryAddresses;
 pub(crate) use vip_listeners::{
     ApplicationPorts, InheritedVipSockets, VIP_SOCKET_PREFIX, VipListeners, VipSockets,
@@ -135,7 +136,8 @@ impl Interceptor {
         let found = match find(false).await.transpose() {
             Some(found) => found,
             None => {
-                let connected = self.outside.connect(&self.admission, original).await;
+                let connected =
+                    OutsideConnection::connect(self.outside, &self.admission, original).await;
                 // Connecting to a new Service waits for kube-proxy. It may be meshed by now.
                 let again = match self.registry {
                     Some(_) => find(connected.is_ok()).await.transpose(),

@@ -13,14 +13,14 @@ pub(super) use forwarder::Forwarder;
 pub(super) use pairs::{Pair, RemotePair, pair, pair_limited, pair_of, pair_with, remote_pair};
 pub(super) use port_policies::{POD, Pod};
 
-use crate::config::{OutsidePolicy, SidecarConfig, SidecarOptions};
+use crate::config::{OutsidePolicy, SidecarConfig};
 use crate::descriptors::DescriptorBudget;
 use crate::inbound::{AppConnector, EndUserVerifier, IdentityCounts, InboundProxy, serve_stream};
 use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::names::SubscribedService;
 use crate::outbound::{
     ConnectionProxy, FlowProxy, FlowRoutes, OutboundAdmission, OutboundBuilder, OutboundComponents,
-    PeerPool, UdpListener,
+    OutsideConnection, PeerPool, UdpListener,
 };
 use crate::peer::{
     DirectPaths, InstanceDiscovery, MeshMembership, PeerTarget, SpareWindows, TrustMonitor,
@@ -169,7 +169,7 @@ impl Setup<'_> {
         };
         let serve = self.upstream.map(serve).unwrap_or_default();
         let text = format!("state-dir = \"/nowhere\"\n{serve}{settings}\n[limits]\n{limits}");
-        SidecarConfig::from_toml(Path::new("test.toml"), &text, SidecarOptions::default()).unwrap()
+        SidecarConfig::from_toml(Path::new("test.toml"), &text, Default::default()).unwrap()
     }
 
     async fn overlay(&self, tasks: &Tasks) -> Overlay {
@@ -357,7 +357,7 @@ impl Node {
         let admission = outbound.admission.clone();
         self.tasks.spawn("captured", async move {
             let taken = admission.admit(tcp, from, None, None).unwrap();
-            match OutsidePolicy::Pass.connect(&admission, original).await {
+            match OutsideConnection::connect(OutsidePolicy::Pass, &admission, original).await {
                 Ok(connected) => connected.relay(&admission, taken).await,
                 Err(failure) => taken.refuse(&failure),
             }

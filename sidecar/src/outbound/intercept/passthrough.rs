@@ -41,22 +41,6 @@ async fn connect(addr: SocketAddr, limit: Duration) -> Result<TcpStream, Outboun
     }
 }
 
-impl OutsidePolicy {
-    /// Connects to `original`, unless such traffic is refused.
-    pub(crate) async fn connect(
-        self,
-        admission: &OutboundAdmission,
-        original: SocketAddr,
-    ) -> Result<OutsideConnection, OutboundError> {
-        if self == Self::Refuse {
-            return Err(OutboundError::OutsideMesh { addr: original });
-        }
-        let _descriptor = admission.descriptors.try_acquire()?;
-        let upstream = connect(original, admission.limits.connect_timeout.get()).await?;
-        Ok(OutsideConnection { upstream, _descriptor })
-    }
-}
-
 /// A connection to a destination outside the mesh, on which nothing has been sent.
 pub(crate) struct OutsideConnection {
     upstream: TcpStream,
@@ -65,6 +49,20 @@ pub(crate) struct OutsideConnection {
 }
 
 impl OutsideConnection {
+    /// Connects to `original`, unless such traffic is refused.
+    pub(crate) async fn connect(
+        policy: OutsidePolicy,
+        admission: &OutboundAdmission,
+        original: SocketAddr,
+    ) -> Result<Self, OutboundError> {
+        if policy == OutsidePolicy::Refuse {
+            return Err(OutboundError::OutsideMesh { addr: original });
+        }
+        let _descriptor = admission.descriptors.try_acquire()?;
+        let upstream = connect(original, admission.limits.connect_timeout.get()).await?;
+        Ok(Self { upstream, _descriptor })
+    }
+
     /// Relays `accepted` until it ends.
     pub(crate) async fn relay(
         self,
