@@ -11,9 +11,6 @@ pub(crate) use text_format::prefers_text;
 
 use process::ProcessCollector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use std::fmt;
@@ -28,26 +25,13 @@ pub const TEXT_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The metrics of this process. Clones are handles to the same registry.
 #[derive(Clone)]
 pub struct Metrics {
-    shared: Arc<SharedMetrics>,
-}
-
-struct SharedMetrics {
-    registries: Mutex<MetricRegistries>,
-    channels: ChannelMetrics,
+    registries: Arc<Mutex<MetricRegistries>>,
 }
 
 struct MetricRegistries {
     /// Standard metric names, which have no prefix.
     standard: Registry,
     prefixed: Registry,
-}
-
-/// Channel metrics, labeled by channel name.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ChannelMetrics {
-    pub(crate) depth: Family<[(&'static str, &'static str); 1], Gauge>,
-    pub(crate) sent: Family<[(&'static str, &'static str); 1], Counter>,
-    pub(crate) dropped: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
 impl Default for Metrics {
@@ -66,16 +50,7 @@ impl Metrics {
         registries.standard.register_collector(Box::<ProcessCollector>::default());
         let build = Info::new(crate::release::labels());
         registries.prefixed.register("build", "Build information", build);
-        let channels = ChannelMetrics::default();
-        let sub = registries.prefixed.sub_registry_with_prefix("channel");
-        sub.register("depth", "Messages queued in the channel", channels.depth.clone());
-        sub.register("sent", "Messages sent to the channel", channels.sent.clone());
-        sub.register(
-            "dropped",
-            "Messages dropped because the channel was full",
-            channels.dropped.clone(),
-        );
-        Self { shared: Arc::new(SharedMetrics { registries: Mutex::new(registries), channels }) }
+        Self { registries: Arc::new(Mutex::new(registries)) }
     }
 
     /// Registers metrics under the prefix `causeway`. Register each name only once, because
@@ -125,12 +100,8 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn channels(&self) -> &ChannelMetrics {
-        &self.shared.channels
-    }
-
     fn lock(&self) -> MutexGuard<'_, MetricRegistries> {
-        self.shared.registries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.registries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -143,6 +114,8 @@ impl fmt::Debug for Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use prometheus_client::metrics::counter::Counter;
+    use prometheus_client::metrics::gauge::Gauge;
 
     #[test]
     fn registered_metrics_carry_the_prefix() {
