@@ -1,9 +1,7 @@
 //! Flag value parsers whose errors state the expected format.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::str::FromStr;
 
 /// The value of an `ON|OFF` flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -30,22 +28,6 @@ where
         let hint = || format!("expected an integer from {} to {}", allowed.start(), allowed.end());
         number.filter(|number| allowed.contains(number)).ok_or_else(hint)
     }
-}
-
-/// A parser that checks syntax only. Ranges are validated with the whole configuration, so that all
-/// errors are reported together.
-pub(crate) fn with_hint<T: FromStr>(
-    hint: &'static str,
-) -> impl Fn(&str) -> Result<T, &'static str> + Clone {
-    move |text| text.parse().map_err(|_| hint)
-}
-
-/// Parses `IP:PORT`.
-pub(crate) fn socket_addr(text: &str) -> Result<SocketAddr, &'static str> {
-    with_hint(
-        "expected IP:PORT, with an IPv6 address in brackets, for example 127.0.0.1:8080 or \
-         [::1]:8080",
-    )(text)
 }
 
 /// The name of `value` on the command line.

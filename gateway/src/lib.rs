@@ -16,7 +16,7 @@ mod server;
 mod svid_renewal;
 mod tcp_listeners;
 
-pub use causeway_gateway_state::config::{self, GatewayConfig, GatewayOptions};
+pub use causeway_gateway_state::config::{self, GatewayConfig};
 pub use causeway_gateway_state::restore;
 pub use error::GatewayError;
 pub use inspect::inspect;

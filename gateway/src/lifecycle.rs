@@ -3,11 +3,15 @@
 use crate::error::GatewayError;
 use crate::{cluster_peers, membership, operator_access, server, svid_renewal};
 use causeway_catalog::{Command, InitCluster, NameGateway, UpdateGateway};
-use causeway_forwarder::{BoundForwarder, ForwarderCollector, ForwarderConfig, SourceLimits};
+use causeway_forwarder::{
+    BoundForwarder, Forwarder, ForwarderCollector, ForwarderConfig, SourceLimits,
+};
 use causeway_gateway_links as links;
 use causeway_gateway_state::config::GatewayConfig;
 use causeway_gateway_state::node::LocalNode;
-use causeway_gateway_state::{ClusterPeers, GatewayState, ca_rotation, disk, spawn_tasks};
+use causeway_gateway_state::{
+    ClusterPeers, ClusterReplica, GatewayCollector, GatewayState, ca_rotation, disk, spawn_tasks,
+};
 use causeway_identity::{ClientAuth, server_config};
 use causeway_model::GatewayRole;
 use causeway_otlp::{KeyValue, OtlpExporter};
@@ -79,7 +83,7 @@ impl Gateway {
         let booting = readiness.block("start");
         let forwarder = BoundForwarder::bind(&ForwarderConfig {
             listen: config.listen.clone(),
-            threads: config.threads,
+            threads: config.forwarder.threads,
             limits: SourceLimits::default(),
         })?;
         let listen = forwarder.local_addrs();
@@ -157,23 +161,26 @@ impl Gateway {
         tasks.spawn("registry majority", membership::quorum::monitor(state.clone()));
         tasks.spawn_critical("own SVID", svid_renewal::run(state.clone(), peers.clone()));
         tasks.spawn_critical("certificate authority", ca_rotation::run(state.clone()));
-        tasks.spawn_critical("disk", state.disk.clone().run(self.readiness.clone(), tasks.token()));
+        tasks.spawn_critical(
+            "disk",
+            state.status.disk.clone().run(self.readiness.clone(), tasks.token()),
+        );
         tasks.spawn_critical("registry failure", watch_registry(state.clone()));
         links::start(state);
         metrics.registry(|registry| {
-            registry.register_collector(Box::new(links::LinkCollector::new(state.clone())));
+            registry.register_collector(Box::new(links::LinkCollector(state.clone())));
             state.metrics.register(registry);
-            state.register_status_metrics(registry);
-            state.key_metrics.register(registry.sub_registry_with_prefix("attestors"));
+            registry.register_collector(Box::new(GatewayCollector(state.clone())));
+            state.metrics.attestor_keys.register(registry.sub_registry_with_prefix("attestors"));
         });
         if let Some(addr) = config.telemetry {
             let server = TelemetryServer::bind(addr, metrics.clone(), self.readiness.clone())?;
             tasks.spawn_critical("telemetry", server.serve(tasks.token()));
         }
-        wait_for_registry(state).await?;
+        wait_for_registry(&state.replica, &state.tasks).await?;
         tasks.spawn("own facts", publish_facts(state.clone(), peers.clone()));
         tasks.spawn("own name", publish_name(state.clone(), peers.clone()));
-        if config.name_is_configured && state.node.role() == GatewayRole::Gateway {
+        if config.name_is_configured && state.replica.node.role() == GatewayRole::Gateway {
             tasks.spawn("record name", record_name(state.clone()));
         }
         if let Some(addr) = config.admin {
@@ -191,7 +198,7 @@ impl Gateway {
         tasks.spawn("readiness", async move {
             let stop = state.tasks.token();
             let mut since = Instant::now();
-            state.tables_work.notify_one();
+            state.addresses.refresh_tables();
             while !stop.is_cancelled() {
                 tokio::time::sleep(Duration::from_millis(25)).await;
                 if !state.forwarder.has_tables() {
@@ -201,7 +208,8 @@ impl Gateway {
                 let paths = state.forwarder.paths();
                 let probed = paths.iter().all(|path| path.ports_alive == path.ports);
                 if (probed || since.elapsed() > FIRST_PROBE_TIMEOUT)
-                    && (state.is_presence_synced() || since.elapsed() > FIRST_PRESENCE_TIMEOUT)
+                    && (state.workloads.is_presence_synced()
+                        || since.elapsed() > FIRST_PRESENCE_TIMEOUT)
                 {
                     break;
                 }
@@ -209,7 +217,7 @@ impl Gateway {
             state.forwarder.update(|inputs| inputs.ready = true);
             drop(booting);
             tracing::info!(
-                cluster = %state.node.cluster().name, node = %state.node.id(),
+                cluster = %state.replica.node.cluster().name, node = %state.replica.node.id(),
                 "the gateway is ready"
             );
         });
@@ -222,18 +230,21 @@ impl Gateway {
         // Probe replies report "not ready" from here on and sidecars are notified, so traffic moves
         // within a round trip. Packets in flight are still forwarded. Without a live sibling there
         // is nowhere to move, so the gateway forwards until it exits and does not wait.
-        let alone = !state.has_live_sibling();
+        let alone = !state.addresses.has_live_sibling();
         let grace = if alone { Duration::ZERO } else { grace };
         state.forwarder.update(|inputs| inputs.draining = !alone);
         let _ = self.drain.drain(Duration::from_millis(100)).await;
-        let (quiet, ()) = tokio::join!(wait_until_idle(&state, grace), membership::leave(&state));
+        let (quiet, ()) = tokio::join!(
+            wait_until_idle(&state.forwarder, grace),
+            membership::leave(&state.replica, &state.siblings)
+        );
         tracing::info!(quiet, "drained");
         if let Some(otlp) = self.otlp {
             let _ = tokio::task::spawn_blocking(move || otlp.shutdown(OTLP_FLUSH_TIMEOUT)).await;
         }
         state.endpoint.close(CloseCode::GoingAway, "the gateway is shutting down");
         let _ = tokio::time::timeout(Duration::from_secs(1), state.endpoint.wait_idle()).await;
-        if let Err(error) = state.registry.shutdown().await {
+        if let Err(error) = state.replica.registry.shutdown().await {
             tracing::warn!(
                 %error,
                 "the registry did not close cleanly; it recovers at the next start"
@@ -256,15 +267,15 @@ fn otlp_resource(node: &LocalNode) -> Vec<KeyValue> {
 }
 
 /// Waits up to `grace` until no packets are being forwarded.
-async fn wait_until_idle(state: &GatewayState, grace: Duration) -> bool {
+async fn wait_until_idle(forwarder: &Forwarder, grace: Duration) -> bool {
     if grace.is_zero() {
         return false;
     }
     let deadline = Instant::now() + grace;
-    let mut before = state.forwarder.totals().packets_out;
+    let mut before = forwarder.totals().packets_out;
     loop {
         tokio::time::sleep(DRAIN_IDLE_TIME).await;
-        let now = state.forwarder.totals().packets_out;
+        let now = forwarder.totals().packets_out;
         if now == before || Instant::now() >= deadline {
             return now == before;
         }
@@ -295,19 +306,19 @@ async fn init_cluster(
 }
 
 /// Waits until the local replica contains the cluster. Only a newly joined gateway has to wait.
-async fn wait_for_registry(state: &GatewayState) -> Result<(), GatewayError> {
-    let mut watch = state.registry.watch();
+async fn wait_for_registry(replica: &ClusterReplica, tasks: &Tasks) -> Result<(), GatewayError> {
+    let mut watch = replica.registry.watch();
     let filled = watch.wait_for(|catalog| catalog.cluster().is_some());
-    let (stop, mut mismatch) = (state.tasks.token(), state.registry.disk_mismatch());
+    let (stop, mut mismatch) = (tasks.token(), replica.registry.disk_mismatch());
     tokio::select! {
         lost = mismatch.wait_for(Option::is_some) => {
             let cause = lost.ok().and_then(|cause| cause.clone()).unwrap_or_default();
-            Err(GatewayError::RegistryMissing { dir: state.node.registry_dir(), cause })
+            Err(GatewayError::RegistryMissing { dir: replica.node.registry_dir(), cause })
         }
         filled = tokio::time::timeout(Duration::from_secs(30), filled) => match filled {
             Ok(Ok(_)) => Ok(()),
             _ => {
-                let addrs = state.node.facts().cluster_addrs;
+                let addrs = replica.node.facts().cluster_addrs;
                 let addrs: Vec<String> = addrs.iter().map(ToString::to_string).collect();
                 Err(GatewayError::RegistryTimeout { addrs: addrs.join(", ") })
             }
@@ -319,12 +330,12 @@ async fn wait_for_registry(state: &GatewayState) -> Result<(), GatewayError> {
 /// Updates this gateway's addresses in the registry when they differ. A forwarder asks a gateway to
 /// do it.
 async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
-    let (stop, mut changes) = (state.tasks.token(), state.node.watch_facts());
+    let (stop, mut changes) = (state.tasks.token(), state.replica.node.watch_facts());
     let mut warned = false;
     loop {
         changes.mark_unchanged();
-        let facts = state.node.facts();
-        if state.catalog().gateway(facts.node) == Some(&facts) {
+        let facts = state.replica.node.facts();
+        if state.replica.catalog().gateway(facts.node) == Some(&facts) {
             warned = false;
             tokio::select! {
                 // Cannot fail, because the node holds the sender.
@@ -332,10 +343,11 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
                 () = stop.cancelled() => return,
             }
         }
-        let outcome = match state.node.role() {
+        let outcome = match state.replica.node.role() {
             GatewayRole::Gateway => {
                 let by = format!("gateway {}", facts.node);
                 state
+                    .replica
                     .propose(&by, UpdateGateway { facts })
                     .await
                     .map(drop)
@@ -360,7 +372,7 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
 
 /// Sends this gateway's name to siblings as they connect.
 async fn publish_name(state: GatewayState, peers: ClusterPeers) {
-    let Some(name) = state.node.name() else { return };
+    let Some(name) = state.replica.node.name() else { return };
     let publish = async {
         loop {
             peers.publish_name(name).await;
@@ -373,12 +385,12 @@ async fn publish_name(state: GatewayState, peers: ClusterPeers) {
 /// Records this gateway's name in the registry, so that it is known while the gateway is down.
 /// Succeeds once every gateway runs a release that supports names.
 async fn record_name(state: GatewayState) {
-    let Some(name) = state.node.name() else { return };
-    let node = state.node.id();
+    let Some(name) = state.replica.node.name() else { return };
+    let node = state.replica.node.id();
     let record = async {
-        while state.catalog().gateway_name(node) != Some(name) {
+        while state.replica.catalog().gateway_name(node) != Some(name) {
             let command = NameGateway { node, name: name.clone() };
-            if let Err(error) = state.propose(&format!("gateway {node}"), command).await {
+            if let Err(error) = state.replica.propose(&format!("gateway {node}"), command).await {
                 tracing::debug!(
                     cause = error.to_string(),
                     "the registry does not have this gateway's name yet"
@@ -393,7 +405,7 @@ async fn record_name(state: GatewayState) {
 /// Stops the process if the registry fails (full disk, corruption), so that it never serves wrong
 /// data.
 async fn watch_registry(state: GatewayState) -> Result<(), GatewayError> {
-    let mut failure = state.registry.failure();
+    let mut failure = state.replica.registry.failure();
     let stop = state.tasks.token();
     let cause = tokio::select! {
         failed = failure.wait_for(Option::is_some) => match failed {
@@ -409,8 +421,20 @@ async fn watch_registry(state: GatewayState) -> Result<(), GatewayError> {
 mod tests {
     use super::*;
     use crate::fixture::Mounted;
-    use causeway_gateway_state::config::{GatewayOptions, load};
+    use causeway_gateway_state::config::load;
+    use causeway_runtime::SettingFlags;
     use std::error::Error;
+    use std::path::Path;
+
+    fn flags(data: &Path) -> SettingFlags {
+        SettingFlags::default()
+            .with("cluster", "iad")
+            .with("region", "us-ashburn-1")
+            .with("zone", "AD-1")
+            .with("data-dir", data.display().to_string())
+            .with("listen", "127.0.0.1:0")
+            .with("forwarder.threads", "1")
+    }
 
     /// The messages of `error` and its causes.
     fn chain(error: &(dyn Error + 'static)) -> String {
@@ -423,18 +447,7 @@ mod tests {
     async fn a_gateway_does_not_start_on_a_full_disk() {
         let Some(disk) = Mounted::of(32 * 1024) else { return };
         let data = disk.0.path().join("data");
-        let config = || {
-            let options = GatewayOptions {
-                cluster: Some("iad".into()),
-                region: Some("us-ashburn-1".into()),
-                zone: Some("AD-1".into()),
-                data_dir: Some(data.display().to_string()),
-                listen: vec!["127.0.0.1:0".into()],
-                threads: Some("1".into()),
-                ..GatewayOptions::default()
-            };
-            load(None, options).unwrap()
-        };
+        let config = || load(None, flags(&data)).unwrap();
         let ballast = disk.0.path().join("ballast");
         let fill = || std::fs::write(&ballast, vec![1; 64 << 20]).unwrap_err();
         let start = async || match Gateway::start(config()).await {
@@ -450,5 +463,30 @@ mod tests {
         );
         std::fs::remove_file(&ballast).unwrap();
         assert_eq!(start().await, "", "there is room again");
+    }
+
+    /// The context directory comes from the environment, so the test runs itself as a child.
+    #[tokio::test]
+    async fn a_gateway_is_only_ready_once_its_context_exists() {
+        let Some(dir) = std::env::var_os("CAUSEWAY_TEST_CHILD_DIR") else {
+            let dir = tempfile::tempdir().unwrap();
+            let child = std::process::Command::new(std::env::current_exe().unwrap())
+                .arg("a_gateway_is_only_ready_once_its_context_exists")
+                .env("CAUSEWAY_TEST_CHILD_DIR", dir.path())
+                .env("CAUSEWAY_CONTEXT_DIR", dir.path())
+                .output()
+                .unwrap();
+            assert!(child.status.success() && dir.path().join("iad.toml").exists(), "{child:?}");
+            return;
+        };
+        let dir = Path::new(&dir);
+        let flags = flags(&dir.join("data")).with("admin", "127.0.0.1:0");
+        let gateway = Gateway::start(load(None, flags).unwrap()).await.unwrap();
+        // On this single thread, the tasks that `start` spawned last have not run yet. If one of
+        // them wrote the context, it would race with the one that reports readiness.
+        assert!(!gateway.readiness.is_ready());
+        assert!(dir.join("iad.toml").exists());
+        tokio::time::timeout(crate::fixture::SOON, gateway.readiness.wait()).await.unwrap();
+        gateway.stop(Duration::ZERO).await.unwrap();
     }
 }

@@ -2,7 +2,7 @@
 //! `causeway-transport`.
 
 use rustix::io::{Errno, Result as Rustix};
-use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::net::{self, AddressFamily, SocketType, sockopt};
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
@@ -94,8 +94,12 @@ fn listen(addr: SocketAddr) -> Rustix<TcpListener> {
     let is_all = addr.is_ipv6() && addr.ip().is_unspecified();
     let addr = if is_all { all_addresses(addr.port()) } else { addr };
     let family = if addr.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let flags = cfg_select! {
+        target_os = "linux" => net::SocketFlags::CLOEXEC,
+        _ => net::SocketFlags::empty(),
+    };
     let socket = net::socket_with(family, SocketType::STREAM, flags, None)?;
+    rustix::io::ioctl_fionbio(&socket, true)?;
     // connections of a previous process may still be closing on this port
     sockopt::set_socket_reuseaddr(&socket, true)?;
     if addr.is_ipv6() {
@@ -104,6 +108,13 @@ fn listen(addr: SocketAddr) -> Rustix<TcpListener> {
     net::bind(&socket, &addr)?;
     net::listen(&socket, BACKLOG)?;
     Ok(socket.into())
+}
+
+/// Whether loopback has an IPv6 address. Always false on systems without `/proc`.
+pub fn loopback_has_ipv6() -> bool {
+    // Use `thread-self`, because a thread can have its own network namespace.
+    let addresses = std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
+    addresses.lines().any(|line| line.split_whitespace().next_back() == Some("lo"))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Configuration from TOML files and flags, with all errors reported in one run.
 //!
 //! Unknown keys are rejected with a suggestion, each value is parsed by its own type, and flags
-//! override the file. Each crate defines and validates its own keys:
+//! override the file. Processes declare their keys with [`settings!`](crate::settings). Other files
+//! are read key by key:
 //!
 //! ```
 //! # use causeway_runtime::config::{ConfigDuration, ConfigErrors, ConfigReader};
@@ -28,9 +29,13 @@
 
 mod duration;
 mod errors;
+mod flags;
 mod reader;
 mod secret;
 mod section;
+pub mod setting;
+mod setting_info;
+mod settings;
 mod tree;
 mod type_hints;
 
@@ -39,6 +44,9 @@ mod tests;
 
 pub use duration::ConfigDuration;
 pub use errors::{ConfigError, ConfigErrors};
+pub use flags::SettingFlags;
 pub use reader::{ConfigReader, MAX_FILE_SIZE};
 pub use secret::{Secret, SecretError};
-pub use section::ConfigSection;
+pub use section::{ConfigSection, ConfigValue};
+pub use setting_info::{PodUse, SettingInfo};
+pub use settings::{EffectiveConfig, Settings};

@@ -8,7 +8,6 @@
 
 pub mod backoff;
 pub mod bind;
-pub mod channel;
 pub mod clock;
 pub mod config;
 pub mod cpu_wait;
@@ -33,8 +32,10 @@ mod http_connections;
 
 pub use backoff::Backoff;
 pub use bind::{BindError, all_addresses, bind_error, bind_tcp};
-pub use channel::channel;
-pub use config::{ConfigDuration, ConfigError, ConfigErrors, ConfigReader, ConfigSection, Secret};
+pub use config::{
+    ConfigDuration, ConfigError, ConfigErrors, ConfigReader, ConfigSection, Secret, SettingFlags,
+    Settings,
+};
 pub use drain::{Drain, DrainGuard, DrainOutcome, DrainTrigger};
 pub use files::{DirLock, DiskError, LockError};
 #[cfg(target_os = "linux")]

@@ -11,7 +11,6 @@
 
 mod access_log;
 mod caller_exit;
-pub mod config;
 mod descriptors;
 mod health;
 mod host_ports;
@@ -36,12 +35,7 @@ mod trace;
 mod udp;
 mod wake_filter;
 
-pub use causeway_capture::CaptureMode;
-pub use config::{
-    CaptureFlags, CaptureSpec, HealthCheck, HealthSpec, JoinWith, ListenSpec, OutsidePolicy,
-    ServeSpec, SidecarConfig, SidecarLimits, SidecarOptions,
-};
-
+pub use causeway_sidecar_config::{self as config, SidecarConfig};
 pub use startup::{SidecarError, check_files, run};
 
 #[cfg(test)]

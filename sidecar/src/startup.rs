@@ -311,9 +311,9 @@ fn direct(credential: Option<&JoinCredential>, overlay: SocketAddr) -> Vec<Socke
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::SidecarOptions;
     use causeway_capture::CaptureMode;
     use causeway_model::ClusterId;
+    use causeway_runtime::SettingFlags;
     use causeway_wire::join_token::JoinToken;
     use causeway_wire::join_token::{JoinScope, TokenCore};
     use std::net::TcpListener;
@@ -321,9 +321,8 @@ mod tests {
     use tokio::net::TcpStream;
     use tokio::time::{sleep, timeout};
 
-    fn config(state: &std::path::Path, more: SidecarOptions) -> SidecarConfig {
-        let options = SidecarOptions { state_dir: Some(state.to_owned()), ..more };
-        SidecarConfig::load(None, options).unwrap()
+    fn config(state: &std::path::Path, more: SettingFlags) -> SidecarConfig {
+        SidecarConfig::load(None, more.with("state-dir", state)).unwrap()
     }
 
     #[tokio::test]
@@ -331,8 +330,7 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let listen = format!("{}=pay.shop:80", taken.local_addr().unwrap());
         let dir = tempfile::tempdir().unwrap();
-        let options =
-            SidecarOptions { listen: vec![listen.parse().unwrap()], ..SidecarOptions::default() };
+        let options = SettingFlags::default().with("listen", listen);
         let error = start(config(dir.path(), options)).await.unwrap_err().to_string();
         assert!(error.contains("--listen"), "{error}");
     }
@@ -342,7 +340,7 @@ mod tests {
         let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let overlay = taken.local_addr().unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let options = SidecarOptions { overlay: Some(overlay), ..SidecarOptions::default() };
+        let options = SettingFlags::default().with("overlay", overlay.to_string());
         let error = start(config(dir.path(), options)).await.unwrap_err().to_string();
         assert!(error.contains("--overlay"), "{error}");
         assert_eq!(error.matches(&overlay.to_string()).count(), 1, "{error}");
@@ -352,7 +350,7 @@ mod tests {
     async fn a_missing_credential_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let gone = dir.path().join("token");
-        let options = SidecarOptions { token_file: Some(gone), ..SidecarOptions::default() };
+        let options = SettingFlags::default().with("token-file", gone);
         let error = start(config(dir.path(), options)).await.unwrap_err().to_string();
         assert!(error.contains("cannot join the cluster: no token was given"), "{error}");
     }
@@ -379,11 +377,9 @@ mod tests {
         let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let port = SocketAddr::from(([127, 0, 0, 1], (20_000..30_000).find(free).unwrap()));
         let dir = tempfile::tempdir().unwrap();
-        let options = SidecarOptions {
-            token: Some(token().to_string().into()),
-            overlay: Some("127.0.0.1:0".parse().unwrap()),
-            ..SidecarOptions::default()
-        };
+        let options = SettingFlags::default()
+            .with("token", token().to_string())
+            .with("overlay", "127.0.0.1:0");
         let mut config = config(dir.path(), options);
         (config.capture.capture, config.capture.outbound_port) =
             (CaptureMode::Redirect, port.port());

@@ -3,6 +3,7 @@
 mod docs;
 #[path = "../../tests/support/name_arguments.rs"]
 mod name_arguments;
+mod reference;
 
 use super::*;
 use name_arguments::{ARGUMENTS, Argument};
@@ -264,7 +265,8 @@ fn gateway_flags_file_keys_and_the_example_agree() {
 #[test]
 fn sidecar_flags_file_keys_and_the_example_agree() {
     let flags = setting_flags("sidecar");
-    assert_eq!(flags, causeway_sidecar::SidecarConfig::keys().into_iter().collect());
+    let settings = <causeway_sidecar::SidecarConfig as causeway_runtime::Settings>::describe();
+    assert_eq!(flags, settings.into_iter().map(|setting| setting.key).collect());
     let example = all_settings(include_str!("../../../deploy/examples/sidecar.toml"));
     let keys = keys(&example, |table, key| format!("{table}.{key}"));
     assert_eq!(keys.difference(&flags).next(), None);

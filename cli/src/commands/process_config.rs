@@ -1,9 +1,67 @@
-//! Prints the configuration of `causeway gateway` and `causeway sidecar`, or its errors.
+//! Turns the settings of `causeway gateway` and `causeway sidecar` into flags, and reports errors.
 //!
 //! Keys, defaults and bounds belong to the crates of these processes.
 
+#[cfg(test)]
+mod reference;
+
 use crate::error::CliError;
-use causeway_runtime::ConfigErrors;
+use causeway_runtime::config::SettingInfo;
+use causeway_runtime::{ConfigErrors, SettingFlags, Settings};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use std::marker::PhantomData;
+
+/// The settings of a process.
+pub(super) trait ProcessSettings: Settings {
+    /// Names the `flag` of `setting`, and adds what else differs between processes.
+    fn complete_flag(flag: Arg, setting: &SettingInfo) -> Arg;
+}
+
+/// One flag for each setting in `S`.
+#[derive(Debug)]
+pub(super) struct SettingArgs<S> {
+    pub(super) flags: SettingFlags,
+    settings: PhantomData<S>,
+}
+
+fn flag<S: ProcessSettings>(setting: &SettingInfo) -> Arg {
+    let flag = Arg::new(&setting.key)
+        .value_name(setting.value_name)
+        .help(setting.help())
+        .help_heading(setting.heading)
+        .action(if setting.is_repeatable { ArgAction::Append } else { ArgAction::Set })
+        .env(setting.env)
+        .hide_env_values(setting.is_secret)
+        .conflicts_with_all(setting.conflicts_with);
+    S::complete_flag(flag, setting)
+}
+
+impl<S: ProcessSettings> clap::Args for SettingArgs<S> {
+    fn augment_args(command: Command) -> Command {
+        command.args(S::describe().iter().map(flag::<S>))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl<S: Settings> clap::FromArgMatches for SettingArgs<S> {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut flags = SettingFlags::default();
+        for setting in S::describe() {
+            for value in matches.get_raw(&setting.key).into_iter().flatten() {
+                flags = flags.with(&setting.key, value);
+            }
+        }
+        Ok(Self { flags, settings: PhantomData })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
 
 /// Builds an error that lists every configuration problem.
 pub(super) fn config_error(command: &str, errors: &ConfigErrors) -> CliError {
@@ -16,20 +74,9 @@ pub(super) fn config_error(command: &str, errors: &ConfigErrors) -> CliError {
     ))
 }
 
-/// Serializes a configuration as TOML, with hyphenated keys as in the configuration file.
-pub(super) fn to_toml(table: toml::Table) -> Result<String, toml::ser::Error> {
-    toml::to_string(&hyphenated(table))
-}
-
-fn hyphenated(table: toml::Table) -> toml::Table {
-    let rename = |(key, value): (String, toml::Value)| {
-        let value = match value {
-            toml::Value::Table(table) => toml::Value::Table(hyphenated(table)),
-            other => other,
-        };
-        (key.replace('_', "-"), value)
-    };
-    table.into_iter().map(rename).collect()
+/// The configuration as TOML, with secrets masked.
+pub(super) fn effective(settings: &impl Settings) -> Result<String, toml::ser::Error> {
+    toml::to_string(&settings.effective()?)
 }
 
 #[cfg(test)]
@@ -48,11 +95,7 @@ mod tests {
 
     #[test]
     fn keys_are_written_in_kebab_case() {
-        let table: toml::Table =
-            "data_dir = 'd'\n[transport]\ndatagram_size = 1452".parse().unwrap();
-        assert_eq!(
-            to_toml(table).unwrap(),
-            "data-dir = \"d\"\n\n[transport]\ndatagram-size = 1452\n"
-        );
+        let shown = effective(&causeway_sidecar::SidecarConfig::default()).unwrap();
+        assert!(shown.contains("\ndatagram-size = 8900\n") && !shown.contains('_'), "{shown}");
     }
 }

@@ -1,7 +1,7 @@
 //! Parses the pod annotations that configure the sidecar.
 
 use crate::config::ConfigLayer;
-use crate::{CONFIG, Error, InjectionSettings, LayeredConfig};
+use crate::{CONFIG, Error, InjectionSettings, LayeredConfig, sidecar_keys};
 use serde_json::{Map, Value};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -9,25 +9,8 @@ use std::ops::RangeInclusive;
 /// Prefix of all Causeway annotations.
 const PREFIX: &str = "causeway.mesh/";
 
-/// The annotations that stand for the sidecar setting of the same name.
-const SHORTHANDS: [&str; 14] = [
-    "log",
-    "drain",
-    "otlp-endpoint",
-    "otlp-protocol",
-    "otlp-interval",
-    "trace-sampling",
-    "trace-slow",
-    "workload-owner",
-    "workload-version",
-    "metrics-naming",
-    "report-paths",
-    "access-log-format",
-    "access-log-sampling",
-    "access-log-rate",
-];
-
-/// The other annotations without their prefix, each with a hint for invalid values.
+/// The annotations that are not sidecar settings, without their prefix, each with a hint for
+/// invalid values.
 const KNOWN: [(&str, &str); 11] = [
     ("inject", "expected enabled or disabled"),
     (
@@ -69,7 +52,7 @@ impl PodAnnotations {
             let Some(key) = name.strip_prefix(PREFIX) else { continue };
             let text = value.as_str().unwrap_or_default().trim();
             let invalid = |rule| Error::Annotation { name: name.clone(), value: text.into(), rule };
-            if SHORTHANDS.contains(&key) {
+            if sidecar_keys::shorthands().contains(&key) {
                 if text.is_empty() {
                     return Err(invalid("expected a string that is not empty"));
                 }
@@ -155,7 +138,7 @@ impl PodAnnotations {
 }
 
 fn unknown(name: &str, key: &str) -> Error {
-    let keys = KNOWN.iter().map(|known| known.0).chain(SHORTHANDS);
+    let keys = KNOWN.iter().map(|known| known.0).chain(sidecar_keys::shorthands());
     let similarity =
         keys.clone().map(|known| (strsim::normalized_damerau_levenshtein(known, key), known));
     let closest =

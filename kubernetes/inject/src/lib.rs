@@ -9,9 +9,11 @@ mod capture;
 mod config;
 mod namespace;
 mod pod;
+mod pod_manifest;
 mod probes;
 mod profile;
 mod services;
+mod sidecar_keys;
 mod unset_fields;
 mod workloads;
 

@@ -7,6 +7,7 @@ pub(crate) use owner::PodOwner;
 use crate::annotations::PodAnnotations;
 use crate::capture::{capture_flags, redirected_ports};
 use crate::config::SECRETS_DIR;
+use crate::pod_manifest::PodManifest;
 use crate::probes::rewrite_probes;
 use crate::{
     CaptureInstaller, Error, GatewayPlatform, INJECT, InjectionSettings, LayeredConfig, PinSource,
@@ -33,7 +34,7 @@ pub fn inject_pod(
     namespace: &str,
     settings: &InjectionSettings,
 ) -> Result<Result<(), SkipReason>, Error> {
-    let owner = PodOwner::of_pod(pod);
+    let owner = PodOwner::of_pod(&PodManifest::read(pod));
     add(pod, namespace, &owner, &[], settings)
 }
 
@@ -45,38 +46,33 @@ pub(crate) fn add(
     services: &[ServiceManifest],
     settings: &InjectionSettings,
 ) -> PodInjectionResult {
-    let map = |pod: &Value, path| {
-        pod.pointer(path).and_then(Value::as_object).cloned().unwrap_or_default()
-    };
-    let (labels, annotations) = (map(pod, "/metadata/labels"), map(pod, "/metadata/annotations"));
-    let is_set_to = |value: &str| {
-        [&labels, &annotations].iter().any(|all| all.get(INJECT) == Some(&json!(value)))
-    };
-    if is_set_to("disabled") {
+    let manifest = PodManifest::read(pod);
+    let switches = [manifest.labels.get(INJECT), manifest.annotations.get(INJECT)];
+    if switches.into_iter().flatten().any(|value| value == "disabled") {
         return Ok(Err(SkipReason::Disabled));
     }
-    let options = PodAnnotations::read(&annotations)?;
-    let spec = pod.get("spec").filter(|spec| spec.is_object()).ok_or(Error::Malformed("spec"))?;
-    if spec.get("hostNetwork") == Some(&Value::Bool(true)) {
+    let options = PodAnnotations::read(&manifest.annotations)?;
+    if !manifest.has_spec {
+        return Err(Error::Malformed("spec"));
+    }
+    if manifest.uses_host_network {
         return Ok(Err(SkipReason::HostNetwork));
     }
-    let containers =
-        |key: &str| spec.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
-    let (init, own) = (containers("initContainers"), containers("containers"));
-    let first = own.first().and_then(name).ok_or(Error::Malformed("spec.containers"))?.to_owned();
-    if init.iter().chain(&own).any(|container| name(container) == Some(SIDECAR_CONTAINER)) {
-        let sidecar = init.iter().position(|one| name(one) == Some(SIDECAR_CONTAINER));
+    let first = manifest.containers.first().and_then(|container| container.name.clone());
+    let first = first.ok_or(Error::Malformed("spec.containers"))?;
+    if manifest.all_containers().any(|container| container.is_named(SIDECAR_CONTAINER)) {
+        let sidecar = sidecar_index(&manifest);
         let is_corrected =
             sidecar.is_some_and(|at| owner.correct(&mut pod["spec"]["initContainers"][at]));
         // Another webhook may have added containers since.
-        let is_changed = route_probes(&mut pod["spec"]) || is_corrected;
+        let is_changed = route_probes(pod) || is_corrected;
         return Ok(if is_changed { Ok(()) } else { Err(SkipReason::Present) });
     }
     let of_namespace = settings.namespaces.get(namespace).cloned().unwrap_or_default();
     let user = of_namespace.sidecar_user()?;
-    check_users(spec, init.iter().chain(&own), user)?;
+    check_users(&manifest, user)?;
 
-    let serve = services.iter().flat_map(|service| service.served(namespace, &labels, spec));
+    let serve = services.iter().flat_map(|service| service.served(namespace, &manifest));
     let inherited = of_namespace.apply_to(&settings.config, namespace)?;
     let config = options.apply_to(inherited, serve.collect())?;
     let capture = capture_flags(&options, &config, user, settings);
@@ -86,6 +82,7 @@ pub(crate) fn add(
     let secrets = mount_secrets(&mut sidecar, &config);
     let is_privileged = settings.capture == CaptureInstaller::Privileged;
     let installer = is_privileged.then(|| init_container(capture, settings));
+    let init = pod["spec"]["initContainers"].as_array().cloned().unwrap_or_default();
     let all: Vec<Value> = installer.into_iter().chain([sidecar]).chain(init).collect();
 
     crate::unset_fields::remove_null_collections(pod);
@@ -106,7 +103,7 @@ pub(crate) fn add(
             }
         }
     }
-    route_probes(&mut pod["spec"]);
+    route_probes(pod);
     mark_injected(pod, first).map(Ok)
 }
 
@@ -131,23 +128,15 @@ fn object<'a>(
     all.entry(key).or_insert_with(|| json!({})).as_object_mut().ok_or(Error::Malformed(key))
 }
 
-fn name(container: &Value) -> Option<&str> {
-    container.get("name")?.as_str()
+/// The position of the sidecar among the init containers.
+fn sidecar_index(pod: &PodManifest) -> Option<usize> {
+    pod.init_containers.iter().position(|container| container.is_named(SIDECAR_CONTAINER))
 }
 
 /// Rejects containers that run as the sidecar's user, since their traffic would bypass it.
-fn check_users<'a>(
-    spec: &Value,
-    mut containers: impl Iterator<Item = &'a Value>,
-    sidecar_user: u32,
-) -> Result<(), Error> {
-    let user = |of: &Value| of.pointer("/securityContext/runAsUser").and_then(Value::as_u64);
-    let pod_user = user(spec);
-    match containers.find(|container| user(container).or(pod_user) == Some(sidecar_user.into())) {
-        Some(container) => {
-            let container = name(container).unwrap_or_default().to_owned();
-            Err(Error::User { container, user: sidecar_user })
-        }
+fn check_users(pod: &PodManifest, user: u32) -> Result<(), Error> {
+    match pod.all_containers().find(|container| container.user.or(pod.user) == Some(user.into())) {
+        Some(found) => Err(Error::User { container: found.name.clone().unwrap_or_default(), user }),
         None => Ok(()),
     }
 }
@@ -249,20 +238,18 @@ fn mount_secrets(sidecar: &mut Value, config: &LayeredConfig) -> Vec<Value> {
     config.secrets().into_iter().enumerate().map(mount).collect()
 }
 
-/// Hands the probes of captured ports to the sidecar in `spec`. Returns whether there were any.
-fn route_probes(spec: &mut Value) -> bool {
-    let init = spec["initContainers"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let Some(sidecar) = init.iter().position(|one| name(one) == Some(SIDECAR_CONTAINER)) else {
-        return false;
-    };
-    let own =
-        init.iter().filter(|one| matches!(name(one), Some(SIDECAR_CONTAINER | INIT_CONTAINER)));
-    let args = own.filter_map(|one| one["args"].as_array()).flatten();
-    let args: Vec<&str> = args.filter_map(Value::as_str).collect();
+/// Hands the probes of captured ports to the sidecar in `pod`. Returns whether there were any.
+fn route_probes(pod: &mut Value) -> bool {
+    let manifest = PodManifest::read(pod);
+    let Some(sidecar) = sidecar_index(&manifest) else { return false };
+    let init = manifest.init_containers.iter();
+    let own = init.filter(|one| one.is_named(SIDECAR_CONTAINER) || one.is_named(INIT_CONTAINER));
+    let args: Vec<&str> = own.flat_map(|one| &one.args).map(String::as_str).collect();
     let captured = redirected_ports(&args);
     let routed = args.iter().filter(|arg| arg.starts_with("--inbound.probes=")).count();
     let has_sources = args.iter().any(|arg| arg.starts_with("--probe-from="));
     let is_captured = |port| captured.iter().any(|ports| ports.contains(&port));
+    let spec = &mut pod["spec"];
     let mut flags = rewrite_probes(spec, TELEMETRY_PORT, routed, is_captured);
     flags.retain(|flag| !(has_sources && flag.starts_with("--probe-from=")));
     let args = spec["initContainers"][sidecar].get_mut("args");

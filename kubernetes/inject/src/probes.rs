@@ -4,6 +4,7 @@
 //! node's address, and a TCP probe would only reach the sidecar. So the kubelet asks the sidecar to
 //! perform the declared probe, and gets only its status.
 
+use crate::pod_manifest::{ContainerManifest, PortReference};
 use serde_json::{Value, json};
 
 /// The places in a container that hold a handler.
@@ -27,10 +28,10 @@ pub(crate) fn rewrite_probes(
     let lists = spec.as_object_mut().into_iter().flatten();
     let lists = lists.filter(|(key, _)| ["initContainers", "containers"].contains(&key.as_str()));
     for container in lists.filter_map(|(_, list)| list.as_array_mut()).flatten() {
-        let ports = container.get("ports").cloned().unwrap_or_default();
+        let typed = ContainerManifest::read(container);
         for place in PROBE_HANDLERS {
             let Some(handler) = container.pointer_mut(place) else { continue };
-            let Some(probe) = declared_probe(handler, &ports, &is_captured) else { continue };
+            let Some(probe) = declared_probe(handler, &typed, &is_captured) else { continue };
             redirect(handler, first + flags.len(), telemetry_port);
             // the kubelet expands $(NAME) in arguments, but not in probes
             flags.push(format!("--inbound.probes={}", probe.replace('$', "$$")));
@@ -45,25 +46,19 @@ pub(crate) fn rewrite_probes(
 /// The handler in the syntax of `--inbound.probes`, if it connects to a captured port of the pod.
 fn declared_probe(
     handler: &Value,
-    ports: &Value,
+    container: &ContainerManifest,
     is_captured: impl Fn(u16) -> bool,
 ) -> Option<String> {
     let kind = ["httpGet", "tcpSocket", "grpc"].into_iter().find(|key| handler[key].is_object())?;
     let text = |key: &str| handler[kind][key].as_str().unwrap_or_default();
-    let port = port_number(&handler[kind]["port"], ports)?;
+    let port = PortReference::read(&handler[kind]["port"])?.resolve([container])?;
+    let port = u16::try_from(port).ok().filter(|port| *port != 0)?;
     (text("host").is_empty() && is_captured(port)).then(|| match kind {
         "tcpSocket" => format!("tcp:{port}"),
         "grpc" => format!("grpc:{port}/{}", text("service")),
         _ if text("scheme") == "HTTPS" => format!("https:{port}/{}", escaped(text("path"))),
         _ => format!("http:{port}/{}", escaped(text("path"))),
     })
-}
-
-/// Resolves `port`, which may be the name of one of the container's `ports`.
-fn port_number(port: &Value, ports: &Value) -> Option<u16> {
-    let named = || ports.as_array()?.iter().find(|one| port.is_string() && one["name"] == *port);
-    let number = port.as_u64().or_else(|| named()?["containerPort"].as_u64())?;
-    u16::try_from(number).ok().filter(|number| *number != 0)
 }
 
 /// `path` without its leading slash, and with the bytes that a request cannot contain encoded.

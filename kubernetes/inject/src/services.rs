@@ -1,5 +1,6 @@
 //! Maps a Service's ports to pod ports and protocols.
 
+use crate::pod_manifest::{PodManifest, PortReference};
 use crate::unset_fields::namespace_of;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ pub struct ServiceManifest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ServiceManifestPort {
     port: u64,
-    target: Value,
+    target: PortReference,
     protocol: &'static str,
 }
 
@@ -40,37 +41,32 @@ impl ServiceManifest {
         .filter(|service| !service.selector.is_empty())
     }
 
-    fn selects(&self, namespace: &str, labels: &Map<String, Value>) -> bool {
+    fn selects(&self, namespace: &str, pod: &PodManifest) -> bool {
         self.namespace == namespace
-            && self.selector.iter().all(|(name, value)| labels.get(name) == Some(value))
+            && self.selector.iter().all(|(name, value)| pod.labels.get(name) == Some(value))
     }
 
     /// The Service's TCP ports, each with its target on `pod` in `namespace`. Empty if it does not
     /// select the pod.
     pub fn tcp_targets(&self, pod: &Value, namespace: &str) -> BTreeMap<u16, u16> {
-        let labels = pod.pointer("/metadata/labels").and_then(Value::as_object);
-        if !labels.is_some_and(|labels| self.selects(namespace, labels)) {
+        let pod = PodManifest::read(pod);
+        if !self.selects(namespace, &pod) {
             return BTreeMap::new();
         }
         let with_target = |port: &ServiceManifestPort| {
-            Some((port.port.try_into().ok()?, target(port, &pod["spec"])?.try_into().ok()?))
+            let target = port.target.resolve(pod.all_containers())?;
+            Some((port.port.try_into().ok()?, target.try_into().ok()?))
         };
         self.ports.iter().filter(|port| port.protocol != "/udp").filter_map(with_target).collect()
     }
 
-    /// The `causeway sidecar --serve` values for a pod with these labels. `spec` resolves named
-    /// ports.
-    pub(crate) fn served(
-        &self,
-        namespace: &str,
-        labels: &Map<String, Value>,
-        spec: &Value,
-    ) -> Vec<String> {
-        if !self.selects(namespace, labels) {
+    /// The `causeway sidecar --serve` values for `pod`.
+    pub(crate) fn served(&self, namespace: &str, pod: &PodManifest) -> Vec<String> {
+        if !self.selects(namespace, pod) {
             return Vec::new();
         }
         let serve = |port: &ServiceManifestPort| {
-            let target = target(port, spec)?;
+            let target = port.target.resolve(pod.all_containers())?;
             Some(format!(
                 "{}.{}:{}{}=127.0.0.1:{target}",
                 self.name, self.namespace, port.port, port.protocol
@@ -80,18 +76,10 @@ impl ServiceManifest {
     }
 }
 
-/// Resolves the target of `port` for a pod with this `spec`.
-fn target(port: &ServiceManifestPort, spec: &Value) -> Option<u64> {
-    match &port.target {
-        Value::String(name) => named_port(spec, name),
-        number => number.as_u64(),
-    }
-}
-
 fn port(port: &Value) -> Option<ServiceManifestPort> {
     let number = port.get("port")?;
     let is_set = |target: &&Value| !target.is_null() && **target != 0 && **target != "";
-    let target = port.get("targetPort").filter(is_set).unwrap_or(number).clone();
+    let target = PortReference::read(port.get("targetPort").filter(is_set).unwrap_or(number))?;
     Some(ServiceManifestPort { port: number.as_u64()?, target, protocol: protocol(port)? })
 }
 
@@ -122,17 +110,6 @@ pub fn port_protocol(transport: &str, app_protocol: &str, name: &str) -> Option<
     })
 }
 
-/// The number of the container port named `name`.
-fn named_port(spec: &Value, name: &str) -> Option<u64> {
-    let containers = ["initContainers", "containers"]
-        .iter()
-        .filter_map(|key| spec.get(key)?.as_array())
-        .flatten();
-    let ports = containers.filter_map(|container| container.get("ports")?.as_array()).flatten();
-    let mut found = ports.filter(|port| port.get("name").and_then(Value::as_str) == Some(name));
-    found.next()?.get("containerPort")?.as_u64()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -146,11 +123,8 @@ mod tests {
         let spec =
             json!({ "containers": [{ "ports": [{ "name": "web", "containerPort": 8080 }] }] });
         let labels = json!({ "app": "orders", "tier": "1" });
-        ServiceManifest::read(&manifest, "shop").unwrap().served(
-            "shop",
-            labels.as_object().unwrap(),
-            &spec,
-        )
+        let pod = PodManifest::read(&json!({ "metadata": { "labels": labels }, "spec": spec }));
+        ServiceManifest::read(&manifest, "shop").unwrap().served("shop", &pod)
     }
 
     #[test]
@@ -190,8 +164,8 @@ mod tests {
         let service =
             ServiceManifest::read(&manifest(json!({ "app": "orders" })), "default").unwrap();
         let serves = |namespace, app| {
-            let labels = json!({ "app": app });
-            !service.served(namespace, labels.as_object().unwrap(), &json!({})).is_empty()
+            let pod = PodManifest::read(&json!({ "metadata": { "labels": { "app": app } } }));
+            !service.served(namespace, &pod).is_empty()
         };
         assert!(serves("shop", "orders") && !serves("bank", "orders") && !serves("shop", "web"));
         assert_eq!(

@@ -1,6 +1,7 @@
 //! Finds the pod or pod template in each manifest.
 
 use crate::pod::PodOwner;
+use crate::pod_manifest::PodManifest;
 use crate::{Error, InjectionSettings, ServiceManifest, SkipReason, pod};
 use serde_json::Value;
 
@@ -60,8 +61,12 @@ pub fn inject(
             failed.get_or_insert((workload, Error::Malformed("spec.template")));
             return;
         };
-        let owner =
-            if kind == "Pod" { PodOwner::of_pod(pod) } else { PodOwner::new(&kind, &name, pod) };
+        let typed = PodManifest::read(pod);
+        let owner = if kind == "Pod" {
+            PodOwner::of_pod(&typed)
+        } else {
+            PodOwner::new(&kind, &name, &typed)
+        };
         match pod::add(pod, &own, &owner, &services, settings) {
             Ok(added) => all.push(InjectionResult { workload, skipped: added.err() }),
             Err(error) => drop(failed.get_or_insert((workload, error))),

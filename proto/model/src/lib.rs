@@ -9,6 +9,7 @@ pub mod account;
 mod address;
 mod attestor;
 mod bounded;
+pub mod capture;
 mod cluster;
 mod error;
 pub mod format;

@@ -2,8 +2,9 @@
 
 use crate::congestion::CongestionFactory;
 use crate::udp::MIN_DATAGRAM;
+use causeway_runtime::config::setting::{duration, millis, secs, value};
+use causeway_runtime::{ConfigSection, settings};
 use quinn::{Connection, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
-use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,154 +52,110 @@ pub const CONTROL_WINDOW: u32 = 2 << 20;
 /// Unidirectional streams that the peer of a control connection may open.
 pub const CONTROL_UNI_STREAMS: u32 = 8;
 
-/// Limits and timeouts of the mesh's QUIC connections.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct TransportSettings {
-    /// Maximum UDP payload size to send and accept: 1,200 to 8,900 bytes. Path MTU discovery finds
-    /// the actual limit of each path.
-    pub datagram_size: u16,
-    /// Receive window per stream of a data connection, in bytes: 64 KiB to 2,400 KiB. The maximum
-    /// keeps reassembly within 1,024 gaps.
-    pub stream_receive_window: u32,
-    /// Receive window for all streams of a data connection, in bytes; at least the stream window.
-    /// Unread data counts, so stalled streams could block the others: see `stalled_receive_window`.
-    pub connection_receive_window: u32,
-    /// Extra receive window for stalled streams, shared by all data connections, in bytes; at most
-    /// 1 GiB. Used once they fill half of a connection's window. Each stalled stream takes one
-    /// stream window, so the default of 256 MiB allows 128 paused downloads without blocking other
-    /// streams.
-    pub stalled_receive_window: u32,
-    /// Unacknowledged data that every data connection may have, in bytes.
-    pub send_window: u32,
-    /// Extra window for fast transfers over long paths, shared by all data connections, in bytes;
-    /// at most 1 GiB. Applies to sending and to receiving separately. One transfer gets at most
-    /// half, and needs five times the path's bandwidth-delay product under loss.
-    pub bulk_window: u32,
-    /// Idle timeout of a data connection. A connection survives a shorter outage, although timer
-    /// backoff may delay recovery by as long again. This is only a fallback: the control plane
-    /// reports peers that are gone.
-    #[serde(with = "humantime_serde")]
-    pub idle_timeout: Duration,
-    /// Keep-alive interval of an idle connection; at most half the idle timeout.
-    #[serde(with = "humantime_serde")]
-    pub keep_alive: Duration,
-    /// The RTT assumed before the first measurement.
-    #[serde(with = "humantime_serde")]
-    pub initial_rtt: Duration,
-    /// Maximum concurrent streams that the peer of a data connection may open. quinn reserves about
-    /// 70 bytes per side for each *allowed* stream, so prefer raising the limit on a live
-    /// connection.
-    pub max_streams: u32,
-    /// Receive buffer for a data connection's datagrams: 64 KiB to 64 MiB. The oldest are dropped
-    /// when it is full.
-    pub datagram_receive_buffer: u32,
-    /// Send buffer for a data connection's datagrams: 64 KiB to 64 MiB. The oldest are dropped when
-    /// it is full. The default of 1 MiB is 100 ms at 84 Mbit/s, which covers a failover without
-    /// delivering very stale datagrams.
-    pub datagram_send_buffer: u32,
-    /// Maximum rate of the second copies of packets, in bytes per second.
-    pub redundancy_budget: u32,
-    /// Whether to reach gateways over TCP while UDP does not get through.
-    pub tcp_fallback: bool,
-}
-
-impl Default for TransportSettings {
-    fn default() -> Self {
-        Self {
-            datagram_size: MAX_DATAGRAM,
-            stream_receive_window: 2 << 20,
-            connection_receive_window: 32 << 20,
-            stalled_receive_window: 256 << 20,
-            send_window: 16 << 20,
-            bulk_window: 256 << 20,
-            idle_timeout: Duration::from_secs(30),
-            keep_alive: Duration::from_secs(2),
-            initial_rtt: Duration::from_millis(50),
-            max_streams: 128,
-            datagram_receive_buffer: 1 << 20,
-            datagram_send_buffer: 1 << 20,
-            redundancy_budget: 2_500_000,
-            tcp_fallback: true,
-        }
+settings! {
+    /// Limits and timeouts of the mesh's QUIC connections.
+    #[derive(Eq)]
+    pub struct TransportSettings {
+        /// Maximum UDP payload.
+        ///
+        /// To send and to accept: 1,200 to 8,900 bytes. Path MTU discovery finds the actual limit
+        /// of each path.
+        pub datagram_size: u16 = value("BYTES", MAX_DATAGRAM),
+        /// Receive window per stream.
+        ///
+        /// 64 KiB to 2,400 KiB. The maximum keeps reassembly within 1,024 gaps.
+        pub stream_receive_window: u32 = value("BYTES", 2 << 20),
+        /// Receive window per connection.
+        ///
+        /// At least the stream window. Unread data counts, so stalled streams could block the
+        /// others: see `stalled-receive-window`.
+        pub connection_receive_window: u32 = value("BYTES", 32 << 20),
+        /// Extra receive window for stalled readers, across all connections.
+        ///
+        /// At most 1 GiB. Used once they fill half of a connection's window. Each stalled stream
+        /// takes one stream window, so the default allows 128 paused downloads without blocking
+        /// other streams.
+        pub stalled_receive_window: u32 = value("BYTES", 256 << 20),
+        /// Maximum unacknowledged data per connection.
+        pub send_window: u32 = value("BYTES", 16 << 20),
+        /// Extra window for fast transfers over long paths, across all connections.
+        ///
+        /// At most 1 GiB. Applies to sending and to receiving separately. One transfer gets at most
+        /// half, and needs five times the path's bandwidth-delay product under loss.
+        pub bulk_window: u32 = value("BYTES", 256 << 20),
+        /// Idle timeout for QUIC connections.
+        ///
+        /// A data connection survives a shorter outage, although timer backoff may delay recovery
+        /// by as long again. This is only a fallback: the control plane reports peers that are
+        /// gone.
+        pub idle_timeout: Duration = duration(secs(30)),
+        /// Keep-alive interval.
+        ///
+        /// At most half the idle timeout.
+        pub keep_alive: Duration = duration(secs(2)),
+        /// Initial round-trip time estimate.
+        pub initial_rtt: Duration = duration(millis(50)),
+        /// Initial stream limit per peer.
+        ///
+        /// quinn reserves about 70 bytes per side for each *allowed* stream, so the limit is raised
+        /// on live connections instead.
+        pub max_streams: u32 = value("N", 128),
+        /// Receive buffer size for datagrams.
+        ///
+        /// 64 KiB to 64 MiB per connection. The oldest are dropped when it is full.
+        pub datagram_receive_buffer: u32 = value("BYTES", 1 << 20),
+        /// Send buffer size for datagrams.
+        ///
+        /// 64 KiB to 64 MiB per connection. The oldest are dropped when it is full. The default is
+        /// 100 ms at 84 Mbit/s, which covers a failover without delivering very stale datagrams.
+        pub datagram_send_buffer: u32 = value("BYTES", 1 << 20),
+        /// Maximum bytes per second sent twice.
+        pub redundancy_budget: u32 = value("BYTES", 2_500_000),
+        /// Reach the gateways over TCP while UDP is blocked.
+        pub tcp_fallback: bool = value("BOOL", true),
     }
+    then check;
 }
 
 impl TransportSettings {
-    /// Validates the settings. Returns each error as `KEY: problem`.
-    pub fn check(&self) -> Vec<String> {
-        let mut errors = Vec::new();
-        let mut demand = |holds: bool, error: String| {
-            if !holds {
-                errors.push(error);
+    /// Records an error in `section` for each value outside its range.
+    pub fn check(&self, section: &ConfigSection) {
+        let number = |key, value: u32, range: RangeInclusive<u32>, problem: &str| {
+            if !range.contains(&value) {
+                section.reject(key, format!("{value} is {problem}"));
             }
         };
-        let size = self.datagram_size;
-        demand(
-            (MIN_DATAGRAM..=MAX_DATAGRAM).contains(&size),
-            format!("datagram_size: {size} is not between {MIN_DATAGRAM} and {MAX_DATAGRAM} bytes"),
+        let bytes = |key, value, range: RangeInclusive<u32>| {
+            let problem = format!("not between {} and {} bytes", range.start(), range.end());
+            number(key, value, range, &problem);
+        };
+        let time = |key, value: Duration, range: RangeInclusive<Duration>, bounds: &str| {
+            if !range.contains(&value) {
+                section.reject(key, format!("{value:?} is not between {bounds}"));
+            }
+        };
+        let (stream, connection) = (self.stream_receive_window, self.connection_receive_window);
+        bytes(
+            "datagram-size",
+            self.datagram_size.into(),
+            MIN_DATAGRAM.into()..=MAX_DATAGRAM.into(),
         );
-        let stream = self.stream_receive_window;
-        demand(
-            (64 << 10..=MAX_STREAM_WINDOW).contains(&stream),
-            format!(
-                "stream_receive_window: {stream} is not between 65536 and {MAX_STREAM_WINDOW} bytes"
-            ),
-        );
-        let connection = self.connection_receive_window;
-        demand(
-            (stream..=1 << 30).contains(&connection),
-            format!(
-                "connection_receive_window: {connection} is not between the stream window \
-                 ({stream}) and 1 GiB"
-            ),
-        );
-        let stalled = self.stalled_receive_window;
-        demand(stalled <= 1 << 30, format!("stalled_receive_window: {stalled} is more than 1 GiB"));
-        let bulk = self.bulk_window;
-        demand(bulk <= 1 << 30, format!("bulk_window: {bulk} is more than 1 GiB"));
-        let send = self.send_window;
-        demand(
-            (64 << 10..=1 << 30).contains(&send),
-            format!("send_window: {send} is not between 64 KiB and 1 GiB"),
-        );
-        let idle = self.idle_timeout;
-        demand(
-            (Duration::from_secs(1)..=Duration::from_secs(300)).contains(&idle),
-            format!("idle_timeout: {idle:?} is not between 1s and 5m"),
-        );
-        let alive = self.keep_alive;
-        demand(
-            alive >= Duration::from_millis(100) && alive <= idle / 2,
-            format!(
-                "keep_alive: {alive:?} is not between 100ms and half the idle timeout ({:?})",
-                idle / 2
-            ),
-        );
-        let rtt = self.initial_rtt;
-        demand(
-            (Duration::from_millis(1)..=Duration::from_secs(2)).contains(&rtt),
-            format!("initial_rtt: {rtt:?} is not between 1ms and 2s"),
-        );
-        let streams = self.max_streams;
-        demand(
-            (1..=10_000).contains(&streams),
-            format!(
-                "max_streams: {streams} is not between 1 and 10000; each allowed stream costs \
-                 memory"
-            ),
-        );
-        for (key, size) in [
-            ("datagram_receive_buffer", self.datagram_receive_buffer),
-            ("datagram_send_buffer", self.datagram_send_buffer),
-        ] {
-            let [least, most] = [DATAGRAM_BUFFER.start(), DATAGRAM_BUFFER.end()];
-            demand(
-                DATAGRAM_BUFFER.contains(&size),
-                format!("{key}: {size} is not between {least} and {most} bytes"),
-            );
-        }
-        errors
+        bytes("stream-receive-window", stream, 64 << 10..=MAX_STREAM_WINDOW);
+        let problem = format!("not between the stream window ({stream}) and 1 GiB");
+        number("connection-receive-window", connection, stream..=1 << 30, &problem);
+        let problem = "more than 1 GiB";
+        number("stalled-receive-window", self.stalled_receive_window, 0..=1 << 30, problem);
+        number("bulk-window", self.bulk_window, 0..=1 << 30, problem);
+        number("send-window", self.send_window, 64 << 10..=1 << 30, "not between 64 KiB and 1 GiB");
+        time("idle-timeout", self.idle_timeout, *secs(1)..=*secs(300), "1s and 5m");
+        let half = self.idle_timeout / 2;
+        let bounds = format!("100ms and half the idle timeout ({half:?})");
+        time("keep-alive", self.keep_alive, *millis(100)..=half, &bounds);
+        time("initial-rtt", self.initial_rtt, *millis(1)..=*secs(2), "1ms and 2s");
+        let problem = "not between 1 and 10000; each allowed stream costs memory";
+        number("max-streams", self.max_streams, 1..=10_000, problem);
+        bytes("datagram-receive-buffer", self.datagram_receive_buffer, DATAGRAM_BUFFER);
+        bytes("datagram-send-buffer", self.datagram_send_buffer, DATAGRAM_BUFFER);
     }
 
     /// Clamps every value to its valid range, so that settings that skipped [`check`](Self::check)
@@ -310,17 +267,30 @@ impl TransportSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_runtime::{ConfigErrors, ConfigReader, Settings};
+
+    fn read(text: &str) -> Result<TransportSettings, ConfigErrors> {
+        let file = ConfigReader::parse("", text)?;
+        let settings = TransportSettings::read(&file);
+        file.build(Some(settings))
+    }
+
+    fn mistakes(settings: &TransportSettings) -> Vec<String> {
+        let file = ConfigReader::empty();
+        settings.check(&file);
+        file.finish().err().iter().flat_map(|all| &all.errors).map(ToString::to_string).collect()
+    }
 
     #[test]
     fn the_defaults_are_valid_and_match_an_empty_section() {
         let settings = TransportSettings::default();
-        assert_eq!(settings.check(), Vec::<String>::new());
+        assert_eq!(mistakes(&settings), Vec::<String>::new());
         assert_eq!(settings.clamped(), settings);
-        assert_eq!(serde_json::from_str::<TransportSettings>("{}").unwrap(), settings);
-        let text = serde_json::to_string(&settings).unwrap();
-        assert!(text.contains("\"idle_timeout\":\"30s\""), "{text}");
-        assert_eq!(serde_json::from_str::<TransportSettings>(&text).unwrap(), settings);
-        assert!(serde_json::from_str::<TransportSettings>("{\"datagram_siz\":1452}").is_err());
+        assert_eq!(read("").unwrap(), settings);
+        let text = settings.effective().unwrap().to_string();
+        assert!(text.contains("idle-timeout = \"30s\""), "{text}");
+        assert_eq!(read(&text).unwrap(), settings);
+        assert!(read("datagram-siz = 1452").is_err());
     }
 
     #[test]
@@ -355,9 +325,9 @@ mod tests {
             redundancy_budget: 0,
             tcp_fallback: true,
         };
-        let errors = wrong.check();
+        let errors = mistakes(&wrong);
         assert_eq!(errors.len(), 12, "{errors:?}");
-        assert!(errors[0].starts_with("datagram_size: 12000"), "{errors:?}");
-        assert_eq!(wrong.clamped().check(), Vec::<String>::new());
+        assert!(errors[0].starts_with("datagram-size: 12000"), "{errors:?}");
+        assert_eq!(mistakes(&wrong.clamped()), Vec::<String>::new());
     }
 }

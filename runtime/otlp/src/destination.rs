@@ -131,8 +131,7 @@ mod tests {
             (None, "http/json", "grpc", [Http, Grpc]),
             (Some(Http), "grpc", "grpc", [Http, Http]),
         ] {
-            let mut config = OtlpConfig::default();
-            config.protocol = setting;
+            let config = OtlpConfig { protocol: setting, ..OtlpConfig::default() };
             let found = both(&config, &[("PROTOCOL", general), ("METRICS_PROTOCOL", of_metrics)]);
             assert_eq!(found.map(|destination| destination.protocol), expected);
         }

@@ -20,7 +20,7 @@ mod sampler;
 mod span_export;
 mod span_queue;
 
-pub use config::{OtlpConfig, OtlpOptions};
+pub use config::OtlpConfig;
 pub use context::{SpanId, TraceContext, TraceId, b3_sampled};
 pub use error::OtlpError;
 pub use exporter::OtlpExporter;

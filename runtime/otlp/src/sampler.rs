@@ -1,13 +1,26 @@
 //! Decides which requests are traced.
 
 use crate::context::TraceId;
+use causeway_runtime::config::PodUse::Annotation;
+use causeway_runtime::config::setting::{duration, millis, value};
+use causeway_runtime::settings;
+use std::str::FromStr;
 use std::time::Duration;
 
-/// The head sampling ratio, and the duration from which a request is traced regardless.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Sampler {
-    pub(crate) ratio: f64,
-    pub(crate) slow: Duration,
+settings! {
+    /// The head sampling ratio, and the duration from which a request is traced regardless.
+    #[derive(Copy)]
+    pub struct Sampler {
+        /// Share of requests to trace unless the caller has decided, 0 to 1.
+        pub(crate) ratio: f64 = value("SHARE", 0.01)
+            .key("trace-sampling")
+            .in_pods(Annotation)
+            .omit_default()
+            .read_with(|top, key| top.merged(key).map(|SamplingRatio(ratio)| ratio)),
+        /// Also export the spans of requests that are this slow.
+        pub(crate) slow: Duration =
+            duration(millis(500)).key("trace-slow").in_pods(Annotation).omit_default(),
+    }
 }
 
 impl Sampler {
@@ -22,6 +35,17 @@ impl Sampler {
     /// turns this off.
     pub fn is_slow(&self, duration: Duration) -> bool {
         !self.slow.is_zero() && duration >= self.slow
+    }
+}
+
+struct SamplingRatio(f64);
+
+impl FromStr for SamplingRatio {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let ratio = text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
+        ratio.map(Self).ok_or("expected a share from 0 to 1, such as 0.01 for one request in 100")
     }
 }
 

@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, BufMut};
 use causeway_otlp::*;
-use causeway_runtime::{ConfigReader, Metrics, bind_tcp, serve_https};
+use causeway_runtime::{ConfigReader, Metrics, SettingFlags, Settings, bind_tcp, serve_https};
 use opentelemetry_proto::tonic::collector::metrics::v1::{
     ExportMetricsPartialSuccess, ExportMetricsServiceResponse,
 };
@@ -148,15 +148,16 @@ fn start(
     root: Option<&NamedTempFile>,
     metrics: &Metrics,
 ) -> Result<OtlpExporter, OtlpError> {
-    let flags = OtlpOptions {
-        endpoint: Some(url.to_owned()),
-        protocol: Some(protocol.to_owned()),
-        header: vec!["authorization=Bearer a%20b".into()],
-        ca_file: root.map(|root| root.path().display().to_string()),
-        interval: Some("1h".into()),
-        ..OtlpOptions::default()
-    };
-    let config = OtlpConfig::read(ConfigReader::empty().root(), &flags);
+    let mut flags = SettingFlags::from([
+        ("otlp-endpoint", url),
+        ("otlp-protocol", protocol),
+        ("otlp-header", "authorization=Bearer a%20b"),
+        ("otlp-interval", "1h"),
+    ]);
+    if let Some(root) = root {
+        flags = flags.with("otlp-ca-file", root.path());
+    }
+    let config = OtlpConfig::read(&ConfigReader::empty().with_flags(flags));
     let resource = vec![KeyValue::new("service.name", "process")];
     OtlpExporter::start(&config, resource, metrics).map(Option::unwrap)
 }

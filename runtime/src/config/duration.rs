@@ -1,7 +1,7 @@
 //! Human-readable durations.
 
 use derive_more::Display;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer};
 use std::ops::Deref;
 use std::str::FromStr;
 use std::time::Duration;
@@ -58,11 +58,7 @@ impl FromStr for ConfigDuration {
     }
 }
 
-impl Serialize for ConfigDuration {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
+crate::serialize_as_text!(ConfigDuration);
 
 impl<'de> Deserialize<'de> for ConfigDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -1,6 +1,7 @@
 //! Opens a configuration file and reports its errors after all keys have been read.
 
 use super::errors::{ConfigError, ConfigErrors};
+use super::flags::SettingFlags;
 use super::section::ConfigSection;
 use super::tree::{self, TomlTable};
 use crate::files;
@@ -61,9 +62,17 @@ impl ConfigReader {
         self.root.set(key, value);
     }
 
-    /// The keys read so far. Nested keys appear as `TABLE.KEY` if their table is in the file.
-    pub fn known_keys(&self) -> Vec<String> {
-        self.root.known_keys()
+    /// Adds flags, which take precedence over the file. Unlike with [`Self::set`], the values in
+    /// the file are still validated.
+    pub fn with_flags(mut self, flags: SettingFlags) -> Self {
+        self.root.flags = flags.into();
+        self
+    }
+
+    /// Leaves the files that settings refer to unread and unchecked.
+    pub fn without_files(mut self) -> Self {
+        self.root.may_read_files = false;
+        self
     }
 
     /// The root section.

@@ -1,14 +1,21 @@
 //! One table of a configuration file, read key by key.
 
 use super::errors::ConfigError;
+use super::flags::SettingFlags;
 use super::secret::Secret;
-use super::tree::{TomlKeys, TomlNode, TomlTable, TomlValue};
+use super::tree::{TomlKeys, TomlNode, TomlTable, TomlValue, truncate};
 use super::type_hints::type_hint;
 use crate::suggest::closest_key;
 use std::cell::RefCell;
+use std::ffi::OsStr;
 use std::fmt;
 use std::rc::Rc;
 use std::str::FromStr;
+
+/// A type that is parsed from the text of a key or flag.
+pub trait ConfigValue: FromStr<Err: fmt::Display> + 'static {}
+
+impl<T: FromStr<Err: fmt::Display> + 'static> ConfigValue for T {}
 
 /// A table of the configuration file.
 ///
@@ -19,6 +26,8 @@ use std::str::FromStr;
 pub struct ConfigSection {
     table: TomlTable,
     errors: Rc<RefCell<Vec<ConfigError>>>,
+    pub(super) flags: Rc<SettingFlags>,
+    pub(super) may_read_files: bool,
     /// The key path of this table, with a trailing dot unless empty.
     prefix: String,
     /// The table's line, if it is in the file.
@@ -27,7 +36,13 @@ pub struct ConfigSection {
 
 impl ConfigSection {
     pub(super) fn root(table: TomlTable) -> Self {
-        Self { table, errors: Rc::default(), prefix: String::new(), line: None }
+        let (errors, flags, prefix) = Default::default();
+        Self { table, errors, flags, may_read_files: true, prefix, line: None }
+    }
+
+    /// Whether the files that settings refer to may be read.
+    pub fn may_read_files(&self) -> bool {
+        self.may_read_files
     }
 
     /// Whether `key` is present. Does not mark it as known.
@@ -36,26 +51,17 @@ impl ConfigSection {
     }
 
     /// The value of `key`, if it is present and valid.
-    pub fn optional<T>(&self, key: &str) -> Option<T>
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
+    pub fn optional<T: ConfigValue>(&self, key: &str) -> Option<T> {
         self.with_node(key, |node| self.parse(&self.full_key(key), node)).flatten()
     }
 
     /// The value of `key`, or `default` if it is absent.
-    pub fn or<T>(&self, key: &str, default: T) -> T
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
+    pub fn or<T: ConfigValue>(&self, key: &str, default: T) -> T {
         self.optional(key).unwrap_or(default)
     }
 
     /// The value of `key`. Records an error if it is absent.
-    pub fn required<T>(&self, key: &str) -> Option<T>
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
+    pub fn required<T: ConfigValue>(&self, key: &str) -> Option<T> {
         if !self.has(key) {
             self.mark_known(key);
             self.reject(key, "required, but missing");
@@ -65,20 +71,13 @@ impl ConfigSection {
     }
 
     /// The flag if given, otherwise the value of `key`. The key is validated either way.
-    pub fn merged<T>(&self, key: &str, flag: Option<T>) -> Option<T>
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
-        let written = self.optional(key);
-        flag.or(written)
+    pub fn merged<T: ConfigValue>(&self, key: &str) -> Option<T> {
+        self.flag(key).or(self.optional(key))
     }
 
     /// The values of an array. A single value counts as an array of one, and an absent key as
     /// empty. Each invalid item is a separate error.
-    pub fn list<T>(&self, key: &str) -> Vec<T>
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
+    pub fn list<T: ConfigValue>(&self, key: &str) -> Vec<T> {
         let read = self.with_node(key, |node| match &node.value {
             TomlValue::List(items) => self.items(key, items, |name, item| self.parse(name, item)),
             _ => self.parse(&self.full_key(key), node).into_iter().collect(),
@@ -87,11 +86,8 @@ impl ConfigSection {
     }
 
     /// The flags if any were given, otherwise the array. The array is validated either way.
-    pub fn merged_list<T>(&self, key: &str, flags: Vec<T>) -> Vec<T>
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
-        let written = self.list(key);
+    pub fn merged_list<T: ConfigValue>(&self, key: &str) -> Vec<T> {
+        let (flags, written) = (self.flags(key), self.list(key));
         if flags.is_empty() { written } else { flags }
     }
 
@@ -151,23 +147,31 @@ impl ConfigSection {
         read.unwrap_or_default()
     }
 
-    /// Parses the value of the flag `--KEY`. Records an error under that name if it is invalid.
-    pub fn flag<T>(&self, key: &str, given: &str) -> Option<T>
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
-        let parsed = given.parse::<T>();
-        let describe = |error| type_hint::<T>().map_or_else(|| format!("{error}"), str::to_owned);
-        parsed
-            .map_err(|error| {
-                self.record_error(
-                    format!("--{key}"),
-                    Some(display_value(given)),
-                    describe(error),
-                    None,
-                )
-            })
-            .ok()
+    /// The value of the flag for `key`, if it is given and valid.
+    pub fn flag<T: ConfigValue>(&self, key: &str) -> Option<T> {
+        self.flags(key).pop()
+    }
+
+    /// The values of the flag for `key`. Invalid ones are recorded as errors of `--KEY`.
+    pub fn flags<T: ConfigValue>(&self, key: &str) -> Vec<T> {
+        let parse = |given: &OsStr| {
+            let given = given.to_string_lossy();
+            let record = |error: T::Err| {
+                let shown = Some(display_value(&given));
+                self.record_error(format!("--{key}"), shown, syntax_problem::<T>(&error), None);
+            };
+            given.parse::<T>().map_err(record).ok()
+        };
+        self.raw_flags(key).into_iter().filter_map(parse).collect()
+    }
+
+    /// Whether the flag for `key` is given.
+    pub fn has_flag(&self, key: &str) -> bool {
+        !self.raw_flags(key).is_empty()
+    }
+
+    pub(super) fn raw_flags(&self, key: &str) -> Vec<&OsStr> {
+        self.flags.values(&self.full_key(key))
     }
 
     /// Whether an error was recorded for `key`, one of its items or its flag. Such a key should not
@@ -205,19 +209,6 @@ impl ConfigSection {
         if let TomlValue::Table(table) = &entry.value {
             Self::root(table.clone()).set(rest, value);
         }
-    }
-
-    /// The keys read so far, including those of sub-tables in the file.
-    pub(super) fn known_keys(&self) -> Vec<String> {
-        let keys = self.table.borrow();
-        let known_keys =
-            keys.known.iter().flat_map(|key| match keys.entries.get(key).map(|node| &node.value) {
-                Some(TomlValue::Table(table)) => {
-                    self.sub(&self.full_key(key), table, None).known_keys()
-                }
-                _ => vec![self.full_key(key)],
-            });
-        known_keys.collect()
     }
 
     pub(super) fn take_errors(&self) -> Vec<ConfigError> {
@@ -260,8 +251,7 @@ impl ConfigSection {
 
     fn sub(&self, name: &str, table: &TomlTable, line: impl Into<Option<usize>>) -> Self {
         table.borrow_mut().read = true;
-        let (table, errors) = (table.clone(), self.errors.clone());
-        Self { table, errors, prefix: format!("{name}."), line: line.into() }
+        Self { table: table.clone(), prefix: format!("{name}."), line: line.into(), ..self.clone() }
     }
 
     fn full_key(&self, key: &str) -> String {
@@ -287,10 +277,7 @@ impl ConfigSection {
         items.iter().enumerate().filter_map(read).collect()
     }
 
-    fn parse<T>(&self, name: &str, node: &TomlNode) -> Option<T>
-    where
-        T: FromStr<Err: fmt::Display> + 'static,
-    {
+    fn parse<T: ConfigValue>(&self, name: &str, node: &TomlNode) -> Option<T> {
         let TomlValue::Scalar(text) = &node.value else {
             self.record_invalid(
                 name,
@@ -299,14 +286,8 @@ impl ConfigSection {
             );
             return None;
         };
-        match text.parse() {
-            Ok(value) => Some(value),
-            Err(error) => {
-                let problem = type_hint::<T>().map_or_else(|| error.to_string(), str::to_owned);
-                self.record_invalid(name, node, &problem);
-                None
-            }
-        }
+        let record = |error: T::Err| self.record_invalid(name, node, &syntax_problem::<T>(&error));
+        text.parse::<T>().map_err(record).ok()
     }
 
     fn record_invalid(&self, name: &str, node: &TomlNode, problem: &str) {
@@ -330,14 +311,13 @@ impl ConfigSection {
     }
 }
 
+fn syntax_problem<T: ConfigValue>(error: &T::Err) -> String {
+    type_hint::<T>().map_or_else(|| error.to_string(), str::to_owned)
+}
+
 /// Quotes and truncates a command line value for display.
 fn display_value(given: &str) -> String {
-    const MAX_LEN: usize = 60;
-    let quoted = format!("{given:?}");
-    if quoted.chars().count() <= MAX_LEN {
-        return quoted;
-    }
-    quoted.chars().take(MAX_LEN - 3).chain("...".chars()).collect()
+    truncate(format!("{given:?}"))
 }
 
 fn unknown_key_message(key: &str, keys: &TomlKeys) -> String {

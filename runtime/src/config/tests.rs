@@ -4,7 +4,11 @@ use std::net::SocketAddr;
 
 /// The error report for `text` after `read` has consumed it.
 fn report(text: &str, read: impl FnOnce(&ConfigSection)) -> String {
-    let reader = ConfigReader::parse("gw.toml", text).unwrap();
+    report_with(SettingFlags::default(), text, read)
+}
+
+fn report_with(flags: SettingFlags, text: &str, read: impl FnOnce(&ConfigSection)) -> String {
+    let reader = ConfigReader::parse("gw.toml", text).unwrap().with_flags(flags);
     read(reader.root());
     reader.finish().err().map(|errors| errors.to_string()).unwrap_or_default()
 }
@@ -104,13 +108,15 @@ fn a_value_of_the_wrong_shape_is_an_error() {
 
 #[test]
 fn flags_win_and_the_file_is_still_checked() {
-    let said = report("listen = \"bad\"\nname = \"file\"\nports = [1, 2]\n", |top| {
+    let flags = [("listen", "127.0.0.1:9"), ("zone", "flag"), ("more", "3")].into();
+    let text = "listen = \"bad\"\nname = 'file'\nzone = 'file'\nports = [1, 2]\nmore = [1, 2]";
+    let said = report_with(flags, text, |top| {
         let flag: SocketAddr = "127.0.0.1:9".parse().unwrap();
-        assert_eq!(top.merged("listen", Some(flag)), Some(flag));
-        assert_eq!(top.merged("name", None::<String>).as_deref(), Some("file"));
-        assert_eq!(top.merged("name", Some("flag".to_owned())).as_deref(), Some("flag"));
-        assert_eq!(top.merged_list("ports", vec![3u16]), [3]);
-        assert_eq!(top.merged_list::<u16>("ports", vec![]), [1, 2]);
+        assert_eq!(top.merged("listen"), Some(flag));
+        assert_eq!(top.merged::<String>("name").as_deref(), Some("file"));
+        assert_eq!(top.merged::<String>("zone").as_deref(), Some("flag"));
+        assert_eq!(top.merged_list::<u16>("more"), [3]);
+        assert_eq!(top.merged_list::<u16>("ports"), [1, 2]);
     });
     assert!(said.starts_with("gw.toml:1: listen = \"bad\": "), "{said}");
     assert_eq!(said.lines().count(), 1);
@@ -118,9 +124,10 @@ fn flags_win_and_the_file_is_still_checked() {
 
 #[test]
 fn an_invalid_flag_is_reported_by_name_and_not_as_missing() {
-    let said = report("a = 1\nlist = [\"x\"]\n", |top| {
-        assert_eq!(top.flag::<SocketAddr>("listen", "nowhere"), None);
-        assert_eq!(top.flag::<ConfigDuration>("idle", "15s"), Some(ConfigDuration::from_secs(15)));
+    let flags = [("listen", "nowhere"), ("idle", "15s")].into();
+    let said = report_with(flags, "a = 1\nlist = [\"x\"]\n", |top| {
+        assert_eq!(top.flag::<SocketAddr>("listen"), None);
+        assert_eq!(top.flag::<ConfigDuration>("idle"), Some(ConfigDuration::from_secs(15)));
         assert_eq!(top.optional::<u8>("a"), Some(1));
         assert!(top.list::<u8>("list").is_empty());
         assert!(top.is_rejected("listen") && top.is_rejected("list"));
@@ -219,7 +226,6 @@ fn flags_take_precedence_and_their_errors_have_no_line() {
     assert_eq!((limits.or("most", 0), limits.or("least", 0)), (2, 1));
     assert_eq!(file.optional::<String>("name").as_deref(), Some("x"));
     assert_eq!(file.table("times").optional::<ConfigDuration>("idle"), None);
-    assert_eq!(file.known_keys(), ["limits.least", "limits.most", "name", "times.idle"]);
     let mistakes = file.finish().unwrap_err().errors;
     assert_eq!(
         (mistakes.len(), mistakes[0].key.as_str(), mistakes[0].line),

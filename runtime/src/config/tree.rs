@@ -94,14 +94,8 @@ impl<'a> TomlSource<'a> {
     }
 
     fn excerpt(&self, span: Range<usize>) -> String {
-        const MAX_LEN: usize = 60;
         let words: Vec<&str> = self.text.get(span).unwrap_or_default().split_whitespace().collect();
-        let text = words.join(" ");
-        if text.chars().count() <= MAX_LEN {
-            text
-        } else {
-            text.chars().take(MAX_LEN - 3).chain("...".chars()).collect()
-        }
+        truncate(words.join(" "))
     }
 
     fn table(&self, table: &DeTable<'_>) -> TomlTable {
@@ -136,4 +130,13 @@ fn decimal(integer: &DeInteger<'_>) -> String {
         Ok(number) => number.to_string(),
         Err(_) => integer.to_string(),
     }
+}
+
+/// Shortens a value for display.
+pub(super) fn truncate(text: String) -> String {
+    const MAX_LEN: usize = 60;
+    if text.chars().count() <= MAX_LEN {
+        return text;
+    }
+    text.chars().take(MAX_LEN - 3).chain("...".chars()).collect()
 }

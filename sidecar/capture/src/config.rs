@@ -5,76 +5,26 @@ mod host_info;
 mod options;
 mod ports;
 
+pub use causeway_model::capture::{CaptureMode, DNS_PORT, INBOUND_PORT, OUTBOUND_PORT};
 pub use host_info::{HostInfo, LocalHost, interface_addresses};
 pub use options::{CaptureOptions, vip_range_conflict};
 pub use ports::PortRanges;
 
 use causeway_model::VipRange;
 use ipnet::{Ipv4Net, Ipv6Net};
-use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::str::FromStr;
-
-/// The default loopback port for captured TCP and UDP.
-pub const OUTBOUND_PORT: u16 = 15001;
-/// The port for TCP from other hosts, with [`InboundMode::Redirect`].
-pub const INBOUND_PORT: u16 = 15006;
-/// The default loopback port for captured DNS queries.
-pub const DNS_PORT: u16 = 15053;
-
-/// How an application's traffic reaches the sidecar.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum CaptureMode {
-    /// Through nftables rules, transparently.
-    Redirect,
-    /// Through local routes for the virtual addresses that DNS returns.
-    Vip,
-    /// Through local addresses configured in the application; nothing is installed.
-    Listen,
-}
-
-impl CaptureMode {
-    /// Every mode.
-    pub const ALL: [Self; 3] = [Self::Redirect, Self::Vip, Self::Listen];
-
-    /// Its name in flags and files.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Redirect => "redirect",
-            Self::Vip => "vip",
-            Self::Listen => "listen",
-        }
-    }
-}
-
-impl fmt::Display for CaptureMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl FromStr for CaptureMode {
-    type Err = String;
-
-    fn from_str(s: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|mode| mode.as_str() == s);
-        found.ok_or_else(|| format!("unknown capture mode {s:?}: use redirect, vip or listen"))
-    }
-}
 
 /// How to treat plain traffic from other hosts to a port that the workload serves in the mesh.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum InboundMode {
-    /// It reaches the application.
+    /// Let it reach the application.
     #[default]
     Pass,
     /// New connections are reset, and datagrams get ICMP port unreachable.
+    #[value(help = "Reset connections")]
     Refuse,
-    /// New connections go to the sidecar at [`INBOUND_PORT`]. Datagrams are refused.
+    /// Send connections to the sidecar's port 15006, and refuse UDP.
     Redirect,
 }
 

@@ -1,7 +1,6 @@
 //! Health checks against real listeners.
 
 use super::*;
-use crate::config::SidecarOptions;
 use causeway_runtime::Metrics;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -34,8 +33,7 @@ fn run_ports(ports: &[(u16, SocketAddr)], more: &str) -> Running {
     let serve: Vec<String> =
         ports.iter().map(|(port, addr)| format!("pay.shop:{port}={addr}")).collect();
     let text = format!("state-dir = \"/s\"\nserve = {serve:?}\n{more}");
-    let config =
-        SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
+    let config = SidecarConfig::from_toml(Path::new("x"), &text, Default::default()).unwrap();
     let (app, tasks, readiness) = (AppConnector::new(&config), Tasks::new(), Readiness::new());
     let refusing = RefusingPorts::default();
     let (said, told) = watch::channel(None);
@@ -247,8 +245,7 @@ async fn passive_health_can_be_disabled() {
     drop(closed);
     let text =
         format!("state-dir = \"/s\"\nserve = \"pay.shop:80={addr}\"\npassive-health = false");
-    let config =
-        SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
+    let config = SidecarConfig::from_toml(Path::new("x"), &text, Default::default()).unwrap();
     assert!(
         checked_ports(&config, &AppConnector::new(&config), &RefusingPorts::default()).is_empty()
     );
@@ -261,8 +258,7 @@ fn initial_health_follows_the_start_setting() {
             "state-dir = \"/s\"\nserve = [\"pay.shop:80=127.0.0.1:1\", \
              \"pay.shop:81=127.0.0.1:2\"]\n{more}"
         );
-        let config =
-            SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
+        let config = SidecarConfig::from_toml(Path::new("x"), &text, Default::default()).unwrap();
         initial_health(&config, &RefusingPorts::default(), &service())
     };
     let check =
@@ -282,7 +278,7 @@ async fn a_closed_port_is_unhealthy_from_the_start() {
     let closed = listener().await.1;
     let config = |serve: &str| {
         let text = format!("state-dir = \"/s\"\nserve = [{serve}]");
-        SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap()
+        SidecarConfig::from_toml(Path::new("x"), &text, Default::default()).unwrap()
     };
     let (up, down) = (format!("\"pay.shop:80={listens}\""), format!("\"pay.shop:81={closed}\""));
     for (serve, health) in [

@@ -243,7 +243,6 @@ impl AppConnector {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::SidecarOptions;
     use std::path::Path;
 
     const LONG: Duration = Duration::from_secs(10);
@@ -251,7 +250,7 @@ mod tests {
     fn app(serve: &str) -> AppConnector {
         let text = format!("state-dir = \"/s\"\nserve = \"{serve}\"");
         AppConnector::new(
-            &SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap(),
+            &SidecarConfig::from_toml(Path::new("x"), &text, Default::default()).unwrap(),
         )
     }
 
@@ -270,7 +269,7 @@ mod tests {
     /// A workload at 127.0.0.61 to which `target` is assigned as port 80 of `pay.shop`.
     fn assigned(target: u16, inbound: &str) -> AppConnector {
         let text = format!("state-dir = \"/s\"\noverlay = \"127.0.0.61:0\"\n[inbound]\n{inbound}");
-        let config = SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default());
+        let config = SidecarConfig::from_toml(Path::new("x"), &text, Default::default());
         let config = config.unwrap();
         let app = AppConnector::new(&config);
         app.set_served(&config, &[format!("pay.shop:80=127.0.0.1:{target}").parse().unwrap()]);

@@ -76,14 +76,13 @@ fn is_file(metadata: &std::fs::Metadata) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::SidecarOptions;
 
     #[test]
     fn files_that_are_not_there_are_named() {
         let dir = tempfile::tempdir().unwrap();
         let (state, gone) = (dir.path().join("state"), dir.path().join("gone"));
         let config = |text: String| {
-            SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap()
+            SidecarConfig::from_toml(Path::new("x"), &text, Default::default()).unwrap()
         };
         let text =
             format!("state-dir = {state:?}\ntoken-file = {gone:?}\nissuer-ca-file = {gone:?}");

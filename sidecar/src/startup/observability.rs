@@ -38,7 +38,7 @@ pub(super) fn start_export(
     let exporter = OtlpExporter::start(&config.otlp, resource(control), all)?;
     if let Some(exporter) = &exporter {
         metrics.tracer.get_or_init(|| Tracer {
-            sampler: config.otlp.sampler(),
+            sampler: config.sampler,
             spans: exporter.spans(),
             cluster: control.cluster().id,
             overlay: overlay.clone(),

@@ -132,7 +132,7 @@ pub(super) fn small_path_mtu(path: &PathSample, cluster: &str) -> SidecarProblem
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{SidecarConfig, SidecarOptions};
+    use crate::config::SidecarConfig;
     use std::net::TcpListener;
 
     #[test]
@@ -151,7 +151,7 @@ mod tests {
         socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
         let addr = socket.local_addr().unwrap().as_socket().unwrap();
         let text = format!("state-dir = \"/s\"\nserve = \"pay.shop:80={addr}\"");
-        let config = SidecarConfig::from_toml("x".as_ref(), &text, SidecarOptions::default());
+        let config = SidecarConfig::from_toml("x".as_ref(), &text, Default::default());
         let (app, pay) = (AppConnector::new(&config.unwrap()), "pay.shop".parse().unwrap());
         assert_eq!(wrong_local_ports(&app, Vec::new), []);
 

@@ -1,7 +1,7 @@
 //! Passes requests through the traces of two sidecars.
 
 use super::*;
-use crate::config::{SidecarConfig, SidecarOptions};
+use crate::config::SidecarConfig;
 use causeway_model::Protocol;
 use http::HeaderName;
 
@@ -12,8 +12,8 @@ fn sampler(share: &str) -> Option<Sampler> {
     let text = format!(
         "state-dir = \"/s\"\notlp-endpoint = \"http://127.0.0.1:4318\"\ntrace-sampling = {share}"
     );
-    let config = SidecarConfig::from_toml("x".as_ref(), &text, SidecarOptions::default());
-    Some(config.unwrap().otlp.sampler())
+    let config = SidecarConfig::from_toml("x".as_ref(), &text, Default::default());
+    Some(config.unwrap().sampler)
 }
 
 fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {

@@ -96,8 +96,13 @@ pub const CRATES: &[Crate] = &[
         .below(4)
         .using(&["gateway/state", "gateway/links"]),
     row("causeway-gateway", "gateway", 7).below(4).using(&["gateway/"]),
-    row("causeway-sidecar", "sidecar", 4).below(4).never(&["registry/", "gateway"]),
-    row("causeway-inject", "kubernetes/inject", 5).below(1).using(&["sidecar"]),
+    row("causeway-sidecar-config", "sidecar/config", 4).below(4).never(&[
+        "registry/",
+        "gateway",
+        "sidecar/capture",
+    ]),
+    row("causeway-sidecar", "sidecar", 5).below(5).never(&["registry/", "gateway"]),
+    row("causeway-inject", "kubernetes/inject", 5).below(1).using(&["sidecar/config"]),
     row("causeway-istio", "kubernetes/istio", 2).using(MODEL_POLICY).pure(),
     row("causeway-controller", "kubernetes/controller", 8).below(8),
     row("causeway", "cli", 8).below(8),

@@ -5,14 +5,12 @@
 use super::node_agent;
 use crate::error::CliError;
 use crate::output::{self, TextTable};
-use crate::value_parsers::Switch;
 use anyhow::Result;
 use causeway_capture::config::{CaptureMethod, vip_range_conflict};
 use causeway_capture::{
     CaptureChanges, CaptureConfig, CaptureError, CaptureFinding, CaptureMode, CaptureOptions,
-    CapturePlan, InboundMode, LocalHost,
+    CapturePlan, LocalHost,
 };
-use causeway_model::VipRange;
 use causeway_runtime::ConfigErrors;
 use clap::error::ErrorKind;
 use std::ffi::OsString;
@@ -64,97 +62,8 @@ pub(super) struct SidecarInitArgs {
     /// With --agent: run the sidecar afterwards, with these flags
     #[arg(last = true, value_name = "FLAG", requires = "agent")]
     then: Vec<OsString>,
-    /// Allow unprivileged processes to bind ports below 1024, for a sidecar that listens on such a
-    /// service port
-    #[arg(long)]
-    unprivileged_ports: bool,
-    /// The range of IPv4 virtual addresses, from 240.0.0.0/8 to 254.0.0.0/8; the sidecar needs the
-    /// same
-    #[arg(long, value_name = "CIDR", default_value_t)]
-    vip_range: VipRange,
-    /// Whether IPv4 is captured [default: on]
-    #[arg(long, value_enum, value_name = "ON|OFF")]
-    ipv4: Option<Switch>,
-    /// Whether IPv6 is captured [default: on if loopback has IPv6]
-    #[arg(long, value_enum, value_name = "ON|OFF")]
-    ipv6: Option<Switch>,
     #[command(flatten)]
-    redirect: RedirectFlags,
-    #[command(flatten)]
-    vip: VipFlags,
-}
-
-/// Flags for `redirect` only. Values stay strings here, so that all errors can be reported
-/// together.
-#[derive(Debug, clap::Args)]
-#[command(next_help_heading = "With --capture redirect")]
-struct RedirectFlags {
-    /// A user that the sidecar runs as, by name or number; repeatable
-    #[arg(long, value_name = "USER", value_delimiter = ',')]
-    uid: Vec<String>,
-    /// A group that the sidecar runs as, by name or number; instead of or in addition to --uid
-    /// [default: causeway-sidecar, without --uid]
-    #[arg(long, value_name = "GROUP", value_delimiter = ',')]
-    gid: Vec<String>,
-    /// Port for captured TCP and UDP traffic, on 127.0.0.1 and ::1 [default: 15001]
-    #[arg(long, value_name = "PORT")]
-    outbound_port: Option<String>,
-    /// Port for captured DNS queries, on 127.0.0.1 and ::1 [default: 15053]
-    #[arg(long, value_name = "PORT")]
-    dns_port: Option<String>,
-    /// Also capture UDP to virtual addresses; needs the kernel module nft_tproxy [default: true]
-    #[arg(long, value_name = "BOOL")]
-    capture_udp: Option<bool>,
-    /// Capture TCP to these ports only [default: all]
-    #[arg(long, value_name = "PORT|FIRST-LAST", value_delimiter = ',')]
-    include_port: Vec<String>,
-    /// Do not capture traffic to these ports; 53 disables DNS capture
-    #[arg(long, value_name = "PORT|FIRST-LAST", value_delimiter = ',')]
-    exclude_port: Vec<String>,
-    /// Capture TCP to these networks only [default: all]
-    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
-    include_cidr: Vec<String>,
-    /// Do not capture TCP to these networks; DNS is still captured, unless excluded by
-    /// --exclude-port 53 or --exclude-uid
-    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
-    exclude_cidr: Vec<String>,
-    /// Do not capture traffic from this user, by name or number; repeatable. A local DNS resolver
-    /// must be excluded. The usual users of systemd-resolved, dnsmasq, unbound, BIND, PowerDNS and
-    /// Knot are excluded automatically
-    #[arg(long, value_name = "USER", value_delimiter = ',')]
-    exclude_uid: Vec<String>,
-    /// How to handle plaintext traffic from other hosts to served ports [default: pass]
-    #[arg(long, value_enum, value_name = "POLICY")]
-    inbound: Option<InboundArg>,
-    /// An address or network exempt from --inbound; `gateway` is this host's default
-    /// gateway, the source of health checks on most Kubernetes nodes. Repeatable
-    #[arg(long, value_name = "CIDR|gateway", value_delimiter = ',')]
-    inbound_from: Vec<String>,
-    /// A port that the application serves, for --inbound; repeatable
-    #[arg(long, value_name = "PORT[/udp]", value_delimiter = ',')]
-    served_port: Vec<String>,
-}
-
-/// Flags for `vip` only.
-#[derive(Debug, clap::Args)]
-#[command(next_help_heading = "With --capture vip")]
-struct VipFlags {
-    /// A resolv.conf to point at the sidecar; the original is saved as FILE.causeway
-    #[arg(long, value_name = "FILE")]
-    resolv_conf: Option<PathBuf>,
-    /// The address on which the sidecar serves DNS, on port 53
-    #[arg(long, value_name = "IP")]
-    dns: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum InboundArg {
-    /// Let it reach the application
-    Pass,
-    /// Reset connections
-    Refuse,
-    /// Send connections to the sidecar's port 15006, and refuse UDP
-    Redirect,
+    options: CaptureOptions,
 }
 
 const NOTHING_TO_INSTALL: &str =
@@ -177,12 +86,11 @@ impl SidecarInitArgs {
     pub(super) fn run(self) -> Result<ExitCode> {
         self.check_kubernetes_networks()?;
         if let Some(agent) = self.agent {
-            node_agent::install(agent, self.vip_range, &self.then)?;
+            node_agent::install(agent, self.options.vip_range, &self.then)?;
             return exec_sidecar(&self.then);
         }
         let (mode, check, print, once) = (self.capture, self.check, self.print, self.once);
-        let config =
-            self.options().build(mode, &LocalHost).map_err(|errors| usage_error(&errors))?;
+        let config = self.options.build(mode, &LocalHost).map_err(|errors| usage_error(&errors))?;
         if print {
             let plan = CapturePlan::new(&config);
             output::print(&if plan.is_empty() {
@@ -204,42 +112,13 @@ impl SidecarInitArgs {
 
     /// In a pod, rejects virtual addresses that would hide Services or nodes.
     fn check_kubernetes_networks(&self) -> Result<()> {
-        if self.capture == CaptureMode::Listen || self.ipv4.is_some_and(|ipv4| !ipv4.is_on()) {
+        if self.capture == CaptureMode::Listen || self.options.ipv4 == Some(false) {
             return Ok(());
         }
         let api = std::env::var("KUBERNETES_SERVICE_HOST").ok().and_then(|ip| ip.parse().ok());
         let real = api.into_iter().chain(self.agent.map(|agent| agent.ip()));
-        let Some(error) = vip_range_conflict(self.vip_range, real) else { return Ok(()) };
+        let Some(error) = vip_range_conflict(self.options.vip_range, real) else { return Ok(()) };
         Err(usage_error(&ConfigErrors { path: PathBuf::new(), errors: vec![error] }))
-    }
-
-    fn options(self) -> CaptureOptions {
-        let (redirect, vip) = (self.redirect, self.vip);
-        CaptureOptions {
-            uid: redirect.uid,
-            gid: redirect.gid,
-            exclude_uid: redirect.exclude_uid,
-            outbound_port: redirect.outbound_port,
-            dns_port: redirect.dns_port,
-            capture_udp: redirect.capture_udp,
-            include_port: redirect.include_port,
-            exclude_port: redirect.exclude_port,
-            include_cidr: redirect.include_cidr,
-            exclude_cidr: redirect.exclude_cidr,
-            inbound: redirect.inbound.map(|word| match word {
-                InboundArg::Pass => InboundMode::Pass,
-                InboundArg::Refuse => InboundMode::Refuse,
-                InboundArg::Redirect => InboundMode::Redirect,
-            }),
-            inbound_from: redirect.inbound_from,
-            served_port: redirect.served_port,
-            vip_range: self.vip_range,
-            ipv4: self.ipv4.map(Switch::is_on),
-            ipv6: self.ipv6.map(Switch::is_on),
-            unprivileged_ports: self.unprivileged_ports,
-            resolv_conf: vip.resolv_conf,
-            dns: vip.dns,
-        }
     }
 }
 
@@ -332,6 +211,7 @@ fn capture_error(error: &CaptureError) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_capture::InboundMode;
     use clap::Parser;
 
     #[derive(Parser)]
@@ -342,7 +222,7 @@ mod tests {
 
     fn options(line: &str) -> CaptureOptions {
         let parsed = TestCli::try_parse_from(std::iter::once("x").chain(line.split_whitespace()));
-        parsed.unwrap_or_else(|error| panic!("{line}: {error}")).init.options()
+        parsed.unwrap_or_else(|error| panic!("{line}: {error}")).init.options
     }
 
     #[test]

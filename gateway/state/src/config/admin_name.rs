@@ -55,6 +55,8 @@ impl fmt::Display for AdminName {
     }
 }
 
+causeway_runtime::serialize_as_text!(AdminName);
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,7 +3,7 @@
 
 use causeway_catalog::Command;
 use causeway_forwarder::{BoundForwarder, ForwarderConfig, SourceLimits};
-use causeway_gateway_state::config::{GatewayOptions, load};
+use causeway_gateway_state::config::load;
 use causeway_gateway_state::node::LocalNode;
 use causeway_gateway_state::revalidation::wait_until_untrusted;
 use causeway_gateway_state::{ClusterPeers, GatewayState, spawn_tasks};
@@ -12,6 +12,7 @@ use causeway_identity::{
     server_config,
 };
 use causeway_model::{ClusterFacts, GatewayFacts, GatewayRole, Locality, NodeId, SpiffeId};
+use causeway_runtime::SettingFlags;
 use causeway_runtime::{Drain, DrainTrigger, Tasks};
 use causeway_store::{Registry, StoreConfig};
 use causeway_transport::gateway::GatewayEndpoint;
@@ -37,16 +38,14 @@ impl Fixture {
     /// Starts the gateway. It accepts no connections unless a server is also started.
     pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let options = GatewayOptions {
-            cluster: Some("iad".into()),
-            name: Some("iad-1".into()),
-            region: Some("us-ashburn-1".into()),
-            zone: Some("AD-1".into()),
-            data_dir: Some(dir.path().join("data").display().to_string()),
-            listen: vec!["127.0.0.1:0".into()],
-            threads: Some("1".into()),
-            ..GatewayOptions::default()
-        };
+        let options = SettingFlags::default()
+            .with("cluster", "iad")
+            .with("name", "iad-1")
+            .with("region", "us-ashburn-1")
+            .with("zone", "AD-1")
+            .with("data-dir", dir.path().join("data").display().to_string())
+            .with("listen", "127.0.0.1:0")
+            .with("forwarder.threads", "1");
         let config = load(None, options).unwrap();
         let tasks = Tasks::new();
         let forwarder = ForwarderConfig {
@@ -105,7 +104,7 @@ impl Fixture {
                     let Ok(connection) = incoming.await else { return };
                     let serving =
                         serve(state.clone(), connection.clone(), peer_identity(&connection).ok());
-                    let untrusted = wait_until_untrusted(state.node.bundles(), &connection);
+                    let untrusted = wait_until_untrusted(state.replica.node.bundles(), &connection);
                     tokio::select! {
                         () = serving => {}
                         (code, message) = untrusted => close(&connection, code, &message),
@@ -128,7 +127,7 @@ impl Fixture {
 
     /// Connects using `protocol`, with `svid` or without a certificate.
     pub(crate) async fn dial(&self, protocol: &[u8], svid: Option<&SvidSource>) -> Client {
-        let node = &self.state.node;
+        let node = &self.state.replica.node;
         let bundles: &BundleStore = node.bundles();
         let rule = ServerRule::GatewayNode(node.spiffe_id());
         let tls = client_config(rule, bundles, svid, protocol).unwrap();
@@ -158,7 +157,7 @@ impl Fixture {
 
     pub(crate) async fn stop(self) {
         self.state.endpoint.close(CloseCode::GoingAway, "the test is over");
-        self.state.registry.shutdown().await.unwrap();
+        self.state.replica.registry.shutdown().await.unwrap();
         self.state.tasks.shutdown(Duration::from_secs(5)).await.unwrap();
     }
 }

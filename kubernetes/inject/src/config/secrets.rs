@@ -1,6 +1,7 @@
 //! Finds the files that settings refer to. In a pod, they come from Secrets.
 
-use super::items;
+use super::{items, lookup};
+use crate::sidecar_keys;
 use toml::{Table, Value};
 
 /// The file `NAME/KEY` in this directory is that key of the Secret `NAME`.
@@ -10,10 +11,11 @@ pub(super) const CONTAINER_FILES: [&str; 2] = ["/etc/resolv.conf", "/dev/null"];
 
 /// The key and path of each file in `table`.
 pub(super) fn files(table: &Table) -> impl Iterator<Item = (&'static str, &str)> {
-    let texts = |key: &str| table.get(key).into_iter().flat_map(items).filter_map(Value::as_str);
+    let texts =
+        |key: &str| lookup(table, key).into_iter().flat_map(items).filter_map(Value::as_str);
     let headers = texts("otlp-header")
         .filter_map(|header| Some(("otlp-header", header.split_once('=')?.1.strip_prefix('@')?)));
-    ["otlp-ca-file", "issuer-ca-file", "dns-resolv-conf"]
+    sidecar_keys::files()
         .into_iter()
         .flat_map(move |key| texts(key).map(move |path| (key, path)))
         .chain(headers)

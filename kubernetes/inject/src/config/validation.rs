@@ -2,31 +2,15 @@
 
 use super::lookup;
 use super::secrets::{CONTAINER_FILES, SECRETS_DIR, files, secret_name};
+use crate::sidecar_keys;
 use causeway_runtime::logs::check_filter;
 use causeway_runtime::{ConfigError, ConfigReader, LogError};
-use causeway_sidecar::{CaptureMode, SidecarConfig, SidecarOptions};
+use causeway_sidecar_config::SidecarConfig;
 use std::path::Path;
 use toml::{Table, Value};
 
 /// The limit for each level. All levels together must fit into one argument of a process.
 const MAX_TEXT_BYTES: usize = 16 << 10;
-
-/// Keys that must match the pod's volumes, probes or capture rules.
-const RESERVED_KEYS: [&str; 13] = [
-    "addresses",
-    "capture",
-    "capture-udp",
-    "dns-listen",
-    "inbound.probes",
-    "instance",
-    "join-with",
-    "outbound-port",
-    "pin",
-    "state-dir",
-    "telemetry",
-    "token",
-    "token-file",
-];
 
 /// Parses the text of one level, or returns its mistakes.
 pub(super) fn parse(text: &str) -> Result<Table, Vec<String>> {
@@ -49,7 +33,8 @@ pub(super) fn parse(text: &str) -> Result<Table, Vec<String>> {
 
 /// The reasons why a sidecar in a pod would not work with `table`.
 pub(super) fn problems(table: &Table) -> Vec<String> {
-    let reserved = RESERVED_KEYS.iter().filter(|key| lookup(table, key).is_some());
+    let reserved_keys = sidecar_keys::reserved();
+    let reserved = reserved_keys.iter().filter(|key| lookup(table, key).is_some());
     let mut problems: Vec<String> = reserved
         .map(|key| format!("{key}: the injector determines this setting in pods, so remove it"))
         .collect();
@@ -63,7 +48,7 @@ pub(super) fn problems(table: &Table) -> Vec<String> {
         format!("{key}: {path:?} is not a file of a Secret: expected {SECRETS_DIR}/SECRET/KEY")
     }));
     let mut example = table.clone();
-    example.retain(|key, _| !RESERVED_KEYS.contains(&key));
+    example.retain(|key, _| !reserved_keys.contains(&key));
     for (key, value) in &mut example {
         substitute(key, value, &mut problems);
     }
@@ -98,12 +83,7 @@ fn substitute(key: &str, value: &mut Value, problems: &mut Vec<String>) {
 }
 
 fn sidecar_problems(table: &Table) -> Vec<String> {
-    let mut flags = SidecarOptions {
-        state_dir: Some("state".into()),
-        instance: Some("pod".to_owned()),
-        ..SidecarOptions::default()
-    };
-    flags.capture.capture = Some(CaptureMode::Redirect);
+    let flags = [("state-dir", "state"), ("instance", "pod"), ("capture", "redirect")].into();
     let errors = SidecarConfig::from_toml(Path::new(""), &table.to_string(), flags).err();
     errors.iter().flat_map(|errors| &errors.errors).map(ToString::to_string).collect()
 }

@@ -3,6 +3,7 @@
 //! Both are environment variables, because an older image ignores those but refuses unknown flags.
 //! Owners are derived from names, so that admission needs no call to the API server.
 
+use crate::pod_manifest::PodManifest;
 use serde_json::{Value, json};
 
 const OWNER_ENV: &str = "CAUSEWAY_WORKLOAD_OWNER";
@@ -24,18 +25,13 @@ pub(crate) struct PodOwner {
 
 impl PodOwner {
     /// The owner of a pod, by the reference to its controller.
-    pub(crate) fn of_pod(pod: &Value) -> Self {
-        let mut references = pod["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-        let controller = references.find(|reference| reference["controller"] == true);
-        let text = |key: &str| controller.and_then(|of| of[key].as_str()).unwrap_or_default();
-        Self::new(text("kind"), text("name"), pod)
+    pub(crate) fn of_pod(pod: &PodManifest) -> Self {
+        Self::new(&pod.controller.kind, &pod.controller.name, pod)
     }
 
     /// The owner of `pod`, a pod or template of the object with this `kind` and `name`.
-    pub(crate) fn new(kind: &str, name: &str, pod: &Value) -> Self {
-        let label =
-            |key: &str| pod["metadata"]["labels"][key].as_str().filter(|value| !value.is_empty());
-        let without_hash = |key| name.strip_suffix(label(key)?)?.strip_suffix('-');
+    pub(crate) fn new(kind: &str, name: &str, pod: &PodManifest) -> Self {
+        let without_hash = |key| name.strip_suffix(pod.label(key)?)?.strip_suffix('-');
         let name = match kind {
             "ReplicaSet" => [ROLLOUT_HASH, "pod-template-hash"]
                 .into_iter()
@@ -53,7 +49,7 @@ impl PodOwner {
         };
         let version_label = match kind {
             "Rollout" => Some(ROLLOUT_HASH),
-            _ => VERSION_LABELS.into_iter().find(|key| label(key).is_some()),
+            _ => VERSION_LABELS.into_iter().find(|key| pod.label(key).is_some()),
         };
         Self { name: (!name.is_empty()).then(|| name.to_owned()), version_label }
     }

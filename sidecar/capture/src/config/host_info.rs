@@ -37,10 +37,7 @@ impl HostInfo for LocalHost {
     }
 
     fn has_ipv6(&self) -> bool {
-        // Use `thread-self`, because a thread can have its own network namespace.
-        let addresses =
-            std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
-        addresses.lines().any(|line| line.split_whitespace().next_back() == Some("lo"))
+        causeway_runtime::bind::loopback_has_ipv6()
     }
 
     fn gateways(&self) -> Vec<IpAddr> {

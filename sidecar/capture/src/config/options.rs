@@ -7,6 +7,7 @@ use super::{
 };
 use causeway_model::VipRange;
 use causeway_runtime::{ConfigError, ConfigErrors};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -26,47 +27,83 @@ const RESOLVER_USERS: [&str; 8] = [
     "knot-resolver",
 ];
 
-/// The raw flag values. Each flag is named after its field, with hyphens.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+const REDIRECT: &str = "With --capture redirect";
+const VIP: &str = "With --capture vip";
+
+/// The flags. Most values stay strings here, so that all errors can be reported together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
+#[allow(rustdoc::broken_intra_doc_links, reason = "help texts")]
 pub struct CaptureOptions {
-    /// The sidecar's users, by id or name.
-    pub uid: Vec<String>,
-    /// The sidecar's groups, by id or name.
-    pub gid: Vec<String>,
-    /// Users whose traffic is not captured.
-    pub exclude_uid: Vec<String>,
-    /// The port for captured TCP and UDP.
-    pub outbound_port: Option<String>,
-    /// The port for captured DNS queries.
-    pub dns_port: Option<String>,
-    /// Whether to capture UDP to virtual addresses; on by default.
-    pub capture_udp: Option<bool>,
-    /// Destination ports to capture TCP for.
-    pub include_port: Vec<String>,
-    /// Destination ports to exclude.
-    pub exclude_port: Vec<String>,
-    /// Destination networks to capture TCP for.
-    pub include_cidr: Vec<String>,
-    /// Destination networks to exclude for TCP.
-    pub exclude_cidr: Vec<String>,
-    /// How to treat plain traffic to served ports.
-    pub inbound: Option<InboundMode>,
-    /// Hosts that are exempt from `--inbound`.
-    pub inbound_from: Vec<String>,
-    /// The ports that the workload serves.
-    pub served_port: Vec<String>,
-    /// Whether IPv4 is captured.
-    pub ipv4: Option<bool>,
-    /// Whether IPv6 is captured; defaults to whether loopback has IPv6.
-    pub ipv6: Option<bool>,
-    /// The range of virtual addresses.
-    pub vip_range: VipRange,
-    /// Whether to let unprivileged processes bind ports below 1024.
+    /// Allow unprivileged processes to bind ports below 1024, for a sidecar that listens on such a
+    /// service port
+    #[arg(long)]
     pub unprivileged_ports: bool,
-    /// A `resolv.conf` to point at the sidecar.
+    /// The range of IPv4 virtual addresses, from 240.0.0.0/8 to 254.0.0.0/8; the sidecar needs the
+    /// same
+    #[arg(long, value_name = "CIDR", default_value_t)]
+    pub vip_range: VipRange,
+    /// Whether IPv4 is captured [default: on]
+    #[arg(long, value_parser = switch(), value_name = "ON|OFF")]
+    pub ipv4: Option<bool>,
+    /// Whether IPv6 is captured [default: on if loopback has IPv6]
+    #[arg(long, value_parser = switch(), value_name = "ON|OFF")]
+    pub ipv6: Option<bool>,
+
+    /// A user that the sidecar runs as, by name or number; repeatable
+    #[arg(long, value_name = "USER", value_delimiter = ',', help_heading = REDIRECT)]
+    pub uid: Vec<String>,
+    /// A group that the sidecar runs as, by name or number; instead of or in addition to --uid
+    /// [default: causeway-sidecar, without --uid]
+    #[arg(long, value_name = "GROUP", value_delimiter = ',', help_heading = REDIRECT)]
+    pub gid: Vec<String>,
+    /// Port for captured TCP and UDP traffic, on 127.0.0.1 and ::1 [default: 15001]
+    #[arg(long, value_name = "PORT", help_heading = REDIRECT)]
+    pub outbound_port: Option<String>,
+    /// Port for captured DNS queries, on 127.0.0.1 and ::1 [default: 15053]
+    #[arg(long, value_name = "PORT", help_heading = REDIRECT)]
+    pub dns_port: Option<String>,
+    /// Also capture UDP to virtual addresses; needs the kernel module nft_tproxy [default: true]
+    #[arg(long, value_name = "BOOL", help_heading = REDIRECT)]
+    pub capture_udp: Option<bool>,
+    /// Capture TCP to these ports only [default: all]
+    #[arg(long, value_name = "PORT|FIRST-LAST", value_delimiter = ',', help_heading = REDIRECT)]
+    pub include_port: Vec<String>,
+    /// Do not capture traffic to these ports; 53 disables DNS capture
+    #[arg(long, value_name = "PORT|FIRST-LAST", value_delimiter = ',', help_heading = REDIRECT)]
+    pub exclude_port: Vec<String>,
+    /// Capture TCP to these networks only [default: all]
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', help_heading = REDIRECT)]
+    pub include_cidr: Vec<String>,
+    /// Do not capture TCP to these networks; DNS is still captured, unless excluded by
+    /// --exclude-port 53 or --exclude-uid
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', help_heading = REDIRECT)]
+    pub exclude_cidr: Vec<String>,
+    /// Do not capture traffic from this user, by name or number; repeatable. A local DNS resolver
+    /// must be excluded. The usual users of systemd-resolved, dnsmasq, unbound, BIND, PowerDNS and
+    /// Knot are excluded automatically
+    #[arg(long, value_name = "USER", value_delimiter = ',', help_heading = REDIRECT)]
+    pub exclude_uid: Vec<String>,
+    /// How to handle plaintext traffic from other hosts to served ports [default: pass]
+    #[arg(long, value_enum, value_name = "POLICY", help_heading = REDIRECT)]
+    pub inbound: Option<InboundMode>,
+    /// An address or network exempt from --inbound; `gateway` is this host's default
+    /// gateway, the source of health checks on most Kubernetes nodes. Repeatable
+    #[arg(long, value_name = "CIDR|gateway", value_delimiter = ',', help_heading = REDIRECT)]
+    pub inbound_from: Vec<String>,
+    /// A port that the application serves, for --inbound; repeatable
+    #[arg(long, value_name = "PORT[/udp]", value_delimiter = ',', help_heading = REDIRECT)]
+    pub served_port: Vec<String>,
+
+    /// A resolv.conf to point at the sidecar; the original is saved as FILE.causeway
+    #[arg(long, value_name = "FILE", help_heading = VIP)]
     pub resolv_conf: Option<PathBuf>,
-    /// The name server address to write into it.
+    /// The address on which the sidecar serves DNS, on port 53
+    #[arg(long, value_name = "IP", help_heading = VIP)]
     pub dns: Option<String>,
+}
+
+fn switch() -> impl TypedValueParser<Value = bool> {
+    PossibleValuesParser::new(["on", "off"]).map(|word| word == "on")
 }
 
 impl CaptureOptions {

@@ -1,7 +1,8 @@
 use super::*;
-use crate::config::{GatewayOptions, load};
+use crate::config::load;
 use causeway_identity::ClusterCa;
 use causeway_model::{ClusterFacts, ClusterId, Locality};
+use causeway_runtime::SettingFlags;
 use causeway_wire::join_token::TokenCore;
 use causeway_wire::view::BundleView;
 use std::os::unix::fs::PermissionsExt;
@@ -11,15 +12,15 @@ use std::time::SystemTime;
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn config(data_dir: &Path) -> GatewayConfig {
-    let options = GatewayOptions {
-        cluster: Some("iad".into()),
-        region: Some("us-ashburn-1".into()),
-        zone: Some("AD-1".into()),
-        data_dir: Some(data_dir.display().to_string()),
-        listen: vec!["127.0.0.1:0".into()],
-        ..GatewayOptions::default()
-    };
-    GatewayConfig { role: GatewayRole::Forwarder, ..load(None, options).unwrap() }
+    let options = SettingFlags::default()
+        .with("cluster", "iad")
+        .with("region", "us-ashburn-1")
+        .with("zone", "AD-1")
+        .with("data-dir", data_dir.display().to_string())
+        .with("listen", "127.0.0.1:0");
+    let mut config = load(None, options).unwrap();
+    config.settings.role = GatewayRole::Forwarder;
+    config
 }
 
 fn token(role: GatewayRole) -> JoinToken {

@@ -1,51 +1,82 @@
 //! Health check configuration: the `[[health]]` tables and the shorthand flag.
 
-use super::spec::ServeSpec;
+use crate::keywords::from_variant_name;
+use crate::spec::ServeSpec;
 use causeway_model::{Health, ParseError, Protocol, ServiceName};
-use causeway_runtime::config::{ConfigDuration, ConfigSection};
-use serde::{Serialize, Serializer};
+use causeway_runtime::config::setting::{duration, optional, secs, value};
+use causeway_runtime::{ConfigDuration, ConfigSection, Settings, serialize_as_text, settings};
+use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
+use std::ops::Deref;
 use std::str::FromStr;
 use std::time::Duration;
 
 /// Maximum number of configured checks.
 const MAX_CHECKS: usize = 64;
 
-/// A health check of a service port.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
+settings! {
+    /// The keys of a `[[health]]` table.
+    #[derive(Eq)]
+    pub struct HealthCheckSettings {
+        /// The served service to check. Required.
+        service: Option<ServiceName> =
+            optional("SERVICE").read_with(|table, key| Some(table.required(key))),
+        /// The service port [default: every served TCP port].
+        pub port: Option<u16> = optional("PORT"),
+        /// Whether to open a connection or to send a request. Required.
+        kind: Option<HealthCheckKind> =
+            optional("tcp|http").read_with(|table, key| Some(table.required(key))),
+        /// Request path of an HTTP check [default: /].
+        pub path: Option<String> = optional("PATH"),
+        /// `Host` header of an HTTP check [default: the service name].
+        pub host: Option<String> = optional("HOST"),
+        /// Expected status of an HTTP check.
+        pub expect: StatusRange = value("STATUS[-STATUS]", StatusRange { first: 200, last: 399 }),
+        /// Time between checks, 100ms to 1h. A refused check is repeated sooner, as with
+        /// `passive-health`.
+        pub interval: ConfigDuration = duration(secs(5)),
+        /// Timeout of a check, 10ms to 5m.
+        pub timeout: ConfigDuration = duration(secs(1)),
+        /// Consecutive passes needed to become healthy, 1 to 100.
+        pub healthy_threshold: u32 = value("N", 1),
+        /// Consecutive failures needed to become unhealthy, 1 to 100. One refused connection is
+        /// enough.
+        pub unhealthy_threshold: u32 = value("N", 3),
+        /// Health before the first check completes. With the default, an application gets no
+        /// traffic before it has started.
+        pub start: StartHealth = value("unhealthy|healthy", StartHealth::Unhealthy),
+    }
+}
+
+/// A health check of a service port. Dereferences to its optional settings.
+///
+/// As a flag, it is `SERVICE.NAMESPACE[:PORT]=tcp` or `SERVICE.NAMESPACE[:PORT]=http:/PATH`. Other
+/// settings then use their defaults.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthCheck {
     /// The service.
     pub service: ServiceName,
-    /// The port; `None` checks every served TCP port.
-    pub port: Option<u16>,
     /// The kind of check.
     pub kind: HealthCheckKind,
-    /// Request path of an HTTP check; defaults to `/`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub path: Option<String>,
-    /// `Host` header of an HTTP check; defaults to the service name.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub host: Option<String>,
-    /// Expected status of an HTTP check; defaults to 200-399.
-    pub expect: StatusRange,
-    /// Time between checks; 100 ms to 1 h, default 5 s. A refused check is repeated sooner, see
-    /// [`crate::SidecarConfig::passive_health`].
-    pub interval: ConfigDuration,
-    /// Timeout of a check; 10 ms to 5 min, default 1 s.
-    pub timeout: ConfigDuration,
-    /// Consecutive passes needed to become healthy; 1 to 100, default 1.
-    pub healthy_threshold: u32,
-    /// Consecutive failures needed to become unhealthy; 1 to 100, default 3. One refused connection
-    /// is enough.
-    pub unhealthy_threshold: u32,
-    /// Health before the first check completes. Defaults to unhealthy, so that an application gets
-    /// no traffic before it has started.
-    pub start: StartHealth,
+    settings: HealthCheckSettings,
+}
+
+impl Deref for HealthCheck {
+    type Target = HealthCheckSettings;
+
+    fn deref(&self) -> &HealthCheckSettings {
+        &self.settings
+    }
+}
+
+impl Serialize for HealthCheck {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.effective().map_err(serde::ser::Error::custom)?.serialize(serializer)
+    }
 }
 
 /// The kind of a health check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HealthCheckKind {
     /// Opens a TCP connection.
@@ -55,7 +86,7 @@ pub enum HealthCheckKind {
 }
 
 /// Health before the first check completes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StartHealth {
     /// The endpoint receives no traffic.
@@ -71,45 +102,26 @@ pub struct StatusRange {
     last: u16,
 }
 
-/// A check given as a flag: `SERVICE.NAMESPACE[:PORT]=tcp` or
-/// `SERVICE.NAMESPACE[:PORT]=http:/PATH`. Other settings use their defaults.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HealthSpec(HealthCheck);
-
-const KIND_HINT: &str = "expected tcp or http";
-const START_HINT: &str = "expected unhealthy or healthy";
 const RANGE_HINT: &str =
     "expected a status such as 204 or a range such as 200-399, from 100 to 599";
 const SPEC_HINT: &str = "expected SERVICE.NAMESPACE=tcp or SERVICE.NAMESPACE=http:/PATH, for \
     example payments.shop=http:/healthz; a port may follow the name, as in payments.shop:80=tcp";
 
 impl HealthCheck {
-    /// A check of `kind` with default settings.
-    fn with_defaults(service: ServiceName, port: Option<u16>, kind: HealthCheckKind) -> Self {
-        Self {
-            service,
-            port,
-            kind,
-            path: None,
-            host: None,
-            expect: StatusRange { first: 200, last: 399 },
-            interval: ConfigDuration::from_secs(5),
-            timeout: ConfigDuration::from_secs(1),
-            healthy_threshold: 1,
-            unhealthy_threshold: 3,
-            start: StartHealth::Unhealthy,
-        }
+    /// Returns `None` if a required setting is missing.
+    fn new(settings: HealthCheckSettings) -> Option<Self> {
+        Some(Self { service: settings.service.clone()?, kind: settings.kind?, settings })
     }
 
     /// Whether this check applies to `serve`.
-    pub(crate) fn covers(&self, serve: &ServeSpec) -> bool {
+    pub fn covers(&self, serve: &ServeSpec) -> bool {
         serve.service == self.service
             && serve.port.protocol != Protocol::Udp
             && self.port.is_none_or(|port| port == serve.port.port)
     }
 
     /// Health before the first check completes.
-    pub(crate) fn initial(&self) -> Health {
+    pub fn initial(&self) -> Health {
         match self.start {
             StartHealth::Healthy => Health::Healthy,
             StartHealth::Unhealthy => Health::Unhealthy,
@@ -125,18 +137,20 @@ impl StatusRange {
 }
 
 /// Reads the `[[health]]` tables. Flags, if any, replace all of them.
-pub(super) fn read_checks(
-    file: &ConfigSection,
-    flags: Vec<HealthSpec>,
-    serve: &[ServeSpec],
-) -> Vec<HealthCheck> {
-    let written: Vec<HealthCheck> = file.tables("health").iter().filter_map(read_one).collect();
-    let checks =
-        if flags.is_empty() { written } else { flags.into_iter().map(|spec| spec.0).collect() };
+pub(crate) fn read_checks(file: &ConfigSection, key: &str) -> Vec<HealthCheck> {
+    let read = |table: &ConfigSection| {
+        HealthCheck::new(Settings::read(table)).inspect(|check| check_bounds(table, check))
+    };
+    let written = file.tables(key).iter().filter_map(read).collect();
+    if file.has_flag(key) { file.flags(key) } else { written }
+}
+
+/// Rejects too many checks, and checks of ports that are not served.
+pub(crate) fn check_coverage(file: &ConfigSection, checks: &[HealthCheck], serve: &[ServeSpec]) {
     if checks.len() > MAX_CHECKS {
         file.reject("health", format!("{} checks, at most {MAX_CHECKS} are allowed", checks.len()));
     }
-    for check in &checks {
+    for check in checks {
         if !serve.iter().any(|serve| check.covers(serve)) {
             let port = check.port.map_or_else(String::new, |port| format!(":{port}"));
             file.reject(
@@ -145,35 +159,6 @@ pub(super) fn read_checks(
             );
         }
     }
-    checks
-}
-
-fn read_one(section: &ConfigSection) -> Option<HealthCheck> {
-    let service = section.required("service");
-    let port = section.optional("port");
-    let kind = section.required("kind");
-    let path: Option<String> = section.optional("path");
-    let host: Option<String> = section.optional("host");
-    let expect = section.optional("expect");
-    let (interval, timeout) = (section.optional("interval"), section.optional("timeout"));
-    let healthy = section.optional("healthy-threshold");
-    let unhealthy = section.optional("unhealthy-threshold");
-    let start = section.optional("start");
-    // read all keys before returning early, so that their errors are reported too
-    let defaults = HealthCheck::with_defaults(service?, port, kind?);
-    let check = HealthCheck {
-        expect: expect.unwrap_or(defaults.expect),
-        interval: interval.unwrap_or(defaults.interval),
-        timeout: timeout.unwrap_or(defaults.timeout),
-        healthy_threshold: healthy.unwrap_or(defaults.healthy_threshold),
-        unhealthy_threshold: unhealthy.unwrap_or(defaults.unhealthy_threshold),
-        start: start.unwrap_or(defaults.start),
-        path,
-        host,
-        ..defaults
-    };
-    check_bounds(section, &check);
-    Some(check)
 }
 
 fn check_bounds(section: &ConfigSection, check: &HealthCheck) {
@@ -216,12 +201,10 @@ fn check_bounds(section: &ConfigSection, check: &HealthCheck) {
 }
 
 fn is_path(path: &str) -> bool {
-    path.starts_with('/')
-        && path.len() <= 1024
-        && path.parse::<hyper::http::uri::PathAndQuery>().is_ok()
+    path.starts_with('/') && path.len() <= 1024 && path.parse::<http::uri::PathAndQuery>().is_ok()
 }
 
-impl FromStr for HealthSpec {
+impl FromStr for HealthCheck {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
@@ -240,33 +223,14 @@ impl FromStr for HealthSpec {
             Some(("http", path)) if is_path(path) => (HealthCheckKind::Http, Some(path.to_owned())),
             _ => return Err(error()),
         };
-        Ok(Self(HealthCheck { path, ..HealthCheck::with_defaults(service, port, kind) }))
+        let (service, kind) = (Some(service), Some(kind));
+        let settings = HealthCheckSettings { service, port, kind, path, ..Default::default() };
+        Self::new(settings).ok_or_else(error)
     }
 }
 
-impl FromStr for HealthCheckKind {
-    type Err = ParseError;
-
-    fn from_str(s: &str) -> Result<Self, ParseError> {
-        match s {
-            "tcp" => Ok(Self::Tcp),
-            "http" => Ok(Self::Http),
-            _ => Err(ParseError::new("kind", s, KIND_HINT)),
-        }
-    }
-}
-
-impl FromStr for StartHealth {
-    type Err = ParseError;
-
-    fn from_str(s: &str) -> Result<Self, ParseError> {
-        match s {
-            "unhealthy" => Ok(Self::Unhealthy),
-            "healthy" => Ok(Self::Healthy),
-            _ => Err(ParseError::new("start", s, START_HINT)),
-        }
-    }
-}
+from_variant_name!(HealthCheckKind, "kind", "expected tcp or http");
+from_variant_name!(StartHealth, "start", "expected unhealthy or healthy");
 
 impl FromStr for StatusRange {
     type Err = ParseError;
@@ -292,11 +256,7 @@ impl fmt::Display for StatusRange {
     }
 }
 
-impl Serialize for StatusRange {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
+serialize_as_text!(StatusRange);
 
 #[cfg(test)]
 mod tests {
@@ -304,7 +264,7 @@ mod tests {
 
     #[test]
     fn a_flag_gives_a_check_with_defaults() {
-        let check = |text: &str| text.parse::<HealthSpec>().unwrap().0;
+        let check = |text: &str| text.parse::<HealthCheck>().unwrap();
         let tcp = check("pay.shop=tcp");
         assert_eq!((tcp.kind, tcp.port, tcp.path.as_deref()), (HealthCheckKind::Tcp, None, None));
         assert_eq!((*tcp.interval, tcp.unhealthy_threshold), (Duration::from_secs(5), 3));
@@ -322,7 +282,7 @@ mod tests {
             "pay.shop:0=tcp",
             "=tcp",
         ] {
-            let said = wrong.parse::<HealthSpec>().unwrap_err().to_string();
+            let said = wrong.parse::<HealthCheck>().unwrap_err().to_string();
             assert!(said.contains("expected SERVICE.NAMESPACE=tcp"), "{wrong}: {said}");
         }
     }

@@ -1,7 +1,7 @@
 //! The probes that the sidecar performs for the platform, and who may request them.
 
+use causeway_runtime::serialize_as_text;
 use http::uri::PathAndQuery;
-use serde::{Serialize, Serializer};
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -9,24 +9,30 @@ use std::str::FromStr;
 /// A probe of the application, such as `http:8080/healthz`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeSpec {
-    pub(crate) port: u16,
-    pub(crate) action: ProbeAction,
+    /// The application's port.
+    pub port: u16,
+    /// What to do there.
+    pub action: ProbeAction,
 }
 
 /// What a probe does once it is connected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeAction {
+pub enum ProbeAction {
+    /// Nothing more.
     Tcp,
+    /// Requests this path.
     Http(PathAndQuery),
+    /// Requests this path over TLS.
     Https(PathAndQuery),
     /// Asks for the health of this gRPC service; empty for the whole server.
     Grpc(String),
 }
 
 /// An address from which probes may be requested.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum ProbeSource {
     /// The default gateways. In a pod, these usually belong to the node.
+    #[display("gateway")]
     Gateway,
     /// One address.
     Address(IpAddr),
@@ -75,12 +81,6 @@ impl fmt::Display for ProbeSpec {
     }
 }
 
-impl Serialize for ProbeSpec {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
 impl FromStr for ProbeSource {
     type Err = ProbeSyntaxError;
 
@@ -92,14 +92,7 @@ impl FromStr for ProbeSource {
     }
 }
 
-impl Serialize for ProbeSource {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Self::Gateway => serializer.serialize_str("gateway"),
-            Self::Address(ip) => serializer.collect_str(ip),
-        }
-    }
-}
+serialize_as_text!(ProbeSpec, ProbeSource);
 
 #[cfg(test)]
 mod tests {

@@ -1,14 +1,15 @@
 //! Syntax of the `serve` and `listen` entries.
 
 use causeway_model::{ParseError, ServiceName, ServicePort};
-use serde::{Serialize, Serializer};
-use std::fmt;
+use causeway_runtime::serialize_as_text;
+use derive_more::Display;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
 /// A served service port and the application's address:
 /// `SERVICE.NAMESPACE:PORT[/PROTOCOL]=IP:PORT`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display("{service}:{port}={upstream}")]
 pub struct ServeSpec {
     /// The service.
     pub service: ServiceName,
@@ -19,7 +20,8 @@ pub struct ServeSpec {
 }
 
 /// A local listener that forwards to a service port: `IP:PORT=SERVICE.NAMESPACE:PORT[/udp]`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display("{addr}={service}:{port}{}", if *udp { "/udp" } else { "" })]
 pub struct ListenSpec {
     /// The address to listen on; port 0 lets the system choose.
     pub addr: SocketAddr,
@@ -78,27 +80,4 @@ impl FromStr for ListenSpec {
     }
 }
 
-impl fmt::Display for ServeSpec {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}={}", self.service, self.port, self.upstream)
-    }
-}
-
-impl fmt::Display for ListenSpec {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let udp = if self.udp { "/udp" } else { "" };
-        write!(f, "{}={}:{}{udp}", self.addr, self.service, self.port)
-    }
-}
-
-impl Serialize for ServeSpec {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl Serialize for ListenSpec {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
+serialize_as_text!(ServeSpec, ListenSpec);

@@ -2,8 +2,8 @@
 
 use causeway_control::{CloudProvider, EvidenceSource};
 use causeway_model::{ParseError, PlatformIssuer};
+use causeway_runtime::serialize_as_text;
 use causeway_wire::control::Attest;
-use serde::{Serialize, Serializer};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -72,22 +72,7 @@ impl fmt::Display for JoinWith {
     }
 }
 
-impl Serialize for JoinWith {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-/// Serializes an optional value using `Display`.
-pub(super) fn as_text<T: fmt::Display, S: Serializer>(
-    value: &Option<T>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    match value {
-        Some(value) => serializer.collect_str(value),
-        None => serializer.serialize_none(),
-    }
-}
+serialize_as_text!(JoinWith);
 
 #[cfg(test)]
 mod tests {

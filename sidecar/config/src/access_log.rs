@@ -1,7 +1,10 @@
 //! The format and sampling of the access log.
 
-use causeway_runtime::config::ConfigSection;
-use serde::{Serialize, Serializer};
+use crate::keywords::from_variant_name;
+use causeway_runtime::config::PodUse::Annotation;
+use causeway_runtime::config::setting::{optional, value};
+use causeway_runtime::settings;
+use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -10,32 +13,23 @@ const MAX_SAMPLING_RULES: usize = 32;
 const RULE_SYNTAX: &str = "expected rules such as failed=1,404=0,2xx=0.01,all=0.1: each has \
     failed, a status, a status class or all, and a share from 0 to 1";
 
-/// The keys that start with `access-log-`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct AccessLogConfig {
-    /// The format; `None` uses that of the other log lines.
-    #[serde(rename = "access-log-format")]
-    pub format: Option<AccessLogFormat>,
-    /// Which lines are written; `None` writes all.
-    #[serde(rename = "access-log-sampling")]
-    pub sampling: Option<AccessLogRules>,
-    /// Maximum lines per second, for failures and for the rest separately; 0 means no limit.
-    #[serde(rename = "access-log-rate")]
-    pub rate: u32,
-}
-
-impl AccessLogConfig {
-    pub(super) fn read(file: &ConfigSection) -> Self {
-        Self {
-            format: file.optional("access-log-format"),
-            sampling: file.optional("access-log-sampling"),
-            rate: file.or("access-log-rate", 0),
-        }
+settings! {
+    /// The keys that start with `access-log-`.
+    pub struct AccessLogConfig {
+        /// Format of the access log; combined is Apache's [default: as --log-format].
+        pub format: Option<AccessLogFormat> =
+            optional("text|json|combined").key("access-log-format").in_pods(Annotation),
+        /// Share of access log lines to write, by the first matching rule, such as
+        /// failed=1,404=0,2xx=0.01,all=0.1 [default: all=1].
+        pub sampling: Option<AccessLogRules> =
+            optional("RULES").key("access-log-sampling").in_pods(Annotation),
+        /// Maximum access log lines per second, and as many for failures; 0 means no limit.
+        pub rate: u32 = value("N", 0).key("access-log-rate").in_pods(Annotation),
     }
 }
 
 /// The format of access log lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AccessLogFormat {
     /// `name=value` pairs.
@@ -46,18 +40,7 @@ pub enum AccessLogFormat {
     Combined,
 }
 
-impl FromStr for AccessLogFormat {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
-            "text" => Ok(Self::Text),
-            "json" => Ok(Self::Json),
-            "combined" => Ok(Self::Combined),
-            _ => Err("expected text, json or combined"),
-        }
-    }
-}
+from_variant_name!(AccessLogFormat, &'static str, |_, _| "expected text, json or combined");
 
 /// The lines that a rule applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,19 +66,21 @@ impl LineSelector {
 }
 
 /// Sampling rules, of which the first that matches applies.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(transparent)]
 pub struct AccessLogRules {
     text: String,
     /// Each with the lines that it keeps, out of [`Self::ALL`].
+    #[serde(skip)]
     rules: Vec<(LineSelector, u32)>,
 }
 
 impl AccessLogRules {
     /// The share that keeps every line.
-    pub(crate) const ALL: u32 = 1_000_000_000;
+    pub const ALL: u32 = 1_000_000_000;
 
     /// The share of such lines that is kept, out of [`Self::ALL`].
-    pub(crate) fn share(&self, status: Option<u16>, is_failed: bool) -> u32 {
+    pub fn share(&self, status: Option<u16>, is_failed: bool) -> u32 {
         let rule = self.rules.iter().find(|(selector, _)| match selector {
             LineSelector::Failed => is_failed,
             LineSelector::Statuses(range) => status.is_some_and(|status| range.contains(&status)),
@@ -124,12 +109,6 @@ impl FromStr for AccessLogRules {
             return Err("the first rule that matches applies, so put all last".to_owned());
         }
         Ok(Self { text: text.to_owned(), rules })
-    }
-}
-
-impl Serialize for AccessLogRules {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.text)
     }
 }
 

@@ -1,14 +1,12 @@
 //! Configuration parsing. All errors are reported together.
 
 use super::*;
-use crate::config::options::SidecarOptions;
-use crate::config::spec::{ListenSpec, ServeSpec};
-use causeway_runtime::config::ConfigErrors;
+use causeway_runtime::{ConfigErrors, SettingFlags, Settings};
 use proptest::prelude::*;
 use std::path::Path;
 
 fn load(text: &str) -> Result<SidecarConfig, ConfigErrors> {
-    SidecarConfig::from_toml(Path::new("side.toml"), text, SidecarOptions::default())
+    SidecarConfig::from_toml(Path::new("side.toml"), text, Default::default())
 }
 
 fn report(text: &str) -> String {
@@ -77,7 +75,7 @@ fn a_whole_file_is_read() {
     assert_eq!((config.limits.max_connections, config.limits.endpoints_per_service), (5, 16));
     assert_eq!(config.limits.max_peers_per_identity, 3, "half of all peers");
     assert_eq!(config.transport.datagram_size, 8900);
-    let shown = serde_json::to_value(&config).unwrap();
+    let shown = serde_json::to_value(config.effective().unwrap()).unwrap();
     assert_eq!(shown["serve"][0], "payments.shop:80/http=127.0.0.1:8080");
     assert_eq!(shown["limits"]["connect-timeout"], "1s");
     assert_eq!((config.handover, config.passive_health, config.health.len()), (false, false, 2));
@@ -240,14 +238,13 @@ fn every_invalid_setting_is_reported() {
 
 #[test]
 fn flags_override_the_file_and_work_without_one() {
-    let flags = SidecarOptions {
-        state_dir: Some("/s".into()),
-        weight: Some(7),
-        serve: vec!["pay.shop:80=127.0.0.1:1".parse().unwrap()],
-        health: vec!["pay.shop=http:/up".parse().unwrap()],
-        listen: vec!["[::1]:0=a.b:1".parse().unwrap()],
-        ..SidecarOptions::default()
-    };
+    let flags = SettingFlags::from([
+        ("state-dir", "/s"),
+        ("weight", "7"),
+        ("serve", "pay.shop:80=127.0.0.1:1"),
+        ("health", "pay.shop=http:/up"),
+        ("listen", "[::1]:0=a.b:1"),
+    ]);
     let config = SidecarConfig::load(None, flags.clone()).unwrap();
     assert_eq!((config.weight, *config.drain), (7, std::time::Duration::from_secs(15)));
     let both = SidecarConfig::from_toml(
@@ -262,7 +259,7 @@ fn flags_override_the_file_and_work_without_one() {
         (check.path.as_deref(), both.handover, both.passive_health),
         (Some("/up"), true, true)
     );
-    let error = SidecarConfig::load(None, SidecarOptions::default()).unwrap_err();
+    let error = SidecarConfig::load(None, Default::default()).unwrap_err();
     assert_eq!(error.errors.len(), 1);
 }
 
@@ -286,6 +283,23 @@ fn the_ipv4_delivery_source_is_never_localhost() {
 fn the_udp_idle_timeout_defaults_to_the_nat_minimum() {
     // RFC 4787, REQ-5
     assert!(*load(STATE).unwrap().limits.udp_idle_timeout >= std::time::Duration::from_secs(120));
+}
+
+#[test]
+fn only_advanced_flags_hide_a_malformed_value_in_the_file() {
+    for (key, is_accepted) in [("limits.max-flows", true), ("weight", false)] {
+        let text = format!("{STATE}{key} = 'many'");
+        let config = SidecarConfig::from_toml(Path::new("x"), &text, [(key, "7")].into());
+        assert_eq!(config.is_ok(), is_accepted, "{key}");
+    }
+}
+
+#[test]
+fn checking_text_reads_no_file() {
+    let text = format!("{STATE}otlp-endpoint = 'http://a'\notlp-header = 'a=@/dev/null/none'");
+    assert!(report(&text).contains("cannot read"));
+    assert_eq!(check_text(&text), Ok(()));
+    assert!(check_text(&format!("{text}\nweight = 0")).is_err());
 }
 
 proptest! {

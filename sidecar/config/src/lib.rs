@@ -1,0 +1,38 @@
+//! Sidecar configuration: a TOML file and flags of the same names.
+//!
+//! Defines the keys, defaults, ranges and cross-checks, starting at [`SidecarConfig`]. Parsing and
+//! error reporting are in `causeway-runtime`. Injection checks settings with this crate, so it must
+//! also build on systems other than Linux.
+
+mod access_log;
+mod balance;
+mod capture;
+mod description;
+mod health;
+mod inbound;
+mod join;
+mod keywords;
+mod limits;
+mod loading;
+mod probe;
+mod sidecar;
+mod spec;
+mod validation;
+
+pub use access_log::{AccessLogConfig, AccessLogFormat, AccessLogRules};
+pub use balance::BalanceConfig;
+pub use capture::{AddressSource, CaptureSpec, DnsZoneName, IpFamilies, OutsidePolicy};
+pub use description::sanitize_description;
+pub use health::{HealthCheck, HealthCheckKind, HealthCheckSettings, StartHealth, StatusRange};
+pub use inbound::{
+    InboundConfig, LoopbackExposure, PlaintextMode, SharedPortsMode, SourceAddressMode,
+};
+pub use join::JoinWith;
+pub use limits::SidecarLimits;
+pub use loading::{check_text, flag_replaces_key};
+pub use probe::{ProbeAction, ProbeSource, ProbeSpec, ProbeSyntaxError};
+pub use sidecar::{SidecarConfig, services};
+pub use spec::{ListenSpec, ServeSpec};
+
+#[cfg(test)]
+mod tests;
