@@ -31,12 +31,24 @@ pub use pattern::{AccountPattern, DomainPattern, NamePattern};
 
 use crate::ParseError;
 use derive_more::Display;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Whether a policy is enforced or only reports what it would deny.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessMode {
@@ -49,7 +61,18 @@ pub enum AccessMode {
 
 /// The effect of a matching rule.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    Display,
+    JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessAction {
@@ -62,15 +85,16 @@ pub enum AccessAction {
 }
 
 /// One rule: callers, operations and conditions. An omitted part matches everything.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AccessRule {
-    /// The effect of a match.
+    /// The action for matching traffic.
     pub action: AccessAction,
-    /// The callers; any one must match. Unauthenticated ones are only allowed by their network.
+    /// Callers; any one must match. If omitted, all workloads of the mesh match. Unauthenticated
+    /// callers are only allowed by their network.
     #[serde(default)]
     pub from: Option<AccessList<CallerMatch, 1, { AccessRule::MAX_ENTRIES }>>,
-    /// The operations; any one must match.
+    /// Operations; any one must match. If omitted, all operations match.
     #[serde(default)]
     pub to: Option<AccessList<OperationMatch, 1, { AccessRule::MAX_ENTRIES }>>,
     /// Additional conditions; all must match.
@@ -84,7 +108,7 @@ impl AccessRule {
 }
 
 /// The specification of an access policy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
 pub struct AccessPolicy(AccessPolicyFields);
 
 type AccessRuleList = AccessList<AccessRule, 0, { AccessPolicy::MAX_RULES }>;
@@ -92,14 +116,21 @@ type AccessRuleList = AccessList<AccessRule, 0, { AccessPolicy::MAX_RULES }>;
 type TokenIssuerList = AccessList<TokenIssuer, 0, { AccessPolicy::MAX_ISSUERS }>;
 
 /// The document form of a policy, before cross-field validation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct AccessPolicyFields {
+    /// The service that the policy applies to: SERVICE.NAMESPACE, or *.NAMESPACE for all services
+    /// in a namespace.
     service: AccessTarget,
+    /// Whether the policy is enforced, or only logs and counts what it would refuse.
     #[serde(default)]
     mode: AccessMode,
+    /// Trusted issuers of end-user tokens (Authorization: Bearer). A request with any other token
+    /// gets 401.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
+    #[schemars(extend("default" = []))]
     jwt: TokenIssuerList,
+    /// The rules; an empty list denies everyone.
     #[serde(default)]
     rules: AccessRuleList,
 }
@@ -222,34 +253,20 @@ fn checked_text(
     if valid { Ok(text.into()) } else { Err(ParseError::new(what, text, rule)) }
 }
 
-/// Implements `Display` and [`sized_text`] for string newtypes.
-macro_rules! plain_text {
-    ($($name:ident),*) => {
-        $(
-            impl std::fmt::Display for $name {
-                fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                    f.write_str(&self.0)
-                }
-            }
-        )*
-        crate::access::sized_text!($($name),*);
-    };
-}
-use plain_text;
-
-/// Implements `String` conversions, `Debug` and `ApproxSize` in terms of `Display` and `FromStr`.
-macro_rules! sized_text {
+/// Implements `ApproxSize` for the parts that are written as text.
+macro_rules! text_size {
     ($($name:ident),*) => {$(
-        crate::text::text_form!($name);
-
-        impl crate::access::ApproxSize for $name {
+        impl ApproxSize for $name {
             fn approx_size(&self) -> usize {
-                crate::access::OVERHEAD + self.to_string().len()
+                OVERHEAD + self.to_string().len()
             }
         }
     )*};
 }
-use sized_text;
+
+text_size!(SpiffePattern, DomainPattern, NamePattern, AccountPattern);
+text_size!(AccessHostPattern, MethodName, PathPattern, GrpcPattern);
+text_size!(ClaimName, AccessHeaderName, ValuePattern, TokenParty, IssuerKeys);
 
 #[cfg(test)]
 mod tests;

@@ -16,12 +16,15 @@ pub use keys::{KeyLocation, KeySource, PemCertificates, PlatformKeys, PublicKeys
 
 use crate::route::RouteDuration;
 use crate::{BoundedVec, Label, ServiceName};
+use issuer::IssuerDefaults;
+use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The specification of an `Attestor` document.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "AttestorFields")]
 pub struct Attestor {
     /// The trusted platform.
     pub platform: Platform,
@@ -46,21 +49,23 @@ pub enum Platform {
 }
 
 /// Settings to verify Oracle Cloud Infrastructure instance certificates.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct OciIdentities {
-    /// The trusted roots.
+    /// The regions' root certificates, in PEM, from
+    /// `https://auth.REGION.oraclecloud.com/v1/instancePrincipalRootCACertificates`.
     pub certificate_authority: PemCertificates,
 }
 
 /// Settings to verify AWS instance identity documents.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct AwsDocuments {
-    /// The regional certificates whose keys sign the documents.
+    /// The regions' certificates for the base64-encoded signature (RSA), in PEM, as listed in the
+    /// AWS documentation.
     pub certificates: PemCertificates,
-    /// How long after its start an instance may join. Unlimited if unset, since identity documents
-    /// never expire.
+    /// How long after launch an instance may join, such as 1h. If omitted there is no limit,
+    /// because identity documents never expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_age: Option<RouteDuration>,
 }
@@ -139,31 +144,32 @@ impl Attestor {
 }
 
 /// The document form of an [`Attestor`].
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct AttestorFields {
-    #[serde(
-        default,
-        deserialize_with = "PlatformIssuer::kubernetes",
-        skip_serializing_if = "Option::is_none"
-    )]
+    /// A Kubernetes cluster, whose service account tokens are verified with its keys.
+    #[serde(default, deserialize_with = "PlatformIssuer::kubernetes")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = IssuerDefaults::KUBERNETES.in_schema())]
     kubernetes: Option<PlatformIssuer>,
+    /// Oracle Cloud Infrastructure, using instance certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     oci: Option<OciIdentities>,
+    /// Amazon Web Services, using signed instance identity documents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     aws: Option<AwsDocuments>,
-    #[serde(
-        default,
-        deserialize_with = "PlatformIssuer::gcp",
-        skip_serializing_if = "Option::is_none"
-    )]
+    /// Google Cloud, using instance identity tokens.
+    #[serde(default, deserialize_with = "PlatformIssuer::gcp")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = IssuerDefaults::GCP.in_schema())]
     gcp: Option<PlatformIssuer>,
-    #[serde(
-        default,
-        deserialize_with = "PlatformIssuer::azure",
-        skip_serializing_if = "Option::is_none"
-    )]
+    /// Azure, using the managed identity tokens of virtual machines.
+    #[serde(default, deserialize_with = "PlatformIssuer::azure")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = IssuerDefaults::AZURE.in_schema())]
     azure: Option<PlatformIssuer>,
+    /// Which workloads may join. Required for cloud instances. If omitted for Kubernetes, every
+    /// service account may join and serve any service in its own namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     allow: Option<BoundedVec<Admission, 1, 256>>,
 }

@@ -1,6 +1,7 @@
 //! Numbers and lists whose bounds are part of their type.
 
 use derive_more::Display;
+use schemars::JsonSchema;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
@@ -21,9 +22,21 @@ pub struct OutOfBoundsError {
 
 /// A number from `MIN` to `MAX`.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    Display,
+    JsonSchema,
 )]
 #[serde(try_from = "u32", into = "u32")]
+#[schemars(title = "number", extend("minimum" = MIN, "maximum" = MAX))]
 pub struct BoundedU32<const MIN: u32, const MAX: u32>(u32);
 
 impl<const MIN: u32, const MAX: u32> BoundedU32<MIN, MAX> {
@@ -63,8 +76,9 @@ impl<const MIN: u32, const MAX: u32> From<BoundedU32<MIN, MAX>> for u32 {
 }
 
 /// A list of `MIN` to `MAX` items. Deserialization stops at the first excess item.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, JsonSchema)]
 #[serde(transparent)]
+#[schemars(extend("minItems" = MIN, "maxItems" = MAX))]
 pub struct BoundedVec<T, const MIN: usize, const MAX: usize>(Vec<T>);
 
 impl<T, const MIN: usize, const MAX: usize> TryFrom<Vec<T>> for BoundedVec<T, MIN, MAX> {

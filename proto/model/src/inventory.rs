@@ -3,6 +3,7 @@
 use crate::network_policy::{LabelSet, NetworkRules};
 use crate::{AccessMode, Label, PortKey, ServiceName};
 use ipnet::IpNet;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,7 +12,7 @@ use std::net::IpAddr;
 pub const MAX_ADDRESSES: usize = 1024;
 
 /// Changes to the inventory, by name. `None` removes an entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct InventoryUpdate {
     /// Services, including those outside the mesh.
@@ -25,11 +26,12 @@ pub struct InventoryUpdate {
     /// Replaces the settings for network policies.
     pub network: Option<NetworkSettings>,
     /// Replaces the networks from which services get their addresses.
+    #[schemars(with = "Option<Vec<String>>")]
     pub service_networks: Option<Vec<IpNet>>,
 }
 
 /// A service of the platform.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PlatformService {
     /// Addresses that belong to it alone. Without any, clients dial its instances.
@@ -51,7 +53,7 @@ pub struct PlatformService {
 }
 
 /// The clients that should prefer an endpoint.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TopologyHints {
     /// Clients on these nodes.
@@ -61,7 +63,7 @@ pub struct TopologyHints {
 }
 
 /// An application with a sidecar, such as a pod.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlatformInstance {
     /// The namespace in its identity.
@@ -88,7 +90,7 @@ pub struct PlatformInstance {
 }
 
 /// A port of a node that leads to an instance on that node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HostPortMapping {
     /// The port of the node.
@@ -100,7 +102,7 @@ pub struct HostPortMapping {
 }
 
 /// A machine of the platform.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PlatformNode {
     /// Its addresses.
@@ -110,7 +112,7 @@ pub struct PlatformNode {
 }
 
 /// A namespace of the platform.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PlatformNamespace {
     /// What network policies select it by.
@@ -120,7 +122,7 @@ pub struct PlatformNamespace {
 }
 
 /// How network policies apply to calls through the mesh.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkSettings {
     /// Whether calls are refused or only reported.

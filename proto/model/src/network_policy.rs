@@ -2,11 +2,12 @@
 
 use crate::{PortKey, Transport};
 use ipnet::IpNet;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Labels, sorted by key. A map would take over 500 bytes for each instance.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(from = "BTreeMap<String, String>")]
 pub struct LabelSet(Box<[(String, String)]>);
 
@@ -34,7 +35,7 @@ impl Serialize for LabelSet {
 
 /// One network policy. An instance that any policy restricts in a direction may do what at least
 /// one rule of that direction allows.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkRules {
     /// The instances of its namespace that it applies to.
@@ -46,7 +47,7 @@ pub struct NetworkRules {
 }
 
 /// Allows some peers on some ports of the destination.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkRule {
     /// `None` means all.
@@ -56,7 +57,7 @@ pub struct NetworkRule {
 }
 
 /// The other side of a connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum NetworkPeer {
     /// Instances, by labels.
@@ -69,14 +70,16 @@ pub enum NetworkPeer {
     /// Anything with an address in a network.
     Addresses {
         /// The network.
+        #[schemars(with = "String")]
         network: IpNet,
         /// Parts of it that are left out.
+        #[schemars(with = "Vec<String>")]
         except: Vec<IpNet>,
     },
 }
 
 /// Ports of the destination.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NetworkPort {
     /// By number.
@@ -86,7 +89,7 @@ pub enum NetworkPort {
 }
 
 /// A condition on one label.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LabelRequirement {
     /// The label must exist.
@@ -106,7 +109,9 @@ impl LabelRequirement {
 }
 
 /// Consecutive ports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 pub struct PortInterval {
     /// TCP or UDP.
     pub transport: Transport,

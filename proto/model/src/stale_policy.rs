@@ -1,10 +1,11 @@
 //! What happens to the services of a linked cluster that stops responding.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// How to treat a peer's services while its link is stale. The variant names are the admin API's
 /// format, and their order is the registry log's format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum StalePolicy {
     /// Use them only if no other cluster offers the service.

@@ -1,26 +1,35 @@
 //! Caller matches of access rules.
 
-use super::{
-    AccountPattern, ApproxSize, DomainPattern, IpNetwork, NamePattern, OVERHEAD, sized_text,
-};
+use super::{AccountPattern, ApproxSize, DomainPattern, IpNetwork, NamePattern, OVERHEAD};
+use crate::text::text_form;
 use crate::{ParseError, SpiffeId};
 use derive_more::Display;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::str::FromStr;
 
 /// Matches callers. At least one field is set, and all set fields must match.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(try_from = "CallerMatchFields")]
+#[schemars(extend("minProperties" = 1))]
 pub struct CallerMatch(CallerMatchFields);
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct CallerMatchFields {
+    /// The caller's identity; a trailing /* matches all identities under it.
     spiffe_id: Option<SpiffePattern>,
+    /// The caller's trust domain; may contain one * wildcard.
     trust_domain: Option<DomainPattern>,
+    /// The caller's cluster; may contain one * wildcard.
+    #[schemars(title = "cluster")]
     cluster: Option<NamePattern>,
+    /// The caller's namespace, in any cluster; may contain one * wildcard.
+    #[schemars(title = "namespace")]
     namespace: Option<NamePattern>,
+    /// The caller's service account; may contain one * wildcard.
     service_account: Option<AccountPattern>,
+    /// A network of callers without a sidecar; excludes the other fields.
     #[serde(deserialize_with = "only_in_documents", skip_serializing_if = "Option::is_none")]
     cidr: Option<IpNetwork>,
 }
@@ -159,4 +168,4 @@ impl FromStr for SpiffePattern {
     }
 }
 
-sized_text!(SpiffePattern);
+text_form!(SpiffePattern);

@@ -1,7 +1,9 @@
 //! Claim and header conditions of access rules.
 
-use super::{AccessList, ApproxSize, OVERHEAD, checked_text, plain_text};
+use super::{AccessList, ApproxSize, OVERHEAD, checked_text};
 use crate::ParseError;
+use crate::text::{is_token, text_form, text_type};
+use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -11,14 +13,23 @@ use std::str::FromStr;
 type ValuePatternList = AccessList<ValuePattern, 1, { AccessConditions::MAX_VALUES }>;
 
 /// Conditions on an HTTP request. There is at least one, and each must match one of its values.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "ConditionFields")]
+#[schemars(extend("minProperties" = 1))]
 pub struct AccessConditions(ConditionFields);
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct ConditionFields {
+    /// Required claims of an end-user token from an issuer in jwt. Each claim must have one of the
+    /// listed values; * matches any value. For a nested claim, write `realm_access[roles]`.
+    #[schemars(title = "NAME: list of values")]
+    #[schemars(extend("maxProperties" = AccessConditions::MAX_NAMES))]
     claims: BTreeMap<ClaimName, ValuePatternList>,
+    /// Required request headers. Each header must have one of the listed values; * matches any
+    /// value.
+    #[schemars(title = "NAME: list of values")]
+    #[schemars(extend("maxProperties" = AccessConditions::MAX_NAMES))]
     headers: BTreeMap<AccessHeaderName, ValuePatternList>,
 }
 
@@ -72,7 +83,7 @@ impl ApproxSize for AccessConditions {
 
 /// A case-sensitive claim name (RFC 7519 section 4). Nested claims use brackets, as in
 /// `realm_access[roles]`, because names often contain dots or are URLs.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, derive_more::Display)]
 #[serde(into = "String")]
 pub struct ClaimName(Box<str>);
 
@@ -121,49 +132,28 @@ impl<'de> Deserialize<'de> for ClaimName {
     }
 }
 
-/// A header name (RFC 9110 section 5.1), stored in lower case.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct AccessHeaderName(Box<str>);
+text_type!(
+    /// A header name (RFC 9110 section 5.1), stored in lower case.
+    AccessHeaderName,
+    "header",
+    |s| s.len() <= 128 && is_token(s) && !s.eq_ignore_ascii_case("host"),
+    "expected a header name of at most 128 letters, digits and hyphens; to match `host`, use \
+     hosts under `to`",
+    str::to_ascii_lowercase
+);
 
-impl AccessHeaderName {
-    /// The name as text.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl FromStr for AccessHeaderName {
-    type Err = ParseError;
-
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "expected a header name of at most 128 letters, digits and hyphens; to \
-            match `host`, use hosts under `to`";
-        let letter = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
-        let lower = text.to_ascii_lowercase();
-        let fits = (1..=128).contains(&text.len()) && text.bytes().all(letter) && lower != "host";
-        checked_text("header", &lower, RULE, fits).map(Self)
-    }
-}
-
-/// An exact value, or `*` for any value.
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct ValuePattern(Box<str>);
+text_type!(
+    /// An exact value, or `*` for any value.
+    ValuePattern,
+    "value",
+    is_plain,
+    "use 1 to 256 bytes without control characters; * matches any value"
+);
 
 impl ValuePattern {
     /// Whether `value` matches.
     pub fn matches(&self, value: &str) -> bool {
         &*self.0 == "*" || *self.0 == *value
-    }
-}
-
-impl FromStr for ValuePattern {
-    type Err = ParseError;
-
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "use 1 to 256 bytes without control characters; * matches any value";
-        checked_text("value", text, RULE, is_plain(text)).map(Self)
     }
 }
 
@@ -174,4 +164,4 @@ pub(super) fn is_plain(text: &str) -> bool {
     (1..=MAX_LEN).contains(&text.len()) && !text.chars().any(char::is_control)
 }
 
-plain_text!(ClaimName, AccessHeaderName, ValuePattern);
+text_form!(ClaimName);

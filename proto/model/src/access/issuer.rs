@@ -1,17 +1,17 @@
 //! The issuers of end-user tokens that a policy trusts.
 
 use super::condition::is_plain;
-use super::{
-    AccessList, ApproxSize, IssuerKeys, JwksUri, KeySet, OVERHEAD, checked_text, plain_text,
-};
+use super::{AccessList, ApproxSize, IssuerKeys, JwksUri, KeySet, OVERHEAD};
 use crate::ParseError;
+use crate::text::text_type;
+use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::str::FromStr;
 
 /// A trusted issuer of JSON Web Tokens (RFC 7519). The fields follow Istio's `jwtRules`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Self")]
+#[schemars(!remote, with = "TokenIssuerFields")]
 pub struct TokenIssuer {
     /// The required `iss`.
     pub issuer: TokenParty,
@@ -25,14 +25,23 @@ pub struct TokenIssuer {
 type Audiences = AccessList<TokenParty, 1, { TokenIssuer::MAX_AUDIENCES }>;
 
 /// The document form of an issuer.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(extend("allOf" = [
+    { "oneOf": [{ "required": ["jwksUri"] }, { "required": ["jwks"] }] }
+]))]
 struct TokenIssuerFields {
+    /// The token issuer, as it appears in the iss claim.
+    #[schemars(title = "issuer")]
     issuer: TokenParty,
+    /// Accepted audiences (aud); a token must match one. If omitted, any audience is accepted.
     #[serde(default)]
     audiences: Option<Audiences>,
+    /// The issuer's public keys, instead of jwksUri: RSA, EC (P-256 or P-384) or Ed25519.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     jwks: Option<KeySet>,
+    /// URL of the issuer's public keys (jwks_uri in its openid-configuration). The service's
+    /// sidecars fetch them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     jwks_uri: Option<JwksUri>,
 }
@@ -102,26 +111,10 @@ impl ApproxSize for TokenIssuer {
     }
 }
 
-/// An issuer or audience, compared exactly.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct TokenParty(Box<str>);
-
-impl TokenParty {
-    /// The name as text.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl FromStr for TokenParty {
-    type Err = ParseError;
-
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str =
-            "use 1 to 256 bytes without control characters, exactly as in the tokens";
-        checked_text("issuer or audience", text, RULE, is_plain(text)).map(Self)
-    }
-}
-
-plain_text!(TokenParty);
+text_type!(
+    /// An issuer or audience, compared exactly.
+    TokenParty,
+    "issuer or audience",
+    is_plain,
+    "use 1 to 256 bytes without control characters, exactly as in the tokens"
+);

@@ -1,6 +1,7 @@
 //! A token issuer's public keys: inline in the policy, or at a URI.
 
-use super::{AccessPolicy, checked_text, plain_text, sized_text};
+use super::{AccessPolicy, checked_text};
+use crate::text::text_form;
 use crate::{HostPort, ParseError};
 use derive_more::Display;
 use serde::de::value::MapAccessDeserializer;
@@ -34,7 +35,7 @@ impl FromStr for IssuerKeys {
 
 /// A JSON Web Key Set (RFC 7517) as text. Its keys are not validated here. Documents may also write
 /// it as a mapping.
-#[derive(Clone, PartialEq, Eq, Hash, Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Display)]
 #[serde(into = "String")]
 pub struct KeySet(Box<str>);
 
@@ -135,5 +136,4 @@ impl FromStr for JwksUri {
     }
 }
 
-plain_text!(KeySet);
-sized_text!(IssuerKeys, JwksUri);
+text_form!(KeySet, IssuerKeys, JwksUri);

@@ -1,13 +1,15 @@
 //! A length-bounded list for access policies.
 
 use crate::ParseError;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 
 /// A list of `MIN` to `MAX` items. Unlike [`crate::BoundedVec`], its errors explain how to fix the
 /// policy: an empty list is easily mistaken for one that matches everything.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "Vec<T>")]
+#[schemars(extend("minItems" = MIN, "maxItems" = MAX))]
 pub struct AccessList<T, const MIN: usize, const MAX: usize>(Vec<T>);
 
 impl<T, const MAX: usize> Default for AccessList<T, 0, MAX> {

@@ -1,6 +1,6 @@
 //! Policy names and targets.
 
-use super::sized_text;
+use crate::text::text_form;
 use crate::{Label, ParseError, ServiceName};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
@@ -64,4 +64,4 @@ impl FromStr for AccessTarget {
     }
 }
 
-sized_text!(PolicyName, AccessTarget);
+text_form!(PolicyName, AccessTarget);

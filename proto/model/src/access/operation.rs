@@ -1,11 +1,10 @@
 //! Operation matches of access rules.
 
-use super::{
-    AccessList, AccessRule, ApproxSize, GrpcPattern, OVERHEAD, PathPattern, checked_text,
-    plain_text,
-};
+use super::{AccessList, AccessRule, ApproxSize, GrpcPattern, OVERHEAD, PathPattern};
+use crate::text::text_type;
 use crate::{ParseError, PortKey, ServicePort};
 use derive_more::Display;
+use schemars::JsonSchema;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -15,17 +14,23 @@ use std::str::FromStr;
 type AnyOf<T> = Option<AccessList<T, 1, { AccessRule::MAX_ENTRIES }>>;
 
 /// Matches operations. At least one field is set, and each set field must match one of its values.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "OperationMatchFields")]
+#[schemars(extend("minProperties" = 1))]
 pub struct OperationMatch(OperationMatchFields);
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct OperationMatchFields {
+    /// Service ports, such as 80, or 53/udp for UDP.
     ports: AnyOf<AccessPort>,
+    /// HTTP request hosts; *.DOMAIN matches all subdomains.
     hosts: AnyOf<AccessHostPattern>,
+    /// HTTP methods, in upper case.
     methods: AnyOf<MethodName>,
+    /// HTTP request paths; /orders/* matches everything under /orders/.
     paths: AnyOf<PathPattern>,
+    /// gRPC methods: package.Service/Method, or package.Service/*.
     grpc: AnyOf<GrpcPattern>,
 }
 
@@ -142,35 +147,30 @@ impl<'de> Deserialize<'de> for AccessPort {
     }
 }
 
-/// An upper-case HTTP method (RFC 9110 section 9.1).
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct MethodName(Box<str>);
+text_type!(
+    /// An upper-case HTTP method (RFC 9110 section 9.1).
+    MethodName,
+    "method",
+    |s| (1..=32).contains(&s.len())
+        && s.bytes().all(|b| matches!(b, b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_')),
+    "expected an HTTP method in upper case, for example GET"
+);
 
-impl MethodName {
-    /// The method as text.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl FromStr for MethodName {
-    type Err = ParseError;
-
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "expected an HTTP method in upper case, for example GET";
-        let letter =
-            |b: u8| b.is_ascii_uppercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
-        let fits = (1..=32).contains(&text.len()) && text.bytes().all(letter);
-        checked_text("method", text, RULE, fits).map(Self)
-    }
-}
-
-/// A case-insensitive host without a port (RFC 3986 section 3.2.2). `*.example.org` matches all
-/// subdomains of example.org.
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct AccessHostPattern(Box<str>);
+text_type!(
+    /// A case-insensitive host without a port (RFC 3986 section 3.2.2). `*.example.org` matches all
+    /// subdomains of example.org.
+    AccessHostPattern,
+    "host",
+    |s| {
+        let name = s.strip_prefix("*.").unwrap_or(s);
+        let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
+        let dotted = name.starts_with('.') || name.ends_with('.');
+        !name.is_empty() && s.len() <= 253 && !dotted && name.bytes().all(letter)
+    },
+    "expected a host name without a port, or *.DOMAIN for all its subdomains, for example \
+     *.example.org",
+    str::to_ascii_lowercase
+);
 
 impl AccessHostPattern {
     /// Whether `host`, given without a port, matches. Ignores case and a trailing dot.
@@ -183,19 +183,3 @@ impl AccessHostPattern {
         head.and_then(|head| host.get(head..)).is_some_and(|end| end.eq_ignore_ascii_case(tail))
     }
 }
-
-impl FromStr for AccessHostPattern {
-    type Err = ParseError;
-
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "expected a host name without a port, or *.DOMAIN for all its \
-            subdomains, for example *.example.org";
-        let name = text.strip_prefix("*.").unwrap_or(text);
-        let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
-        let dotted = name.starts_with('.') || name.ends_with('.');
-        let fits = !name.is_empty() && text.len() <= 253 && !dotted && name.bytes().all(letter);
-        checked_text("host", &text.to_ascii_lowercase(), RULE, fits).map(Self)
-    }
-}
-
-plain_text!(MethodName, AccessHostPattern);

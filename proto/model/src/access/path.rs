@@ -7,8 +7,9 @@
 //!
 //! Where applications disagree, deny rules use [`PathPattern::matches_leniently`].
 
-use super::{checked_text, sized_text};
+use super::checked_text;
 use crate::ParseError;
+use crate::text::text_form;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -260,4 +261,4 @@ impl fmt::Display for GrpcPattern {
     }
 }
 
-sized_text!(PathPattern, GrpcPattern);
+text_form!(PathPattern, GrpcPattern);

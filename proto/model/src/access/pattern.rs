@@ -1,6 +1,6 @@
 //! Name patterns with a wildcard.
 
-use super::{checked_text, plain_text};
+use crate::text::{text_form, text_type};
 use crate::{ParseError, account};
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
@@ -24,10 +24,14 @@ fn is_pattern(text: &str, max_len: usize, letter: fn(u8) -> bool) -> bool {
         && text.bytes().all(|b| b == b'*' || letter(b))
 }
 
-/// A cluster or namespace name with at most one `*` wildcard: `web`, `web-*`, `*`.
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct NamePattern(Box<str>);
+text_type!(
+    /// A cluster or namespace name with at most one `*` wildcard: `web`, `web-*`, `*`.
+    NamePattern,
+    "name",
+    |s| is_pattern(s, 63, |b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-')),
+    "use 1 to 63 lower-case letters, digits and hyphens, with at most one * wildcard, for \
+     example web-*"
+);
 
 impl NamePattern {
     /// Whether `name` matches.
@@ -36,20 +40,9 @@ impl NamePattern {
     }
 }
 
-impl FromStr for NamePattern {
-    type Err = ParseError;
-
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "use 1 to 63 lower-case letters, digits and hyphens, with at most one * \
-            wildcard, for example web-*";
-        let letter = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-        checked_text("name", text, RULE, is_pattern(text, 63, letter)).map(Self)
-    }
-}
-
 /// A service account name with at most one `*` wildcard. It is stored as a [`NamePattern`] for the
 /// account's [label](account).
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize, derive_more::Display)]
 #[serde(try_from = "String", into = "String")]
 pub struct AccountPattern(Box<str>);
 
@@ -83,14 +76,18 @@ impl FromStr for AccountPattern {
         };
         let pattern = text.parse().ok().or_else(|| encoded()?.parse().ok());
         let NamePattern(pattern) = pattern.ok_or_else(|| ParseError::new("name", text, RULE))?;
-        Ok(Self(pattern))
+        Ok(Self(Box::from(&*pattern)))
     }
 }
 
-/// A trust domain with at most one `*` wildcard: `iad.mesh`, `*.mesh`.
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct DomainPattern(Box<str>);
+text_type!(
+    /// A trust domain with at most one `*` wildcard: `iad.mesh`, `*.mesh`.
+    DomainPattern,
+    "trust domain",
+    |s| is_pattern(s, 255, |b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_')),
+    "use 1 to 255 lower-case letters, digits, dots, hyphens and underscores, with at most one * \
+     wildcard, for example *.mesh"
+);
 
 impl DomainPattern {
     /// Whether `domain` matches.
@@ -99,16 +96,4 @@ impl DomainPattern {
     }
 }
 
-impl FromStr for DomainPattern {
-    type Err = ParseError;
-
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "use 1 to 255 lower-case letters, digits, dots, hyphens and \
-            underscores, with at most one * wildcard, for example *.mesh";
-        let letter =
-            |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'-' | b'_');
-        checked_text("trust domain", text, RULE, is_pattern(text, 255, letter)).map(Self)
-    }
-}
-
-plain_text!(AccountPattern, NamePattern, DomainPattern);
+text_form!(AccountPattern);

@@ -5,6 +5,7 @@ use crate::BoundedVec;
 use crate::text::string_conversions;
 use crate::{Label, ParseError, ServiceName, account};
 use derive_more::Display;
+use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::str::FromStr;
@@ -13,7 +14,8 @@ use std::str::FromStr;
 pub type InstanceAttributes = Vec<(&'static str, String)>;
 
 /// Allows Kubernetes service accounts or cloud instances to join and serve services.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "AdmissionFields")]
 pub struct Admission {
     /// The attributes that an instance must have. Empty for Kubernetes.
     pub(super) selectors: Vec<(&'static str, ClaimValue)>,
@@ -53,35 +55,53 @@ impl Admission {
 }
 
 /// The document form of an [`Admission`].
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 struct AdmissionFields {
+    /// Kubernetes: the namespace, which is also the namespace of their identity.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(title = "namespace")]
     namespace: Option<Label>,
+    /// oci: the tenancy OCID. Required.
     #[serde(skip_serializing_if = "Option::is_none")]
     tenancy: Option<ClaimValue>,
+    /// oci: the compartment OCID. Subcompartments are not included.
     #[serde(skip_serializing_if = "Option::is_none")]
     compartment: Option<ClaimValue>,
+    /// aws: the account number. Required.
     #[serde(skip_serializing_if = "Option::is_none")]
     account: Option<ClaimValue>,
+    /// aws: the region.
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<ClaimValue>,
+    /// gcp: the project ID. Required.
     #[serde(skip_serializing_if = "Option::is_none")]
     project: Option<ClaimValue>,
+    /// gcp: the zone.
     #[serde(skip_serializing_if = "Option::is_none")]
     zone: Option<ClaimValue>,
+    /// azure: the subscription ID. Required.
     #[serde(skip_serializing_if = "Option::is_none")]
     subscription: Option<ClaimValue>,
+    /// azure: the resource group.
     #[serde(skip_serializing_if = "Option::is_none")]
     resource_group: Option<ClaimValue>,
+    /// azure: the name of the user-assigned identity that the token belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     managed_identity: Option<ClaimValue>,
+    /// Kubernetes: the service account; defaults to all in the namespace. gcp: the email address of
+    /// the instance's service account.
     #[serde(skip_serializing_if = "Option::is_none")]
     service_account: Option<AdmissionAccount>,
+    /// oci: the instance OCID. aws: the instance ID. gcp and azure: the instance name.
     #[serde(skip_serializing_if = "Option::is_none")]
     instance: Option<ClaimValue>,
+    /// Clouds: the identity given to the instances. The first entry that matches an instance and
+    /// its services applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     identity: Option<AdmissionIdentity>,
+    /// The services they may serve, in any namespace. Defaults to all services in their own
+    /// namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     services: Option<BoundedVec<ServiceName, 0, 64>>,
 }
@@ -169,8 +189,9 @@ impl Serialize for Admission {
 }
 
 /// A Kubernetes service account name, or a Google Cloud service account email.
-#[derive(Clone, Serialize, Deserialize, Display)]
+#[derive(Clone, Serialize, Deserialize, Display, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(title = "service account")]
 enum AdmissionAccount {
     Name(Label),
     Email(ClaimValue),
@@ -189,9 +210,10 @@ impl FromStr for AdmissionAccount {
 }
 
 /// A mesh identity without its trust domain: `NAMESPACE/ACCOUNT`.
-#[derive(Clone, Serialize, Deserialize, Display)]
+#[derive(Clone, Serialize, Deserialize, Display, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[display("{namespace}/{account}")]
+#[schemars(title = "NAMESPACE/ACCOUNT")]
 struct AdmissionIdentity {
     namespace: Label,
     account: Label,

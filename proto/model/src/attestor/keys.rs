@@ -1,7 +1,9 @@
 //! A platform's token signing keys: inline in the attestor, or published by the platform.
 
 use super::ClaimValue;
+use crate::text::string_conversions;
 use crate::{JwksUri, ParseError};
+use derive_more::Display;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -114,7 +116,7 @@ impl<'de> Deserialize<'de> for PublicKeys {
 }
 
 /// PEM certificates (RFC 7468) as text. They are not parsed here.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub struct PemCertificates(Box<str>);
 
@@ -141,19 +143,7 @@ impl FromStr for PemCertificates {
     }
 }
 
-impl TryFrom<String> for PemCertificates {
-    type Error = ParseError;
-
-    fn try_from(text: String) -> Result<Self, ParseError> {
-        text.parse()
-    }
-}
-
-impl From<PemCertificates> for String {
-    fn from(certificates: PemCertificates) -> Self {
-        certificates.0.into()
-    }
-}
+string_conversions!(PemCertificates);
 
 impl fmt::Debug for PemCertificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,162 +1,111 @@
 //! Validated string types for routes.
 
-use crate::ParseError;
-use crate::text::string_conversions;
-use serde::{Deserialize, Serialize};
-use std::fmt;
-use std::str::FromStr;
-use std::sync::Arc;
+use crate::text::{is_token, text_type};
 
-/// Defines a string type. `$parse` returns the value to store, or `None` if the input breaks
-/// `$rule`.
-macro_rules! text {
-    ($(#[$doc:meta])* $name:ident, $what:literal, $parse:expr, $rule:literal) => {
-        $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
-        pub struct $name(Arc<str>);
-
-        impl $name {
-            /// The text.
-            pub fn as_str(&self) -> &str {
-                &self.0
-            }
-        }
-
-        impl FromStr for $name {
-            type Err = ParseError;
-
-            fn from_str(s: &str) -> Result<Self, ParseError> {
-                let parse: fn(&str) -> Option<String> = $parse;
-                let text = parse(s).ok_or_else(|| ParseError::new($what, s, $rule))?;
-                Ok(Self(text.into()))
-            }
-        }
-
-        string_conversions!($name);
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(self.as_str())
-            }
-        }
-
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({:?})"), self.as_str())
-            }
-        }
-    };
-}
-
-text!(
+text_type!(
     /// A normalized absolute path without a query. Request paths are normalized before matching, so
     /// any other form would never match.
     AbsolutePath,
     "path",
-    |s| is_normal_path(s).then(|| s.to_owned()),
+    |s| is_normal_path(s),
     "expected a path that starts with /, has at most 1024 characters and no ?, #, //, /. or /.., \
      and uses % escapes (two upper-case digits) only where required"
 );
-text!(
+text_type!(
     /// A regular expression that must match a whole value. Its syntax is checked when the route is
     /// compiled.
     Pattern,
     "regular expression",
-    |s| (is_short(s, 1024) && !s.chars().any(char::is_control)).then(|| s.to_owned()),
+    |s| is_short(s, 1024) && !s.chars().any(char::is_control),
     "use 1 to 1024 characters without control characters"
 );
-text!(
+text_type!(
     /// A header name, stored in lower case (RFC 9110 section 5.1).
     HeaderKey,
     "header name",
-    |s| is_token(s).then(|| s.to_ascii_lowercase()),
-    "use 1 to 256 letters, digits and any of !#$%&'*+-.^_`|~"
+    |s| is_token(s),
+    "use 1 to 256 letters, digits and any of !#$%&'*+-.^_`|~",
+    str::to_ascii_lowercase
 );
-text!(
+text_type!(
     /// The name of a header that a route may change.
     ///
     /// Framing, host and identity headers are excluded, since changing them would allow request
     /// smuggling or identity spoofing.
     EditableHeader,
     "header to change",
-    |s| (is_token(s) && is_editable(&s.to_ascii_lowercase())).then(|| s.to_ascii_lowercase()),
+    |s| is_token(s) && is_editable(&s.to_ascii_lowercase()),
     "framing headers (connection, content-length, te, trailer, transfer-encoding, upgrade, ...), \
      host (use urlRewrite.hostname), x-forwarded-client-cert and causeway-* are reserved for the \
-     mesh; use another header"
+     mesh; use another header",
+    str::to_ascii_lowercase
 );
-text!(
+text_type!(
     /// A header value. Restricted to printable ASCII, so it cannot terminate the header or the
     /// message.
     HeaderText,
     "header value",
-    |s| (
-        s.len() <= 4096 && s.bytes().all(|b| b == b'\t' || (b' '..=b'~').contains(&b))
-    ).then(|| s.to_owned()),
+    |s| s.len() <= 4096 && s.bytes().all(|b| b == b'\t' || (b' '..=b'~').contains(&b)),
     "use at most 4096 printable ASCII characters"
 );
-text!(
+text_type!(
     /// A decoded query parameter name.
     QueryKey,
     "query parameter",
-    |s| is_short(s, 256).then(|| s.to_owned()),
+    |s| is_short(s, 256),
     "use 1 to 256 characters"
 );
-text!(
+text_type!(
     /// The name of a cookie (RFC 6265 section 4.1.1).
     CookieKey,
     "cookie name",
-    |s| is_token(s).then(|| s.to_owned()),
+    |s| is_token(s),
     "use 1 to 256 letters, digits and any of !#$%&'*+-.^_`|~"
 );
-text!(
+text_type!(
     /// An HTTP method. Methods are case-sensitive (RFC 9110 section 9.1).
     HttpMethod,
     "method",
-    |s| (
-        s.len() <= 32 && is_token(s) && !s.bytes().any(|b| b.is_ascii_lowercase())
-    ).then(|| s.to_owned()),
+    |s| s.len() <= 32 && is_token(s) && !s.bytes().any(|b| b.is_ascii_lowercase()),
     "use upper case, for example GET"
 );
-text!(
+text_type!(
     /// A method allowed by CORS, or `*` for all.
     CorsMethod,
     "method",
-    |s| (s == "*" || s.parse::<HttpMethod>().is_ok()).then(|| s.to_owned()),
+    |s| s == "*" || s.parse::<HttpMethod>().is_ok(),
     "use upper case, for example PUT, or * for all"
 );
-text!(
+text_type!(
     /// An origin (RFC 6454): scheme, host and optional port. A leading `*` in the host is a
     /// wildcard, and `*` alone matches all origins.
     OriginPattern,
     "origin",
-    |s| is_origin(s).then(|| s.to_owned()),
+    |s| is_origin(s),
     "expected * for all, or a lower-case scheme and host with an optional port: \
      https://shop.example, https://*.shop.example:8443"
 );
-text!(
+text_type!(
     /// A fully qualified gRPC service name, or a method name.
     GrpcName,
     "gRPC name",
-    |s| (
-        is_short(s, 1024) && s.bytes().all(|b| b.is_ascii_alphanumeric() || b"._".contains(&b))
-    ).then(|| s.to_owned()),
+    |s| is_short(s, 1024) && s.bytes().all(|b| b.is_ascii_alphanumeric() || b"._".contains(&b)),
     "use the name from the .proto file, for example shop.v1.Orders"
 );
-text!(
+text_type!(
     /// A lower-case host name.
     Hostname,
     "host name",
-    |s| is_host(s).then(|| s.to_owned()),
+    |s| is_host(s),
     "expected dot-separated DNS labels in lower case, at most 253 characters, without a port; IP \
      addresses are not allowed"
 );
-text!(
+text_type!(
     /// A host name or a wildcard: `*.example.com` matches `a.example.com` and `a.b.example.com`,
     /// but not `example.com`.
     HostPattern,
     "host name",
-    |s| is_host(s.strip_prefix("*.").unwrap_or(s)).then(|| s.to_owned()),
+    |s| is_host(s.strip_prefix("*.").unwrap_or(s)),
     "expected dot-separated DNS labels in lower case, at most 253 characters, without a port, \
      optionally starting with *.; IP addresses are not allowed"
 );
@@ -206,11 +155,6 @@ fn is_origin(s: &str) -> bool {
 
 fn is_short(s: &str, max: usize) -> bool {
     (1..=max).contains(&s.len())
-}
-
-fn is_token(s: &str) -> bool {
-    is_short(s, 256)
-        && s.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }
 
 fn is_editable(name: &str) -> bool {
@@ -273,6 +217,9 @@ fn is_needed_escape(rest: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ParseError;
+    use std::fmt;
+    use std::str::FromStr;
 
     fn check<T: FromStr<Err = ParseError> + fmt::Display>(good: &[&str], bad: &[&str]) {
         for text in good {

@@ -5,8 +5,8 @@ use crate::route::filters::all;
 use crate::route::{Cors, FaultInjection, HeaderModifier, Percent, RequestRedirect, UrlRewrite};
 use crate::{BoundedVec, Since};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde_json::Value;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The filters of a rule or backend. Their order in the document is irrelevant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -198,36 +198,20 @@ impl Filters {
 
 impl From<Filters> for Vec<FilterDoc> {
     fn from(filters: Filters) -> Self {
-        let of = |kind| FilterDoc { r#type: Some(kind), ..FilterDoc::default() };
-        let mut docs = Vec::new();
-        if let request_header_modifier @ Some(_) = filters.request_headers {
-            docs.push(FilterDoc {
-                request_header_modifier,
-                ..of(FilterType::RequestHeaderModifier)
-            });
-        }
-        if let response_header_modifier @ Some(_) = filters.response_headers {
-            docs.push(FilterDoc {
-                response_header_modifier,
-                ..of(FilterType::ResponseHeaderModifier)
-            });
-        }
-        if let url_rewrite @ Some(_) = filters.rewrite {
-            docs.push(FilterDoc { url_rewrite, ..of(FilterType::UrlRewrite) });
-        }
-        if let request_redirect @ Some(_) = filters.redirect {
-            docs.push(FilterDoc { request_redirect, ..of(FilterType::RequestRedirect) });
-        }
-        for mirror in filters.mirrors {
-            docs.push(FilterDoc { request_mirror: Some(mirror), ..of(FilterType::RequestMirror) });
-        }
-        if let fault_injection @ Some(_) = filters.fault {
-            docs.push(FilterDoc { fault_injection, ..of(FilterType::FaultInjection) });
-        }
-        if let cors @ Some(_) = filters.cors {
-            docs.push(FilterDoc { cors, ..of(FilterType::Cors) });
-        }
-        docs.retain(FilterDoc::is_written);
-        docs
+        let none = FilterDoc::default;
+        let before = [
+            FilterDoc { request_header_modifier: filters.request_headers, ..none() },
+            FilterDoc { response_header_modifier: filters.response_headers, ..none() },
+            FilterDoc { url_rewrite: filters.rewrite, ..none() },
+            FilterDoc { request_redirect: filters.redirect, ..none() },
+        ];
+        let mirror = |mirror| FilterDoc { request_mirror: Some(mirror), ..none() };
+        let after = [
+            FilterDoc { fault_injection: filters.fault, ..none() },
+            FilterDoc { cors: filters.cors, ..none() },
+        ];
+        let all = before.into_iter().chain(filters.mirrors.into_iter().map(mirror)).chain(after);
+        let set = all.filter_map(|doc| Some(FilterDoc { r#type: Some(doc.kind().ok()?), ..doc }));
+        set.filter(FilterDoc::is_written).collect()
     }
 }
