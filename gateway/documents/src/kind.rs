@@ -9,7 +9,7 @@ use causeway_api::{
     API_VERSION, AppliedDocument, ApplyAction, ApplyProgress, KindInfo, ResourceDocument,
     ResourceMetadata,
 };
-use causeway_catalog::{Catalog, CommandBody, CommandRefusal};
+use causeway_catalog::{Catalog, CatalogDocument, CommandBody, CommandRefusal};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,6 +17,7 @@ use serde_json::{Map, Value};
 use std::fmt::Display;
 use std::marker::PhantomData;
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// Why a stored resource cannot be read or deleted.
 #[derive(Debug, thiserror::Error)]
@@ -37,37 +38,43 @@ pub enum ResourceError {
     Internal(String),
 }
 
+/// What the documents of a kind affect. It is also the scope of the kind's CRD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KindScope {
+    /// Services. Names end with a namespace, and operators may change the documents.
+    Namespaced,
+    /// The whole cluster, for example what it trusts. Only admins may change the documents.
+    Cluster,
+}
+
 /// A resource kind: how its documents are decoded, compared with the catalog and applied.
-pub(crate) trait ResourceKind: 'static {
+pub(crate) trait ResourceKind: KindStorage + 'static {
     /// Name in documents, such as `Export`.
     const NAME: &str;
     /// Plural name, such as `exports`.
     const PLURAL: &str;
+    /// What its documents affect.
+    const SCOPE: KindScope;
     /// One-sentence description.
     const DESCRIPTION: &str;
     /// Example document, in YAML.
     const EXAMPLE: &str;
-    /// Paths of fields that must never appear in a response. [`ResourceKind::Spec`] does not
+    /// Paths of fields that must never appear in a response. [`KindStorage::Spec`] does not
     /// serialize them.
     const SECRET_PATHS: &'static [&'static str] = &[];
-
-    /// Type of resource names, ordered as in the catalog.
-    type Name: FromStr<Err: Display> + Display;
-    /// Desired state. Unknown fields are refused; omitted fields take their defaults, which are
-    /// serialized.
-    type Spec: DeserializeOwned + Serialize + JsonSchema;
 
     /// Reports semantic errors in a well-formed `spec`.
     fn validate(_spec: &Self::Spec, _errors: &mut FieldErrors) {}
 
-    /// The first `limit` names after `after`.
-    fn names(catalog: &Catalog, after: Option<&Self::Name>, limit: usize) -> Vec<Self::Name>;
-
-    /// Returns the current spec of `name`, or `None` if the resource does not exist.
-    fn read(catalog: &Catalog, name: &Self::Name) -> Option<Self::Spec>;
+    /// Returns `spec` as responses show it.
+    fn to_json(spec: &Self::Spec) -> serde_json::Result<Value> {
+        serde_json::to_value(spec)
+    }
 
     /// Returns the observed state of `name`.
-    fn status(catalog: &Catalog, name: &Self::Name) -> Map<String, Value>;
+    fn status(_catalog: &Catalog, _name: &Self::Name) -> Map<String, Value> {
+        Map::new()
+    }
 
     /// Returns the steps from `from` to `to`, which differ. Reports errors that the registry would
     /// not detect.
@@ -78,6 +85,21 @@ pub(crate) trait ResourceKind: 'static {
         to: &Self::Spec,
         errors: &mut FieldErrors,
     ) -> Vec<PlanStep>;
+}
+
+/// How the catalog holds the resources of a kind.
+pub(crate) trait KindStorage {
+    /// Type of resource names, ordered as in the catalog.
+    type Name: FromStr<Err: Display> + Display;
+    /// Desired state. Unknown fields are refused; omitted fields take their defaults, which are
+    /// serialized.
+    type Spec: DeserializeOwned + Serialize + JsonSchema;
+
+    /// The first `limit` names after `after`.
+    fn names(catalog: &Catalog, after: Option<&Self::Name>, limit: usize) -> Vec<Self::Name>;
+
+    /// Returns the current spec of `name`, or `None` if the resource does not exist.
+    fn read(catalog: &Catalog, name: &Self::Name) -> Option<Self::Spec>;
 
     /// Returns the command that deletes the resource.
     fn delete_command(name: Self::Name) -> CommandBody;
@@ -86,10 +108,35 @@ pub(crate) trait ResourceKind: 'static {
     fn not_found(name: Self::Name) -> CommandRefusal;
 }
 
+impl<T: CatalogDocument + DeserializeOwned + Serialize + JsonSchema> KindStorage for T {
+    type Name = <T as CatalogDocument>::Name;
+    type Spec = Arc<T>;
+
+    fn names(catalog: &Catalog, after: Option<&Self::Name>, limit: usize) -> Vec<Self::Name> {
+        <T as CatalogDocument>::names(catalog, after, limit)
+    }
+
+    fn read(catalog: &Catalog, name: &Self::Name) -> Option<Arc<T>> {
+        T::get(catalog, name).cloned()
+    }
+
+    fn delete_command(name: Self::Name) -> CommandBody {
+        T::removal(name)
+    }
+
+    fn not_found(name: Self::Name) -> CommandRefusal {
+        T::unknown(name)
+    }
+}
+
 /// Read access to the stored resources of one kind.
 pub trait StoredKind: Sync {
     /// Name in documents, such as `Export`.
     fn name(&self) -> &'static str;
+    /// Plural name, such as `exports`.
+    fn plural(&self) -> &'static str;
+    /// What its documents affect.
+    fn scope(&self) -> KindScope;
     /// The names of the first `limit` resources after the name `after`.
     fn names(
         &self,
@@ -105,7 +152,6 @@ pub trait StoredKind: Sync {
 
 /// Type-erased [`ResourceKind`], for the table of kinds.
 pub(crate) trait DynResourceKind: StoredKind {
-    fn plural(&self) -> &'static str;
     fn info(&self) -> KindInfo;
     /// Whether the document is valid for this kind.
     fn check(&self, envelope: &DocumentEnvelope, errors: &mut FieldErrors) -> bool;
@@ -132,6 +178,14 @@ impl<K: ResourceKind> StoredKind for KindAdapter<K> {
         K::NAME
     }
 
+    fn plural(&self) -> &'static str {
+        K::PLURAL
+    }
+
+    fn scope(&self) -> KindScope {
+        K::SCOPE
+    }
+
     fn names(
         &self,
         catalog: &Catalog,
@@ -144,8 +198,17 @@ impl<K: ResourceKind> StoredKind for KindAdapter<K> {
 
     fn read(&self, catalog: &Catalog, name: &str) -> Result<ResourceDocument, ResourceError> {
         let name: K::Name = parse_name("name", name)?;
-        document::<K>(catalog, &name)
-            .unwrap_or_else(|| Err(ResourceError::NotFound(K::not_found(name))))
+        let Some(spec) = K::read(catalog, &name) else {
+            return Err(ResourceError::NotFound(K::not_found(name)));
+        };
+        let spec = K::to_json(&spec).and_then(serde_json::from_value);
+        Ok(ResourceDocument {
+            api_version: API_VERSION.to_owned(),
+            kind: K::NAME.to_owned(),
+            metadata: ResourceMetadata { name: name.to_string() },
+            spec: spec.map_err(|error| ResourceError::Internal(error.to_string()))?,
+            status: K::status(catalog, &name),
+        })
     }
 
     fn delete_command(&self, name: &str) -> Result<CommandBody, ResourceError> {
@@ -154,10 +217,6 @@ impl<K: ResourceKind> StoredKind for KindAdapter<K> {
 }
 
 impl<K: ResourceKind> DynResourceKind for KindAdapter<K> {
-    fn plural(&self) -> &'static str {
-        K::PLURAL
-    }
-
     fn info(&self) -> KindInfo {
         KindInfo {
             name: K::NAME.to_owned(),
@@ -180,8 +239,8 @@ impl<K: ResourceKind> DynResourceKind for KindAdapter<K> {
     ) -> Option<(DocumentPlan, Value)> {
         let (name, to) = read::<K>(envelope, errors)?;
         let from = K::read(&context.catalog, &name);
-        let before = from.as_ref().map(|spec| value(spec, errors)).transpose().ok()?;
-        let after = value(&to, errors).ok()?;
+        let before = from.as_ref().map(|spec| value::<K>(spec, errors)).transpose().ok()?;
+        let after = value::<K>(&to, errors).ok()?;
         let action = required_action(before.as_ref(), &after);
         let steps = match action {
             ApplyAction::Unchanged => Vec::new(),
@@ -192,9 +251,9 @@ impl<K: ResourceKind> DynResourceKind for KindAdapter<K> {
 
     fn compare(&self, catalog: &Catalog, envelope: &DocumentEnvelope) -> Option<AppliedDocument> {
         let name: K::Name = envelope.name.parse().ok()?;
-        let before = K::read(catalog, &name).map(serde_json::to_value).transpose().ok()?;
+        let before = K::read(catalog, &name).as_ref().map(K::to_json).transpose().ok()?;
         let spec: K::Spec = decode(&envelope.spec, "spec", &mut FieldErrors::new(0))?;
-        let after = serde_json::to_value(spec).ok()?;
+        let after = K::to_json(&spec).ok()?;
         Some(AppliedDocument {
             kind: K::NAME.to_owned(),
             name: name.to_string(),
@@ -237,32 +296,8 @@ fn read<K: ResourceKind>(
     (errors.count() == before).then_some((name?, spec))
 }
 
-fn document<K: ResourceKind>(
-    catalog: &Catalog,
-    name: &K::Name,
-) -> Option<Result<ResourceDocument, ResourceError>> {
-    let spec = K::read(catalog, name)?;
-    let spec = match serde_json::to_value(spec) {
-        Ok(Value::Object(spec)) => spec,
-        Ok(other) => {
-            return Some(Err(ResourceError::Internal(format!(
-                "the spec is not a mapping: {other}"
-            ))));
-        }
-        Err(error) => return Some(Err(ResourceError::Internal(error.to_string()))),
-    };
-    Some(Ok(ResourceDocument {
-        api_version: API_VERSION.to_owned(),
-        kind: K::NAME.to_owned(),
-        metadata: ResourceMetadata { name: name.to_string() },
-        spec,
-        status: K::status(catalog, name),
-    }))
-}
-
-fn value(spec: &impl Serialize, errors: &mut FieldErrors) -> Result<Value, ()> {
-    serde_json::to_value(spec)
-        .map_err(|error| errors.add("spec", None, "internal", error.to_string()))
+fn value<K: ResourceKind>(spec: &K::Spec, errors: &mut FieldErrors) -> Result<Value, ()> {
+    K::to_json(spec).map_err(|error| errors.add("spec", None, "internal", error.to_string()))
 }
 
 fn parse_name<N: FromStr<Err: Display>>(

@@ -16,13 +16,13 @@ use causeway_runtime::suggest::{closest_key, did_you_mean};
 
 /// The kinds in apply order. Dependencies come first, and access policies take effect before a
 /// service is exported.
-pub(crate) static KINDS: [&dyn DynResourceKind; 6] = [
+pub(crate) static KINDS: &[&dyn DynResourceKind] = &[
     &KindAdapter::<service::ServiceKind>::NEW,
-    &KindAdapter::<access_policy::AccessPolicyKind>::NEW,
-    &KindAdapter::<route::RouteKind>::NEW,
+    &KindAdapter::<causeway_model::AccessPolicy>::NEW,
+    &KindAdapter::<causeway_model::Route>::NEW,
     &KindAdapter::<export::ExportKind>::NEW,
     &KindAdapter::<link::LinkKind>::NEW,
-    &KindAdapter::<attestor::AttestorKind>::NEW,
+    &KindAdapter::<causeway_model::Attestor>::NEW,
 ];
 
 /// Returns the resource kinds in apply order.

@@ -20,7 +20,7 @@ mod validation;
 
 pub use encoded::EncodedDocument;
 pub use json_size::JsonSize;
-pub use kind::{ResourceError, StoredKind};
+pub use kind::{KindScope, ResourceError, StoredKind};
 pub use kinds::{
     ALL_CLUSTERS, kinds, stored_kind, stored_kinds, target_clusters, unknown_kind_message,
 };

@@ -1,7 +1,9 @@
 //! The plan for a document: the steps that apply it, and the state it is planned against.
 
 use causeway_api::ApplyAction;
-use causeway_catalog::{Catalog, ChangeIf, MergeRule, Precondition, ResourceChange};
+use causeway_catalog::{
+    Catalog, CatalogDocument, ChangeIf, MergeRule, Precondition, ResourceChange,
+};
 use causeway_model::ClusterName;
 use causeway_wire::join_token::LinkToken;
 use std::collections::BTreeSet;
@@ -55,6 +57,17 @@ pub enum StepAction {
 }
 
 impl PlanStep {
+    /// Replaces the document `name`, if it is still `from`. Refusals are reported at `path`.
+    pub(crate) fn replace<T: CatalogDocument>(
+        path: &'static str,
+        name: &T::Name,
+        from: Option<&Arc<T>>,
+        to: &Arc<T>,
+    ) -> Self {
+        let change = T::change(name.clone(), from.cloned(), to.clone());
+        Self { path, action: StepAction::Change(Box::new(change)) }
+    }
+
     /// A change required by `path`, conditional on the resource being in state `was`.
     pub(crate) fn change(
         path: &'static str,

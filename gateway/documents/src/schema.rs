@@ -1,18 +1,20 @@
-//! JSON Schema (draft 2020-12) for documents, and building blocks for hand-written schemas.
+//! JSON Schema (draft 2020-12) for documents, derived from the types of their specs.
 
 #[cfg(test)]
 pub(crate) mod tests;
 
 use crate::string_values::NAME_PATTERN;
 use causeway_api::API_VERSION;
-use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
-use serde_json::{Value, json};
+use schemars::transform::RecursiveTransform;
+use schemars::{JsonSchema, Schema};
+use serde_json::{Map, Value, json};
 
 /// Returns the schema for documents of `kind` with spec type `S`.
 pub(crate) fn document<S: JsonSchema>(kind: &str, about: &str) -> Value {
-    let settings =
-        SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
+    let settings = SchemaSettings::draft2020_12()
+        .with(|settings| settings.inline_subschemas = true)
+        .with_transform(RecursiveTransform(simplify));
     let mut spec = settings.into_generator().into_root_schema_for::<S>();
     for part in ["$schema", "title", "description"] {
         spec.remove(part);
@@ -43,44 +45,52 @@ pub(crate) fn document<S: JsonSchema>(kind: &str, about: &str) -> Value {
     })
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "lets callers pass the value inline")]
-pub(crate) fn mapping(required: &[&str], properties: Value) -> Value {
-    json!({
-        "type": "object", "required": required, "additionalProperties": false,
-        "properties": properties
-    })
+/// Gives a derived schema the plain form that `causeway explain` and the CRDs are made from.
+fn simplify(schema: &mut Schema) {
+    let Some(keys) = schema.as_object_mut() else { return };
+    // A secret that is no longer needed may be left empty.
+    if !keys.contains_key("writeOnly") {
+        remove_null(keys);
+    }
+    let variants = keys.get("oneOf").and_then(Value::as_array);
+    let words = variants.and_then(|all| all.iter().map(|one| one.get("const").cloned()).collect());
+    if let Some(words) = words {
+        keys.remove("oneOf");
+        keys.insert("enum".to_owned(), Value::Array(words));
+    }
+    // Formats name Rust's integer types, and the fields of a mapping have their own defaults.
+    keys.retain(|key, value| {
+        key != "format" && !(key == "default" && (value.is_null() || value.is_object()))
+    });
+    // The comments on fields are written for users, those on types are not.
+    for key in ["items", "additionalProperties"] {
+        if let Some(Value::Object(inner)) = keys.get_mut(key) {
+            inner.remove("description");
+        }
+    }
+    if let Some(Value::String(description)) = keys.get_mut("description") {
+        *description = description.replace('\n', " ");
+    }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "lets callers pass the value inline")]
-pub(crate) fn list(items: Value, min: usize, max: usize, description: &str) -> Value {
-    json!({
-        "type": "array", "items": items, "minItems": min, "maxItems": max,
-        "description": description
-    })
-}
-
-pub(crate) fn text(title: &str) -> Value {
-    json!({ "type": "string", "title": title })
-}
-
-pub(crate) fn number(title: &str, min: u32, max: u32) -> Value {
-    json!({ "type": "integer", "title": title, "minimum": min, "maximum": max })
-}
-
-pub(crate) fn one_of(words: &[&str]) -> Value {
-    json!({ "enum": words })
-}
-
-pub(crate) fn described_text(title: &str, description: &str) -> Value {
-    with_description(text(title), description)
-}
-
-pub(crate) fn with_description(mut schema: Value, description: &str) -> Value {
-    schema["description"] = description.into();
-    schema
-}
-
-pub(crate) fn with_default(mut schema: Value, default: Value, description: &str) -> Value {
-    schema["default"] = default;
-    with_description(schema, description)
+/// Removes `null` as an alternative: documents omit an optional field instead.
+fn remove_null(keys: &mut Map<String, Value>) {
+    if let Some(Value::Array(alternatives)) = keys.get_mut("anyOf")
+        && let [Value::Object(inner), null] = &mut alternatives[..]
+        && null["type"] == "null"
+    {
+        let mut merged = std::mem::take(inner);
+        keys.remove("anyOf");
+        merged.append(keys);
+        *keys = merged;
+    }
+    if let Some(Value::Array(words)) = keys.get_mut("enum") {
+        words.retain(|word| !word.is_null());
+    }
+    if let Some(Value::Array(types)) = keys.get_mut("type") {
+        types.retain(|name| name != "null");
+        if let [only] = &mut types[..] {
+            keys["type"] = only.take();
+        }
+    }
 }

@@ -5,6 +5,7 @@ mod access;
 mod attestors;
 mod cluster;
 mod conditional;
+mod documents;
 mod exports;
 mod keys;
 mod links;
@@ -13,3 +14,5 @@ mod services;
 mod tokens;
 mod trust;
 mod vips;
+
+pub use documents::CatalogDocument;

@@ -6,7 +6,7 @@
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Bound;
 
@@ -79,6 +79,20 @@ impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
             self.entries.get_mut(key).map(&change);
         }
         !keys.is_empty()
+    }
+}
+
+impl<'a, K: Ord + Clone + 'a, N: Ord + Clone> PersistentMap<K, BTreeSet<N>> {
+    /// Moves `name` from the sets at the keys `from` to those at `to`. Drops empty sets.
+    pub(crate) fn reindex<I: IntoIterator<Item = &'a K>>(&mut self, name: &N, from: I, to: I) {
+        for key in from {
+            if self.get_mut(key).is_some_and(|names| names.remove(name) && names.is_empty()) {
+                self.remove(key);
+            }
+        }
+        for key in to {
+            self.update(key, BTreeSet::new, |names| names.insert(name.clone()));
+        }
     }
 }
 

@@ -11,7 +11,6 @@ use causeway_model::{
     Vip, VipName,
 };
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::sync::Arc;
 
 impl Catalog {
@@ -251,8 +250,7 @@ impl Catalog {
         &self,
         name: Option<&Label>,
     ) -> impl Iterator<Item = (&Label, &Arc<Attestor>)> {
-        let from = name.map_or(Bound::Unbounded, Bound::Excluded);
-        self.attestors.range::<Label, _>((from, Bound::Unbounded))
+        self.attestors.after(name)
     }
 
     /// The attestor with that name.

@@ -1,39 +1,13 @@
 //! The `AccessPolicy` kind: which callers may do what on a service.
 
-mod schema;
-
-use crate::kind::ResourceKind;
+use crate::kind::{KindScope, ResourceKind};
 use crate::plan::{PlanContext, PlanStep};
 use crate::validation::FieldErrors;
-use causeway_catalog::{
-    Catalog, CommandBody, CommandRefusal, Precondition, RemoveAccessPolicy, SetAccessPolicy,
-};
+use causeway_catalog::Catalog;
 use causeway_jwt::Jwks;
 use causeway_model::{AccessConditions, AccessPolicy, AccessTarget, IssuerKeys, PolicyName};
-use schemars::JsonSchema;
-use serde::ser::Error;
-use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
-
-pub(super) struct AccessPolicyKind;
-
-/// Spec of an access policy. Empty fields are omitted when it is serialized.
-#[derive(Clone, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(transparent)]
-pub(super) struct AccessPolicySpec(#[schemars(schema_with = "schema::spec")] Arc<AccessPolicy>);
-
-impl Serialize for AccessPolicySpec {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut spec = serde_json::to_value(&self.0).map_err(S::Error::custom)?;
-        for part in ["jwt", "rules"] {
-            if let Some(part) = spec.get_mut(part) {
-                prune(part);
-            }
-        }
-        spec.serialize(serializer)
-    }
-}
 
 /// Recursively removes null and empty-object fields.
 fn prune(value: &mut Value) {
@@ -49,9 +23,10 @@ fn prune(value: &mut Value) {
     }
 }
 
-impl ResourceKind for AccessPolicyKind {
+impl ResourceKind for AccessPolicy {
     const NAME: &str = "AccessPolicy";
     const PLURAL: &str = "accesspolicies";
+    const SCOPE: KindScope = KindScope::Namespaced;
     const DESCRIPTION: &str = "Controls access to a service or to all services in a \
         namespace; once a policy is enforced, anything not allowed is denied.";
     const EXAMPLE: &str = "\
@@ -71,10 +46,14 @@ spec:
         - ports: [80]
 ";
 
-    type Name = PolicyName;
-    type Spec = AccessPolicySpec;
+    /// Omits empty fields.
+    fn to_json(policy: &Arc<Self>) -> serde_json::Result<Value> {
+        let mut spec = serde_json::to_value(policy)?;
+        prune(&mut spec);
+        Ok(spec)
+    }
 
-    fn validate(AccessPolicySpec(policy): &AccessPolicySpec, errors: &mut FieldErrors) {
+    fn validate(policy: &Arc<Self>, errors: &mut FieldErrors) {
         for (index, issuer) in policy.issuers().iter().enumerate() {
             // Published keys are validated by the sidecars that fetch them, since the gateway may
             // not reach the issuer.
@@ -102,14 +81,6 @@ spec:
         }
     }
 
-    fn names(catalog: &Catalog, after: Option<&PolicyName>, limit: usize) -> Vec<PolicyName> {
-        catalog.access_policies_after(after).take(limit).map(|(name, _)| name.clone()).collect()
-    }
-
-    fn read(catalog: &Catalog, name: &PolicyName) -> Option<AccessPolicySpec> {
-        catalog.access_policy(name).cloned().map(AccessPolicySpec)
-    }
-
     fn status(catalog: &Catalog, name: &PolicyName) -> Map<String, Value> {
         let policy = catalog.access_policy(name);
         match policy.map(|policy| policy.service()) {
@@ -124,38 +95,25 @@ spec:
     fn steps(
         _: &PlanContext,
         name: &PolicyName,
-        from: Option<&AccessPolicySpec>,
-        to: &AccessPolicySpec,
+        from: Option<&Arc<Self>>,
+        to: &Arc<Self>,
         _: &mut FieldErrors,
     ) -> Vec<PlanStep> {
-        let was = Precondition::AccessPolicy(from.map(|from| from.0.clone()));
         let path = match from {
-            Some(AccessPolicySpec(from)) if from.service() != to.0.service() => "spec.service",
-            Some(AccessPolicySpec(from)) if from.mode() != to.0.mode() => "spec.mode",
-            Some(AccessPolicySpec(from)) if from.issuers() != to.0.issuers() => "spec.jwt",
+            Some(from) if from.service() != to.service() => "spec.service",
+            Some(from) if from.mode() != to.mode() => "spec.mode",
+            Some(from) if from.issuers() != to.issuers() => "spec.jwt",
             Some(_) => "spec.rules",
             None => "spec.service",
         };
-        vec![PlanStep::change(
-            path,
-            was,
-            SetAccessPolicy { name: name.clone(), policy: to.0.clone() },
-        )]
-    }
-
-    fn delete_command(name: PolicyName) -> CommandBody {
-        RemoveAccessPolicy { name }.into()
-    }
-
-    fn not_found(name: PolicyName) -> CommandRefusal {
-        CommandRefusal::AccessPolicyUnknown { name }
+        vec![PlanStep::replace(path, name, from, to)]
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::tests::has_fields_of;
+    use crate::schema::tests::{has_fields_of, spec_schema};
 
     /// A spec with every field.
     fn full() -> Value {
@@ -189,15 +147,15 @@ mod tests {
         });
         for spec in [short, full(), json!({ "service": "*.shop", "mode": "enforce", "rules": [] })]
         {
-            let read: AccessPolicySpec = serde_json::from_value(spec.clone()).unwrap();
-            assert_eq!(serde_json::to_value(&read).unwrap(), spec);
+            let read: Arc<AccessPolicy> = serde_json::from_value(spec.clone()).unwrap();
+            assert_eq!(AccessPolicy::to_json(&read).unwrap(), spec);
         }
     }
 
     #[test]
     fn the_schema_has_the_fields_that_are_read() {
-        let spec: AccessPolicySpec = serde_json::from_value(full()).unwrap();
-        let schema = schemars::schema_for!(AccessPolicySpec).to_value();
-        has_fields_of(&schema, &serde_json::to_value(&spec).unwrap(), "spec");
+        let spec: Arc<AccessPolicy> = serde_json::from_value(full()).unwrap();
+        let schema = spec_schema::<AccessPolicy>();
+        has_fields_of(&schema, &AccessPolicy::to_json(&spec).unwrap(), "spec");
     }
 }

@@ -1,31 +1,17 @@
 //! The `Attestor` kind: a platform that is trusted to attest workload identities.
 
-mod schema;
-
-use crate::kind::ResourceKind;
+use crate::kind::{KindScope, ResourceKind};
 use crate::plan::{PlanContext, PlanStep};
 use crate::validation::FieldErrors;
-use causeway_catalog::{
-    Catalog, CommandBody, CommandRefusal, Precondition, RemoveAttestor, SetAttestor,
-};
 use causeway_jwks::parse_certificates;
 use causeway_jwt::Jwks;
 use causeway_model::{Attestor, KeySource, Label, Platform, PlatformKeys};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::sync::Arc;
 
-pub(super) struct AttestorKind;
-
-/// Spec of an attestor.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(transparent)]
-pub(super) struct AttestorSpec(#[schemars(schema_with = "schema::spec")] Arc<Attestor>);
-
-impl ResourceKind for AttestorKind {
+impl ResourceKind for Attestor {
     const NAME: &str = "Attestor";
     const PLURAL: &str = "attestors";
+    const SCOPE: KindScope = KindScope::Cluster;
     const DESCRIPTION: &str = "A platform that attests workloads so that they can join \
         without a token (causeway sidecar --join-with), and the services they may serve.";
     const EXAMPLE: &str = "\
@@ -48,33 +34,17 @@ spec:
     - { namespace: tools }
 ";
 
-    type Name = Label;
-    type Spec = AttestorSpec;
-
-    fn names(catalog: &Catalog, after: Option<&Label>, limit: usize) -> Vec<Label> {
-        catalog.attestors_after(after).take(limit).map(|(name, _)| name.clone()).collect()
-    }
-
-    fn read(catalog: &Catalog, name: &Label) -> Option<AttestorSpec> {
-        catalog.attestor(name).cloned().map(AttestorSpec)
-    }
-
-    fn status(_: &Catalog, _: &Label) -> Map<String, Value> {
-        Map::new()
-    }
-
     fn steps(
         _: &PlanContext,
         name: &Label,
-        from: Option<&AttestorSpec>,
-        to: &AttestorSpec,
+        from: Option<&Arc<Self>>,
+        to: &Arc<Self>,
         errors: &mut FieldErrors,
     ) -> Vec<PlanStep> {
-        check_keys(&to.0.platform, errors);
-        let was = Precondition::Attestor(from.map(|from| from.0.clone()));
+        check_keys(&to.platform, errors);
         let path = match from {
-            Some(AttestorSpec(from)) if from.platform == to.0.platform => "spec.allow",
-            _ => match to.0.platform {
+            Some(from) if from.platform == to.platform => "spec.allow",
+            _ => match to.platform {
                 Platform::Kubernetes(_) => "spec.kubernetes",
                 Platform::Oci(_) => "spec.oci",
                 Platform::Aws(_) => "spec.aws",
@@ -82,19 +52,7 @@ spec:
                 Platform::Azure(_) => "spec.azure",
             },
         };
-        vec![PlanStep::change(
-            path,
-            was,
-            SetAttestor { name: name.clone(), attestor: to.0.clone() },
-        )]
-    }
-
-    fn delete_command(name: Label) -> CommandBody {
-        RemoveAttestor { name }.into()
-    }
-
-    fn not_found(name: Label) -> CommandRefusal {
-        CommandRefusal::AttestorUnknown { name }
+        vec![PlanStep::replace(path, name, from, to)]
     }
 }
 
@@ -134,8 +92,8 @@ fn check_keys(platform: &Platform, errors: &mut FieldErrors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::tests::has_fields_of;
-    use serde_json::json;
+    use crate::schema::tests::{has_fields_of, spec_schema};
+    use serde_json::{Value, json};
 
     #[test]
     fn the_schema_has_the_fields_that_are_read() {
@@ -179,7 +137,7 @@ mod tests {
         ];
         let mut all = json!({ "allow": [] });
         for spec in specs {
-            let read: AttestorSpec = serde_json::from_value(spec.clone()).unwrap();
+            let read: Arc<Attestor> = serde_json::from_value(spec.clone()).unwrap();
             assert_eq!(serde_json::to_value(&read).unwrap(), spec);
             for (name, value) in spec.as_object().unwrap() {
                 match value {
@@ -194,6 +152,6 @@ mod tests {
             all[platform].as_object_mut().unwrap().extend(written.as_object().unwrap().clone());
             all[platform].as_object_mut().unwrap().extend(published.as_object().unwrap().clone());
         }
-        has_fields_of(&schemars::schema_for!(AttestorSpec).to_value(), &all, "spec");
+        has_fields_of(&spec_schema::<Attestor>(), &all, "spec");
     }
 }

@@ -1,6 +1,6 @@
 //! The `Export` kind: the clusters that a service is offered to.
 
-use crate::kind::ResourceKind;
+use crate::kind::{KindScope, KindStorage, ResourceKind};
 use crate::plan::{PlanContext, PlanStep};
 use crate::string_values::AsString;
 use crate::validation::FieldErrors;
@@ -114,6 +114,7 @@ fn targets_schema(generator: &mut SchemaGenerator) -> Schema {
 impl ResourceKind for ExportKind {
     const NAME: &str = "Export";
     const PLURAL: &str = "exports";
+    const SCOPE: KindScope = KindScope::Namespaced;
     const DESCRIPTION: &str =
         "Offers a service of this cluster to linked clusters. It has the same name as the service.";
     const EXAMPLE: &str = "\
@@ -124,18 +125,6 @@ metadata:
 spec:
   to: [phx, lhr]
 ";
-
-    type Name = ServiceName;
-    type Spec = ExportSpec;
-
-    fn names(catalog: &Catalog, after: Option<&ServiceName>, limit: usize) -> Vec<ServiceName> {
-        let names = catalog.exports().map(|export| &export.service);
-        names.filter(|name| after.is_none_or(|after| *name > after)).take(limit).cloned().collect()
-    }
-
-    fn read(catalog: &Catalog, name: &ServiceName) -> Option<ExportSpec> {
-        catalog.export_of(name).map(|export| ExportSpec { to: ExportTargets(export.to.clone()) })
-    }
 
     fn status(catalog: &Catalog, name: &ServiceName) -> Map<String, Value> {
         let Some(export) = catalog.export_of(name) else { return Map::new() };
@@ -203,6 +192,20 @@ spec:
                 vec![export(was(known), ExportTo::Clusters(new)), unexport(was(Some(&all)), old)]
             }
         }
+    }
+}
+
+impl KindStorage for ExportKind {
+    type Name = ServiceName;
+    type Spec = ExportSpec;
+
+    fn names(catalog: &Catalog, after: Option<&ServiceName>, limit: usize) -> Vec<ServiceName> {
+        let names = catalog.exports().map(|export| &export.service);
+        names.filter(|name| after.is_none_or(|after| *name > after)).take(limit).cloned().collect()
+    }
+
+    fn read(catalog: &Catalog, name: &ServiceName) -> Option<ExportSpec> {
+        catalog.export_of(name).map(|export| ExportSpec { to: ExportTargets(export.to.clone()) })
     }
 
     fn delete_command(service: ServiceName) -> CommandBody {

@@ -1,7 +1,7 @@
 //! The `Link` kind: the policy for a linked cluster's services, and the token that establishes a
 //! new link.
 
-use crate::kind::ResourceKind;
+use crate::kind::{KindScope, KindStorage, ResourceKind};
 use crate::plan::{PlanContext, PlanStep, StepAction};
 use crate::string_values::{AsString, WholeSeconds};
 use crate::validation::FieldErrors;
@@ -259,6 +259,7 @@ fn token_mismatch(
 impl ResourceKind for LinkKind {
     const NAME: &str = "Link";
     const PLURAL: &str = "links";
+    const SCOPE: KindScope = KindScope::Cluster;
     const DESCRIPTION: &str = "A link for exchanging traffic and sharing services with \
         another cluster. It has the same name as that cluster.";
     const EXAMPLE: &str = "\
@@ -274,27 +275,6 @@ spec:
   transit: false
 ";
     const SECRET_PATHS: &'static [&'static str] = &[TOKEN_PATH];
-
-    type Name = ClusterName;
-    type Spec = LinkSpec;
-
-    fn names(catalog: &Catalog, after: Option<&ClusterName>, limit: usize) -> Vec<ClusterName> {
-        let names = catalog.links().map(|link| &link.peer.name);
-        names.filter(|name| after.is_none_or(|after| *name > after)).take(limit).cloned().collect()
-    }
-
-    fn read(catalog: &Catalog, name: &ClusterName) -> Option<LinkSpec> {
-        catalog.link(name).map(|link| LinkSpec {
-            merge_namespaces: MergeSpec(match &link.merge_namespaces {
-                MergeRule::Only(namespaces) if namespaces.is_empty() => MergeRule::None,
-                rule => rule.clone(),
-            }),
-            stale: link.stale.into(),
-            paused: link.paused,
-            transit: link.transit,
-            token: None,
-        })
-    }
 
     fn status(catalog: &Catalog, name: &ClusterName) -> Map<String, Value> {
         let Some(link) = catalog.link(name) else { return Map::new() };
@@ -324,6 +304,29 @@ spec:
         let mut steps = vec![PlanStep { path: TOKEN_PATH, action: accept }];
         steps.extend(to.policy_steps(name, &to.initial()));
         steps
+    }
+}
+
+impl KindStorage for LinkKind {
+    type Name = ClusterName;
+    type Spec = LinkSpec;
+
+    fn names(catalog: &Catalog, after: Option<&ClusterName>, limit: usize) -> Vec<ClusterName> {
+        let names = catalog.links().map(|link| &link.peer.name);
+        names.filter(|name| after.is_none_or(|after| *name > after)).take(limit).cloned().collect()
+    }
+
+    fn read(catalog: &Catalog, name: &ClusterName) -> Option<LinkSpec> {
+        catalog.link(name).map(|link| LinkSpec {
+            merge_namespaces: MergeSpec(match &link.merge_namespaces {
+                MergeRule::Only(namespaces) if namespaces.is_empty() => MergeRule::None,
+                rule => rule.clone(),
+            }),
+            stale: link.stale.into(),
+            paused: link.paused,
+            transit: link.transit,
+            token: None,
+        })
     }
 
     fn delete_command(cluster: ClusterName) -> CommandBody {

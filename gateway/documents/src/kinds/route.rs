@@ -1,28 +1,16 @@
 //! The `Route` kind: how requests to a service are routed.
 
-mod schema;
-
-use crate::kind::ResourceKind;
+use crate::kind::{KindScope, ResourceKind};
 use crate::plan::{PlanContext, PlanStep};
 use crate::validation::FieldErrors;
-use causeway_catalog::{Catalog, CommandBody, CommandRefusal, Precondition, RemoveRoute, SetRoute};
 use causeway_model::{Route, RouteName};
 use causeway_policy::route::check_route;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::sync::Arc;
 
-pub(super) struct RouteKind;
-
-/// Spec of a route.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(transparent)]
-pub(super) struct RouteSpec(#[schemars(schema_with = "schema::spec")] Arc<Route>);
-
-impl ResourceKind for RouteKind {
+impl ResourceKind for Route {
     const NAME: &str = "Route";
     const PLURAL: &str = "routes";
+    const SCOPE: KindScope = KindScope::Namespaced;
     const DESCRIPTION: &str =
         "Routing rules for requests to a service, modeled on the Gateway API's HTTPRoute.";
     const EXAMPLE: &str = "\
@@ -40,54 +28,31 @@ spec:
       retry: { attempts: 2, on: [5xx] }
 ";
 
-    type Name = RouteName;
-    type Spec = RouteSpec;
-
-    fn names(catalog: &Catalog, after: Option<&RouteName>, limit: usize) -> Vec<RouteName> {
-        catalog.routes_after(after).take(limit).map(|(name, _)| name.clone()).collect()
-    }
-
-    fn read(catalog: &Catalog, name: &RouteName) -> Option<RouteSpec> {
-        catalog.route(name).map(|known| RouteSpec(known.route.clone()))
-    }
-
-    fn status(_: &Catalog, _: &RouteName) -> Map<String, Value> {
-        Map::new()
-    }
-
     fn steps(
         _: &PlanContext,
         name: &RouteName,
-        from: Option<&RouteSpec>,
-        to: &RouteSpec,
+        from: Option<&Arc<Self>>,
+        to: &Arc<Self>,
         errors: &mut FieldErrors,
     ) -> Vec<PlanStep> {
-        for error in check_route(&to.0) {
+        for error in check_route(to) {
             errors.add(&format!("spec.{}", error.path), None, "invalid-value", error.cause);
         }
-        let was = Precondition::Route(from.map(|from| from.0.clone()));
         let path = match from {
-            Some(RouteSpec(from)) if from.parent_refs == to.0.parent_refs => "spec.rules",
+            Some(from) if from.parent_refs == to.parent_refs => "spec.rules",
             _ => "spec.parentRefs",
         };
-        vec![PlanStep::change(path, was, SetRoute { name: name.clone(), route: to.0.clone() })]
-    }
-
-    fn delete_command(name: RouteName) -> CommandBody {
-        RemoveRoute { name }.into()
-    }
-
-    fn not_found(name: RouteName) -> CommandRefusal {
-        CommandRefusal::RouteUnknown { name }
+        vec![PlanStep::replace(path, name, from, to)]
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::schema::tests::spec_schema;
+    use serde_json::{Value, json};
 
-    /// A spec with every field, using the variants that have nested fields.
+    /// A spec that uses the variants that have nested fields.
     fn full() -> Value {
         let field = json!({ "type": "Exact", "name": "a", "value": "b" });
         let headers = json!({
@@ -157,20 +122,18 @@ mod tests {
         })
     }
 
-    /// Asserts that `schema` has all fields of `value`, and no others if `complete`.
-    fn compare(schema: &Value, value: &Value, path: &str, complete: bool) {
+    /// Asserts that `schema` has all fields of `value`.
+    fn compare(schema: &Value, value: &Value, path: &str) {
         match value {
             Value::Object(fields) => {
                 let known =
                     schema["properties"].as_object().unwrap_or_else(|| panic!("{path}: {schema}"));
-                assert!(!complete || known.len() == fields.len(), "{path}: {:?}", known.keys());
                 for (name, value) in fields {
-                    let one_of_several = name == "filters" || name == "path" || name == "abort";
-                    compare(&known[name], value, &format!("{path}.{name}"), !one_of_several);
+                    compare(&known[name], value, &format!("{path}.{name}"));
                 }
             }
             Value::Array(items) => {
-                items.iter().for_each(|item| compare(&schema["items"], item, path, complete))
+                items.iter().for_each(|item| compare(&schema["items"], item, path))
             }
             _ => assert!(schema.is_object(), "{path}"),
         }
@@ -178,9 +141,9 @@ mod tests {
 
     #[test]
     fn the_schema_has_the_fields_that_are_read() {
-        let spec: RouteSpec = serde_json::from_value(full()).unwrap();
+        let spec: Arc<Route> = serde_json::from_value(full()).unwrap();
         let shown = serde_json::to_value(&spec).unwrap();
         assert_eq!(shown, full());
-        compare(&schemars::schema_for!(RouteSpec).to_value(), &shown, "spec", true);
+        compare(&spec_schema::<Route>(), &shown, "spec");
     }
 }

@@ -2,7 +2,7 @@
 //! serve it.
 
 use super::export::target_clusters;
-use crate::kind::ResourceKind;
+use crate::kind::{KindScope, KindStorage, ResourceKind};
 use crate::plan::{PlanContext, PlanStep};
 use crate::string_values::AsString;
 use crate::validation::FieldErrors;
@@ -51,6 +51,7 @@ impl<'de> Deserialize<'de> for PortsSpec {
 impl ResourceKind for ServiceKind {
     const NAME: &str = "Service";
     const PLURAL: &str = "services";
+    const SCOPE: KindScope = KindScope::Namespaced;
     const DESCRIPTION: &str = "A service of this cluster and its ports. Tokens determine \
         who may serve it (causeway token create --service).";
     const EXAMPLE: &str = "\
@@ -61,17 +62,6 @@ metadata:
 spec:
   ports: [80/http, 9090/grpc]
 ";
-
-    type Name = ServiceName;
-    type Spec = ServiceSpec;
-
-    fn names(catalog: &Catalog, after: Option<&ServiceName>, limit: usize) -> Vec<ServiceName> {
-        catalog.services_after(after).take(limit).map(|service| service.name.clone()).collect()
-    }
-
-    fn read(catalog: &Catalog, name: &ServiceName) -> Option<ServiceSpec> {
-        catalog.service(name).map(|service| ServiceSpec { ports: PortsSpec(service.ports.clone()) })
-    }
 
     fn status(catalog: &Catalog, name: &ServiceName) -> Map<String, Value> {
         let Some(service) = catalog.service(name) else { return Map::new() };
@@ -106,6 +96,19 @@ spec:
         } else {
             PlanStep::change("spec.ports", was, DefineService { service, ports })
         }]
+    }
+}
+
+impl KindStorage for ServiceKind {
+    type Name = ServiceName;
+    type Spec = ServiceSpec;
+
+    fn names(catalog: &Catalog, after: Option<&ServiceName>, limit: usize) -> Vec<ServiceName> {
+        catalog.services_after(after).take(limit).map(|service| service.name.clone()).collect()
+    }
+
+    fn read(catalog: &Catalog, name: &ServiceName) -> Option<ServiceSpec> {
+        catalog.service(name).map(|service| ServiceSpec { ports: PortsSpec(service.ports.clone()) })
     }
 
     fn delete_command(name: ServiceName) -> CommandBody {

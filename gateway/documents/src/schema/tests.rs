@@ -28,3 +28,8 @@ pub(crate) fn has_fields_of(schema: &Value, value: &Value, path: &str) {
         _ => {}
     }
 }
+
+/// The schema of the spec `S`.
+pub(crate) fn spec_schema<S: schemars::JsonSchema>() -> Value {
+    super::document::<S>("", "")["properties"]["spec"].take()
+}

@@ -1,41 +1,11 @@
-//! Attestors and admission of attested workloads.
+//! Admission of attested workloads.
 
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::persistent_map::PersistentMap;
-use crate::{
-    AdmitWorkload, Catalog, CatalogEvent, CatalogLimit, CommandRefusal, RemoveAttestor,
-    ServiceDeclaration, SetAttestor,
-};
+use crate::{AdmitWorkload, Catalog, CatalogLimit, CommandRefusal, ServiceDeclaration};
 use causeway_model::{PortSet, RevokedSubject, SpiffeRole};
 
 impl Catalog {
-    pub(crate) fn set_attestor(
-        &mut self,
-        c: &SetAttestor,
-    ) -> Result<CommandEffect, CommandRefusal> {
-        self.require_facts()?;
-        let existing = self.attestors.get(&c.name);
-        if existing == Some(&c.attestor) {
-            return Ok(done([]));
-        }
-        if existing.is_none() {
-            CatalogLimit::Attestors.check(self.attestors.len() + 1)?;
-        }
-        self.attestors.insert(c.name.clone(), c.attestor.clone());
-        Ok(done([CatalogEvent::AttestorChanged(c.name.clone())]))
-    }
-
-    pub(crate) fn remove_attestor(
-        &mut self,
-        c: &RemoveAttestor,
-    ) -> Result<CommandEffect, CommandRefusal> {
-        self.require_facts()?;
-        if self.attestors.remove(&c.name).is_none() {
-            return Err(CommandRefusal::AttestorUnknown { name: c.name.clone() });
-        }
-        Ok(done([CatalogEvent::AttestorChanged(c.name.clone())]))
-    }
-
     pub(crate) fn admit_workload(
         &mut self,
         context: CommandContext<'_>,

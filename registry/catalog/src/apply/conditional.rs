@@ -3,9 +3,9 @@
 use crate::catalog::{CommandContext, CommandEffect};
 use crate::{
     Catalog, ChangeAll, ChangeIf, CommandOutcome, CommandRefusal, LinkPrecondition, MAX_CHANGES,
-    MergeRule, Precondition, ResourceChange,
+    MergeRule, Precondition,
 };
-use causeway_model::{ClusterName, Label, PolicyName, RouteName, ServiceName};
+use causeway_model::{ClusterName, ServiceName};
 
 impl Catalog {
     /// The current ports of `service`, for a [`ChangeIf`].
@@ -30,21 +30,6 @@ impl Catalog {
             paused: link.paused,
         });
         Precondition::Link(intent)
-    }
-
-    /// The current access policy `name`, for a [`ChangeIf`].
-    pub fn access_policy_precondition(&self, name: &PolicyName) -> Precondition {
-        Precondition::AccessPolicy(self.access.get(name).cloned())
-    }
-
-    /// The current route `name`, for a [`ChangeIf`].
-    pub fn route_precondition(&self, name: &RouteName) -> Precondition {
-        Precondition::Route(self.routes.get(name).map(|known| known.route.clone()))
-    }
-
-    /// The current attestor `name`, for a [`ChangeIf`].
-    pub fn attestor_precondition(&self, name: &Label) -> Precondition {
-        Precondition::Attestor(self.attestors.get(name).cloned())
     }
 
     pub(crate) fn change_all(
@@ -81,30 +66,9 @@ impl Catalog {
         c: &ChangeIf,
     ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
-        let current = match &c.change {
-            ResourceChange::DeclarePorts(c) => self.service_precondition(&c.service),
-            ResourceChange::Export(c) => self.export_precondition(&c.service),
-            ResourceChange::Unexport(c) => self.export_precondition(&c.service),
-            ResourceChange::SetLinkPolicy(c) => self.link_precondition(&c.cluster),
-            ResourceChange::PauseLink(c) => self.link_precondition(&c.cluster),
-            ResourceChange::SetAccessPolicy(c) => self.access_policy_precondition(&c.name),
-            ResourceChange::SetRoute(c) => self.route_precondition(&c.name),
-            ResourceChange::SetAttestor(c) => self.attestor_precondition(&c.name),
-            ResourceChange::DefineService(c) => self.service_precondition(&c.service),
-        };
-        if current != c.was {
+        if self.precondition(&c.change) != c.was {
             return Err(CommandRefusal::ResourceChanged { resource: c.change.resource() });
         }
-        match &c.change {
-            ResourceChange::DeclarePorts(c) => self.declare_ports(context, c),
-            ResourceChange::Export(c) => self.export(context, c),
-            ResourceChange::Unexport(c) => self.unexport(context, c),
-            ResourceChange::SetLinkPolicy(c) => self.set_link_policy(context, c),
-            ResourceChange::PauseLink(c) => self.pause_link(context, c),
-            ResourceChange::SetAccessPolicy(c) => self.set_access_policy(c),
-            ResourceChange::SetRoute(c) => self.set_route(c),
-            ResourceChange::SetAttestor(c) => self.set_attestor(c),
-            ResourceChange::DefineService(c) => self.define_service(context, c),
-        }
+        self.execute(context, &c.change.clone().into())
     }
 }

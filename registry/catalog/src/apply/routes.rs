@@ -1,9 +1,6 @@
-//! Routes.
+//! The index of routes, and their limit per service.
 
-use crate::catalog::{CommandEffect, done};
-use crate::{
-    Catalog, CatalogEvent, CatalogLimit, CommandRefusal, RemoveRoute, RouteRecord, SetRoute,
-};
+use crate::{Catalog, CatalogLimit, CommandRefusal};
 use causeway_model::{Label, Route, RouteName, ServiceName};
 use std::collections::BTreeSet;
 
@@ -25,56 +22,23 @@ fn audiences<'a>(route: &'a Route, service: &ServiceName) -> BTreeSet<Option<&'a
 }
 
 impl Catalog {
-    pub(crate) fn set_route(&mut self, c: &SetRoute) -> Result<CommandEffect, CommandRefusal> {
-        self.require_facts()?;
-        let existing = self.routes.get(&c.name);
-        if existing.is_some_and(|existing| existing.route == c.route) {
-            return Ok(done([]));
-        }
-        if existing.is_none() {
-            CatalogLimit::Routes.check(self.routes.len() + 1)?;
-        }
-        let created = existing.map_or(self.revision, |existing| existing.created);
-        for parent in parents(&c.route) {
-            for audience in audiences(&c.route, parent) {
-                let others = self.routes_of(parent).filter(|(name, _)| **name != c.name);
+    /// Prepares for `name` to become `route`, or to be removed.
+    pub(super) fn index_route(
+        &mut self,
+        name: &RouteName,
+        route: Option<&Route>,
+    ) -> Result<(), CommandRefusal> {
+        let after = route.map(parents).unwrap_or_default();
+        for &parent in &after {
+            for audience in route.into_iter().flat_map(|route| audiences(route, parent)) {
+                let others = self.routes_of(parent).filter(|(other, _)| *other != name);
                 let others =
                     others.filter(|(_, other)| audiences(&other.route, parent).contains(&audience));
                 CatalogLimit::ServiceRoutes.check(others.count() + 1)?;
             }
         }
-        self.unindex_route(&c.name);
-        for parent in parents(&c.route) {
-            self.by_parent.update(parent, BTreeSet::new, |names| names.insert(c.name.clone()));
-        }
-        self.routes.insert(c.name.clone(), RouteRecord { created, route: c.route.clone() });
-        Ok(done([CatalogEvent::RouteChanged(c.name.clone())]))
-    }
-
-    pub(crate) fn remove_route(
-        &mut self,
-        c: &RemoveRoute,
-    ) -> Result<CommandEffect, CommandRefusal> {
-        self.require_facts()?;
-        if !self.routes.contains_key(&c.name) {
-            return Err(CommandRefusal::RouteUnknown { name: c.name.clone() });
-        }
-        self.unindex_route(&c.name);
-        self.routes.remove(&c.name);
-        Ok(done([CatalogEvent::RouteChanged(c.name.clone())]))
-    }
-
-    fn unindex_route(&mut self, name: &RouteName) {
-        let Some(route) = self.routes.get(name).map(|existing| existing.route.clone()) else {
-            return;
-        };
-        for parent in parents(&route) {
-            if let Some(names) = self.by_parent.get_mut(parent) {
-                names.remove(name);
-                if names.is_empty() {
-                    self.by_parent.remove(parent);
-                }
-            }
-        }
+        let before = self.routes.get(name).map(|existing| parents(&existing.route));
+        self.by_parent.reindex(name, before.unwrap_or_default(), after);
+        Ok(())
     }
 }

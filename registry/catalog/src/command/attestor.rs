@@ -1,24 +1,7 @@
-//! Attestor and workload admission commands.
+//! Workload admission.
 
-use causeway_model::{Attestor, Label, ServiceName, SpiffeId};
+use causeway_model::{Label, ServiceName, SpiffeId};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
-
-/// Creates or replaces an attestor. Workloads that already joined are unaffected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetAttestor {
-    /// The attestor's name.
-    pub name: Label,
-    /// The attestor.
-    pub attestor: Arc<Attestor>,
-}
-
-/// Removes an attestor. Workloads that already joined are unaffected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RemoveAttestor {
-    /// The attestor's name.
-    pub name: Label,
-}
 
 /// Admits an attested workload whose evidence the proposer has verified. Creates missing services
 /// and allows the identity to serve them.

@@ -68,7 +68,10 @@ fn a_conditional_change_fails_if_the_policy_changed() {
         r.refuse(change(Precondition::AccessPolicy(None), AccessMode::DryRun)).reason(),
         "resource-changed"
     );
-    r.ok(change(r.catalog.access_policy_precondition(&name), AccessMode::DryRun));
+    r.ok(change(
+        Precondition::AccessPolicy(r.catalog.access_policy(&name).cloned()),
+        AccessMode::DryRun,
+    ));
     assert_eq!(r.catalog.access_policy(&name).unwrap().mode(), AccessMode::DryRun);
     let body = CommandBody::from(change(Precondition::AccessPolicy(None), ENFORCE));
     assert_eq!(

@@ -113,7 +113,7 @@ fn a_conditional_change_fails_if_the_route_changed() {
         r.refuse(change(Precondition::Route(None), "old.shop")).reason(),
         "resource-changed"
     );
-    r.ok(change(r.catalog.route_precondition(&name), "old.shop"));
+    r.ok(change(Precondition::Route(Route::get(&r.catalog, &name).cloned()), "old.shop"));
     let body = CommandBody::from(change(Precondition::Route(None), "new.shop"));
     assert_eq!(
         (body.number(), body.required_number()),
