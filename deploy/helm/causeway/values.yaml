@@ -33,6 +33,7 @@ image:
 # namespaces.
 imagePullSecrets: []
 
+# Forwards packets between clusters, and holds the registry.
 gateway:
   # Three gateways tolerate one failure, five tolerate two.
   replicas: 3
@@ -61,12 +62,14 @@ gateway:
     # SingleStack, PreferDualStack or RequireDualStack. Empty: PreferDualStack for NodePort, and the
     # default of the Kubernetes cluster for LoadBalancer.
     ipFamilyPolicy: ""
+  # Where the registry is stored.
   storage:
     # The size of each gateway's volume, such as 1Gi. Empty: the registry is backed up to a Secret,
     # which holds at most 1 MiB.
     size: ""
     # Empty: the default class of the Kubernetes cluster.
     storageClass: ""
+  # The CPU and memory of each container.
   resources:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 512Mi }
@@ -80,11 +83,13 @@ gateway:
   extraEnv: []
   # Annotations of the StatefulSet.
   annotations: {}
-  # Annotations and labels of the pods.
+  # Annotations of the pods.
   podAnnotations: {}
+  # Labels of the pods.
   podLabels: {}
   # Where the pods run.
   nodeSelector: { kubernetes.io/os: linux }
+  # The taints that the pods tolerate.
   tolerations: []
   # Empty: pods prefer nodes without a gateway.
   affinity: {}
@@ -103,6 +108,7 @@ controller:
     requests: { cpu: 10m, memory: 64Mi }
     limits: { memory: 1Gi }
 
+# Runs in each pod of the mesh.
 sidecar:
   # Settings of all sidecars and proxies, as TOML with the keys of `causeway sidecar --help`. The
   # annotation causeway.mesh/config of a namespace or pod overrides them. The file
@@ -117,8 +123,9 @@ injector:
   failurePolicy: ""
   # Annotations of the webhook configurations.
   webhookAnnotations: {}
-  # The resource requests of each sidecar. Pod annotations override them.
+  # The CPU request of each sidecar. A pod annotation overrides it.
   cpu: 10m
+  # The memory request of each sidecar. A pod annotation overrides it.
   memory: 32Mi
   # The CPU limit of a sidecar, such as 500m. Empty: no limit.
   cpuLimit: ""
@@ -131,18 +138,23 @@ injector:
 # init container with NET_ADMIN, which adds a second or two to startup and is forbidden by the Pod
 # Security levels baseline and restricted.
 agent:
+  # Whether to install the agents.
   enabled: true
+  # The CPU and memory of each container.
   resources:
     requests: { cpu: 5m, memory: 16Mi }
     limits: { memory: 64Mi }
   # Annotations of the DaemonSet.
   annotations: {}
-  # Annotations and labels of the pods.
+  # Annotations of the pods.
   podAnnotations: {}
+  # Labels of the pods.
   podLabels: {}
   # Where the pods run. Pods with sidecars cannot start on a node without an agent.
   nodeSelector: { kubernetes.io/os: linux }
+  # The taints that the pods tolerate.
   tolerations: [{ operator: Exists }]
+  # The affinity of the pods.
   affinity: {}
   # The priority of the pods. For a system- class, the chart adds the ResourceQuota that allows it.
   priorityClassName: system-node-critical
@@ -152,23 +164,28 @@ agent:
 proxy:
   # 0: no proxies.
   replicas: 2
+  # The CPU and memory of each container.
   resources:
     requests: { cpu: 10m, memory: 32Mi }
     limits: { memory: 256Mi }
   # Annotations of the Deployment.
   annotations: {}
-  # Annotations and labels of the pods.
+  # Annotations of the pods.
   podAnnotations: {}
+  # Labels of the pods.
   podLabels: {}
   # Where the pods run.
   nodeSelector: { kubernetes.io/os: linux }
+  # The taints that the pods tolerate.
   tolerations: []
+  # The affinity of the pods.
   affinity: {}
   # Empty: pods are distributed evenly over zones and nodes.
   topologySpreadConstraints: []
   # The priority of the pods. Empty: the default of the Kubernetes cluster.
   priorityClassName: ""
 
+# How the mesh works with Kubernetes NetworkPolicies.
 networkPolicy:
   # Installs NetworkPolicies that allow what gateways and proxies need.
   enabled: true
@@ -203,6 +220,7 @@ telemetry:
 
 # Metrics for the Prometheus Operator.
 podMonitor:
+  # Whether to install PodMonitors.
   enabled: false
   # Whether to also scrape the sidecars in all namespaces.
   sidecars: true
@@ -214,7 +232,7 @@ podMonitor:
 # Routes may use backends of another namespace only if a ReferenceGrant there allows it.
 requireReferenceGrants: false
 
-# Installs the CRDs for AccessPolicy, Route, Export, Link and Attestor (causeway.mesh).
+# Installs the CRDs of the group causeway.mesh, such as AccessPolicy and Route.
 definitions: true
 # Installs the CRDs for ServiceExport and ServiceImport (multicluster.x-k8s.io). Disable this if
 # another product has installed them.

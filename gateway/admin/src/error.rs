@@ -3,7 +3,6 @@
 //! The `reason` codes come from the component that refused the request. This file maps them to HTTP
 //! statuses.
 
-use crate::join_tokens::TokenRequestError;
 use crate::name_check::NameKind;
 use axum::Json;
 use axum::http::StatusCode;
@@ -63,18 +62,10 @@ impl ApiError {
 /// Maps a reason code to a status. Unlisted codes are conflicts with the registry's state.
 fn status_for_reason(reason: &str) -> StatusCode {
     match reason {
-        "root-unknown"
-        | "not-revoked"
-        | "token-unknown"
-        | "service-unknown"
-        | "invite-unknown"
-        | "link-unknown"
-        | "gateway-unknown"
-        | "epoch-unknown"
-        | "not-exported"
-        | "access-policy-unknown"
-        | "route-unknown"
-        | "attestor-unknown" => StatusCode::NOT_FOUND,
+        "not-revoked" | "not-exported" => StatusCode::NOT_FOUND,
+        _ if reason.ends_with("-unknown") && CommandRefusal::REASONS.contains(&reason) => {
+            StatusCode::NOT_FOUND
+        }
         "invalid-value"
         | "identity-foreign"
         | "identity-not-a-workload"
@@ -144,15 +135,6 @@ impl From<ResourceError> for ApiError {
 impl From<TokenError> for ApiError {
     fn from(error: TokenError) -> Self {
         Self::from_reason(error.reason(), error)
-    }
-}
-
-impl From<TokenRequestError> for ApiError {
-    fn from(error: TokenRequestError) -> Self {
-        match error.field() {
-            Some(field) => Self::invalid(field, error),
-            None => Self::from_reason(error.reason(), error),
-        }
     }
 }
 

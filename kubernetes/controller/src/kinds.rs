@@ -1,6 +1,8 @@
 //! The kinds of Kubernetes objects that are synced to the registry.
 
+use causeway_documents::{StoredKind, stored_kinds};
 use kube::core::{ApiResource, GroupVersionKind};
+use std::sync::LazyLock;
 
 /// A kind whose objects become registry documents.
 #[derive(Debug)]
@@ -51,17 +53,20 @@ pub(crate) const SERVICE: SourceKind = SourceKind {
 };
 
 /// All kinds. If two objects claim the same document, the earlier kind wins.
-pub(crate) static SOURCES: [SourceKind; 9] = [
-    SERVICE,
-    causeway_kind("AccessPolicy", "accesspolicies"),
-    causeway_kind("Route", "routes"),
-    EXPORT,
-    causeway_kind("Link", "links"),
-    causeway_kind("Attestor", "attestors"),
-    SERVICE_EXPORT,
-    gateway_route("GRPCRoute", "grpcroutes"),
-    gateway_route("HTTPRoute", "httproutes"),
-];
+pub(crate) static SOURCES: LazyLock<Vec<SourceKind>> = LazyLock::new(|| {
+    let own = custom_kinds().map(|kind| causeway_kind(kind.name(), kind.plural()));
+    let standard = [
+        SERVICE_EXPORT,
+        gateway_route("GRPCRoute", "grpcroutes"),
+        gateway_route("HTTPRoute", "httproutes"),
+    ];
+    [SERVICE].into_iter().chain(own).chain(standard).collect()
+});
+
+/// The document kinds that have a CRD. Services use the Kubernetes kind.
+fn custom_kinds() -> impl Iterator<Item = &'static dyn StoredKind> {
+    stored_kinds().filter(|kind| kind.name() != SERVICE.kind)
+}
 
 const fn causeway_kind(kind: &'static str, plural: &'static str) -> SourceKind {
     SourceKind { group: GROUP, version: "v1", kind, plural, form: SourceForm::Document }

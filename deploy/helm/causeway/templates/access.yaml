@@ -1,5 +1,6 @@
 {{- $prefix := include "causeway.prefix" . }}
 {{- $clusterwide := include "causeway.clusterwide" . }}
+{{- $resources := include "causeway.resources" . | fromYaml }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -39,15 +40,10 @@ rules:
     resourceNames: [{{ $clusterwide }}]
     verbs: [get]
   - apiGroups: [causeway.mesh]
-    resources: [accesspolicies, routes, exports, links, attestors]
+    resources: [{{ join ", " $resources.all }}]
     verbs: [get, list, watch]
   - apiGroups: [causeway.mesh]
-    resources:
-      - accesspolicies/status
-      - routes/status
-      - exports/status
-      - links/status
-      - attestors/status
+    resources: {{- toYaml $resources.status | nindent 6 }}
     verbs: [patch]
   - apiGroups: [gateway.networking.k8s.io]
     resources: [httproutes, grpcroutes]
@@ -162,7 +158,7 @@ metadata:
     {{- end }}
 rules:
   - apiGroups: [causeway.mesh]
-    resources: [accesspolicies, routes, exports]
+    resources: [{{ join ", " $resources.namespaced }}]
     verbs: [get, list, watch]
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceexports, serviceimports]
@@ -179,7 +175,7 @@ metadata:
     {{- end }}
 rules:
   - apiGroups: [causeway.mesh]
-    resources: [accesspolicies, routes, exports]
+    resources: [{{ join ", " $resources.namespaced }}]
     verbs: [create, update, patch, delete, deletecollection]
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceexports]

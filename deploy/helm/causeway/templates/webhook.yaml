@@ -85,7 +85,7 @@ webhooks:
       - apiGroups: [causeway.mesh]
         apiVersions: [v1]
         operations: [CREATE, UPDATE]
-        resources: [accesspolicies, routes, exports, links, attestors]
+        resources: [{{ join ", " (include "causeway.resources" . | fromYaml).all }}]
   - name: namespace.validate.causeway.mesh
     admissionReviewVersions: [v1]
     sideEffects: None

@@ -11,7 +11,7 @@ mod tests;
 use crate::authorize::AdminPrincipal;
 use crate::error::ApiError;
 use crate::extract::{
-    AuditActor, PathParam, QueryParams, count_entries, measure_body, page_limit, parse_outline,
+    AuditActor, PathParam, QueryParams, count_entries, in_range, measure_body, parse_outline,
 };
 use crate::name_check::NameChecker;
 use crate::propose::propose_change;
@@ -23,19 +23,18 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use causeway_api::text::pluralize;
 use causeway_api::{
-    AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyResponse, MAX_DOCUMENTS,
-    ResourceDocument, ResourcePage, ResourceQuery,
+    AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyResponse, EmptyResponse,
+    MAX_DOCUMENTS, ResourceDocument, ResourcePage, ResourceQuery,
 };
 use causeway_catalog::OperatorRole;
 use causeway_documents::{
-    DocumentBatch, DocumentPlan, EncodedDocument, PlanContext, StoredKind, ValidationReport,
-    stored_kind, unknown_kind_message,
+    DocumentBatch, DocumentPlan, EncodedDocument, KindScope, PlanContext, StoredKind,
+    ValidationReport, stored_kind, unknown_kind_message,
 };
 use causeway_gateway_state::GatewayState;
 use execute::PartialApply;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -65,8 +64,8 @@ pub(super) async fn list(
     QueryParams(query): QueryParams<ResourceQuery>,
 ) -> Result<Response, ApiError> {
     let kind = require_kind(&kind)?;
-    let limit = page_limit(query.limit, DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE)?;
-    let catalog = state.catalog();
+    let limit = in_range("limit", query.limit, DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE)?;
+    let catalog = state.replica.catalog();
     let names = kind.names(&catalog, query.after.as_deref(), limit)?;
     let next = names.get(limit - 1).cloned();
     let page = ResourcePage { revision: catalog.revision().0, items: Vec::new(), next };
@@ -78,7 +77,7 @@ pub(super) async fn show(
     State(state): State<GatewayState>,
     Path((kind, name)): Path<(String, String)>,
 ) -> Result<Json<ResourceDocument>, ApiError> {
-    let document = require_kind(&kind)?.read(&state.catalog(), &name);
+    let document = require_kind(&kind)?.read(&state.replica.catalog(), &name);
     document.map(Json).map_err(|error| normalize_not_found(error.into()))
 }
 
@@ -87,14 +86,14 @@ pub(super) async fn remove(
     actor: AuditActor,
     Extension(operator): Extension<AdminPrincipal>,
     Path((kind, name)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     let kind = require_kind(&kind)?;
     operator
         .require_role(role_for_kind(kind.name()), &format!("deleting {} {name}", kind.name()))?;
     let command = kind.delete_command(&name)?;
-    propose_change(&state, &actor, command).await.map_err(normalize_not_found)?;
+    propose_change(&state.replica, &actor, command).await.map_err(normalize_not_found)?;
     tracing::info!(kind = kind.name(), name, by = actor.0, "resource deleted");
-    Ok(Json(json!({})))
+    Ok(Json(EmptyResponse {}))
 }
 
 pub(super) async fn apply(
@@ -106,11 +105,11 @@ pub(super) async fn apply(
 ) -> Result<Response, ApplyError> {
     let ParsedApply { batch, dry_run } = worker.run(|| parse_apply_request(body)).await??;
     // Plan against the current state, or a recent change could be silently reverted.
-    let catalog = state.registry.current().await.map_err(ApiError::from)?;
+    let catalog = state.replica.registry.current().await.map_err(ApiError::from)?;
     let cancellation = CancelPlanningOnDrop(Arc::default());
     let context = PlanContext {
         catalog: catalog.clone(),
-        own: state.node.cluster().name.clone(),
+        own: state.replica.node.cluster().name.clone(),
         now: causeway_runtime::clock::unix_now(),
         by: actor.0.clone(),
         batch: batch.keys.clone(),
@@ -175,10 +174,9 @@ fn authorize_plans(operator: &AdminPrincipal, plans: &[DocumentPlan]) -> Result<
 
 /// The role required to change documents of `kind`.
 fn role_for_kind(kind: &str) -> OperatorRole {
-    match kind {
-        "Service" | "AccessPolicy" | "Route" | "Export" => OperatorRole::Operator,
-        // Links and attestors determine what the cluster trusts.
-        _ => OperatorRole::Admin,
+    match stored_kind(kind).map(StoredKind::scope) {
+        Some(KindScope::Namespaced) => OperatorRole::Operator,
+        Some(KindScope::Cluster) | None => OperatorRole::Admin,
     }
 }
 

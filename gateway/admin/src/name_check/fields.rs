@@ -1,7 +1,7 @@
 //! Table of the document fields that hold names.
 //!
 //! Warnings are generated from this table. A test compares it with the schemas: every string field
-//! needs a row here, or a title listed in `NON_NAME_TITLES`.
+//! of a spec needs a row here, or a title listed in `NON_NAME_TITLES`.
 
 use super::NameKind;
 
@@ -32,15 +32,12 @@ const RULE_MATCHES_NOTHING: &str = "this part of the rule matches no caller";
 const ROUTE_UNUSED: &str = "this part of the route applies to no caller";
 
 pub(super) static FIELDS: &[NameField] = &[
-    field("Service", "metadata.name", NameKind::New, ""),
-    field(POLICY, "metadata.name", NameKind::New, ""),
     field(POLICY, "spec.service", NameKind::LocalService, "the policy protects nothing"),
     field(POLICY, "spec.rules[].from[].spiffeId", NameKind::Identity, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].trustDomain", NameKind::TrustDomain, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].cluster", NameKind::Cluster, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].namespace", NameKind::CallerNamespace, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].serviceAccount", NameKind::Account, RULE_MATCHES_NOTHING),
-    field(ROUTE, "metadata.name", NameKind::New, ""),
     field(ROUTE, "spec.parentRefs[].name", NameKind::Service, "the route has no effect"),
     field(ROUTE, "spec.parentRefs[].from[].namespace", NameKind::CallerNamespace, ROUTE_UNUSED),
     field(ROUTE, "spec.parentRefs[].from[].serviceAccount", NameKind::Account, ROUTE_UNUSED),
@@ -87,9 +84,7 @@ pub(super) static FIELDS: &[NameField] = &[
         NameKind::Cluster,
         "the service is not offered to that cluster until it is linked",
     ),
-    field("Link", "metadata.name", NameKind::New, ""),
     field("Link", "spec.mergeNamespaces[]", NameKind::Namespace, "no services are merged in it"),
-    field("Attestor", "metadata.name", NameKind::New, ""),
     // Platform names, which are not known here.
     field("Attestor", "spec.allow[].namespace", NameKind::New, ""),
     field("Attestor", "spec.allow[].serviceAccount", NameKind::New, ""),

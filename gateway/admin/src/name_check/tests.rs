@@ -13,7 +13,6 @@ const NON_NAME_TITLES: &[&str] = &[
     "HTTP method",
     "JSON Web Key Set",
     "NAME: list of values",
-    "address",
     "audience",
     "certificates",
     "cookie name",
@@ -22,14 +21,13 @@ const NON_NAME_TITLES: &[&str] = &[
     "gRPC service",
     "gRPC status",
     "header name",
-    "header or parameter name",
+    "parameter name",
     "host",
     "network",
     "host name",
     "https URI",
     "id or name",
     "issuer",
-    "key set",
     "method",
     "origin",
     "name in logs",
@@ -66,7 +64,7 @@ fn string_fields(schema: &Value, path: &str, found: &mut BTreeMap<String, BTreeS
 #[test]
 fn every_string_field_is_classified() {
     for kind in kinds() {
-        let mut found = BTreeMap::from([("metadata.name".to_owned(), BTreeSet::new())]);
+        let mut found = BTreeMap::new();
         string_fields(&kind.schema["properties"]["spec"], "spec", &mut found);
         let listed: BTreeSet<&str> =
             FIELDS.iter().filter(|field| field.kind == kind.name).map(|field| field.path).collect();
@@ -80,7 +78,7 @@ fn every_string_field_is_classified() {
                 kind.name
             );
         }
-        for path in listed {
+        for path in listed.into_iter().filter(|path| *path != "metadata.name") {
             assert!(found.contains_key(path), "{} has no field {path}", kind.name);
         }
     }
@@ -115,7 +113,7 @@ async fn every_name_field_warns_about_unknown_names() {
     declare(&fixture, "orders.shop:80").await;
     link(&fixture, "phx").await;
     let names = NameChecker::new(&fixture.state);
-    let domain = fixture.state.node.cluster().trust_domain.to_string();
+    let domain = fixture.state.replica.node.cluster().trust_domain.to_string();
     let [oders, orders] =
         ["oders", "orders"].map(|account| format!("spiffe://{domain}/ns/shop/sa/{account}"));
     for field in FIELDS.iter().filter(|field| field.name_kind != NameKind::New) {
@@ -153,7 +151,7 @@ async fn callers_in_other_clusters_cause_no_warning() {
     declare(&fixture, "orders.shop:80").await;
     link(&fixture, "phx").await;
     let names = NameChecker::new(&fixture.state);
-    let below = format!("spiffe://{}/ns/shop/*", fixture.state.node.cluster().trust_domain);
+    let below = format!("spiffe://{}/ns/shop/*", fixture.state.replica.node.cluster().trust_domain);
     for caller in [
         json!({ "cluster": "phx", "serviceAccount": "oders" }),
         json!({ "trustDomain": "phx.*", "namespace": "shpo" }),

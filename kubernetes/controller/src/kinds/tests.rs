@@ -5,7 +5,7 @@
 
 use super::SourceKind;
 use causeway_api::KindInfo;
-use causeway_documents::kinds;
+use causeway_documents::{kinds, stored_kind};
 use serde_json::{Map, Value, json};
 
 /// The printer columns for `kubectl get`.
@@ -150,9 +150,7 @@ fn definition(info: &KindInfo) -> Value {
             "status": { "type": "object", "properties": { "conditions": conditions } },
         },
     });
-    // Links and attestors affect the whole cluster.
-    let is_clusterwide = matches!(info.name.as_str(), "Link" | "Attestor");
-    let scope = if is_clusterwide { "Cluster" } else { "Namespaced" };
+    let scope = format!("{:?}", stored_kind(&info.name).unwrap().scope());
     let (plural, singular) = (source.plural, info.name.to_lowercase());
     let version = json!({
         "name": "v1", "served": true, "storage": true, "subresources": { "status": {} },
