@@ -8,14 +8,14 @@ use crate::context::ClusterArgs;
 use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
-use causeway_documents::kinds;
+use causeway_documents::stored_kinds;
 use std::cmp::Reverse;
 
 /// The error reason for a resource that does not exist.
 const NOT_FOUND_REASON: &str = "resource-unknown";
 
-const AFTER_HELP: &str = "With -f, the resources named in the documents are deleted in this order: \
-    attestors, links, exports, routes, access policies, services. Only the kind and name of each \
+const AFTER_HELP: &str = "With -f, the resources named in the documents are deleted kind by kind, \
+    from the last that `causeway explain` lists to the first. Only the kind and name of each \
     document are used. Streams that depend on a deleted resource are closed. There is no \
     confirmation prompt.\n\nExamples:\n  causeway delete export orders.shop\n  causeway delete \
     link/phx\n  causeway delete -f mesh.yaml --ignore-not-found";
@@ -84,7 +84,6 @@ fn outcome(mut failed: Vec<(String, CliError)>, all: usize) -> Result<()> {
 /// Returns the kind and name of each document, in deletion order. Reports every document that lacks
 /// them.
 fn subjects(documents: &[SourceDocument]) -> Result<Vec<(String, String)>> {
-    let kinds: Vec<String> = kinds().into_iter().map(|kind| kind.name).collect();
     let (mut named, mut errors) = (Vec::new(), Vec::new());
     for found in documents {
         match found.kind_and_name() {
@@ -104,7 +103,7 @@ fn subjects(documents: &[SourceDocument]) -> Result<Vec<(String, String)>> {
         let failure = CliError::new("invalid-documents", "nothing was deleted");
         return Err(failure.causes(errors).into());
     }
-    named.sort_by_key(|(kind, _)| Reverse(kinds.iter().position(|known| known == kind)));
+    named.sort_by_key(|(kind, _)| Reverse(stored_kinds().position(|known| known.name() == kind)));
     Ok(named)
 }
 

@@ -162,6 +162,8 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    mod reference;
+
     use super::*;
 
     #[test]

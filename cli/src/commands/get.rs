@@ -4,10 +4,11 @@ use super::documents::{resource_label, yaml};
 use super::usage_error;
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
+use crate::error::CliError;
 use crate::output::{self, TextTable};
 use anyhow::{Context, Result};
 use causeway_api::{ResourceDocument, ResourcePage};
-use causeway_documents::kinds;
+use causeway_documents::stored_kinds;
 use clap::ValueEnum;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -123,9 +124,18 @@ impl Args {
 }
 
 pub(super) fn fetch_all_kinds(api: &AdminClient) -> Result<Vec<ResourceDocument>> {
+    collect_kinds(|kind| fetch_all(api, kind))
+}
+
+/// Calls `fetch` for each kind. Skips the kinds that a gateway of an older release lacks.
+fn collect_kinds<T>(fetch: impl Fn(&str) -> Result<Vec<T>>) -> Result<Vec<T>> {
+    let is_unknown = |error: &CliError| error.reason == "kind-unknown";
     let mut documents = Vec::new();
-    for kind in kinds() {
-        documents.extend(fetch_all(api, &kind.plural)?);
+    for kind in stored_kinds() {
+        match fetch(kind.plural()) {
+            Err(error) if error.downcast_ref().is_some_and(is_unknown) => {}
+            fetched => documents.extend(fetched?),
+        }
     }
     Ok(documents)
 }
@@ -285,6 +295,18 @@ lhr   -                 -       serve-last         -";
             "KIND     NAME         SPEC\nservice  orders.shop  ports=80/http,443/tcp\n"
         ));
         assert_eq!(render(&all[1..2], GetFormat::Name).unwrap(), "export/orders.shop");
+    }
+
+    #[test]
+    fn only_kinds_that_the_gateway_lacks_are_skipped() {
+        let refusing_routes = |reason: &str| {
+            collect_kinds(|kind| match kind {
+                "routes" => Err(CliError::new(reason, "refused").into()),
+                _ => Ok(vec![kind.to_owned()]),
+            })
+        };
+        assert_eq!(refusing_routes("kind-unknown").unwrap().len(), stored_kinds().count() - 1);
+        assert!(refusing_routes("unauthorized").is_err());
     }
 
     #[test]
