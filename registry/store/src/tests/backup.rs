@@ -119,9 +119,12 @@ async fn every_damage_is_reported() {
         }
     }
     let head = &bytes[..16];
-    let later = [head, &seal_as(RecordKind::Backup, 2, b"something else")].concat();
+    let later = [head, &seal_as(RecordKind::Backup, 200, b"something else")].concat();
     let error = RegistryBackup::read(&later).unwrap_err();
-    assert_eq!(error, BackupError::Newer { what: "backup", found: 2, known: 1 });
+    assert_eq!(
+        error,
+        BackupError::Newer { what: "backup", found: 200, known: RecordKind::Backup.version() }
+    );
     let foreign = [head, &encode_record(RecordKind::Snapshot, &*catalog).unwrap()].concat();
     assert_eq!(reason(&foreign), "damaged");
 }

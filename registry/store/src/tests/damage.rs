@@ -186,7 +186,7 @@ async fn a_missing_owner_or_snapshot_is_refused() {
 async fn a_later_release_is_not_reported_as_damage() {
     let (dir, path) = written().await;
     with_database(&path, |transaction| {
-        let record = crate::record::seal_as(RecordKind::Vote, 2, b"something else");
+        let record = crate::record::seal_as(RecordKind::Vote, 200, b"something else");
         transaction
             .open_table(STATE)
             .unwrap()
@@ -194,7 +194,15 @@ async fn a_later_release_is_not_reported_as_damage() {
             .unwrap();
     });
     let error = open_error(dir.path()).await.unwrap();
-    assert_eq!(error, StoreError::Newer { path, what: "vote".into(), found: 2, known: 1 });
+    assert_eq!(
+        error,
+        StoreError::Newer {
+            path,
+            what: "vote".into(),
+            found: 200,
+            known: RecordKind::Vote.version()
+        }
+    );
 }
 
 #[tokio::test]
