@@ -41,10 +41,9 @@ pub use command::{
     CommandBody, ConfirmRoots, CreateInvite, CreateToken, DeclarePorts, DefineService,
     DrainGateway, DropKeys, DropRoot, EstablishLink, Export, ExportTo, InitCluster,
     LinkPrecondition, MergeRule, NameGateway, OperatorRole, PauseLink, Precondition, Reinstate,
-    RemoveGateway, RemoveLink, RemoveService,
-    ResourceChange, Revoke, RevokeInvite, RevokeToken, RotateKeys, ServiceDeclaration,
-    SetLinkPolicy, StageRoot, TokenKind, TokenUser,
-    Unexport, UpdateGateway, UpdateLinkPeer, UseToken,
+    RemoveGateway, RemoveLink, RemoveService, ResourceChange, Revoke, RevokeInvite, RevokeToken,
+    RotateKeys, ServiceDeclaration, SetLinkPolicy, StageRoot, TokenKind, TokenUser, Unexport,
+    UpdateGateway, UpdateLinkPeer, UseToken,
 };
 pub use command_support::{CommandSupport, SupportVerdict};
 pub use event::CatalogEvent;

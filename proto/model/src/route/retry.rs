@@ -133,7 +133,9 @@ impl RetryPolicy {
 }
 
 /// A retryable failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 pub enum RetryOn {
     /// The connection could not be established.
     #[serde(rename = "connect-failure")]
