@@ -51,10 +51,10 @@ def memory(path, web, seconds, workdir):
     figures = {}
     for name, before in idle.items():
         after = loaded[name]
-        figures[f"memory.idle_kib.{name}"] = before["rss"]
+        figures[f"memory.idle_kib.{name}"] = before["pss"]
         figures[f"memory.idle_anon_kib.{name}"] = before["anon"]
-        figures[f"memory.conns1000_kib.{name}"] = after["rss"]
-        figures[f"memory.per_conn_kib.{name}"] = (after["rss"] - before["rss"]) / IDLE_CONNECTIONS
+        figures[f"memory.conns1000_kib.{name}"] = after["pss"]
+        figures[f"memory.per_conn_kib.{name}"] = (after["pss"] - before["pss"]) / IDLE_CONNECTIONS
     return figures
 
 
@@ -109,7 +109,7 @@ def _settled(path, limit=6.0):
         time.sleep(0.5)
         now = path.memory()
         if time.monotonic() > end or all(
-            abs(now[n]["rss"] - last[n]["rss"]) <= last[n]["rss"] // 100 for n in now
+            abs(now[n]["pss"] - last[n]["pss"]) <= last[n]["pss"] // 100 for n in now
         ):
             return now
         last = now

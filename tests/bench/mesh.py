@@ -305,15 +305,17 @@ def measure_connections(workdir, binary, size):
     with ManyConnections(workdir, binary, size) as mesh:
         mesh.up()
         time.sleep(2)
-        before = {name: m["rss"] for name, m in mesh.memory().items()}
+        before = {name: m["pss"] for name, m in mesh.memory().items()}
         for number in range(1, mesh.CLIENTS + 1):
             mesh.connect(number)
         time.sleep(2)
-        after = {name: m["rss"] for name, m in mesh.memory().items()}
+        after = {name: m["pss"] for name, m in mesh.memory().items()}
         grown = {name: after[name] - before[name] for name in after}
         clients = [grown[sidecar_name(IAD, n)] / mesh.SERVERS for n in range(1, mesh.CLIENTS + 1)]
         servers = [grown[sidecar_name(PHX, n)] / mesh.CLIENTS for n in range(1, mesh.SERVERS + 1)]
+        idle = [kib for name, kib in before.items() if name.startswith("sidecar")]
         return {
+            "connections.idle_sidecar_kib": sum(idle) / len(idle),
             "connections.count": mesh.CLIENTS * mesh.SERVERS,
             "connections.gateway_kib.gateway-iad": after["gateway-iad"],
             "connections.gateway_kib.gateway-phx": after["gateway-phx"],
@@ -335,7 +337,7 @@ def version(binary):
     out = subprocess.run(
         [str(binary), "--version"], capture_output=True, text=True, timeout=20, check=False
     )
-    return out.stdout.strip() or "unknown"
+    return out.stdout.strip().removeprefix("causeway ") or "unknown"
 
 
 def is_ok(url):

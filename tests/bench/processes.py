@@ -51,11 +51,9 @@ class Process:
         return (int(fields[11]) + int(fields[12])) / TICKS_PER_SECOND
 
     def memory(self):
-        """Resident memory in KiB: `rss` with the shared pages of the binary, `anon` without."""
-        lines = dict(
-            line.split(":", 1) for line in self._proc("status").splitlines() if ":" in line
-        )
-        return {"rss": int(lines["VmRSS"].split()[0]), "anon": int(lines["RssAnon"].split()[0])}
+        """Memory in KiB: `pss` with this process's share of the binary's pages, `anon` without."""
+        sizes = dict(line.split()[:2] for line in self._proc("smaps_rollup").splitlines())
+        return {"pss": int(sizes["Pss:"]), "anon": int(sizes["Anonymous:"])}
 
     def _proc(self, file):
         # A zombie still has a stat file, so check that the process is running.

@@ -9,20 +9,20 @@ from paths import CROSS, HTTP, KINDS, PROXIES, SAME, SAME_CLUSTER, SIDECARS, suf
 RATIO_GOALS = [
     ("requests/s, 64 connections", "rps64.per_s", 1452, CROSS, ">=", 2.6),
     ("new connections/s", "newconn.per_s", 1452, CROSS, ">=", 6.0),
-    ("p50, 1 connection", "rps1.p50_us", 1452, CROSS, "<=", 0.9),
-    ("bulk, 8 streams", "bulk8.gbps", 1452, CROSS, ">=", 0.9),
-    ("bulk, 8 streams", "bulk8.gbps", 8900, CROSS, ">=", 1.5),
-    ("bulk, 8 streams", "bulk8.gbps", 1452, SAME, ">=", 0.55),
-    ("bulk, 8 streams", "bulk8.gbps", 8900, SAME, ">=", 1.1),
-    ("a gateway's CPU per GB", "bulk8.cpu_s_per_gb.gateway", 1452, CROSS, "<=", 0.65),
-    ("a gateway's CPU per GB", "bulk8.cpu_s_per_gb.gateway", 8900, CROSS, "<=", 0.35),
+    ("p50, 1 connection, µs", "rps1.p50_us", 1452, CROSS, "<=", 0.9),
+    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 1452, CROSS, ">=", 0.9),
+    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 8900, CROSS, ">=", 1.5),
+    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 1452, SAME, ">=", 0.55),
+    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 8900, SAME, ">=", 1.1),
+    ("a gateway's CPU per GB, s", "bulk8.cpu_s_per_gb.gateway", 1452, CROSS, "<=", 0.65),
+    ("a gateway's CPU per GB, s", "bulk8.cpu_s_per_gb.gateway", 8900, CROSS, "<=", 0.35),
     ("requests/s, 64 connections", "rps64.per_s", 1452, SAME, ">=", 1.3),
-    ("p50, 1 connection", "rps1.p50_us", 1452, SAME, "<=", 1.15),
+    ("p50, 1 connection, µs", "rps1.p50_us", 1452, SAME, "<=", 1.15),
     ("new connections/s", "newconn.per_s", 1452, SAME, ">=", 3.0),
     ("requests/s, 64 connections", "rps64.per_s", 1452, HTTP, ">=", 2.2),
-    ("p50, 1 connection", "rps1.p50_us", 1452, HTTP, "<=", 1.2),
+    ("p50, 1 connection, µs", "rps1.p50_us", 1452, HTTP, "<=", 1.2),
     (
-        "CPU per 1,000 requests, 64 connections",
+        "CPU per 1,000 requests, 64 connections, ms",
         "rps64.cpu_ms_per_1000.proxies",
         1452,
         HTTP,
@@ -39,7 +39,8 @@ SIZE_GOALS = [
         1452,
         24e6 / 1024,
     ),
-    ("a sidecar, idle", [f"memory.idle_kib.{s}" for s in SIDECARS], 1452, 24e6 / 1024),
+    ("an idle sidecar, one of 64 on a host", ["connections.idle_sidecar_kib"], 1452, 3 * 1024),
+    ("an idle sidecar, one of 2", [f"memory.idle_kib.{s}" for s in SIDECARS], 1452, 24e6 / 1024),
     ("an idle stream at a sidecar", [f"memory.per_conn_kib.{s}" for s in SIDECARS], 1452, 8),
     (
         "an idle connection at a side",
@@ -97,7 +98,7 @@ def goals(by_setup):
         found = [by_setup.get(f"causeway-{size}", {}).get(key) for key in keys]
         ours = max((v for v in found if v is not None), default=None)
         row = {
-            "what": f"{what}, KiB",
+            "what": f"{what}, PSS, KiB",
             "path": CROSS,
             "size": size,
             "ours": ours,
@@ -140,7 +141,7 @@ def markdown(machine, results, failures):
         parts += [
             _traffic(f"Traffic{where}", figures),
             _cpu(f"CPU time{where}", figures, cpu),
-            _memory(f"Memory{where}", figures, proxies),
+            _memory(f"Memory (PSS){where}", figures, proxies),
         ]
     return with_conditions(machine, [*parts, _connections(by_setup), _goals(by_setup)], failures)
 
@@ -269,8 +270,8 @@ def _goals(by_setup):
         figures = [significant(g[k]) for k in ("ours", "envoy", "ratio")]
         rows.append([g["what"], g["path"], str(g["size"]), *figures, g["goal"], met])
     return table(
-        "Ours against Envoy",
-        ["", "path", "datagrams", "ours", "Envoy", "ratio", "goal", "met"],
+        "Goals",
+        ["", "path", "datagrams", "Causeway", "Envoy", "ratio", "goal", "met"],
         rows,
     )
 

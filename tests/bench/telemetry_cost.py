@@ -58,7 +58,7 @@ class Build:
     receiver: Optional[Receiver]  # noqa: UP045 (Python 3.9)
 
     def __post_init__(self) -> None:
-        # How a binary got into the page cache changes the RSS of its processes by several MiB. So
+        # How a binary got into the page cache changes the PSS of its processes by several MiB. So
         # both are copied, and then read from the disk, as after a reboot.
         self.binary = Path(shutil.copy(self.binary, tempfile.mkdtemp(dir=self.workdir)))
         with self.binary.open("rb") as file:
@@ -103,7 +103,7 @@ def compare_requests(builds: tuple[Build, Build], log: str, runs: int, seconds: 
     _row(f"CPU time per request, {logged}, µs", before["cpu"], after["cpu"], change, "< 5%")
     for name, side in zip(SAME_CLUSTER, ("Client", "Server")) if log == "info" else ():
         change = f"{after[name] - before[name]:+.1f}"
-        _row(f"{side} sidecar, RSS, MiB", before[name], after[name], change, "< 3")
+        _row(f"{side} sidecar, PSS, MiB", before[name], after[name], change, "< 3")
 
 
 def _run(builds: list[Build], log: str, seconds: int) -> list[dict[str, float]]:
@@ -119,7 +119,7 @@ def _run(builds: list[Build], log: str, seconds: int) -> list[dict[str, float]]:
             build.configure(mesh, list(SAME_CLUSTER), interval="5s")
             meshes.append(stack.enter_context(mesh).up())
         samples = [
-            {"cpu": cpu} | {name: mesh[name].memory()["rss"] / 1024 for name in SAME_CLUSTER}
+            {"cpu": cpu} | {name: mesh[name].memory()["pss"] / 1024 for name in SAME_CLUSTER}
             for mesh, cpu in zip(meshes, cpu_per_request(meshes, seconds))
         ]
         if receiver.span_requests == exported:
@@ -161,9 +161,9 @@ def compare_gateways(builds: tuple[Build, Build], seconds: int) -> None:
     # The baseline keeps no history, so a minute is enough for it.
     before, after = _gateway(builds[0], min(seconds, 60)), _gateway(builds[1], seconds)
     rows = (
-        (f"Gateway with {SIDECARS} sidecars and services after {seconds} s, RSS, MiB", "< 10"),
+        (f"Gateway with {SIDECARS} sidecars and services after {seconds} s, PSS, MiB", "< 10"),
         ("The same without pages of files, which the kernel may have evicted", "< 10"),
-        ("The median of its sidecars, RSS, MiB", "< 3"),
+        ("The median of its sidecars, PSS, MiB", "< 3"),
     )
     for (what, goal), old, new in zip(rows, before, after):
         _row(what, old, new, f"{new - old:+.1f}", goal)
@@ -188,8 +188,8 @@ def _gateway(build: Build, seconds: int) -> tuple[float, float, float]:
                 raise BenchError(f"the gateway has {len(edges)} of {SIDECARS * CALLEES} edges")
         sidecars = mesh.memory()
         gateway = sidecars.pop("gateway-iad")
-        typical = median(memory["rss"] for memory in sidecars.values())
-        return gateway["rss"] / 1024, gateway["anon"] / 1024, typical / 1024
+        typical = median(memory["pss"] for memory in sidecars.values())
+        return gateway["pss"] / 1024, gateway["anon"] / 1024, typical / 1024
 
 
 def _row(what: str, before: float, after: float, change: str, goal: str) -> None:

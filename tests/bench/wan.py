@@ -261,7 +261,7 @@ class Round:
                 with SlowReaders(pairs):
                     time.sleep(8)
                     mbit = self.goodput(self.transfer(setup, "down"))
-                    memory = setup["sidecar-iad"].memory()["rss"]
+                    memory = setup["sidecar-iad"].memory()["pss"]
                 self.record(f"{name}.next_to_slow_mbit", mbit)
                 self.record(f"{name}.slow_readers_mib", memory / 1024)
 

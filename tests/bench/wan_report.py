@@ -90,7 +90,7 @@ GOALS = [
         0.9,
     ),
     # The sum of connection-receive-window, stalled-receive-window and bulk-window.
-    Goal("RSS of their sidecar, MiB", "causeway.slow_readers_mib", "", "<=", 32 + 256 + 256),
+    Goal("PSS of their sidecar, MiB", "causeway.slow_readers_mib", "", "<=", 32 + 256 + 256),
     Goal("CPU time stolen by the hypervisor, worst group, %", "machine.stolen_percent"),
 ]
 

@@ -87,7 +87,7 @@ pub(crate) struct Args {
     /// Also write the results to a file
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// The binary under test; defaults to the one next to this program
+    /// The binary under test; defaults to the one that deploy/build made
     #[arg(long, value_name = "FILE")]
     causeway: Option<PathBuf>,
     /// Run this scenario in this process
@@ -106,13 +106,9 @@ impl Args {
     pub(crate) fn causeway(&self) -> PathBuf {
         let path = self.causeway.clone().unwrap_or_else(|| {
             let own = std::env::current_exe().expect("the path of this executable");
-            own.with_file_name(format!("causeway{}", std::env::consts::EXE_SUFFIX))
+            own.with_file_name("../dist/causeway")
         });
-        assert!(
-            path.is_file(),
-            "{}: no such file: build the package causeway first",
-            path.display()
-        );
+        assert!(path.is_file(), "{}: no such file: run deploy/build first", path.display());
         path
     }
 

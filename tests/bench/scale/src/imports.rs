@@ -26,7 +26,7 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
 }
 
 fn full_sync(args: &Args, gateways: u64, of: &str, figures: &mut Figures) {
-    let resident = process::resident(std::process::id());
+    let resident = process::pss(std::process::id());
     let mut peers = Vec::with_capacity(args.clusters as usize);
     let (mut sync, mut bytes, mut sent_bytes) = (Duration::ZERO, 0, 0);
     for cluster in 0..args.clusters {
@@ -55,10 +55,10 @@ fn full_sync(args: &Args, gateways: u64, of: &str, figures: &mut Figures) {
         "bytes",
         SERVICE_BYTES,
     );
-    let resident = process::resident(std::process::id()) - resident;
+    let resident = process::pss(std::process::id()) - resident;
     if gateways == args.gateways[0] {
         // Later runs reuse the pages that the first one freed.
-        figures.record(format!("{of}: RSS per service"), resident / count, "bytes");
+        figures.record(format!("{of}: PSS per service"), resident / count, "bytes");
     }
     figures.record_with_goal(
         format!("{of}: CPU time of a full sync"),

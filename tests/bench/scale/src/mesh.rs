@@ -43,7 +43,7 @@ fn one(args: &Args, gateways: u64, figures: &mut Figures) {
     let peers = link(args, gateways, &runtime, &cluster, &admin, &counts);
     std::thread::sleep(QUIET);
 
-    let (resident, worked, begun) = (process::resident(pid), process::worked(pid), Instant::now());
+    let (resident, worked, begun) = (process::pss(pid), process::worked(pid), Instant::now());
     let gateway = cluster.gateways[0].overlay();
     let apart = Duration::from_secs(args.spread) / args.clusters;
     for (peer, turn) in peers.iter().zip(0..) {
@@ -65,7 +65,7 @@ fn one(args: &Args, gateways: u64, figures: &mut Figures) {
     std::thread::sleep(QUIET);
     let rest = (process::worked(pid) - worked).as_secs_f64() / QUIET.as_secs_f64();
     assert!((imports(&admin) as f64 - count).abs() < 0.5, "the number of imports changed");
-    let each = (process::resident(pid) - resident) / count;
+    let each = (process::pss(pid) - resident) / count;
     figures.record_with_goal(
         format!("{of}: full sync, from the first connection"),
         synced,
@@ -85,13 +85,13 @@ fn one(args: &Args, gateways: u64, figures: &mut Figures) {
     );
     figures.record(format!("{of}: snapshots requested"), counts.snapshots.load(Relaxed) as f64, "");
     figures.record(format!("{of}: packets dropped by a full queue"), queue_full(&admin), "");
-    let what = format!("{of}: RSS per service");
+    let what = format!("{of}: PSS per service");
     if count >= MANY {
         figures.record_with_goal(what, each, "bytes", SERVICE_BYTES)
     } else {
         figures.record(what, each, "bytes")
     }
-    figures.record(format!("{of}: gateway RSS"), process::resident(pid) / 1e6, "MB");
+    figures.record(format!("{of}: gateway PSS"), process::pss(pid) / 1e6, "MB");
     figures.record(format!("{of}: idle gateway CPU"), rest * 1e2, "%");
     sidecar(args, &mesh, &cluster, &counts, &of, figures);
 }
@@ -161,9 +161,9 @@ fn sidecar(
         counts.endpoint_lists.load(Relaxed) >= most
     });
     std::thread::sleep(QUIET);
-    let resident = process::resident(sidecar.process.pid()) / 1e6;
+    let resident = process::pss(sidecar.process.pid()) / 1e6;
     figures.record_with_goal(
-        format!("{of}: RSS of a sidecar that uses {USED} services"),
+        format!("{of}: PSS of a sidecar that uses {USED} services"),
         resident,
         "MB",
         SIDECAR_MB,

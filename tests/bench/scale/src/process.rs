@@ -3,13 +3,14 @@
 use std::fs;
 use std::time::Duration;
 
-/// The resident memory of a process, in bytes.
-pub(crate) fn resident(pid: u32) -> f64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a running process");
+/// The resident memory of a process, with shared pages divided among their users, in bytes.
+pub(crate) fn pss(pid: u32) -> f64 {
+    let status =
+        fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).expect("a running process");
     let line = status
         .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
-        .expect("a running process has VmRSS");
+        .find_map(|line| line.strip_prefix("Pss:"))
+        .expect("a running process has Pss");
     let kib: f64 = line.trim().trim_end_matches(" kB").trim().parse().expect("a number of kB");
     kib * 1024.0
 }

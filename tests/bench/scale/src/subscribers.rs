@@ -79,7 +79,7 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
         sessions
     });
     std::thread::sleep(QUIET);
-    let (resident, worked, begun) = (process::resident(pid), process::worked(pid), Instant::now());
+    let (resident, worked, begun) = (process::pss(pid), process::worked(pid), Instant::now());
     let using = token(&admin, &[], "web");
     let ((sender, updates), lost) = (channel(), Arc::new(AtomicU64::new(0)));
     let sinks = Sinks { probing: &probing, sender: &sender, lost: &lost };
@@ -116,8 +116,8 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     std::thread::sleep(QUIET);
     let rest = (process::worked(pid) - worked).as_secs_f64() / QUIET.as_secs_f64();
     figures.record(format!("{of}: idle gateway CPU"), rest * 1e2, "%");
-    let each = (process::resident(pid) - resident) / f64::from(args.sidecars);
-    figures.record(format!("{of}: gateway RSS per sidecar"), each / 1e3, "kB");
+    let each = (process::pss(pid) - resident) / f64::from(args.sidecars);
+    figures.record(format!("{of}: gateway PSS per sidecar"), each / 1e3, "kB");
     fan_out(
         args,
         &runtime,

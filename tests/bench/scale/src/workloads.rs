@@ -67,7 +67,7 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
         "bytes",
     );
 
-    let (before, resident) = (memory::in_use(), process::resident(std::process::id()));
+    let (before, resident) = (memory::in_use(), process::pss(std::process::id()));
     let begun = process::thread_worked();
     pair.owner.handle_peer_up(now, OTHER);
     pair.other.handle_peer_up(now, OWNER);
@@ -79,8 +79,8 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
         (memory::in_use() - before) as f64 / count,
         "bytes",
     );
-    let resident = (process::resident(std::process::id()) - resident) / count;
-    figures.record(format!("{of} workloads: RSS per replicated workload"), resident, "bytes");
+    let resident = (process::pss(std::process::id()) - resident) / count;
+    figures.record(format!("{of} workloads: PSS per replicated workload"), resident, "bytes");
     figures.record(
         format!("{of} workloads: CPU time of a full sync, both gateways"),
         synced.as_secs_f64(),
