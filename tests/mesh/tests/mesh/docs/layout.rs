@@ -49,7 +49,8 @@ fn pages_are_short_and_listed_in_the_readme() {
 
 #[test]
 fn prose_is_wrapped() {
-    for file in markdown_files(&root()) {
+    let generated = root().join("docs/reference");
+    for file in markdown_files(&root()).into_iter().filter(|file| !file.starts_with(&generated)) {
         for line in prose(&file).lines().filter(|line| !line.starts_with('|')) {
             assert!(line.chars().count() <= MAX_COLUMNS, "{}: too wide: {line}", file.display());
         }
