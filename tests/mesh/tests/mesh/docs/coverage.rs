@@ -1,6 +1,6 @@
 //! Every documented command is run by a test.
 
-use super::page::{self, Command, Page, root};
+use super::page::{self, Command, Page, Runner, root};
 use std::collections::BTreeMap;
 
 /// The test that runs commands without a `run by` comment.
@@ -31,13 +31,28 @@ fn has_line(file: &str, words: &[&str]) -> bool {
     })
 }
 
+/// The page from which `runner` reads a block of `path`. A cluster is only installed once, so the
+/// README's Kubernetes commands must be identical to those of the tutorial.
+fn source_page<'a>(path: &'a str, runner: &Runner) -> &'a str {
+    const TUTORIAL: &str = "docs/kubernetes.md";
+    if path != "README.md" || runner.file != "tests/kubernetes/run" {
+        return path;
+    }
+    let [copy, original] = [path, TUTORIAL].map(|page| {
+        marked_commands(page, &runner.name).into_iter().map(|it| it.text).collect::<Vec<_>>()
+    });
+    assert_eq!(copy, original, "{path} differs from {TUTORIAL}");
+    TUTORIAL
+}
+
 #[test]
 fn every_command_is_run() {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for path in page::paths() {
         for command in Page::read(&path).commands {
             let runner = if let Some(runner) = &command.runner {
-                let reads_block = has_line(&runner.file, &[&path, &runner.name]);
+                let page = source_page(&path, runner);
+                let reads_block = has_line(&runner.file, &[page, &runner.name]);
                 assert!(reads_block, "{} does not read {path} {}", runner.file, runner.name);
                 &runner.file
             } else {

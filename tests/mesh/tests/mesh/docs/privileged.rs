@@ -27,8 +27,8 @@ fn demo() {
     let Some(_hosts) = isolate("demo", &[]) else { return };
     let Some(mut terminal) = Terminal::open("demo") else { return };
     let [command] = &marked_commands("README.md", "demo")[..] else { panic!("not one command") };
-    // The binary under test stands in for a release build.
-    terminal.start(&command.text.replace("cargo run --release --", "exec causeway"));
+    // Cargo would run the binary under test.
+    terminal.start(&command.text.replace("cargo run --", "exec causeway"));
     let demo = terminal.job("demo");
     let (url, _) = wait_for(3 * SOON, "the demo suggests a curl command", || {
         demo.assert_running();
