@@ -10,8 +10,8 @@ description: |
   Gateways, sidecars and the command line are one program.
 recommends: [nftables, iproute2]
 overrides:
-  deb: { depends: ["libc6 (>= 2.34)", systemd] }
-  rpm: { depends: [glibc >= 2.34, systemd] }
+  deb: { depends: ["libc6 (>= ${GLIBC})", systemd] }
+  rpm: { depends: ["glibc >= ${GLIBC}", systemd] }
 contents:
   - { src: "${STAGED}/causeway", dst: /usr/bin/causeway, file_info: { mode: 0755 }, expand: true }
   - src: "${STAGED}/bash"
@@ -43,6 +43,7 @@ contents:
   - { src: "deploy/examples/*", dst: /usr/share/doc/causeway/examples/ }
   - { src: README.md, dst: /usr/share/doc/causeway/README.md }
   - { src: "docs/*.md", dst: /usr/share/doc/causeway/docs/ }
+  - { src: "docs/reference/*", dst: /usr/share/doc/causeway/docs/reference/ }
   - { dst: /etc/causeway, type: dir, file_info: { mode: 0755 } }
 scripts:
   postinstall: deploy/packages.d/installed
