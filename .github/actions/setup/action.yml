@@ -1,0 +1,17 @@
+name: Set up
+description: Prepares a Debian container for the scripts, which install everything else.
+runs:
+  using: composite
+  steps:
+    - uses: actions/setup-node@v4
+      with: { node-version: 22 }
+    - uses: actions/setup-go@v5
+      with: { go-version: stable, cache: false }
+    - uses: mamba-org/setup-micromamba@v2
+      with: { init-shell: none }
+    - shell: bash
+      run: |
+        git config --global --add safe.directory '*'
+        apt-get update -qq
+        apt-get install -y -qq --no-install-recommends jq procps python3-venv systemd
+        .ci/run toolchain programs
