@@ -93,6 +93,20 @@ struct FallbackState {
 }
 
 impl FallbackState {
+    /// Marks the target of this side's tunnel with whether UDP works too.
+    fn record_udp_beside_tunnel(
+        &mut self,
+        now: Instant,
+        works: bool,
+        tunnel: Option<&Arc<ForwardTarget>>,
+    ) {
+        self.worked_at = works.then_some(now).or(self.worked_at).filter(|_| self.tunnel.is_some());
+        if let Some(tunnel) = tunnel {
+            // a lossy path looks dead for moments
+            tunnel.has_udp.store(self.worked_at.is_some_and(|at| now < at + REPORT_AFTER), Relaxed);
+        }
+    }
+
     fn new(now: Instant) -> Self {
         let udp = UdpHistory::new(now);
         Self {
@@ -167,9 +181,15 @@ impl TcpFallback {
         let listener = responding.filter(|target| target.is_listener());
         gateway.responded_at = listener.map(|target| target.addr).or(gateway.responded_at);
         gateway.tunnel.take_if(|tunnel| tunnel.is_closed());
-        let works = self.is_udp_enough(gateway, &targets[0], responding.is_some(), now);
+        let tables = self.shared.tables.load();
+        let works = self.udp_works(&targets[0], responding.is_some(), now);
+        // a load balancer may have passed the tunnel to another gateway
+        let own_addr = gateway.tunnel.as_ref().map(|own| own.addr());
+        let own = own_addr.and_then(|addr| tables.targets.iter().find(|it| it.addr == addr));
+        gateway.record_udp_beside_tunnel(now, works, own);
+        let is_wanted = own.into_iter().chain([&targets[0]]).any(|to| self.wants_tunnel(to, now));
         let has_tunnel = gateway.tunnel.is_some() || tunnels.iter().any(|target| responds(&target));
-        gateway.udp.record(now, works);
+        gateway.udp.record(now, works && !is_wanted);
         match gateway.udp.demand(now, has_tunnel) {
             TunnelDemand::Open if !udp.is_empty() => {
                 let mut addrs: Vec<_> = udp.iter().map(|target| target.addr).collect();
@@ -185,7 +205,7 @@ impl TcpFallback {
             .max_by_key(|addr| (Some(*addr) == gateway.responded_at, *addr == targets[0].addr));
         aliases.sources.extend(tunnels.iter().filter_map(|tunnel| Some((tunnel.addr, alias?))));
         let working = tunnels.iter().find(responds);
-        let is_needed = working.is_some_and(|it| !self.shared.tables.load().is_optional_tunnel(it));
+        let is_needed = working.is_some_and(|it| !tables.is_optional_tunnel(it));
         gateway.report(now, is_needed && responding.is_none(), udp);
         // A gateway that is joining answers no probes until Raft has brought it the keys. Its
         // control connection shows which transport works.
@@ -194,34 +214,20 @@ impl TcpFallback {
         aliases.exits.extend(exit.map(|tunnel| (class, tunnel.addr)));
     }
 
-    /// Whether UDP works in both directions, and neither side's path selection wants a tunnel.
-    fn is_udp_enough(
-        &self,
-        gateway: &mut FallbackState,
-        first: &ForwardTarget,
-        responds: bool,
-        now: Instant,
-    ) -> bool {
+    /// Whether UDP works in both directions.
+    fn udp_works(&self, first: &ForwardTarget, responds: bool, now: Instant) -> bool {
         let since_ms = self.shared.millis(now).saturating_sub(PROBE_TIMEOUT_MS);
         let (tables, inputs) = (self.shared.tables.load(), self.shared.inputs());
         let mut balanced = tables.balanced_with(first).into_iter();
-        let works = responds && inputs.sources.has_udp_probe(first.class, since_ms)
-            || balanced.any(|other| other.is_listener() && other.responds());
-        gateway.worked_at =
-            works.then_some(now).or(gateway.worked_at).filter(|_| gateway.tunnel.is_some());
-        // a load balancer may have passed the tunnel to another gateway
-        let own = gateway
-            .tunnel
-            .as_ref()
-            .and_then(|own| tables.targets.iter().find(|it| it.addr == own.addr()));
-        if let Some(own) = own {
-            // a lossy path looks dead for moments
-            own.has_udp.store(gateway.worked_at.is_some_and(|at| now < at + REPORT_AFTER), Relaxed);
-        }
-        let is_wanted = |to: &ForwardTarget| {
-            to.wants_tunnel.load(Relaxed) || inputs.sources.wants_tunnel(to.class, since_ms)
-        };
-        works && !is_wanted(first) && !own.is_some_and(|own| is_wanted(own))
+        responds && inputs.sources.has_udp_probe(first.class, since_ms)
+            || balanced.any(|other| other.is_listener() && other.responds())
+    }
+
+    /// Whether either side's path selection wants a tunnel.
+    fn wants_tunnel(&self, to: &ForwardTarget, now: Instant) -> bool {
+        let since_ms = self.shared.millis(now).saturating_sub(PROBE_TIMEOUT_MS);
+        to.wants_tunnel.load(Relaxed)
+            || self.shared.inputs().sources.wants_tunnel(to.class, since_ms)
     }
 
     /// Whether a control connection with one of these addresses works over UDP.
