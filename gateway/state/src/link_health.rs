@@ -4,16 +4,15 @@
 //! schedules them, and bounds the messages that a peer can trigger. Sessions send from their
 //! [`HealthFeed`], and `cluster_peers` sends from the [`PairReportBus`] to siblings.
 
-mod convert;
 mod dial_failure;
 
 pub use dial_failure::{LinkDialFailure, LinkDialFault};
 
 use causeway_federation::path_health::{
-    DirectionReport, GatewayId, HEARTBEAT_INTERVAL, LinkHealth, OutgoingReports, PairConnectivity,
+    GatewayId, HEARTBEAT_INTERVAL, LinkHealth, OutgoingReports, PairConnectivity,
 };
 use causeway_model::{ClusterFacts, ClusterId, ClusterName, NodeId};
-use causeway_wire::link::{Heartbeat, MAX_PAIR_REPORTS, PairReports};
+use causeway_wire::link::{Heartbeat, MAX_PAIR_REPORTS, PairReport, PairReports};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -185,7 +184,7 @@ impl LinkMonitor {
     /// Handles a heartbeat from `node`.
     pub fn handle_heartbeat(&mut self, now: Instant, node: NodeId, heartbeat: &Heartbeat) {
         self.dirty = true;
-        self.core.handle_heartbeat(now, node, &convert::heartbeat_from_wire(heartbeat));
+        self.core.handle_heartbeat(now, node, heartbeat);
     }
 
     /// Handles pair reports from the peer. `is_member` checks that a gateway belongs to one of the
@@ -224,7 +223,7 @@ impl LinkMonitor {
         self.dirty = false;
         for (node, pair) in self.pairs.iter_mut().filter(|(_, pair)| pair.connections > 0) {
             if let Some(heartbeat) = self.core.poll_heartbeat(now, unix_ms, *node) {
-                pair.heartbeats.send_replace(Some(convert::heartbeat_to_wire(&heartbeat)));
+                pair.heartbeats.send_replace(Some(heartbeat));
             }
         }
         let outgoing = self.core.poll_reports(now, unix_ms);
@@ -336,15 +335,13 @@ impl LinkMonitor {
 fn accepted_reports(
     reports: &PairReports,
     is_member: impl Fn(GatewayId) -> bool,
-) -> Vec<DirectionReport> {
-    let reports = reports.reports.iter().take(MAX_PAIR_REPORTS).map(convert::report_from_wire);
+) -> Vec<PairReport> {
+    let reports = reports.reports.iter().take(MAX_PAIR_REPORTS).copied();
     reports.filter(|report| is_member(report.from) && is_member(report.to)).collect()
 }
 
-fn message(reports: &[DirectionReport]) -> PairReports {
-    PairReports {
-        reports: reports.iter().take(MAX_PAIR_REPORTS).map(convert::report_to_wire).collect(),
-    }
+fn message(reports: &[PairReport]) -> PairReports {
+    PairReports { reports: reports.iter().take(MAX_PAIR_REPORTS).copied().collect() }
 }
 
 #[cfg(test)]

@@ -192,7 +192,7 @@ pub struct PeerInstancesGone {
     pub instances: Vec<WorkloadId>,
 }
 
-/// Sent twice a second, and immediately when `hearing` changes.
+/// Sent twice a second, and immediately when `status` changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The sequence number, counted from 1 across all connections between the two gateways.
@@ -200,21 +200,21 @@ pub struct Heartbeat {
     /// The sender's clock, in Unix milliseconds.
     pub unix_ms: u64,
     /// The highest sequence number received from the peer; 0 before the first.
-    pub heard: u64,
+    pub last_received_seq: u64,
     /// The number of heartbeats received.
     pub received: u64,
     /// Milliseconds since the highest one arrived, or since the connection was established if that
     /// is later.
-    pub heard_ago_ms: u32,
+    pub received_ago_ms: u32,
     /// The sender's receive status. 0: it receives from the peer. 1: it does not, and the other
     /// direction is unknown. 2: it does not, but the other direction works. 3: both directions are
     /// down. Other values are treated as 1.
-    pub hearing: u8,
+    pub status: u8,
 }
 
-/// A gateway in either of two linked clusters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PairEnd {
+/// A gateway in either of two linked clusters. Node IDs are unique only within a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct GatewayId {
     /// Its cluster.
     pub cluster: ClusterId,
     /// Its node ID.
@@ -225,17 +225,17 @@ pub struct PairEnd {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairReport {
     /// The sending gateway of this direction.
-    pub from: PairEnd,
+    pub from: GatewayId,
     /// The receiving gateway, which made the report.
-    pub to: PairEnd,
+    pub to: GatewayId,
     /// The clock of `to` at the time of the report, in Unix milliseconds.
     pub unix_ms: u64,
     /// Milliseconds since `to` last received anything.
-    pub heard_ago_ms: u32,
+    pub received_ago_ms: u32,
     /// The age of the report, in milliseconds.
-    pub said_ago_ms: u32,
+    pub reported_ago_ms: u32,
     /// The receive status, as in [`Heartbeat::status`].
-    pub hearing: u8,
+    pub status: u8,
 }
 
 /// The sender's view of which directions work between the gateways of two linked clusters. A linked

@@ -3,7 +3,7 @@
 //! Both gateways of a pair send heartbeats that report when they last received one, so each learns
 //! about both directions. [`PairHealth`] measures round-trip time and loss. When one direction
 //! fails, the gateway that receives nothing cannot learn from the pair whether its own packets
-//! still arrive. Gateways therefore relay a [`DirectionReport`] for each direction over all their
+//! still arrive. Gateways therefore relay a `PairReport` for each direction over all their
 //! connections. [`LinkHealth`] derives a [`PairConnectivity`] on which both ends agree: the gateway
 //! that receives nothing decides, and the other adopts its result.
 //!
@@ -13,25 +13,16 @@ mod link;
 mod loss_window;
 mod pair;
 
+pub use causeway_wire::link::GatewayId;
 pub use link::{LinkHealth, OutgoingReports};
 pub use pair::PairHealth;
 
-use causeway_model::{ClusterId, NodeId};
 use std::time::Duration;
 
 /// How often heartbeats are sent to each peer gateway, and reports on each connection.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// A direction is lost when nothing has arrived for this long.
 pub const LOSS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A gateway of either cluster. Node IDs are unique only within a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct GatewayId {
-    /// Its cluster.
-    pub cluster: ClusterId,
-    /// Its node ID.
-    pub node: NodeId,
-}
 
 /// The status of one direction, as reported by its receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,41 +59,6 @@ impl From<u8> for ReceiveStatus {
             _ => Self::Undecided,
         }
     }
-}
-
-/// Sent to the other gateway of a pair every [`HEARTBEAT_INTERVAL`], and immediately when `status`
-/// changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PairHeartbeat {
-    /// Sequence number within the pair, starting at 1.
-    pub seq: u64,
-    /// The sender's clock, in milliseconds since the Unix epoch. Orders its reports.
-    pub unix_ms: u64,
-    /// The highest sequence number the sender has received; 0 before the first.
-    pub last_received_seq: u64,
-    /// The number of heartbeats the sender has received.
-    pub received: u64,
-    /// Milliseconds since the highest one arrived, or since the connection opened if that is later.
-    pub received_ago_ms: u32,
-    /// The sender's status for the incoming direction.
-    pub status: ReceiveStatus,
-}
-
-/// The report of `to` on the direction from `from`, as relayed between gateways.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DirectionReport {
-    /// The sender in this direction.
-    pub from: GatewayId,
-    /// The receiver, which is the report's author.
-    pub to: GatewayId,
-    /// The author's clock at the time of the report, in milliseconds since the Unix epoch.
-    pub unix_ms: u64,
-    /// Milliseconds since the last heartbeat arrived.
-    pub received_ago_ms: u32,
-    /// The report's age in milliseconds.
-    pub reported_ago_ms: u32,
-    /// The receiver's status for this direction.
-    pub status: ReceiveStatus,
 }
 
 /// Connectivity between two gateways. Both reach the same result.

@@ -184,8 +184,7 @@ impl PeerImports {
 
     /// When to call [`Self::handle_timeout`].
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let active_nodes =
-            self.active_nodes.iter().filter(|_| !self.frozen).filter_map(|id| self.nodes.get(id));
+        let active_nodes = self.active_sources().filter(|_| !self.frozen);
         let withdraw = self.withdraw_at().filter(|_| self.stale);
         let passing = self
             .activity
@@ -270,15 +269,16 @@ impl PeerImports {
 
     /// Whether the cap excludes offers of any active gateway.
     pub fn is_over_cap(&self) -> bool {
-        self.active_nodes
-            .iter()
-            .filter_map(|id| self.nodes.get(id))
-            .any(|node| node.importer.is_over_cap())
+        self.active_sources().any(|node| node.importer.is_over_cap())
     }
 
     /// The gateways whose copies make up the imports.
     pub fn active_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.active_nodes.iter().copied()
+    }
+
+    fn active_sources(&self) -> impl DoubleEndedIterator<Item = &ImportSource> {
+        self.active_nodes.iter().filter_map(|id| self.nodes.get(id))
     }
 
     fn import<'a>(&'a self, packed: &'a PackedOffer) -> ImportedOffer<'a> {
@@ -331,11 +331,7 @@ impl PeerImports {
             self.mark_differences(&old, change);
             return;
         }
-        let active_nodes = self
-            .active_nodes
-            .iter()
-            .filter_map(|id| self.nodes.get(id))
-            .map(|node| node.importer.offers());
+        let active_nodes = self.active_sources().map(|node| node.importer.offers());
         let offers = active_nodes.chain([&self.merged]).flat_map(|offers| offers.iter());
         let handles: BTreeSet<ServiceHandle> = offers.map(|offer| *offer.handle()).collect();
         handles.into_iter().for_each(|handle| self.update(handle, change));
@@ -343,7 +339,7 @@ impl PeerImports {
 
     /// Recomputes the merged offer for `handle` from the active gateways.
     fn update(&mut self, handle: ServiceHandle, change: &mut ImportChange) {
-        let active_nodes = self.active_nodes.iter().rev().filter_map(|id| self.nodes.get(id));
+        let active_nodes = self.active_sources().rev();
         let offers = active_nodes.filter_map(|node| node.importer.offers().get(handle));
         let new = offers.max_by_key(|offer| offer.changed()).map(Arc::clone);
         let old = self.merged.get(handle);

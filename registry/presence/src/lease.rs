@@ -43,7 +43,7 @@ impl LeaseTable {
     /// Starts or renews a lease.
     pub(crate) fn grant(&mut self, now: Instant, workload: WorkloadId) {
         if !self.renew(now, workload) {
-            let slot = self.slot(now + self.lease);
+            let slot = slot_of(self.start, now + self.lease);
             self.leases.insert(workload, WorkloadLease { last_seen: now, slot });
             self.schedule.insert((slot, workload));
         }
@@ -83,10 +83,6 @@ impl LeaseTable {
     /// The earliest time at which a lease may expire.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.schedule.first().map(|&(slot, _)| self.time(slot))
-    }
-
-    fn slot(&self, time: Instant) -> u64 {
-        slot_of(self.start, time)
     }
 
     fn time(&self, slot: u64) -> Instant {

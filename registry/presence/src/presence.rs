@@ -349,14 +349,6 @@ impl LocalTable {
         }
     }
 
-    fn version(&self) -> u64 {
-        self.version
-    }
-
-    fn digest(&self) -> TableDigest {
-        self.digest
-    }
-
     fn len(&self) -> usize {
         self.rows.len()
     }

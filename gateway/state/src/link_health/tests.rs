@@ -1,8 +1,6 @@
 use super::*;
 use crate::fixture::cluster_facts as cluster;
 
-use causeway_wire::link::PairEnd;
-
 const LATENCY: Duration = Duration::from_millis(40);
 const STEP: Duration = Duration::from_millis(10);
 
@@ -10,8 +8,8 @@ fn id(cluster: u32, node: u64) -> GatewayId {
     GatewayId { cluster: ClusterId::new(cluster).unwrap(), node: NodeId(node) }
 }
 
-fn end(cluster: u32, node: u64) -> PairEnd {
-    PairEnd { cluster: ClusterId::new(cluster).unwrap(), node: NodeId(node) }
+fn end(cluster: u32, node: u64) -> GatewayId {
+    GatewayId { cluster: ClusterId::new(cluster).unwrap(), node: NodeId(node) }
 }
 
 /// The link monitor of gateway `own` for the link between iad (1) and phx (2).
@@ -173,17 +171,23 @@ fn a_flapping_peer_causes_at_most_ten_messages_a_second() {
     let (mut beats, mut reports) = (feed.heartbeats, feed.reports);
     for ms in 0..10_000_u64 {
         let now = start + Duration::from_millis(ms);
-        let hearing = u8::try_from(ms % 4).unwrap();
-        let heartbeat =
-            Heartbeat { seq: ms, unix_ms: ms, heard: ms, received: ms, heard_ago_ms: 0, hearing };
+        let status = u8::try_from(ms % 4).unwrap();
+        let heartbeat = Heartbeat {
+            seq: ms,
+            unix_ms: ms,
+            last_received_seq: ms,
+            received: ms,
+            received_ago_ms: 0,
+            status,
+        };
         health.handle_heartbeat(now, NodeId(1), &heartbeat);
         let said = |node| causeway_wire::link::PairReport {
             from: end(1, 2),
             to: end(2, node),
             unix_ms: ms,
-            heard_ago_ms: 0,
-            said_ago_ms: 0,
-            hearing,
+            received_ago_ms: 0,
+            reported_ago_ms: 0,
+            status,
         };
         let many = PairReports { reports: (1..=1000).map(said).collect() };
         health.handle_peer_reports(now, &many, |_| true);
@@ -259,7 +263,14 @@ fn the_number_of_monitored_pairs_is_bounded() {
         health.handle_heartbeat(
             start,
             NodeId(node),
-            &Heartbeat { seq: 1, unix_ms: 1, heard: 0, received: 0, heard_ago_ms: 0, hearing: 0 },
+            &Heartbeat {
+                seq: 1,
+                unix_ms: 1,
+                last_received_seq: 0,
+                received: 0,
+                received_ago_ms: 0,
+                status: 0,
+            },
         );
         assert!(feed.reports.borrow_and_update().reports.is_empty());
     }

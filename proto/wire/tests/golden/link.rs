@@ -59,25 +59,25 @@ fn heartbeat() -> Heartbeat {
     Heartbeat {
         seq: 7,
         unix_ms: 1_800_000_000_123,
-        heard: 9,
+        last_received_seq: 9,
         received: 8,
-        heard_ago_ms: 480,
-        hearing: 0,
+        received_ago_ms: 480,
+        status: 0,
     }
 }
 
 pub(crate) fn pair_reports() -> PairReports {
     let [iad, phx] = [(1, 2), (2, u64::MAX)]
-        .map(|(cluster, node)| PairEnd { cluster: cluster_id(cluster), node: NodeId(node) });
+        .map(|(cluster, node)| GatewayId { cluster: cluster_id(cluster), node: NodeId(node) });
     let said = PairReport {
         from: iad,
         to: phx,
         unix_ms: 1_800_000_000_123,
-        heard_ago_ms: 2_100,
-        said_ago_ms: 80,
-        hearing: 2,
+        received_ago_ms: 2_100,
+        reported_ago_ms: 80,
+        status: 2,
     };
-    PairReports { reports: vec![said, PairReport { from: phx, to: iad, hearing: 0, ..said }] }
+    PairReports { reports: vec![said, PairReport { from: phx, to: iad, status: 0, ..said }] }
 }
 
 fn routes() -> Routes {

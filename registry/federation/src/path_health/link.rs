@@ -5,10 +5,10 @@ mod tests;
 
 use super::pair::millis;
 use super::{
-    DirectionReport, GatewayId, HEARTBEAT_INTERVAL, LOSS_TIMEOUT, PairConnectivity, PairHealth,
-    PairHeartbeat, ReceiveStatus,
+    GatewayId, HEARTBEAT_INTERVAL, LOSS_TIMEOUT, PairConnectivity, PairHealth, ReceiveStatus,
 };
 use causeway_model::{ClusterId, NodeId};
+use causeway_wire::link::{Heartbeat, PairReport};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -64,9 +64,9 @@ struct GatewayPair {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OutgoingReports {
     /// For the peer cluster, on every connection.
-    pub to_peer: Vec<DirectionReport>,
+    pub to_peer: Vec<PairReport>,
     /// For the other gateways of this cluster.
-    pub to_siblings: Vec<DirectionReport>,
+    pub to_siblings: Vec<PairReport>,
 }
 
 /// One gateway's view of a link's gateway pairs: its own from heartbeats, the others from reports.
@@ -81,7 +81,7 @@ pub struct LinkHealth {
     /// By (from, to), where `to` is not this gateway.
     stored: BTreeMap<(GatewayId, GatewayId), StoredReport>,
     due: Option<Instant>,
-    last_sent: Vec<(GatewayId, GatewayId, ReceiveStatus)>,
+    last_sent: Vec<(GatewayId, GatewayId, u8)>,
 }
 
 impl LinkHealth {
@@ -116,11 +116,11 @@ impl LinkHealth {
     }
 
     /// Handles a heartbeat from the peer's gateway `node`.
-    pub fn handle_heartbeat(&mut self, now: Instant, node: NodeId, heartbeat: &PairHeartbeat) {
+    pub fn handle_heartbeat(&mut self, now: Instant, node: NodeId, heartbeat: &Heartbeat) {
         let (own, peer_gateway) = (self.own, self.peer_gateway(node));
         let Some(pair) = self.pairs.get_mut(&node) else { return };
         if pair.health.handle_heartbeat(now, heartbeat) {
-            let report = DirectionReport {
+            let report = PairReport {
                 from: own,
                 to: peer_gateway,
                 unix_ms: heartbeat.unix_ms,
@@ -134,10 +134,10 @@ impl LinkHealth {
     }
 
     /// Handles reports from the peer. Reports on directions toward this cluster are ignored.
-    pub fn handle_peer_reports(&mut self, now: Instant, reports: &[DirectionReport]) {
+    pub fn handle_peer_reports(&mut self, now: Instant, reports: &[PairReport]) {
         let (own, peer) = (self.own.cluster, self.peer);
         let peer_gateway =
-            |report: &&DirectionReport| report.from.cluster == own && report.to.cluster == peer;
+            |report: &&PairReport| report.from.cluster == own && report.to.cluster == peer;
         reports
             .iter()
             .take(MAX_REPORTS)
@@ -147,9 +147,9 @@ impl LinkHealth {
     }
 
     /// Handles reports from a sibling.
-    pub fn handle_sibling_reports(&mut self, now: Instant, reports: &[DirectionReport]) {
+    pub fn handle_sibling_reports(&mut self, now: Instant, reports: &[PairReport]) {
         let (own, peer) = (self.own, self.peer);
-        let between = |report: &&DirectionReport| {
+        let between = |report: &&PairReport| {
             let clusters = (report.from.cluster, report.to.cluster);
             report.to != own && (clusters == (own.cluster, peer) || clusters == (peer, own.cluster))
         };
@@ -161,7 +161,7 @@ impl LinkHealth {
         self.update_frozen_idle(now);
     }
 
-    fn store_report(&mut self, now: Instant, report: &DirectionReport, relayed: bool) {
+    fn store_report(&mut self, now: Instant, report: &PairReport, relayed: bool) {
         let reported_ago = Duration::from_millis(u64::from(report.reported_ago_ms));
         let stored = StoredReport {
             unix_ms: report.unix_ms,
@@ -170,7 +170,7 @@ impl LinkHealth {
             reported_ago,
             received_ago: Duration::from_millis(u64::from(report.received_ago_ms))
                 .max(reported_ago),
-            status: report.status,
+            status: report.status.into(),
         };
         let key = (report.from, report.to);
         // a looping report must not refresh itself; a clock that was set back is accepted once the
@@ -194,9 +194,9 @@ impl LinkHealth {
     fn update_frozen_idle(&mut self, now: Instant) {
         let (own, peer) = (self.own, self.peer);
         for (node, pair) in &mut self.pairs {
-            let reported_status = self.stored.get(&(own, GatewayId { cluster: peer, node: *node }));
-            let one_way = reported_status.is_some_and(|reported_status| {
-                reported_status.is_fresh(now) && reported_status.status == ReceiveStatus::OneWay
+            let report = self.stored.get(&(own, GatewayId { cluster: peer, node: *node }));
+            let one_way = report.is_some_and(|report| {
+                report.is_fresh(now) && report.status == ReceiveStatus::OneWay
             });
             pair.frozen_idle =
                 one_way.then(|| pair.frozen_idle.unwrap_or_else(|| pair.health.idle_time(now)));
@@ -210,7 +210,7 @@ impl LinkHealth {
         now: Instant,
         unix_ms: u64,
         node: NodeId,
-    ) -> Option<PairHeartbeat> {
+    ) -> Option<Heartbeat> {
         let receive_status = self.receive_status(now, node)?;
         self.pairs.get_mut(&node)?.health.poll_heartbeat(now, unix_ms, receive_status)
     }
@@ -220,9 +220,9 @@ impl LinkHealth {
     pub fn poll_reports(&mut self, now: Instant, unix_ms: u64) -> Option<OutgoingReports> {
         self.update_frozen_idle(now);
         let reports = self.reports(now, unix_ms);
-        let reported_status = |report: &DirectionReport| (report.from, report.to, report.status);
+        let status = |report: &PairReport| (report.from, report.to, report.status);
         let last_sent: Vec<_> =
-            reports.to_peer.iter().chain(&reports.to_siblings).map(reported_status).collect();
+            reports.to_peer.iter().chain(&reports.to_siblings).map(status).collect();
         if self.due.is_some_and(|due| now < due) && last_sent == self.last_sent {
             return None;
         }
@@ -243,30 +243,28 @@ impl LinkHealth {
 
     fn reports(&self, now: Instant, unix_ms: u64) -> OutgoingReports {
         let own = self.pairs.keys().filter_map(|node| {
-            Some(DirectionReport {
+            Some(PairReport {
                 from: self.peer_gateway(*node),
                 to: self.own,
                 unix_ms,
                 received_ago_ms: millis(self.received_ago(now, *node)?),
                 reported_ago_ms: 0,
-                status: self.receive_status(now, *node)?,
+                status: self.receive_status(now, *node)?.into(),
             })
         });
-        let fresh = self.stored.iter().filter(|(_, reported_status)| reported_status.is_fresh(now));
+        let fresh = self.stored.iter().filter(|(_, report)| report.is_fresh(now));
         let (of_siblings, of_peer): (Vec<_>, Vec<_>) =
-            fresh.partition(|(_, reported_status)| reported_status.relayed);
+            fresh.partition(|(_, report)| report.relayed);
         let to_report =
-            |((from, to), reported_status): (&(GatewayId, GatewayId), &StoredReport)| {
-                DirectionReport {
-                    from: *from,
-                    to: *to,
-                    unix_ms: reported_status.unix_ms,
-                    received_ago_ms: millis(reported_status.received_ago(now)),
-                    reported_ago_ms: millis(reported_status.reported_ago(now)),
-                    status: reported_status.status,
-                }
+            |((from, to), report): (&(GatewayId, GatewayId), &StoredReport)| PairReport {
+                from: *from,
+                to: *to,
+                unix_ms: report.unix_ms,
+                received_ago_ms: millis(report.received_ago(now)),
+                reported_ago_ms: millis(report.reported_ago(now)),
+                status: report.status.into(),
             };
-        let own: Vec<DirectionReport> = own.collect();
+        let own: Vec<PairReport> = own.collect();
         let ours = |((_, to), _): &(&(GatewayId, GatewayId), &StoredReport)| {
             to.cluster == self.own.cluster
         };
@@ -292,14 +290,11 @@ impl LinkHealth {
         if idle < LOSS_TIMEOUT {
             return Some(ReceiveStatus::Receiving);
         }
-        let reported_status = self
-            .stored
-            .get(&(self.own, self.peer_gateway(node)))
-            .filter(|reported_status| reported_status.is_fresh(now));
+        let report = self.fresh_report(now, self.own, self.peer_gateway(node));
         // the reverse direction worked when reported, and for longer than this one
-        let was_received = reported_status.is_some_and(|reported_status| {
-            reported_status.received_ago - reported_status.reported_ago < LOSS_TIMEOUT
-                && reported_status.received_ago(now) + ONE_WAY_MARGIN < idle
+        let was_received = report.is_some_and(|report| {
+            report.received_ago - report.reported_ago < LOSS_TIMEOUT
+                && report.received_ago(now) + ONE_WAY_MARGIN < idle
         });
         Some(match was_received {
             true => ReceiveStatus::OneWay,
@@ -356,10 +351,11 @@ impl LinkHealth {
         from: GatewayId,
         to: GatewayId,
     ) -> Option<ReceiveStatus> {
-        self.stored
-            .get(&(from, to))
-            .filter(|reported_status| reported_status.is_fresh(now))
-            .map(|reported_status| reported_status.status)
+        self.fresh_report(now, from, to).map(|report| report.status)
+    }
+
+    fn fresh_report(&self, now: Instant, from: GatewayId, to: GatewayId) -> Option<&StoredReport> {
+        self.stored.get(&(from, to)).filter(|report| report.is_fresh(now))
     }
 
     fn peer_gateway(&self, node: NodeId) -> GatewayId {

@@ -1,7 +1,8 @@
 //! Measurements between this gateway and one peer gateway.
 
 use super::loss_window::LossWindow;
-use super::{HEARTBEAT_INTERVAL, PairHeartbeat, ReceiveStatus};
+use super::{HEARTBEAT_INTERVAL, ReceiveStatus};
+use causeway_wire::link::Heartbeat;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -58,7 +59,7 @@ impl PairHealth {
     }
 
     /// Handles a heartbeat. Returns false if it is late or a duplicate.
-    pub fn handle_heartbeat(&mut self, now: Instant, heartbeat: &PairHeartbeat) -> bool {
+    pub fn handle_heartbeat(&mut self, now: Instant, heartbeat: &Heartbeat) -> bool {
         if let Some((highest, _)) = self.last_received {
             if highest.saturating_sub(heartbeat.seq) >= RESTART_SEQ_GAP {
                 self.received = 0;
@@ -96,7 +97,7 @@ impl PairHealth {
         now: Instant,
         unix_ms: u64,
         status: ReceiveStatus,
-    ) -> Option<PairHeartbeat> {
+    ) -> Option<Heartbeat> {
         if now < self.due && status == self.sent_status {
             return None;
         }
@@ -107,13 +108,13 @@ impl PairHealth {
             self.sent.pop_front();
         }
         self.sent.push_back((self.seq, now));
-        Some(PairHeartbeat {
+        Some(Heartbeat {
             seq: self.seq,
             unix_ms,
             last_received_seq: self.last_received.map_or(0, |(seq, _)| seq),
             received: self.received,
             received_ago_ms: millis(self.idle_time(now)),
-            status,
+            status: status.into(),
         })
     }
 
@@ -163,7 +164,7 @@ mod tests {
     fn run(seconds: u64, passes: impl Fn(bool, u64) -> bool) -> (PairHealth, PairHealth, Instant) {
         let start = Instant::now();
         let (mut a, mut b) = (PairHealth::new(start), PairHealth::new(start));
-        let mut queue: Vec<(Instant, bool, PairHeartbeat)> = Vec::new();
+        let mut queue: Vec<(Instant, bool, Heartbeat)> = Vec::new();
         let mut now = start;
         while now < start + Duration::from_secs(seconds) {
             now += Duration::from_millis(10);
@@ -217,13 +218,13 @@ mod tests {
     fn late_heartbeats_do_not_count_and_a_restarted_peer_counts_again() {
         let start = Instant::now();
         let mut pair = PairHealth::new(start);
-        let heartbeat = |seq| PairHeartbeat {
+        let heartbeat = |seq| Heartbeat {
             seq,
             unix_ms: 0,
             last_received_seq: 0,
             received: 0,
             received_ago_ms: 0,
-            status: ReceiveStatus::Receiving,
+            status: ReceiveStatus::Receiving.into(),
         };
         for seq in [1, 2, 50, u64::MAX] {
             assert!(pair.handle_heartbeat(start, &heartbeat(seq)));
@@ -240,13 +241,13 @@ mod tests {
         let start = Instant::now();
         let mut pair = PairHealth::new(start);
         let sent = pair.poll_heartbeat(start, 0, ReceiveStatus::Receiving).unwrap().seq;
-        let lie = PairHeartbeat {
+        let lie = Heartbeat {
             seq: 1,
             unix_ms: 0,
             last_received_seq: sent,
             received: 1,
             received_ago_ms: u32::MAX,
-            status: ReceiveStatus::Silent,
+            status: ReceiveStatus::Silent.into(),
         };
         pair.handle_heartbeat(start + Duration::from_secs(1), &lie);
         assert_eq!(pair.rtt(), None);

@@ -100,11 +100,7 @@ impl PeerImports {
 
     /// The offer set, if all active gateways share one.
     pub(super) fn shared_offer_set(&self) -> Option<&Arc<OfferSet>> {
-        let mut sets = self
-            .active_nodes
-            .iter()
-            .filter_map(|id| self.nodes.get(id))
-            .map(|node| node.importer.offers());
+        let mut sets = self.active_sources().map(|node| node.importer.offers());
         let first = sets.next()?;
         sets.all(|other| Arc::ptr_eq(first, other)).then_some(first)
     }

@@ -49,7 +49,7 @@ impl PresenceOutbox {
     /// Starts a new connection with a hello, at the current version. The sibling requests what it
     /// is missing.
     pub(super) fn open(&mut self, own: &LocalTable) {
-        *self = Self { up: true, hello: true, sent: own.version(), ..Self::default() };
+        *self = Self { up: true, hello: true, sent: own.version, ..Self::default() };
     }
 
     pub(super) fn close(&mut self) {
@@ -85,11 +85,11 @@ impl PresenceOutbox {
         let too_soon = self
             .last_reply_at
             .is_some_and(|last_reply_at| now < last_reply_at + config.request_interval);
-        if self.snapshot.is_some() || too_soon || have > own.version() {
+        if self.snapshot.is_some() || too_soon || have > own.version {
             return;
         }
         self.last_reply_at = Some(now);
-        self.burst = own.version();
+        self.burst = own.version;
         if rows == RequestedRows::All || !own.covers(have) {
             self.start_snapshot(own);
         } else {
@@ -100,7 +100,7 @@ impl PresenceOutbox {
     fn start_snapshot(&mut self, own: &LocalTable) {
         let rows = own.rows().cloned().collect();
         self.snapshot =
-            Some(OutgoingSnapshot { version: own.version(), rows, next_row: 0, next_part: 0 });
+            Some(OutgoingSnapshot { version: own.version, rows, next_row: 0, next_part: 0 });
     }
 
     /// When delayed changes become due. `None` if there are none, or if they are already due and
@@ -108,7 +108,7 @@ impl PresenceOutbox {
     pub(super) fn next_deadline(&self, now: Instant, own: &LocalTable) -> Option<Instant> {
         let waits = self.up
             && self.snapshot.is_none()
-            && own.version() > self.sent
+            && own.version > self.sent
             && self.sent >= self.burst;
         self.rows_at.filter(|&at| waits && at > now)
     }
@@ -125,7 +125,7 @@ impl PresenceOutbox {
         if !self.up {
             return None;
         }
-        let (incarnation, version, digest) = (own.incarnation, own.version(), own.digest());
+        let (incarnation, version, digest) = (own.incarnation, own.version, own.digest);
         if std::mem::take(&mut self.hello) {
             return Some(PresenceMessage::Hello { incarnation, version, digest });
         }
@@ -170,15 +170,15 @@ impl PresenceOutbox {
             return Some(PresenceMessage::Snapshot { incarnation, version, part, last, rows });
         }
         let from = self.sent;
-        if from >= own.version() {
+        if from >= own.version {
             return None;
         }
         if from >= self.burst {
-            let few = own.version().saturating_sub(from) < max_rows as u64;
+            let few = own.version.saturating_sub(from) < max_rows as u64;
             if few && self.rows_at.is_some_and(|at| now < at) {
                 return None;
             }
-            (self.burst, self.rows_at) = (own.version(), Some(now + config.delta_interval));
+            (self.burst, self.rows_at) = (own.version, Some(now + config.delta_interval));
         }
         let (changes, to) = own.changes_after(from, max_rows);
         self.sent = to;

@@ -74,7 +74,7 @@ impl PresenceTracker {
 
     /// The version of this gateway's table, incremented by each change.
     pub fn version(&self) -> u64 {
-        self.own.version()
+        self.own.version
     }
 
     /// The siblings, in ascending order.

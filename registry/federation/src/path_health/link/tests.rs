@@ -10,8 +10,8 @@ fn id(cluster: u32, node: u64) -> GatewayId {
 }
 
 enum Message {
-    Heartbeat(PairHeartbeat),
-    Reports(Vec<DirectionReport>),
+    Heartbeat(Heartbeat),
+    Reports(Vec<PairReport>),
 }
 
 /// One end of a connection.
@@ -260,13 +260,13 @@ fn a_peer_cannot_report_for_local_gateways_or_exhaust_memory() {
     world.run(5, |_, _| {});
     let now = world.now;
     let gateway = world.gateways.get_mut(&a1).unwrap();
-    let lie = |from, to| DirectionReport {
+    let lie = |from, to| PairReport {
         from,
         to,
         unix_ms: u64::MAX,
         received_ago_ms: u32::MAX,
         reported_ago_ms: 0,
-        status: ReceiveStatus::OneWay,
+        status: ReceiveStatus::OneWay.into(),
     };
     let lies = [lie(b1, a1), lie(b1, id(1, 9)), lie(id(3, 1), b1), lie(a1, id(3, 1))];
     gateway.handle_peer_reports(now, &lies);

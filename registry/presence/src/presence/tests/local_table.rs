@@ -12,7 +12,7 @@ fn repeated_messages_change_nothing() {
     assert_eq!(own.put(row(1, &["a.b"])), None);
     assert_eq!(own.put(row(1, &["a.c"])).unwrap().seq, 2);
     assert!(own.remove(WorkloadId(1)) && !own.remove(WorkloadId(1)));
-    assert_eq!((own.version(), own.digest()), (3, TableDigest::default()));
+    assert_eq!((own.version, own.digest), (3, TableDigest::default()));
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn changes_are_reported_once_each_up_to_the_current_version() {
     let (first, to) = own.changes_after(0, 3);
     assert_eq!((first.len(), to), (3, 5));
     let (rest, to) = own.changes_after(to, 3);
-    assert_eq!((rest.len(), to), (2, own.version()));
+    assert_eq!((rest.len(), to), (2, own.version));
     assert_eq!(rest[1], RowChange::Gone { workload: WorkloadId(2), seq: 7 });
 }
 
