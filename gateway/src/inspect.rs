@@ -228,8 +228,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn files_are_inspected_while_the_gateway_runs_and_after_it_stops() {
         let gateway = Fixture::start().await;
-        gateway.state.node.finish_first_start().unwrap();
-        let dir = gateway.state.node.registry_dir().parent().unwrap().to_owned();
+        gateway.state.replica.node.finish_first_start().unwrap();
+        let dir = gateway.state.replica.node.registry_dir().parent().unwrap().to_owned();
         let running = states(&dir);
         for name in ["gateway process", "node.json", "identity.pem", "seal.key", "registry file"] {
             assert_eq!(is(&running, name), "ok", "{name}: {:?}", inspect(&dir));

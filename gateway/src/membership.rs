@@ -7,7 +7,7 @@ pub(crate) mod quorum;
 pub(crate) use leave::leave;
 
 use causeway_catalog::{Catalog, CommandRefusal};
-use causeway_gateway_state::{GatewayState, StateChange};
+use causeway_gateway_state::{ClusterReplica, GatewayState, SiblingGateways, StateChange};
 use causeway_model::NodeId;
 use causeway_store::ProposeError;
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maintains membership until shutdown. Fails if this gateway was removed.
 pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
-    let (mut watch, stop) = (state.registry.watch(), state.tasks.token());
+    let (mut watch, stop) = (state.replica.registry.watch(), state.tasks.token());
     let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut draining = false;
@@ -30,22 +30,22 @@ pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
             changed = watch.changed() => if changed.is_err() { return Ok(()) },
             () = stop.cancelled() => return Ok(()),
         }
-        let (catalog, node) = (state.catalog(), state.node.id());
+        let (catalog, node) = (state.replica.catalog(), state.replica.node.id());
         if catalog.removed_at(node).is_some() {
-            transfer_leadership(&state).await;
+            transfer_leadership(&state.replica).await;
             return Err(CommandRefusal::GatewayRemoved { node });
         }
         let now_draining = catalog.is_draining(node);
         if std::mem::replace(&mut draining, now_draining) != now_draining {
             tracing::info!(draining = now_draining, "this gateway's drain status changed");
             state.forwarder.update(|inputs| inputs.draining = now_draining);
-            state.notify(StateChange::Catalog);
+            state.changes.notify(StateChange::Catalog);
         }
-        if is_leader(&state) {
+        if state.replica.is_leader() {
             if draining {
-                transfer_leadership(&state).await;
+                transfer_leadership(&state.replica).await;
             }
-            if let Err(error) = reconcile(&state, &catalog).await {
+            if let Err(error) = reconcile(&state.replica, &state.siblings, &catalog).await {
                 tracing::debug!(
                     reason = error.reason(),
                     "registry membership is not up to date yet: {error}"
@@ -55,17 +55,13 @@ pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
     }
 }
 
-fn is_leader(state: &GatewayState) -> bool {
-    state.registry.status().leader == Some(state.node.id())
-}
-
 /// Transfers leadership if this gateway leads and there is another voter.
-async fn transfer_leadership(state: &GatewayState) {
-    let status = state.registry.status();
-    if status.leader != Some(state.node.id()) || status.voters.len() < 2 {
+async fn transfer_leadership(replica: &ClusterReplica) {
+    let status = replica.registry.status();
+    if status.leader != Some(replica.node.id()) || status.voters.len() < 2 {
         return;
     }
-    match tokio::time::timeout(HANDOVER_TIMEOUT, state.registry.transfer_leadership()).await {
+    match tokio::time::timeout(HANDOVER_TIMEOUT, replica.registry.transfer_leadership()).await {
         Ok(Ok(_)) => {
             tracing::info!("transferred registry leadership to another gateway")
         }
@@ -81,27 +77,34 @@ async fn transfer_leadership(state: &GatewayState) {
 }
 
 /// Takes one step toward the desired membership.
-async fn reconcile(state: &GatewayState, catalog: &Catalog) -> Result<(), ProposeError> {
-    let status = state.registry.status();
+async fn reconcile(
+    replica: &ClusterReplica,
+    siblings: &SiblingGateways,
+    catalog: &Catalog,
+) -> Result<(), ProposeError> {
+    let status = replica.registry.status();
     let members: BTreeSet<NodeId> = status.voters.iter().chain(&status.learners).copied().collect();
     for gateway in catalog.gateways().filter(|gateway| !members.contains(&gateway.node)) {
-        state.registry.add_learner(gateway.node).await?;
+        replica.registry.add_learner(gateway.node).await?;
     }
     if let Some(&node) = members.iter().find(|node| catalog.gateway(**node).is_none()) {
-        state.registry.remove_member(node).await?;
+        replica.registry.remove_member(node).await?;
         tracing::info!(gateway = %node, "removed a gateway from the registry's Raft group");
         return Ok(());
     }
-    let unready = state.soft().siblings.unready(Instant::now());
-    match state.registry.next_voters(&unready) {
-        Some(voters) => set_voters(state, voters).await,
+    let unready = siblings.read().unready(Instant::now());
+    match replica.registry.next_voters(&unready) {
+        Some(voters) => set_voters(replica, voters).await,
         None => Ok(()),
     }
 }
 
-async fn set_voters(state: &GatewayState, voters: BTreeSet<NodeId>) -> Result<(), ProposeError> {
+async fn set_voters(
+    replica: &ClusterReplica,
+    voters: BTreeSet<NodeId>,
+) -> Result<(), ProposeError> {
     let listed = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    state.registry.set_voters(voters).await?;
+    replica.registry.set_voters(voters).await?;
     tracing::info!(voters = listed, "registry voters changed");
     Ok(())
 }

@@ -11,7 +11,7 @@ use causeway_api::context::{
 };
 use causeway_gateway_admin as admin;
 use causeway_gateway_state::config::GatewayConfig;
-use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState};
 use causeway_identity::{KeyPair, certificate_pem, web_server_config};
 use causeway_model::{GatewayRole, HostPort, Revision};
 use causeway_runtime::clock::is_recent;
@@ -38,7 +38,8 @@ pub(crate) fn serve(
     config: &GatewayConfig,
     addr: SocketAddr,
 ) -> Result<(), GatewayError> {
-    let (Some(credential), GatewayRole::Gateway) = (state.node.credential(), state.node.role())
+    let (Some(credential), GatewayRole::Gateway) =
+        (state.replica.node.credential(), state.replica.node.role())
     else {
         tracing::warn!(
             "a forwarder holds no signing key and serves no admin API: --admin is ignored"
@@ -47,14 +48,14 @@ pub(crate) fn serve(
     };
     let listener = bind_tcp("admin API (HTTPS)", "--admin", addr)?;
     let local = listener.local_addr()?;
-    let names = AdminAddresses::new(local, &config.admin_names, &state.node.facts());
+    let names = AdminAddresses::new(local, &config.admin_names, &state.replica.node.facts());
     if let Some(reached) = &names.external {
         // Only set once, at startup.
-        let _ = state.admin.set(reached.clone());
+        let _ = state.status.admin.set(reached.clone());
     }
     // Read before issuing the certificate, so that no change is missed.
-    let signed_by = signer_revision(&state.catalog());
-    let (tls, reloads) = watch::channel(issue_tls_config(state, &names.cert_names)?);
+    let signed_by = signer_revision(&state.replica.catalog());
+    let (tls, reloads) = watch::channel(issue_tls_config(&state.replica, &names.cert_names)?);
     let router = admin::router(state.clone(), peers.clone(), credential.clone());
     state
         .tasks
@@ -73,11 +74,11 @@ pub(crate) fn serve(
 
 /// Builds a TLS configuration with a new certificate for `names` from the active root.
 fn issue_tls_config(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     names: &[String],
 ) -> Result<Arc<ServerConfig>, GatewayError> {
     let key = KeyPair::generate()?;
-    let chain = state.ca()?.sign_web(&key.csr()?, names, SystemTime::now(), CERT_TTL)?;
+    let chain = replica.ca()?.sign_web(&key.csr()?, names, SystemTime::now(), CERT_TTL)?;
     Ok(web_server_config(chain, &key)?)
 }
 
@@ -98,11 +99,11 @@ async fn run(
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
-        let signs = signer_revision(&state.catalog());
+        let signs = signer_revision(&state.replica.catalog());
         if signs == signed_by && is_recent(signed, CERT_RENEW_AFTER) {
             continue;
         }
-        match issue_tls_config(&state, &names) {
+        match issue_tls_config(&state.replica, &names) {
             Ok(config) => {
                 tls.send_replace(config);
                 (signed_by, signed) = (signs, SystemTime::now());
@@ -138,10 +139,10 @@ impl ContextWriter {
         credential: String,
     ) -> Self {
         let joined = config.join.is_some()
-            || state.node.seeds().iter().all(|seed| seed.node != state.node.id());
+            || state.replica.node.seeds().iter().all(|seed| seed.node != state.replica.node.id());
         let name = match &config.context {
             None if joined => None,
-            None => Some(state.node.cluster().name.to_string()),
+            None => Some(state.replica.node.cluster().name.to_string()),
             name => name.clone(),
         };
         let fallback_dir = config.data_dir.join("contexts");
@@ -150,12 +151,12 @@ impl ContextWriter {
 
     /// The context that should be on disk.
     fn desired(&self, state: &GatewayState) -> ContextFile {
-        let catalog = state.catalog();
-        let roots = state.own_bundle(&catalog).roots;
-        let others = state.soft().siblings.admin_addrs();
+        let catalog = state.replica.catalog();
+        let roots = state.replica.own_bundle(&catalog).roots;
+        let others = state.siblings.read().admin_addrs();
         ContextFile {
             admin: self.admin.clone(),
-            credential: admin::shared_credential(state, &catalog, &self.credential),
+            credential: admin::shared_credential(&state.replica, &catalog, &self.credential),
             ca: roots.iter().map(|root| certificate_pem(root)).collect(),
             also: others.iter().map(url).filter(|url| *url != self.admin).collect(),
         }

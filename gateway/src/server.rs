@@ -131,7 +131,9 @@ async fn serve(state: GatewayState, peers: ClusterPeers, incoming: Incoming) {
             let cause = close_reason_text(&error);
             // Expected failures: a gateway dials several addresses and keeps one, and a starting
             // gateway lacks some trust bundles.
-            if close_reason(&error) == "closed-by-peer" || !state.readiness_blockers().is_empty() {
+            if close_reason(&error) == "closed-by-peer"
+                || !state.status.readiness_blockers().is_empty()
+            {
                 tracing::debug!(%remote, cause, "handshake failed");
             } else {
                 tracing::info!(%remote, cause, "handshake failed");
@@ -168,11 +170,14 @@ async fn dispatch(
         Err(PeerError::NoCertificate) => None,
         Err(error) => return Err((CloseCode::WrongIdentity, error.to_string())),
     };
-    let client = admit(protocol, identity.as_ref(), &state.node.cluster().trust_domain)?;
+    let client = admit(protocol, identity.as_ref(), &state.replica.node.cluster().trust_domain)?;
     // All three protocols accept anonymous clients, so they share one limit.
     let _anonymous = match client {
         ClientRole::Anonymous => Some(
-            state.open_anonymous().map_err(|limit| (CloseCode::Overloaded, limit.to_string()))?,
+            state
+                .connections
+                .open_anonymous()
+                .map_err(|limit| (CloseCode::Overloaded, limit.to_string()))?,
         ),
         _ => None,
     };
@@ -188,7 +193,9 @@ async fn dispatch(
             (ControlProtocol::Raft, ClientRole::Sibling(node, role)) => {
                 cluster_peers::serve(state, peers, connection, SiblingIdentity { node, role }).await
             }
-            (ControlProtocol::Raft, _) => cluster_peers::serve_join(state, connection).await,
+            (ControlProtocol::Raft, _) => {
+                cluster_peers::serve_join(&state.replica, connection).await
+            }
             (ControlProtocol::Control, ClientRole::Workload(id)) => {
                 sessions::serve(state.clone(), connection.clone(), Some(id)).await
             }
@@ -199,7 +206,7 @@ async fn dispatch(
     };
     tokio::select! {
         () = serving => Ok(()),
-        refused = wait_until_untrusted(state.node.bundles(), connection) => Err(refused),
+        refused = wait_until_untrusted(state.replica.node.bundles(), connection) => Err(refused),
         // The other gateway would only dial again after the idle timeout. An anonymous client may
         // still be waiting for the reply to its token.
         () = state.forwarder.wait_identified(remote), if identity.is_some() => {
@@ -228,13 +235,13 @@ pub(crate) mod tests {
     async fn a_revocation_closes_an_open_connection() {
         let gateway = start_gateway().await;
         let state = &gateway.state;
-        let id = format!("spiffe://{}/ns/shop/sa/web", state.node.cluster().trust_domain);
+        let id = format!("spiffe://{}/ns/shop/sa/web", state.replica.node.cluster().trust_domain);
         let id: SpiffeId = id.parse().unwrap();
-        let sidecar = gateway.connect(protocols::CTL, &state.ca().unwrap(), &id).await;
+        let sidecar = gateway.connect(protocols::CTL, &state.replica.ca().unwrap(), &id).await;
         gateway.shows("causeway_control_connections 1").await;
         let subjects = [causeway_model::RevokedSubject::Identity(id)].into();
         let revoke = causeway_catalog::Revoke { subjects, ends_at: u64::MAX };
-        state.propose("test", revoke).await.unwrap();
+        state.replica.propose("test", revoke).await.unwrap();
         let closed = tokio::time::timeout(SOON, sidecar.connection.closed()).await.unwrap();
         assert!(close_reason_text(&closed).contains("revoked"), "{closed}");
         gateway.stop().await;
@@ -299,7 +306,8 @@ pub(crate) mod tests {
             gateway.shows(&format!("causeway_stranger_connections {count}")).await;
         }
         gateway.shows("causeway_control_connections 0").await;
-        let rest: Vec<_> = (3..MAX_ANONYMOUS).map(|_| state.open_anonymous().unwrap()).collect();
+        let rest: Vec<_> =
+            (3..MAX_ANONYMOUS).map(|_| state.connections.open_anonymous().unwrap()).collect();
         for protocol in [protocols::CTL, protocols::RAFT, protocols::LINK] {
             let client = gateway.dial(protocol, None).await;
             let closed = tokio::time::timeout(SOON, client.connection.closed()).await.unwrap();
@@ -309,9 +317,10 @@ pub(crate) mod tests {
                 "{text}"
             );
         }
-        let id = format!("spiffe://{}/ns/shop/sa/web", state.node.cluster().trust_domain);
-        let _sidecar =
-            gateway.connect(protocols::CTL, &state.ca().unwrap(), &id.parse().unwrap()).await;
+        let id = format!("spiffe://{}/ns/shop/sa/web", state.replica.node.cluster().trust_domain);
+        let _sidecar = gateway
+            .connect(protocols::CTL, &state.replica.ca().unwrap(), &id.parse().unwrap())
+            .await;
         gateway.shows("causeway_control_connections 1").await;
         drop((rest, held));
         gateway.shows("causeway_stranger_connections 0").await;

@@ -2,7 +2,7 @@
 
 use causeway_catalog::Catalog;
 use causeway_gateway_state::ca_rotation::renewal_root;
-use causeway_gateway_state::{ClusterPeers, GatewayState, root_id};
+use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState, root_id};
 use causeway_identity::{KeyPair, MAX_CLOCK_SKEW};
 use causeway_model::{GatewayRole, Revision};
 use causeway_runtime::clock::ClockWatch;
@@ -17,21 +17,21 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Renews until shutdown.
 pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
-    let (mut registry, stop) = (state.registry.watch(), state.tasks.token());
+    let (mut registry, stop) = (state.replica.registry.watch(), state.tasks.token());
     let mut clock = ClockWatch::start();
     loop {
         // Read before checking the root, so that no change is missed.
-        let signs_since = signer_revision(&state.catalog());
-        let mut wait = time_until_due(&state);
+        let signs_since = signer_revision(&state.replica.catalog());
+        let mut wait = time_until_due(&state.replica);
         if wait.is_zero() {
-            wait = match renew(&state, &peers).await {
+            wait = match renew(&state.replica, &peers).await {
                 // Signed by a gateway whose replica lags, or whose clock differs.
-                Ok(()) if time_until_due(&state).is_zero() => RETRY_INTERVAL,
+                Ok(()) if time_until_due(&state.replica).is_zero() => RETRY_INTERVAL,
                 Ok(()) => {
                     tracing::info!("this gateway's SVID was renewed");
                     continue;
                 }
-                Err(cause) => report_failure(&state, &cause),
+                Err(cause) => report_failure(&state.replica, &cause),
             };
         }
         let has_new_signer = |catalog: &Arc<Catalog>| signer_revision(catalog) != signs_since;
@@ -45,9 +45,10 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
 }
 
 /// Zero if the SVID is due, from an old root, or not valid yet because the clock was set back.
-fn time_until_due(state: &GatewayState) -> Duration {
-    let (svid, now) = (state.node.svid().current(), SystemTime::now());
-    let has_old_root = renewal_root(&state.catalog(), root_id(&state.node.own_root())).is_some();
+fn time_until_due(replica: &ClusterReplica) -> Duration {
+    let (svid, now) = (replica.node.svid().current(), SystemTime::now());
+    let has_old_root =
+        renewal_root(&replica.catalog(), root_id(&replica.node.own_root())).is_some();
     if has_old_root || now + MAX_CLOCK_SKEW < svid.not_before() {
         return Duration::ZERO;
     }
@@ -55,9 +56,9 @@ fn time_until_due(state: &GatewayState) -> Duration {
 }
 
 /// Logs a failed renewal and returns the delay before the next attempt.
-fn report_failure(state: &GatewayState, cause: &str) -> Duration {
-    let left = state.node.svid().current().expires_in(SystemTime::now()).as_secs();
-    let advice = match (left, state.node.role()) {
+fn report_failure(replica: &ClusterReplica, cause: &str) -> Duration {
+    let left = replica.node.svid().current().expires_in(SystemTime::now()).as_secs();
+    let advice = match (left, replica.node.role()) {
         (0, GatewayRole::Forwarder) => {
             "; it has expired: if the clock is right, this forwarder must join again with a new \
              --data-dir and a new token"
@@ -73,10 +74,10 @@ pub(crate) fn signer_revision(catalog: &Catalog) -> Option<Revision> {
     catalog.cluster().map(|cluster| cluster.ca.activated)
 }
 
-async fn renew(state: &GatewayState, peers: &ClusterPeers) -> Result<(), String> {
-    if state.node.role() == GatewayRole::Gateway {
-        let ca = state.ca().map_err(|error| error.to_string())?;
-        return state.node.sign_own(&ca).map_err(|error| error.to_string());
+async fn renew(replica: &ClusterReplica, peers: &ClusterPeers) -> Result<(), String> {
+    if replica.node.role() == GatewayRole::Gateway {
+        let ca = replica.ca().map_err(|error| error.to_string())?;
+        return replica.node.sign_own(&ca).map_err(|error| error.to_string());
     }
     let mut cause = "no signing gateway of the cluster is connected".to_owned();
     for node in peers.connected() {
@@ -84,7 +85,7 @@ async fn renew(state: &GatewayState, peers: &ClusterPeers) -> Result<(), String>
         let csr = key.csr().map_err(|error| error.to_string())?;
         match peers.request(node, RenewGateway { csr }.into(), Duration::from_secs(5)).await {
             Ok(PeerMessage::Renewed(renewed)) => {
-                return state
+                return replica
                     .node
                     .replace_svid(renewed.chain, key)
                     .map_err(|error| error.to_string());

@@ -9,7 +9,7 @@ use causeway_api::AuditEntryInfo;
 use causeway_catalog::{
     AuditEntry, Command, CommandRefusal, InviteId, MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES, RevokeInvite,
 };
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_runtime::clock::unix_now;
 use causeway_store::ProposeError;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ struct PendingAction {
 impl ActionLog {
     pub(crate) fn start(state: &GatewayState) -> Self {
         let (queue, mut pending) = mpsc::channel(MAX_AUDIT_ENTRIES);
-        let (writer, stop) = (state.clone(), state.tasks.token());
+        let (writer, stop) = (state.replica.clone(), state.tasks.token());
         let write = async move {
             while let Some(action) = pending.recv().await {
                 store(&writer, &action).await;
@@ -85,7 +85,7 @@ impl ActionLog {
     }
 }
 
-async fn store(state: &GatewayState, action: &PendingAction) {
+async fn store(replica: &ClusterReplica, action: &PendingAction) {
     // The ID identifies the entry after an attempt with an unknown outcome.
     let id = InviteId(rand::random());
     let refusal = Some(CommandRefusal::InviteUnknown { id });
@@ -93,11 +93,11 @@ async fn store(state: &GatewayState, action: &PendingAction) {
         Command { at: action.at, by: action.text.clone(), body: RevokeInvite { id }.into() };
     let mut is_stored = false;
     loop {
-        if let Ok(catalog) = state.registry.current().await {
+        if let Ok(catalog) = replica.registry.current().await {
             if is_stored || catalog.audit().any(|entry| entry.refused == refusal) {
                 return;
             }
-            if let Err(ProposeError::Refused(_)) = state.registry.propose(command.clone()).await {
+            if let Err(ProposeError::Refused(_)) = replica.registry.propose(command.clone()).await {
                 is_stored = true;
                 continue;
             }

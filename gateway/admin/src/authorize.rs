@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use causeway_catalog::{Catalog, OperatorRole, TokenId, TokenKind, TokenRecord};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState};
 use data_encoding::HEXLOWER;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
@@ -61,8 +61,8 @@ pub(crate) type AdminAuthenticator = Arc<dyn Fn(&str) -> Option<AdminPrincipal> 
 /// it is replaced.
 pub(crate) fn authenticator(state: GatewayState, initial: String) -> AdminAuthenticator {
     Arc::new(move |presented: &str| {
-        let catalog = state.catalog();
-        let shared = shared_credential(&state, &catalog, &initial);
+        let catalog = state.replica.catalog();
+        let shared = shared_credential(&state.replica, &catalog, &initial);
         if credentials_match(presented, &shared) {
             return Some(AdminPrincipal::shared());
         }
@@ -71,10 +71,10 @@ pub(crate) fn authenticator(state: GatewayState, initial: String) -> AdminAuthen
 }
 
 /// Returns the current shared credential, which gateways write into contexts.
-pub fn shared_credential(state: &GatewayState, catalog: &Catalog, initial: &str) -> String {
+pub fn shared_credential(replica: &ClusterReplica, catalog: &Catalog, initial: &str) -> String {
     let Some(replacement) = shared_token(catalog) else { return initial.to_owned() };
     // It cannot be derived without the seal key. An empty credential never matches.
-    state.node.credential_for(&replacement.id.0).unwrap_or_default()
+    replica.node.credential_for(&replacement.id.0).unwrap_or_default()
 }
 
 /// Returns the token from which the shared credential is derived, if it was ever replaced.
@@ -165,7 +165,7 @@ fn unauthorized() -> Response {
 
 /// Minimum role for a method and path. The token and document handlers may require more, depending
 /// on the content.
-fn required_role(method: &Method, path: &str) -> OperatorRole {
+pub(crate) fn required_role(method: &Method, path: &str) -> OperatorRole {
     /// POST paths open to viewers. `/v1/apply` is included for dry runs.
     const READ_ONLY_POSTS: [&str; 2] = ["/v1/access/test", "/v1/apply"];
     /// Paths that operators may change. All others affect the cluster's trust or keys.

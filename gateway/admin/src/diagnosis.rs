@@ -18,15 +18,14 @@ use crate::health_checks::findings::{CheckFindings, describe};
 use crate::health_checks::{self, Reason, gateway_names, lost_sidecars, scans};
 use crate::traffic::{self, OfferIndex};
 use axum::extract::State;
-use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json};
 use causeway_api::CheckResult;
 use causeway_api::check::{ok, warning};
 use causeway_api::diagnosis::{DiagnosedCause, Diagnosis};
 use causeway_api::stats::{EdgeStats, ServiceStats};
 use causeway_api::text::pluralize;
 use causeway_catalog::{CommandBody, RemoveLink};
-use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState};
 use causeway_model::NodeId;
 use causeway_runtime::clock::unix_now;
 use failures::RemovedLink;
@@ -49,16 +48,9 @@ const MAX_EXAMINED: usize = 100;
 /// How long a removed link counts as the reason why a called service is unknown, in seconds.
 const REMOVED_LINK_SECS: u64 = 3600;
 
-/// The state of both routes.
-struct Diagnoser {
-    state: GatewayState,
-    peers: ClusterPeers,
-    cache: Mutex<DiagnosisCache>,
-}
-
 /// What is kept between requests. Each result has the time until which it is reused.
 #[derive(Default)]
-struct DiagnosisCache {
+pub(crate) struct DiagnosisCache {
     diagnosis: Option<(Diagnosis, Instant)>,
     scan: Option<(CheckFindings, Instant)>,
     first_noticed: FirstNoticed,
@@ -77,16 +69,11 @@ struct ReportedCauses {
     sidecars: usize,
 }
 
-pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<GatewayState> {
-    let diagnoser = Diagnoser { state: state.clone(), peers, cache: Mutex::default() };
-    Router::new()
-        .route("/v1/check", get(check))
-        .route("/v1/diagnose", get(diagnose))
-        .with_state(Arc::new(diagnoser))
-}
-
-async fn diagnose(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Diagnosis> {
-    let Diagnoser { state, peers, cache } = &*diagnoser;
+pub(crate) async fn diagnose(
+    State(ref state): State<GatewayState>,
+    Extension(ref peers): Extension<ClusterPeers>,
+    Extension(cache): Extension<Arc<Mutex<DiagnosisCache>>>,
+) -> Json<Diagnosis> {
     let mut cache = cache.lock().await;
     if let Some(diagnosis) = reusable(cache.diagnosis.as_ref()) {
         return Json(diagnosis);
@@ -98,21 +85,23 @@ async fn diagnose(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Diagnosis> {
     found.append(scanned);
     let (at, checks) = (unix_now(), found.checks.len() + reported.services + reported.sidecars);
     // In the order of the nodes, so that every gateway picks the same text for a shared cause.
-    reported.views.insert(state.node.id(), found.causes);
+    reported.views.insert(state.replica.node.id(), found.causes);
     let causes = reported.views.into_values().flatten().chain(reported.causes).collect();
     let mut causes = ranking::rank(causes, &reported.edges);
     cache.first_noticed.apply(&mut causes, at);
     for text in causes.iter_mut().flat_map(|cause| [&mut cause.summary, &mut cause.detail]) {
-        *text = gateway_names::with_gateway_names(state, std::mem::take(text));
+        gateway_names::add_to_text(&state.siblings, text);
     }
     let diagnosis =
-        Diagnosis { cluster: state.node.cluster().name.to_string(), at, checks, causes };
+        Diagnosis { cluster: state.replica.node.cluster().name.to_string(), at, checks, causes };
     cache.diagnosis = Some((diagnosis.clone(), Instant::now() + DIAGNOSIS_TTL));
     Json(diagnosis)
 }
 
-async fn check(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Vec<CheckResult>> {
-    let Diagnoser { state, peers, .. } = &*diagnoser;
+pub(crate) async fn check(
+    State(ref state): State<GatewayState>,
+    Extension(ref peers): Extension<ClusterPeers>,
+) -> Json<Vec<CheckResult>> {
     let (mut checks, mut reported) =
         tokio::join!(health_checks::check_all(state), gather_reports(state, peers));
     let mut causes = health_checks::check_quickly(state).causes;
@@ -135,7 +124,7 @@ async fn check(State(diagnoser): State<Arc<Diagnoser>>) -> Json<Vec<CheckResult>
         let name = format!("{}, {}", cause.reason, describe(&cause.location));
         warning(name, cause.summary, cause.detail, cause.remedy)
     }));
-    gateway_names::add_to_checks(state, &mut checks);
+    gateway_names::add_to_checks(&state.siblings, &mut checks);
     Json(checks)
 }
 
@@ -158,14 +147,18 @@ fn reusable<T: Clone>(kept: Option<&(T, Instant)>) -> Option<T> {
 
 async fn gather_reports(state: &GatewayState, peers: &ClusterPeers) -> ReportedCauses {
     let (views, services) = tokio::join!(
-        traffic::sibling_causes(state, peers),
+        traffic::sibling_causes(&state.forwarder, &state.siblings, peers),
         traffic::service_stats(state, WINDOW_SECS)
     );
     let (suspects, mut offers) = (suspects(state, &services), OfferIndex::default());
-    offers.load(state, suspects.iter().filter_map(|stats| stats.service.parse().ok()).collect());
-    let edges = traffic::edges_where(state, WINDOW_SECS, &offers, |_| true);
+    offers.load(
+        &state.services,
+        suspects.iter().filter_map(|stats| stats.service.parse().ok()).collect(),
+    );
+    let edges =
+        traffic::edges_where(&state.replica, &state.telemetry, WINDOW_SECS, &offers, |_| true);
     let statuses = traffic::sidecars(state);
-    let (cluster, now) = (state.node.cluster().name.as_str(), unix_now());
+    let (cluster, now) = (state.replica.node.cluster().name.as_str(), unix_now());
     let mut causes: Vec<_> =
         statuses.iter().flat_map(|status| sidecars::causes(status, cluster, now)).collect();
     causes.extend(lost_sidecars::causes(state));
@@ -175,7 +168,7 @@ async fn gather_reports(state: &GatewayState, peers: &ClusterPeers) -> ReportedC
 
 /// The services that need a closer look, those with the most failures first.
 fn suspects<'a>(state: &GatewayState, services: &'a [ServiceStats]) -> Vec<&'a ServiceStats> {
-    let earlier = traffic::edges(state, TRIAL_SECS).into_iter();
+    let earlier = traffic::edges(&state.replica, &state.telemetry, TRIAL_SECS).into_iter();
     let hanging: BTreeSet<_> =
         earlier.filter(|edge| hangs::is_suspect(&edge.traffic)).map(|edge| edge.service).collect();
     let is_suspect = |stats: &&ServiceStats| {
@@ -201,7 +194,8 @@ fn traffic_causes(
     for edge in edges {
         callers.entry(&edge.service).or_default().push(edge);
     }
-    let (own, removed) = (state.node.cluster().name.as_str(), removed_link(state, now));
+    let (own, removed) =
+        (state.replica.node.cluster().name.as_str(), removed_link(&state.replica, now));
     let mut causes = Vec::new();
     for stats in suspects {
         let Ok(name) = stats.service.parse() else { continue };
@@ -214,7 +208,7 @@ fn traffic_causes(
             });
         // a local endpoint without a zone is gone
         tried_endpoints.retain(|endpoint| endpoint.cluster != own || endpoint.zone.is_some());
-        let (minutes, recent) = traffic::history(state, &name);
+        let (minutes, recent) = traffic::history(&state.telemetry, &name);
         let mut callers = callers.get(&stats.service).cloned().unwrap_or_default();
         callers.retain(|edge| edge.cluster.is_none() || edge.cluster == stats.cluster);
         let service = ServiceTraffic {
@@ -241,9 +235,9 @@ fn traffic_causes(
 }
 
 /// The latest link that was removed recently and not established again.
-fn removed_link(state: &GatewayState, now: u64) -> Option<RemovedLink> {
-    let catalog = state.catalog();
-    let command = CommandBody::from(RemoveLink { cluster: state.node.cluster().name.clone() });
+fn removed_link(replica: &ClusterReplica, now: u64) -> Option<RemovedLink> {
+    let catalog = replica.catalog();
+    let command = CommandBody::from(RemoveLink { cluster: replica.node.cluster().name.clone() });
     let removals = catalog.audit().filter(|entry| {
         entry.refused.is_none()
             && entry.command == command.name()

@@ -34,7 +34,10 @@ pub(crate) use reason::Reason;
 use causeway_api::CheckResult;
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_catalog::{Catalog, DrainGateway, LinkRecord};
-use causeway_gateway_state::{GatewayState, ca_rotation};
+use causeway_gateway_state::attestor_cache::AttestorCache;
+use causeway_gateway_state::{
+    ClusterReplica, GatewayState, LinkTable, LiveWorkloads, OwnStatus, SiblingGateways, ca_rotation,
+};
 use causeway_identity::{CertificateDer, not_after};
 use causeway_model::{AccessMode, GatewayRole, NodeId, ServiceName};
 use causeway_runtime::clock::unix_secs;
@@ -50,18 +53,20 @@ const MAX_LISTED: usize = 8;
 
 /// Runs all checks. Those that wait for other gateways take seconds if these are down.
 pub(crate) async fn check_all(state: &GatewayState) -> Vec<CheckResult> {
-    let (current, occupant) = tokio::join!(state.registry.current(), state.node.find_occupant());
+    let (current, occupant) =
+        tokio::join!(state.replica.registry.current(), state.replica.node.find_occupant());
     let mut found = check_state(state, &current.map(drop));
     found.append(scans::check(state).await);
-    let own = state.node.cluster();
+    let own = state.replica.node.cluster();
     found.checks.extend(occupant.map(|occupant| advertised_address::check(own, &occupant)));
     found.checks
 }
 
 /// Runs the checks that neither wait nor scan. The registry is judged by its members' reports.
 pub(crate) fn check_quickly(state: &GatewayState) -> CheckFindings {
-    let status = state.registry.status();
-    let unresponsive = unresponsive_members(state, &status, Instant::now());
+    let status = state.replica.registry.status();
+    let unresponsive =
+        unresponsive_members(&state.replica, &state.siblings, &status, Instant::now());
     if status.leader.is_some() && registry::has_quorum(&status.voters, &unresponsive) {
         return check_state(state, &Ok(()));
     }
@@ -72,22 +77,28 @@ pub(crate) fn check_quickly(state: &GatewayState) -> CheckFindings {
 /// `current` tells whether the registry accepts changes.
 fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> CheckFindings {
     let (mut found, now) = (CheckFindings::default(), Instant::now());
-    let (cluster, here) =
-        (cluster_wide(state, "cluster"), local(state, "gateway", state.node.id()));
+    let (cluster, here) = (
+        cluster_wide(&state.replica, "cluster"),
+        local(&state.replica, "gateway", state.replica.node.id()),
+    );
     check_registry(state, current, now, &mut found);
     found.append(own_gateway::check(state));
-    check_trust(state, now, &mut found);
+    check_trust(&state.replica, &state.status, now, &mut found);
     check_clocks(state, now, &mut found);
     found.append(check_network(state, now));
     found.checks.extend(tcp_fallback::check_sidecars(state.forwarder.tunneled_workloads()));
     check_services(state, &mut found);
-    found.add(Reason::PolicyBypass, &cluster, check_policy_bypass(state));
-    for check in check_attestors(state) {
+    found.add(
+        Reason::PolicyBypass,
+        &cluster,
+        check_policy_bypass(&state.replica, &state.workloads),
+    );
+    for check in check_attestors(&state.replica, &state.attestors) {
         found.add(Reason::AttestorUnavailable, &here, check);
     }
-    check_import_limits(state, &mut found);
+    check_import_limits(&state.replica, &state.links, &mut found);
     found.add(Reason::MixedReleases, &cluster, check_releases(state, now));
-    check_lost_sidecars(state, now, &mut found);
+    check_lost_sidecars(&state.replica, &state.workloads, now, &mut found);
     // These count since startup, so they are no current cause.
     found.checks.extend(packet_drops::check(&state.forwarder.totals()));
     found
@@ -100,7 +111,7 @@ pub fn local_causes(state: &GatewayState) -> Vec<DiagnosedCause> {
     // A sibling that is silent here is not dead if the asking gateway hears it.
     causes.retain(|cause| {
         cause.reason != Reason::DeadGateway.name()
-            || cause.location.cluster != state.node.cluster().name.as_str()
+            || cause.location.cluster != state.replica.node.cluster().name.as_str()
     });
     causes.extend(own_gateway::check(state).causes);
     causes.extend(lost_sidecars::causes(state));
@@ -111,12 +122,12 @@ pub fn local_causes(state: &GatewayState) -> Vec<DiagnosedCause> {
 fn check_network(state: &GatewayState, now: Instant) -> CheckFindings {
     let mut found = CheckFindings::default();
     // Forwarders hold no links and leave the monitoring to gateways.
-    if state.node.role() == GatewayRole::Gateway {
+    if state.replica.node.role() == GatewayRole::Gateway {
         check_siblings(state, now, &mut found);
         link_view::check(state, now, &mut found);
     }
     for cause in &mut found.causes {
-        cause.detail = format!("{}; seen from gateway {}", cause.detail, state.node.id());
+        cause.detail = format!("{}; seen from gateway {}", cause.detail, state.replica.node.id());
     }
     found
 }
@@ -127,17 +138,19 @@ fn check_registry(
     now: Instant,
     found: &mut CheckFindings,
 ) {
-    let (status, catalog) = (state.registry.status(), state.catalog());
+    let (status, catalog) = (state.replica.registry.status(), state.replica.catalog());
     let able = catalog
         .gateways()
         .filter(|facts| facts.role == GatewayRole::Gateway && !catalog.is_draining(facts.node))
         .count();
-    let (unresponsive, recover) =
-        (unresponsive_members(state, &status, now), state.node.recover_command());
-    let lag = state.soft().lag.lag(now, status.applied);
+    let (unresponsive, recover) = (
+        unresponsive_members(&state.replica, &state.siblings, &status, now),
+        state.replica.node.recover_command(),
+    );
+    let lag = state.siblings.lag(now, status.applied);
     let voters =
         registry::VoterHealth { unresponsive: &unresponsive, eligible: able, recover: &recover };
-    let at = cluster_wide(state, "registry");
+    let at = cluster_wide(&state.replica, "registry");
     let check = registry::check(&status, current, &voters);
     if !registry::has_quorum(&status.voters, &unresponsive) {
         let lost_for = status.voters.iter().filter_map(|node| unresponsive.get(node)).min();
@@ -155,17 +168,23 @@ fn check_registry(
 
 /// How long each unresponsive registry member has been unresponsive.
 fn unresponsive_members(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    siblings: &SiblingGateways,
     status: &RegistryStatus,
     now: Instant,
 ) -> BTreeMap<NodeId, Duration> {
-    let (soft, own) = (state.soft(), state.node.id());
+    let (statuses, own) = (siblings.read(), replica.node.id());
     let others = status.voters.iter().chain(&status.learners).filter(|node| **node != own);
-    others.filter_map(|node| Some((*node, soft.siblings.dead_for(now, *node)?))).collect()
+    others.filter_map(|node| Some((*node, statuses.dead_for(now, *node)?))).collect()
 }
 
-fn check_trust(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
-    let (catalog, wall_time) = (state.catalog(), SystemTime::now());
+fn check_trust(
+    replica: &ClusterReplica,
+    status: &OwnStatus,
+    now: Instant,
+    found: &mut CheckFindings,
+) {
+    let (catalog, wall_time) = (replica.catalog(), SystemTime::now());
     let ca = catalog.cluster().map(|cluster| &cluster.ca);
     // Start of the current step: the announcement, or the activation of the new root.
     let since = ca.and_then(|ca| match &ca.staged {
@@ -173,14 +192,14 @@ fn check_trust(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
         None => (ca.roots.len() > 1).then_some(ca.activated_at),
     });
     let rotation = trust::rotation(
-        &ca_rotation::rotation_blockers(state, &catalog, now),
+        &ca_rotation::rotation_blockers(status, &catalog, now),
         since,
         unix_secs(wall_time),
     );
-    let at = cluster_wide(state, "certificate");
+    let at = cluster_wide(replica, "certificate");
     found.add(Reason::StalledRotation, &at, rotation);
     found.add(Reason::RevocationLimit, &at, trust::revocations(catalog.revoked().len()));
-    let own = state.ca().ok().map(|ca| (None, ca.expires()));
+    let own = replica.ca().ok().map(|ca| (None, ca.expires()));
     // If a linked cluster has several roots, only the newest matters.
     let theirs = catalog.links().filter_map(|link| {
         let ends = link
@@ -198,49 +217,59 @@ fn check_trust(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
 }
 
 fn check_clocks(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
-    let (catalog, local_time) = (state.catalog(), unix_secs(SystemTime::now()));
+    let (catalog, local_time) = (state.replica.catalog(), unix_secs(SystemTime::now()));
     let peers = catalog.links().filter_map(|link| {
-        let (node, ahead) = state.with_peer(link.peer.id, |peer| peer.clock_skew).flatten()?;
+        let (node, ahead) =
+            state.links.with_peer(link.peer.id, |peer| peer.clock_skew).flatten()?;
         Some(host::ClockOffset { node, cluster: Some(link.peer.name.clone()), ahead })
     });
     let mut clocks: Vec<_> = peers.collect();
-    let soft = state.soft();
-    let sibling_clocks = state.gateways().into_iter().map(|facts| facts.node).filter_map(|node| {
-        let (status, ago) = soft.siblings.get(now, node)?;
-        let theirs = status.unix_time.saturating_add(ago.as_secs());
-        let ahead = theirs.cast_signed().saturating_sub(local_time.cast_signed());
-        Some(host::ClockOffset { node, cluster: None, ahead })
-    });
+    let statuses = state.siblings.read();
+    let sibling_clocks =
+        state.replica.gateways().into_iter().map(|facts| facts.node).filter_map(|node| {
+            let (status, ago) = statuses.get(now, node)?;
+            let theirs = status.unix_time.saturating_add(ago.as_secs());
+            let ahead = theirs.cast_signed().saturating_sub(local_time.cast_signed());
+            Some(host::ClockOffset { node, cluster: None, ahead })
+        });
     clocks.extend(sibling_clocks);
-    drop(soft);
+    drop(statuses);
     let check = host::clock(local_time, &clocks);
     if host::is_own_clock_wrong(&clocks) {
-        found.add(Reason::WrongClock, &local(state, "gateway", state.node.id()), check);
+        found.add(
+            Reason::WrongClock,
+            &local(&state.replica, "gateway", state.replica.node.id()),
+            check,
+        );
         return;
     }
     found.checks.push(check);
     for clock in clocks.iter().filter(|clock| clock.is_skewed()) {
-        let cluster = clock.cluster.as_ref().unwrap_or(&state.node.cluster().name);
+        let cluster = clock.cluster.as_ref().unwrap_or(&state.replica.node.cluster().name);
         let check = host::clock(local_time, std::slice::from_ref(clock));
         found.add_part(Reason::WrongClock, &location("gateway", clock.node, cluster), check);
     }
 }
 
 fn check_siblings(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
-    let (catalog, paths, own) = (state.catalog(), state.forwarder.paths(), state.node.id());
-    let (gateways, status) = (state.gateways(), state.registry.status());
+    let (catalog, paths, own) =
+        (state.replica.catalog(), state.forwarder.paths(), state.replica.node.id());
+    let (gateways, status) = (state.replica.gateways(), state.replica.registry.status());
     let (has_quorum, recover) = (
-        registry::has_quorum(&status.voters, &unresponsive_members(state, &status, now)),
-        state.node.recover_command(),
+        registry::has_quorum(
+            &status.voters,
+            &unresponsive_members(&state.replica, &state.siblings, &status, now),
+        ),
+        state.replica.node.recover_command(),
     );
     let recover = (!has_quorum).then_some(recover.as_str());
     for facts in gateways.iter().filter(|facts| facts.node != own) {
         let path = paths.iter().find(|path| path.cluster.is_none() && path.node == facts.node);
         let last =
-            state.soft().siblings.get(now, facts.node).map(|(status, ago)| (ago, status.revision));
+            state.siblings.read().get(now, facts.node).map(|(status, ago)| (ago, status.revision));
         let last_status = siblings::LastSiblingStatus {
             last,
-            uptime: state.uptime(),
+            uptime: state.replica.uptime(),
             newest: status.applied,
             recover,
         };
@@ -250,15 +279,15 @@ fn check_siblings(state: &GatewayState, now: Instant, found: &mut CheckFindings)
             SiblingMode::Active
         };
         let (reason, check) = siblings::sibling(facts, path, &last_status, mode);
-        let dead_for = state.soft().siblings.dead_for(now, facts.node);
-        set_age(found.add(reason, &local(state, "gateway", facts.node), check), dead_for);
+        let dead_for = state.siblings.read().dead_for(now, facts.node);
+        set_age(found.add(reason, &local(&state.replica, "gateway", facts.node), check), dead_for);
     }
     let local_time = unix_secs(SystemTime::now());
     // Without a quorum they can be neither undrained nor removed.
     for facts in gateways.iter().filter(|facts| has_quorum && catalog.is_draining(facts.node)) {
         let since = drained_at(&catalog, facts.node);
         if let Some(check) = siblings::drained(facts.node, since, local_time) {
-            found.add(Reason::DrainedGateway, &local(state, "gateway", facts.node), check);
+            found.add(Reason::DrainedGateway, &local(&state.replica, "gateway", facts.node), check);
         }
     }
 }
@@ -275,35 +304,35 @@ fn drained_at(catalog: &Catalog, node: NodeId) -> Option<u64> {
     drains.filter(|entry| entry.subject == subject).map(|entry| entry.at).max()
 }
 
-fn check_attestors(state: &GatewayState) -> Vec<CheckResult> {
-    let catalog = state.catalog();
-    attestors::check(catalog.attestors_after(None).count(), &state.attestors.failing(&catalog))
+fn check_attestors(replica: &ClusterReplica, attestors: &AttestorCache) -> Vec<CheckResult> {
+    let catalog = replica.catalog();
+    attestors::check(catalog.attestors_after(None).count(), &attestors.failing(&catalog))
 }
 
 /// Checks for enforced access policies that can be bypassed, as reported by the sidecars attached
 /// here.
-fn check_policy_bypass(state: &GatewayState) -> CheckResult {
-    let catalog = state.catalog();
+fn check_policy_bypass(replica: &ClusterReplica, workloads: &LiveWorkloads) -> CheckResult {
+    let catalog = replica.catalog();
     let is_closed = |service: &ServiceName| {
         catalog.access_policies_of(service).any(|(_, policy)| policy.mode() == AccessMode::Enforce)
     };
-    let soft = state.soft();
-    let exposed = soft.exposed.all().map(|(workload, service)| (workload, service.clone()));
+    let live = workloads.read();
+    let exposed = live.exposed.all().map(|(workload, service)| (workload, service.clone()));
     let (closed, open): (Vec<_>, Vec<_>) = exposed.partition(|(_, service)| is_closed(service));
     policy_bypass::check(&closed, &open)
 }
 
 /// Checks for local services whose endpoints are all unavailable.
 fn check_services(state: &GatewayState, found: &mut CheckFindings) {
-    let soft = state.soft();
+    let live = state.workloads.read();
     let mut down = service_health::DownServices::default();
-    for name in soft.presence.services() {
-        let (healthy, total) = soft.presence.counts(name);
+    for name in live.presence.services() {
+        let (healthy, total) = live.presence.counts(name);
         if healthy > 0 || total == 0 {
             continue;
         }
         down.add(|| {
-            let endpoints = soft
+            let endpoints = live
                 .presence
                 .endpoints(name)
                 .filter_map(|row| Some((row, row.service(name)?.health)));
@@ -317,20 +346,20 @@ fn check_services(state: &GatewayState, found: &mut CheckFindings) {
             service_health::DownService { name: name.clone(), total, endpoints: listed.collect() }
         });
     }
-    drop(soft);
+    drop(live);
     found.checks.push(service_health::local(&down));
     for one in down.each() {
         let Some(service) = one.first() else { continue };
-        let at = local(state, "service", &service.name);
+        let at = local(&state.replica, "service", &service.name);
         found.add_part(Reason::NoEndpoints, &at, service_health::local(&one));
     }
 }
 
 /// Checks for linked clusters that exceed the import limit.
-fn check_import_limits(state: &GatewayState, found: &mut CheckFindings) {
-    let catalog = state.catalog();
+fn check_import_limits(replica: &ClusterReplica, links: &LinkTable, found: &mut CheckFindings) {
+    let catalog = replica.catalog();
     let check = |link: &LinkRecord| {
-        state.with_peer(link.peer.id, |peer| {
+        links.with_peer(link.peer.id, |peer| {
             let (taken, most) =
                 (peer.imports.retained(None).count(), peer.imports.rules().max_imports);
             let over = peer.imports.is_over_cap();
@@ -339,28 +368,33 @@ fn check_import_limits(state: &GatewayState, found: &mut CheckFindings) {
     };
     for link in catalog.links() {
         if let Some(check) = check(link) {
-            found.add(Reason::ImportLimit, &local(state, "link", &link.peer.name), check);
+            found.add(Reason::ImportLimit, &local(replica, "link", &link.peer.name), check);
         }
     }
 }
 
-fn check_lost_sidecars(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
-    let (catalog, soft) = (state.catalog(), state.soft());
-    let lost = soft.lost.recent(now).map(|lost| lost_sidecars::LostSidecarInfo {
+fn check_lost_sidecars(
+    replica: &ClusterReplica,
+    workloads: &LiveWorkloads,
+    now: Instant,
+    found: &mut CheckFindings,
+) {
+    let (catalog, live) = (replica.catalog(), workloads.read());
+    let lost = live.lost.recent(now).map(|lost| lost_sidecars::LostSidecarInfo {
         workload: lost.workload,
         identity: lost.identity.clone(),
         ago: now.saturating_duration_since(lost.at),
         services: catalog
             .services_of(&lost.identity)
-            .map(|service| (service.name.clone(), soft.presence.counts(&service.name).0))
+            .map(|service| (service.name.clone(), live.presence.counts(&service.name).0))
             .collect(),
     });
     let lost: Vec<_> = lost.collect();
-    drop(soft);
+    drop(live);
     found.checks.push(lost_sidecars::check(&lost));
     for mut sidecar in lost.into_iter().rev() {
         for service in std::mem::take(&mut sidecar.services) {
-            let at = local(state, "service", &service.0);
+            let at = local(replica, "service", &service.0);
             sidecar.services = vec![service];
             let check = lost_sidecars::check(std::slice::from_ref(&sidecar));
             set_age(found.add_part(Reason::NoEndpoints, &at, check), Some(sidecar.ago));
@@ -371,23 +405,24 @@ fn check_lost_sidecars(state: &GatewayState, now: Instant, found: &mut CheckFind
 fn check_releases(state: &GatewayState, now: Instant) -> CheckResult {
     let mut workloads: BTreeMap<String, usize> = BTreeMap::new();
     let mut peers = Vec::new();
-    let catalog = state.catalog();
-    let soft = state.soft();
-    for view in soft.presence.workloads() {
+    let catalog = state.replica.catalog();
+    let live = state.workloads.read();
+    for view in live.presence.workloads() {
         match workloads.get_mut(&view.row.release) {
             Some(count) => *count += 1,
             None => drop(workloads.insert(view.row.release.clone(), 1)),
         }
     }
     for link in catalog.links() {
-        let release = soft.peers.get(&link.peer.id).and_then(|peer| peer.release.clone());
+        let release = state.links.with_peer(link.peer.id, |peer| peer.release.clone()).flatten();
         peers.extend(release.map(|release| (format!("cluster {}", link.peer.name), release)));
     }
     for node in catalog.gateways().map(|facts| facts.node) {
-        let release = soft.siblings.get(now, node).map(|(status, _)| status.release.clone());
+        let release =
+            state.siblings.read().get(now, node).map(|(status, _)| status.release.clone());
         peers.extend(release.map(|release| (format!("gateway {node}"), release)));
     }
-    drop(soft);
+    drop(live);
     releases::check(&VersionInfo::current().release, &workloads, &peers)
 }
 
@@ -448,17 +483,21 @@ mod tests {
         let gateway = Fixture::start().await;
         let state = &gateway.state;
         let identity = "spiffe://iad.mesh/ns/shop/sa/payments";
-        let killed =
-            state.track_attachment(&identity.parse().unwrap(), WorkloadId(7), None).unwrap();
-        let ended =
-            state.track_attachment(&identity.parse().unwrap(), WorkloadId(8), None).unwrap();
-        state.attach(row(7, identity)).unwrap();
-        state.attach(row(8, identity)).unwrap();
-        state.deregister(WorkloadId(8));
+        let killed = state
+            .workloads
+            .track_attachment(&identity.parse().unwrap(), WorkloadId(7), None)
+            .unwrap();
+        let ended = state
+            .workloads
+            .track_attachment(&identity.parse().unwrap(), WorkloadId(8), None)
+            .unwrap();
+        state.workloads.attach(row(7, identity)).unwrap();
+        state.workloads.attach(row(8, identity)).unwrap();
+        state.workloads.deregister(WorkloadId(8));
         drop(ended);
         let deadline = Instant::now() + SOON;
-        while state.is_alive(WorkloadId(7))
-            || state.soft().lost.recent(Instant::now()).next().is_none()
+        while state.workloads.is_alive(WorkloadId(7))
+            || state.workloads.read().lost.recent(Instant::now()).next().is_none()
         {
             assert!(Instant::now() < deadline, "its lease does not end");
             tokio::time::sleep(Duration::from_millis(20)).await;

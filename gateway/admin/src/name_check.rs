@@ -167,7 +167,7 @@ impl NameChecker {
     /// Whether a rule can match callers in this cluster. Callers in other clusters are not known
     /// here.
     fn may_be_local(&self, caller: Option<&Value>, name: &str) -> bool {
-        let own = self.state.node.cluster();
+        let own = self.state.replica.node.cluster();
         let may_be = |field: &str, own: &str| {
             let pattern = caller.and_then(|caller| caller.get(field)).and_then(Value::as_str);
             pattern.is_none_or(|pattern| wildcard_matches(pattern, own))

@@ -2,7 +2,8 @@
 
 use causeway_api::LinkPathInfo;
 use causeway_api::text::format_rough_duration;
-use causeway_gateway_state::GatewayState;
+use causeway_forwarder::Forwarder;
+use causeway_gateway_state::ClusterReplica;
 use causeway_model::ClusterId;
 use causeway_paths::{
     CandidateReport, CandidateRole, LinkPathId, LinkPathRoute, PathChoiceReport, PathFault,
@@ -10,16 +11,16 @@ use causeway_paths::{
 use std::time::Duration;
 
 pub(crate) fn to_api(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    forwarder: &Forwarder,
     peer: ClusterId,
     report: &PathChoiceReport,
 ) -> Vec<LinkPathInfo> {
     // a sibling's direct path comes before transit
-    let is_bypassed = |route| {
-        matches!(route, LinkPathRoute::Transit(_)) && state.forwarder.has_direct_sibling(peer)
-    };
+    let is_bypassed =
+        |route| matches!(route, LinkPathRoute::Transit(_)) && forwarder.has_direct_sibling(peer);
     let convert = |path: &CandidateReport| LinkPathInfo {
-        name: name(state, path.id),
+        name: name(replica, forwarder, path.id),
         kind: String::from(match path.id.route {
             LinkPathRoute::Udp { .. } => "udp",
             LinkPathRoute::Tcp(_) => "tcp",
@@ -43,16 +44,20 @@ pub(crate) fn to_api(
     report.candidates.iter().filter(|_| is_measured).map(convert).collect()
 }
 
-fn name(state: &GatewayState, LinkPathId { node, route }: LinkPathId) -> String {
+fn name(
+    replica: &ClusterReplica,
+    forwarder: &Forwarder,
+    LinkPathId { node, route }: LinkPathId,
+) -> String {
     match route {
         LinkPathRoute::Udp { addr, listener, port } => {
-            let listen = &state.forwarder.sockets().listen;
+            let listen = &forwarder.sockets().listen;
             let from = listen.get(listener).filter(|_| listen.len() > 1);
             let from = from.map(|from| format!(" of {}", from.ip())).unwrap_or_default();
             format!("UDP to {node} at {addr}, socket {}{from}", port + 1)
         }
         LinkPathRoute::Tcp(_) => format!("TCP to {node}"),
-        LinkPathRoute::Transit(via) => match state.catalog().link_by_id(via) {
+        LinkPathRoute::Transit(via) => match replica.catalog().link_by_id(via) {
             Some(link) => format!("transit via {}", link.peer.name),
             None => format!("transit via {via}"),
         },
@@ -60,7 +65,11 @@ fn name(state: &GatewayState, LinkPathId { node, route }: LinkPathId) -> String 
 }
 
 /// The reason for the choice, as a sentence without a period.
-pub(crate) fn explain(state: &GatewayState, report: &PathChoiceReport) -> String {
+pub(crate) fn explain(
+    replica: &ClusterReplica,
+    forwarder: &Forwarder,
+    report: &PathChoiceReport,
+) -> String {
     let measured = || report.measured_fault().map(|fault| (fault, Duration::ZERO));
     let Some((fault, age)) = report.fault.or_else(measured) else {
         return explain_default(report).to_owned();
@@ -77,7 +86,7 @@ pub(crate) fn explain(state: &GatewayState, report: &PathChoiceReport) -> String
             rate / 12_500 % 10
         ),
     };
-    match report.chosen().map(|path| name(state, path)) {
+    match report.chosen().map(|path| name(replica, forwarder, path)) {
         Some(path) => {
             let age = format_rough_duration(age);
             format!("the default path {fault}, so traffic has used {path} for {age}")

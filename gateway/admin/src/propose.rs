@@ -3,7 +3,7 @@
 use crate::error::ApiError;
 use crate::extract::AuditActor;
 use causeway_catalog::{Command, CommandBody};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::ClusterReplica;
 use causeway_store::CommittedChange;
 use std::time::Duration;
 
@@ -12,20 +12,21 @@ pub(crate) const REPLICA_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Proposes a change to the desired state and briefly waits for the local replica to apply it.
 pub(crate) async fn propose_change(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     by: &AuditActor,
     body: impl Into<CommandBody>,
 ) -> Result<CommittedChange, ApiError> {
-    propose_command(state, causeway_gateway_state::command(&by.0, body)).await
+    propose_command(replica, causeway_gateway_state::command(&by.0, body)).await
 }
 
 /// Like [`propose_change`], for a command that is already built.
 pub(crate) async fn propose_command(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     command: Command,
 ) -> Result<CommittedChange, ApiError> {
-    let proposed = state.registry.propose(command).await?;
-    if let Err(lagging) = state.registry.wait_applied(proposed.revision, REPLICA_WAIT_TIMEOUT).await
+    let proposed = replica.registry.propose(command).await?;
+    if let Err(lagging) =
+        replica.registry.wait_applied(proposed.revision, REPLICA_WAIT_TIMEOUT).await
     {
         // The change is committed; local reads just see it later.
         tracing::debug!(%lagging, "change committed but not yet applied by this replica");

@@ -12,8 +12,9 @@ pub(crate) use services::{ServiceTotals, service_stats};
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::sidecars::{SidecarInfo, SidecarPathInfo, SidecarProblemInfo};
 use causeway_api::stats::{EdgeStats, EndpointTraffic, RequestGroupStats, TrafficPoint};
-use causeway_gateway_state::telemetry::ReportedStatus;
-use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_forwarder::Forwarder;
+use causeway_gateway_state::telemetry::{ReportedStatus, TelemetryState};
+use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState, SiblingGateways};
 use causeway_model::{NodeId, ServiceName, WorkloadId};
 use causeway_stats::{EdgeKey, MAX_WINDOW};
 use causeway_wire::peer::PeerMessage;
@@ -29,18 +30,23 @@ use summary::{point, summarize};
 const SIBLING_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The calls from, to and within this cluster, without the services of the callers.
-pub(crate) fn edges(state: &GatewayState, window_seconds: u32) -> Vec<EdgeStats> {
-    edges_where(state, window_seconds, &OfferIndex::default(), |_| true)
+pub(crate) fn edges(
+    replica: &ClusterReplica,
+    telemetry: &TelemetryState,
+    window_seconds: u32,
+) -> Vec<EdgeStats> {
+    edges_where(replica, telemetry, window_seconds, &OfferIndex::default(), |_| true)
 }
 
 /// The edges that `select` accepts, with the callers' services as far as `offers` has them.
 pub(crate) fn edges_where(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    telemetry: &TelemetryState,
     window_seconds: u32,
     offers: &OfferIndex,
     select: impl Fn(&EdgeKey) -> bool,
 ) -> Vec<EdgeStats> {
-    let (sums, names) = (state.telemetry.edges(window_seconds), ClusterDirectory::new(state));
+    let (sums, names) = (telemetry.edges(window_seconds), ClusterDirectory::new(replica));
     let mut merged = BTreeMap::new();
     for (key, side, counts) in sums.edges.iter().filter(|(key, ..)| select(key)) {
         // calls that found no endpoint belong to the same edge as those that did
@@ -77,12 +83,12 @@ pub(crate) fn endpoints(
 ) -> Vec<EndpointTraffic> {
     let store = state.telemetry.store();
     let span = store.span(window_seconds.min(60), state.telemetry.now());
-    let (all, names) = (store.endpoints(service, &span), ClusterDirectory::new(state));
+    let (all, names) = (store.endpoints(service, &span), ClusterDirectory::new(&state.replica));
     let hosts: Vec<_> = all.iter().map(|(key, _)| store.host(key)).collect();
     drop(store);
     let to_api = all.into_iter().zip(hosts).map(|((key, counts), remote_host)| {
-        let local = (key.cluster == state.node.cluster().id).then_some(key.workload);
-        let zone = |id| Some(state.soft().presence.get(id)?.row.locality.zone.clone());
+        let local = (key.cluster == state.replica.node.cluster().id).then_some(key.workload);
+        let zone = |id| Some(state.workloads.read().presence.get(id)?.row.locality.zone.clone());
         EndpointTraffic {
             id: key.workload.to_string(),
             cluster: names.name(key.cluster),
@@ -97,13 +103,13 @@ pub(crate) fn endpoints(
 
 /// The routes or paths of `service` with traffic, the busiest first.
 pub(crate) fn groups(
-    state: &GatewayState,
+    telemetry: &TelemetryState,
     service: &ServiceName,
     by: GroupedBy,
     window_seconds: u32,
 ) -> Vec<RequestGroupStats> {
-    let store = state.telemetry.store();
-    let span = store.group_span(window_seconds, state.telemetry.now());
+    let store = telemetry.store();
+    let span = store.group_span(window_seconds, telemetry.now());
     let mut all = store.groups(service, by, &span);
     all.sort_by_key(|(_, counts)| Reverse(counts.requests));
     let to_api = all.into_iter().map(|(name, counts)| RequestGroupStats {
@@ -115,10 +121,10 @@ pub(crate) fn groups(
 
 /// The calls to `service` for each minute of the last hour, and each 2 s of the last minute.
 pub(crate) fn history(
-    state: &GatewayState,
+    telemetry: &TelemetryState,
     service: &ServiceName,
 ) -> (Vec<TrafficPoint>, Vec<TrafficPoint>) {
-    let (store, now) = (state.telemetry.store(), state.telemetry.now());
+    let (store, now) = (telemetry.store(), telemetry.now());
     let points = |seconds| {
         let span = store.span(seconds, now);
         let points = store.history(service, &span).into_iter().filter_map(|(at, counts)| {
@@ -135,8 +141,8 @@ pub(crate) fn history(
 /// The latest status of each live sidecar of this cluster.
 pub(crate) fn sidecars(state: &GatewayState) -> Vec<SidecarInfo> {
     let (mut statuses, names) =
-        (state.telemetry.statuses().latest.clone(), ClusterDirectory::new(state));
-    statuses.retain(|workload, _| state.is_alive(*workload));
+        (state.telemetry.statuses().latest.clone(), ClusterDirectory::new(&state.replica));
+    statuses.retain(|workload, _| state.workloads.is_alive(*workload));
     statuses.iter().map(|(id, reported)| sidecar_to_api(*id, reported, &names)).collect()
 }
 
@@ -183,14 +189,15 @@ pub(crate) fn path_to_api(path: &PeerPathStatus, names: &ClusterDirectory) -> Si
 
 /// The problems that the responsive siblings know about themselves and their paths.
 pub(crate) async fn sibling_causes(
-    state: &GatewayState,
+    forwarder: &Forwarder,
+    siblings: &SiblingGateways,
     peers: &ClusterPeers,
 ) -> BTreeMap<NodeId, Vec<DiagnosedCause>> {
-    let (mut nodes, paths) = (peers.connected(), state.forwarder.paths());
+    let (mut nodes, paths) = (peers.connected(), forwarder.paths());
     nodes.retain(|node| {
         let mut own = paths.iter().filter(|path| path.cluster.is_none() && path.node == *node);
         own.any(|path| path.ports_alive > 0)
-            && state.soft().siblings.dead_for(Instant::now(), *node).is_none()
+            && siblings.read().dead_for(Instant::now(), *node).is_none()
     });
     let requests = nodes.into_iter().map(|node| async move {
         match peers.request(node, AskCauses {}.into(), SIBLING_TIMEOUT).await {

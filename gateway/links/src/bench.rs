@@ -3,6 +3,7 @@
 //! Only the asking side sends, so a linked cluster cannot cause egress costs here.
 
 use bytes::Bytes;
+use causeway_gateway_state::telemetry::TelemetryState;
 use causeway_gateway_state::telemetry::link_queries::{LinkConnection, LinkQueryError};
 use causeway_gateway_state::{GatewayState, refusal};
 use causeway_transport::{
@@ -52,8 +53,8 @@ struct RaisedLimits<'a> {
 }
 
 impl<'a> RaisedLimits<'a> {
-    fn new(state: &'a GatewayState, connection: &'a Connection) -> Option<Self> {
-        let permit = state.telemetry.links.bench.try_acquire().ok()?;
+    fn new(telemetry: &'a TelemetryState, connection: &'a Connection) -> Option<Self> {
+        let permit = telemetry.links.bench.try_acquire().ok()?;
         set_limits(connection, WINDOW, STREAMS);
         Some(Self { connection, _permit: permit })
     }
@@ -82,12 +83,12 @@ impl Drop for BenchStream {
 
 /// Sends to `link` at full speed for `duration`.
 pub async fn bench(
-    state: &GatewayState,
+    telemetry: &TelemetryState,
     link: &LinkConnection,
     duration: Duration,
 ) -> Result<LinkThroughput, LinkQueryError> {
     let busy = || LinkQueryError::Refused(BUSY.into());
-    let _limits = RaisedLimits::new(state, &link.connection).ok_or_else(busy)?;
+    let _limits = RaisedLimits::new(telemetry, &link.connection).ok_or_else(busy)?;
     timeout(duration + GRACE, measure(link, duration)).await.map_err(|_| LinkQueryError::Timeout)?
 }
 
@@ -146,7 +147,7 @@ pub(crate) async fn receive(
     mut writer: FrameWriter,
     mut reader: FrameReader,
 ) {
-    let Some(_limits) = RaisedLimits::new(&state, &connection) else {
+    let Some(_limits) = RaisedLimits::new(&state.telemetry, &connection) else {
         let _ = writer.send(&LinkQuery::from(refusal(0, "overloaded", BUSY))).await;
         return;
     };

@@ -57,7 +57,7 @@ const OUTCOME_QUEUE: usize = 64;
 
 /// Starts the dialer. Forwarders do not dial.
 pub(crate) fn start(state: &GatewayState) {
-    if state.node.role() == GatewayRole::Forwarder {
+    if state.replica.node.role() == GatewayRole::Forwarder {
         return;
     }
     let (outcome_tx, outcome_rx) = mpsc::channel(OUTCOME_QUEUE);
@@ -106,7 +106,7 @@ struct LinkDialer {
 impl LinkDialer {
     async fn run(mut self, mut outcome_rx: mpsc::Receiver<DialOutcome>) {
         let stop = self.state.tasks.token();
-        let mut changes = self.state.subscribe();
+        let mut changes = self.state.changes.subscribe();
         loop {
             let wake = self.poll(Instant::now());
             tokio::select! {
@@ -123,7 +123,7 @@ impl LinkDialer {
         if self.state.drain.is_draining() {
             return now + POLL_INTERVAL;
         }
-        let catalog = self.state.catalog();
+        let catalog = self.state.replica.catalog();
         let mut known = BTreeSet::new();
         let mut wake = now + POLL_INTERVAL;
         for link in catalog.links() {
@@ -142,6 +142,7 @@ impl LinkDialer {
         let cluster = link.peer.id;
         let sessions: BTreeSet<NodeId> = self
             .state
+            .links
             .with_peer(cluster, |peer| peer.sessions.keys().copied().collect())
             .unwrap_or_default();
         let reachable = link.gateways.values().filter(|gateway| is_reachable(gateway));
@@ -158,12 +159,12 @@ impl LinkDialer {
             return now + POLL_INTERVAL;
         }
         let since = *self.missing_since.entry(cluster).or_insert(now);
-        let dials_first = self.state.node.cluster().id < cluster;
+        let dials_first = self.state.replica.node.cluster().id < cluster;
         if !dials_first && now < since + PASSIVE_DIAL_DELAY {
             return since + PASSIVE_DIAL_DELAY;
         }
         for node in select_gateways(
-            self.state.node.id(),
+            self.state.replica.node.id(),
             TARGET_CONNECTIONS,
             sessions.len(),
             &candidates,
@@ -196,7 +197,7 @@ impl LinkDialer {
     fn redial_one_way(&mut self, now: Instant, link: &LinkRecord, candidates: &[DialCandidate]) {
         for &DialCandidate { node, .. } in candidates.iter().filter(|it| it.may_dial(now)) {
             let verdict =
-                self.state.with_peer(link.peer.id, |it| it.health.pair(now, node)?.verdict);
+                self.state.links.with_peer(link.peer.id, |it| it.health.pair(now, node)?.verdict);
             if matches!(verdict.flatten(), Some(PairConnectivity::OneWay { .. }))
                 && let Some(gateway) = link.gateways.get(&node)
             {
@@ -208,7 +209,7 @@ impl LinkDialer {
     /// Directly dials gateways that respond directly but are only connected through transit.
     fn redial_direct(&mut self, now: Instant, link: &LinkRecord) {
         let cluster = link.peer.id;
-        let dials_first = self.state.node.cluster().id < cluster;
+        let dials_first = self.state.replica.node.cluster().id < cluster;
         for node in self.state.transit.relayed_only_gateways(cluster) {
             let gateway = link.gateways.get(&node).filter(|gateway| is_reachable(gateway));
             let status = self.status((cluster, node, DialMode::Direct));
@@ -293,7 +294,7 @@ async fn dial(
         }
     };
     if let Err(tried) = &connected {
-        peer.record_dial_failure(state, tried.clone());
+        peer.record_dial_failure(&state.links, tried.clone());
     }
     let connection = match connected {
         Ok(connection) => connection,
@@ -315,7 +316,7 @@ async fn dial(
     let (send, recv) = match connection.open_bi().await {
         Ok(streams) => streams,
         Err(error) => {
-            peer.record_dial_failure(state, close_reason_text(&error));
+            peer.record_dial_failure(&state.links, close_reason_text(&error));
             tracing::debug!(
                 %cluster, %node, cause = close_reason_text(&error),
                 "link connection closed immediately"
@@ -338,7 +339,7 @@ async fn find_foreign_cluster(
     gateway: &GatewayFacts,
 ) -> Option<String> {
     tokio::time::sleep(IDENTIFY_AFTER).await;
-    if !state.with_peer(peer.cluster.id, |linked| linked.sessions.is_empty())? {
+    if !state.links.with_peer(peer.cluster.id, |linked| linked.sessions.is_empty())? {
         return None;
     }
     let any = LinkedGateway { node: NodeId::ANY, ..peer.clone() };
@@ -373,8 +374,10 @@ async fn addresses(
 ) -> Vec<SocketAddr> {
     let mut addrs = timeout(CONNECT_TIMEOUT, link_addrs(gateway)).await.unwrap_or_default();
     addrs.truncate(MAX_ADDRESSES);
-    let observed =
-        state.last_remote_addr((Some(cluster), gateway.node)).filter(|addr| !addrs.contains(addr));
+    let observed = state
+        .addresses
+        .last_remote_addr((Some(cluster), gateway.node))
+        .filter(|addr| !addrs.contains(addr));
     addrs.extend(observed);
     let transit = state
         .transit
@@ -403,9 +406,10 @@ fn relay_position(
 ) -> Option<usize> {
     let is_reached = state.forwarder.reaches(cluster)?
         || state.forwarder.sibling_reachability().contains_key(&cluster);
-    let is_balanced = state.is_load_balanced()
-        || gateway.shares_link_addr(state.catalog().link_by_id(cluster)?.gateways.values());
-    let is_isolated = state.with_peer(cluster, |peer| peer.sessions.is_empty()).unwrap_or(true);
+    let is_balanced = state.replica.is_load_balanced()
+        || gateway.shares_link_addr(state.replica.catalog().link_by_id(cluster)?.gateways.values());
+    let is_isolated =
+        state.links.with_peer(cluster, |peer| peer.sessions.is_empty()).unwrap_or(true);
     (is_reached && (is_balanced || is_isolated)).then_some(if is_balanced { 0 } else { last })
 }
 
@@ -436,7 +440,12 @@ async fn connect(
 ) -> Result<Connection, String> {
     let addrs = addresses(state, peer.cluster.id, gateway, mode).await;
     let rule = ServerRule::GatewayNode(SpiffeId::gateway(&peer.cluster.trust_domain, peer.node));
-    let tls = client_config(rule, state.node.bundles(), Some(state.node.svid()), alpn::LINK);
+    let tls = client_config(
+        rule,
+        state.replica.node.bundles(),
+        Some(state.replica.node.svid()),
+        alpn::LINK,
+    );
     let tls = tls.map_err(|error| error.to_string())?;
     let connect_to =
         |addr| state.endpoint.connect(addr, peer.cluster.id, peer.node, tls.clone(), SERVER_NAME);

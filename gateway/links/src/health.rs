@@ -2,7 +2,7 @@
 
 use causeway_catalog::{Catalog, LinkRecord};
 use causeway_federation::path_health::{GatewayId, HEARTBEAT_INTERVAL};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable};
 use causeway_model::{ClusterId, GatewayRole, NodeId};
 use causeway_runtime::clock::unix_now_ms;
 use causeway_wire::link::PairReports;
@@ -29,12 +29,13 @@ pub(crate) fn is_link_gateway(
 /// Handles pair reports from sibling `node`, whose certificate has `role`. Ignores forwarders and
 /// unknown gateways.
 pub fn handle_sibling_reports(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    links: &LinkTable,
     node: NodeId,
     role: GatewayRole,
     reports: &PairReports,
 ) {
-    let (catalog, own) = (state.catalog(), state.node.cluster().id);
+    let (catalog, own) = (replica.catalog(), replica.node.cluster().id);
     let known = catalog.gateway(node).map(|known| known.role);
     if role != GatewayRole::Gateway || known != Some(GatewayRole::Gateway) {
         tracing::debug!(
@@ -51,16 +52,16 @@ pub fn handle_sibling_reports(
     else {
         return;
     };
-    if let Some(peer) = state.soft().peers.get_mut(&link.peer.id) {
+    links.with_peer_mut(link.peer.id, |peer| {
         let is_member = |gateway| is_link_gateway(&catalog, own, link, gateway);
         peer.health.handle_sibling_reports(Instant::now(), reports, is_member);
-    }
-    state.pair_reports.wake();
+    });
+    links.pair_reports.wake();
 }
 
 /// Starts the health task, except on forwarders.
 pub(crate) fn start(state: &GatewayState) {
-    if state.node.role() != GatewayRole::Forwarder {
+    if state.replica.node.role() != GatewayRole::Forwarder {
         state.tasks.spawn_critical("link health", run(state.clone()));
     }
 }
@@ -72,11 +73,11 @@ async fn run(state: GatewayState) {
         let now = Instant::now();
         if now >= swept + SWEEP_INTERVAL {
             swept = now;
-            sweep(&state, now);
+            sweep(&state.replica, &state.links, now);
         }
-        let wake = poll_links(&state, now);
+        let wake = poll_links(&state.links, now);
         tokio::select! {
-            () = state.pair_reports.woken() => {}
+            () = state.links.pair_reports.woken() => {}
             () = tokio::time::sleep_until(wake.into()) => {}
             () = stop.cancelled() => return,
         }
@@ -84,27 +85,25 @@ async fn run(state: GatewayState) {
 }
 
 /// Polls all links and returns when to poll again.
-fn poll_links(state: &GatewayState, now: Instant) -> Instant {
+fn poll_links(links: &LinkTable, now: Instant) -> Instant {
     let unix_ms = unix_now_ms();
     let mut wake = now + HEARTBEAT_INTERVAL;
     let mut outgoing = Vec::new();
-    for peer in state.soft().peers.values_mut() {
+    links.for_each_mut(|peer| {
         outgoing.extend(peer.health.poll(now, unix_ms));
         wake = wake.min(peer.health.poll_timeout(now));
-    }
+    });
     for reports in outgoing {
-        state.pair_reports.publish(reports);
+        links.pair_reports.publish(reports);
     }
     wake
 }
 
-fn sweep(state: &GatewayState, now: Instant) {
-    let catalog = state.catalog();
-    let mut soft = state.soft();
-    for link in catalog.links() {
-        if let Some(peer) = soft.peers.get_mut(&link.peer.id) {
+fn sweep(replica: &ClusterReplica, links: &LinkTable, now: Instant) {
+    for link in replica.catalog().links() {
+        links.with_peer_mut(link.peer.id, |peer| {
             peer.health.sweep(now, |node| link.gateways.contains_key(&node));
-        }
+        });
     }
 }
 

@@ -1,7 +1,7 @@
 //! Builds this cluster's introduction and validates those of other clusters.
 
 use crate::LinkError;
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::ClusterReplica;
 use causeway_identity::TrustBundle;
 use causeway_model::{GatewayFacts, GatewayRole, Locality, NodeId, TrustDomain};
 use causeway_wire::link::Introduction;
@@ -14,16 +14,16 @@ pub(crate) const MAX_GATEWAYS: usize = 64;
 const MAX_ADDRESSES: usize = 16;
 
 /// This cluster's introduction.
-pub(crate) fn own(state: &GatewayState) -> Result<Introduction, LinkError> {
-    let catalog = state.catalog();
+pub(crate) fn own(replica: &ClusterReplica) -> Result<Introduction, LinkError> {
+    let catalog = replica.catalog();
     if catalog.cluster().is_none() {
         return Err(LinkError::NotReady);
     }
-    let gateways = advertised_gateways(state.gateways());
+    let gateways = advertised_gateways(replica.gateways());
     if !gateways.iter().any(is_reachable) {
         return Err(LinkError::NoAddress);
     }
-    Ok(Introduction { cluster: state.cluster(), bundle: state.own_bundle(&catalog), gateways })
+    Ok(Introduction { cluster: replica.cluster(), bundle: replica.own_bundle(&catalog), gateways })
 }
 
 /// The gateway list for linked clusters: forwarders last, and without cluster-internal addresses.

@@ -5,11 +5,11 @@ mod precheck;
 use crate::timeouts::CONNECT_TIMEOUT;
 use crate::{LinkError, SERVER_NAME, introduction};
 use causeway_catalog::{CreateInvite, EstablishLink, LinkKey, MergeRule};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_identity::{ServerRule, client_config, fingerprint};
 use causeway_model::{ClusterName, GatewayRole, HostPort, NodeId};
 use causeway_runtime::clock::unix_now;
-use causeway_transport::gateway::transit_addr;
+use causeway_transport::gateway::{GatewayEndpoint, transit_addr};
 use causeway_transport::tunnel::{proxy_failure, resolve_gateway};
 use causeway_transport::{
     Connection, FrameError, FrameReader, FrameWriter, close, close_reason_text, exporter,
@@ -38,15 +38,15 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Creates a token with which one cluster can link to this one within `ttl`. `for_cluster`
 /// restricts which.
 pub async fn invite(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     by: &str,
     for_cluster: Option<ClusterName>,
     ttl: Duration,
 ) -> Result<LinkToken, LinkError> {
-    let catalog = state.catalog();
+    let catalog = replica.catalog();
     let cluster = catalog.cluster().ok_or(LinkError::NotReady)?;
     let root = cluster.ca.active_root_der().ok_or(LinkError::NotReady)?;
-    let gateways = token_addresses(state);
+    let gateways = token_addresses(replica);
     if gateways.is_empty() {
         return Err(LinkError::NoAddress);
     }
@@ -62,7 +62,7 @@ pub async fn invite(
     };
     let command = CreateInvite {
         id: core.id.into(),
-        verifier: state
+        verifier: replica
             .node
             .mask_verifier(&core.id, core.verifier())
             .map_err(|_| LinkError::Forwarder)?
@@ -70,16 +70,16 @@ pub async fn invite(
         for_cluster: for_cluster.clone(),
         expires_at: core.expires_at,
     };
-    state.propose(by, command).await?;
+    replica.propose(by, command).await?;
     Ok(LinkToken { core, for_cluster })
 }
 
 /// This cluster's link addresses, this gateway's first.
-fn token_addresses(state: &GatewayState) -> Vec<HostPort> {
-    let mut gateways = state.gateways();
+fn token_addresses(replica: &ClusterReplica) -> Vec<HostPort> {
+    let mut gateways = replica.gateways();
     gateways.retain(introduction::is_reachable);
-    gateways.sort_by_key(|gateway| (gateway.node != state.node.id(), gateway.node));
-    let own = Some(state.node.facts()).filter(introduction::is_reachable);
+    gateways.sort_by_key(|gateway| (gateway.node != replica.node.id(), gateway.node));
+    let own = Some(replica.node.facts()).filter(introduction::is_reachable);
     let mut seen = BTreeSet::new();
     let all = own.into_iter().chain(gateways).flat_map(|gateway| gateway.link_addrs);
     all.filter(|addr| seen.insert(addr.clone())).take(MAX_TOKEN_ADDRESSES).collect()
@@ -93,12 +93,12 @@ pub async fn accept(
     token: &LinkToken,
     merge: MergeRule,
 ) -> Result<ClusterName, LinkError> {
-    if state.node.role() == GatewayRole::Forwarder {
+    if state.replica.node.role() == GatewayRole::Forwarder {
         return Err(LinkError::Forwarder);
     }
     let core = &token.core;
-    precheck(token, state.node.cluster(), &state.catalog(), unix_now())?;
-    let own = introduction::own(state)?;
+    precheck(token, state.replica.node.cluster(), &state.replica.catalog(), unix_now())?;
+    let own = introduction::own(&state.replica)?;
     let connection = connect_to_inviter(state, core).await?;
     let paired = pair(&connection, core, own).await;
     close(&connection, CloseCode::Done, "");
@@ -111,13 +111,16 @@ pub async fn accept(
         key: LinkKey(paired.key),
         merge_namespaces: merge,
     };
-    let proposed =
-        state.propose(by, command).await.map_err(|cause| LinkError::PartiallyEstablished {
+    let proposed = state.replica.propose(by, command).await.map_err(|cause| {
+        LinkError::PartiallyEstablished {
             cluster: core.cluster.clone(),
-            own: state.node.cluster().name.clone(),
+            own: state.replica.node.cluster().name.clone(),
             cause,
-        })?;
-    if let Err(lagging) = state.registry.wait_applied(proposed.revision, APPLY_TIMEOUT).await {
+        }
+    })?;
+    if let Err(lagging) =
+        state.replica.registry.wait_applied(proposed.revision, APPLY_TIMEOUT).await
+    {
         tracing::debug!(?lagging, "link created, but this replica has not applied it yet");
     }
     Ok(core.cluster.clone())
@@ -133,7 +136,7 @@ async fn connect_to_inviter(
         roots: vec![core.root_fingerprint],
         trust_domain: core.trust_domain.clone(),
     };
-    let tls = client_config(rule, state.node.bundles(), None, alpn::LINK)?;
+    let tls = client_config(rule, state.replica.node.bundles(), None, alpn::LINK)?;
     let (mut tried, mut silent) = (Vec::new(), Vec::new());
     for gateway in core.gateways.iter().take(MAX_TOKEN_ADDRESSES) {
         let addrs = match timeout(CONNECT_TIMEOUT, resolve_gateway(gateway)).await {
@@ -148,7 +151,7 @@ async fn connect_to_inviter(
             }
         };
         for addr in addrs.into_iter().take(MAX_RESOLVED) {
-            match connect(state, core, addr, tls.clone()).await {
+            match connect(&state.endpoint, core, addr, tls.clone()).await {
                 Ok(connection) => return Ok(connection),
                 Err(cause) => {
                     silent.extend(matches!(cause, InviterDialError::NoResponse).then_some(addr));
@@ -158,11 +161,11 @@ async fn connect_to_inviter(
         }
     }
     if state.transit.path_to(core.cluster_id).is_some() {
-        match connect(state, core, transit_addr(core.cluster_id), tls).await {
+        match connect(&state.endpoint, core, transit_addr(core.cluster_id), tls).await {
             Ok(connection) => return Ok(connection),
             Err(cause) => tried.push(format!("through other clusters: {cause}")),
         }
-    } else if state.catalog().links().any(|link| link.transit) {
+    } else if state.replica.catalog().links().any(|link| link.transit) {
         tried.push(
             "through other clusters: no known path, transit must be on at both ends of each link"
                 .to_owned(),
@@ -186,13 +189,12 @@ enum InviterDialError {
 }
 
 async fn connect(
-    state: &GatewayState,
+    endpoint: &GatewayEndpoint,
     core: &TokenCore,
     addr: SocketAddr,
     tls: Arc<rustls::ClientConfig>,
 ) -> Result<Connection, InviterDialError> {
-    let connecting = state
-        .endpoint
+    let connecting = endpoint
         .connect(addr, core.cluster_id, NodeId::ANY, tls, SERVER_NAME)
         .map_err(|error| InviterDialError::Failed(error.to_string()))?;
     match timeout(CONNECT_TIMEOUT, connecting).await {

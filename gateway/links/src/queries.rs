@@ -1,6 +1,7 @@
 //! Answers the questions of a linked gateway, which arrive on further streams of its connection.
 
 use crate::bench;
+use causeway_gateway_state::telemetry::{export_stats, trace_linked_call};
 use causeway_gateway_state::token_bucket::DebtBucket;
 use causeway_gateway_state::{GatewayState, refusal};
 use causeway_model::ClusterFacts;
@@ -34,11 +35,15 @@ async fn answer(
 ) {
     let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
     let reply: LinkQuery = match reader.next::<LinkQuery>().await {
-        Ok(Some(LinkQuery::AskStats(ask))) => state.export_stats(asker, ask.seconds).into(),
-        Ok(Some(LinkQuery::AskCall(call))) => match state.trace_linked_call(asker, &call) {
-            Ok(trace) => trace.into(),
-            Err(error) => error.into_refusal(0).into(),
-        },
+        Ok(Some(LinkQuery::AskStats(ask))) => {
+            export_stats(&state.telemetry, asker, ask.seconds).into()
+        }
+        Ok(Some(LinkQuery::AskCall(call))) => {
+            match trace_linked_call(&state.telemetry, &state.workloads, asker, &call) {
+                Ok(trace) => trace.into(),
+                Err(error) => error.into_refusal(0).into(),
+            }
+        }
         Ok(Some(LinkQuery::StartBench(_))) => {
             let receiving = bench::receive(state.clone(), connection.clone(), writer, reader);
             state.tasks.spawn("link bench", receiving);

@@ -4,7 +4,7 @@ use crate::session::{self, LinkedGateway};
 use crate::timeouts::{CLOSE_TIMEOUT, HELLO_TIMEOUT};
 use crate::{LinkError, introduction};
 use causeway_catalog::{EstablishLink, InviteId, InviteRecord, LinkKey, MergeRule};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable};
 use causeway_model::{GatewayRole, NodeId, SpiffeId, SpiffeRole};
 use causeway_runtime::clock::unix_now;
 use causeway_transport::{
@@ -35,7 +35,7 @@ type LinkRejection = (CloseCode, String);
 pub async fn serve(state: GatewayState, connection: Connection, client: Option<SpiffeId>) {
     let remote = connection.remote_address();
     let served = match &client {
-        None => serve_pairing(&state, &connection).await,
+        None => serve_pairing(&state.replica, &connection).await,
         Some(id) => serve_gateway(&state, &connection, id).await,
     };
     if let Err((code, message)) = served {
@@ -53,27 +53,31 @@ async fn serve_gateway(
     connection: &Connection,
     id: &SpiffeId,
 ) -> Result<(), LinkRejection> {
-    let peer = admit(state, id)?;
+    let peer = admit(&state.replica, &state.links, id)?;
     let (send, recv) = first_stream(connection).await?;
     session::run(state, connection, peer, send, recv).await;
     Ok(())
 }
 
 /// Admits gateway `id` if its cluster is linked and within the connection limits.
-fn admit(state: &GatewayState, id: &SpiffeId) -> Result<LinkedGateway, LinkRejection> {
-    if state.node.role() == GatewayRole::Forwarder {
+fn admit(
+    replica: &ClusterReplica,
+    links: &LinkTable,
+    id: &SpiffeId,
+) -> Result<LinkedGateway, LinkRejection> {
+    if replica.node.role() == GatewayRole::Forwarder {
         return Err((CloseCode::WrongRole, LinkError::Forwarder.to_string()));
     }
     let node = gateway_node(id)?;
-    let catalog = state.catalog();
+    let catalog = replica.catalog();
     let Some(link) = catalog.link_by_domain(id.trust_domain()) else {
-        let own = &state.node.cluster().name;
+        let own = &replica.node.cluster().name;
         return Err((
             CloseCode::NotLinked,
             format!("{} is not linked with cluster {own}", id.trust_domain()),
         ));
     };
-    let sessions = state.with_peer(link.peer.id, |peer| {
+    let sessions = links.with_peer(link.peer.id, |peer| {
         (peer.sessions.get(&node).copied().unwrap_or(0), peer.sessions.values().sum::<usize>())
     });
     match sessions {
@@ -122,7 +126,10 @@ async fn first_stream(connection: &Connection) -> Result<(SendStream, RecvStream
 }
 
 /// Handles one pairing attempt and then closes the connection.
-async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<(), LinkRejection> {
+async fn serve_pairing(
+    replica: &ClusterReplica,
+    connection: &Connection,
+) -> Result<(), LinkRejection> {
     let (send, recv) = first_stream(connection).await?;
     let message = timeout(HELLO_TIMEOUT, FrameReader::new(recv).next::<LinkMessage>()).await;
     let pair = match message {
@@ -142,7 +149,7 @@ async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<
     };
     let token = token_id_text(&pair.token);
     let cluster = pair.introduction.cluster.name.clone();
-    let (reply, rejection) = match handle_pair_request(state, connection, pair).await {
+    let (reply, rejection) = match handle_pair_request(replica, connection, pair).await {
         Ok(paired) => {
             tracing::info!(
                 %cluster, token, remote = %connection.remote_address(),
@@ -182,18 +189,18 @@ async fn send_final(send: SendStream, message: &LinkMessage) -> Result<(), Frame
 
 /// Creates the link if the token and the introduction are valid.
 async fn handle_pair_request(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     connection: &Connection,
     pair: Pair,
 ) -> Result<Paired, LinkError> {
-    if state.node.role() == GatewayRole::Forwarder {
+    if replica.node.role() == GatewayRole::Forwarder {
         return Err(LinkError::Forwarder);
     }
     let id = InviteId(pair.token);
-    let invite = wait_for_invite(state, id).await.ok_or(LinkError::TokenRefused)?;
+    let invite = wait_for_invite(replica, id).await.ok_or(LinkError::TokenRefused)?;
     let introduction = pair.introduction;
     let key = exporter(connection, EXPORTER_LABEL, &[]).map_err(|_| LinkError::TokenRefused)?;
-    let verifier = state
+    let verifier = replica
         .node
         .mask_verifier(&pair.token, invite.verifier.0)
         .map_err(|_| LinkError::Forwarder)?;
@@ -203,7 +210,7 @@ async fn handle_pair_request(
     }
     invite.check_for(&introduction.cluster.name, unix_now())?;
     introduction::check(&introduction)?;
-    let own = introduction::own(state)?;
+    let own = introduction::own(replica)?;
     let proof = pair_proof(PairSide::Inviting, &verifier, &key, &own).map_err(|error| {
         LinkError::Introduction { cluster: own.cluster.name.clone(), what: error.to_string() }
     })?;
@@ -217,13 +224,13 @@ async fn handle_pair_request(
         key: LinkKey(link_key),
         merge_namespaces: MergeRule::All,
     };
-    state.propose(&by, command).await?;
+    replica.propose(&by, command).await?;
     Ok(Paired { proof, introduction: own, key: link_key })
 }
 
 /// Waits briefly for the invite to appear in this replica.
-async fn wait_for_invite(state: &GatewayState, id: InviteId) -> Option<InviteRecord> {
-    let mut watch = state.registry.watch();
+async fn wait_for_invite(replica: &ClusterReplica, id: InviteId) -> Option<InviteRecord> {
+    let mut watch = replica.registry.watch();
     let known = timeout(INVITE_WAIT, watch.wait_for(|catalog| catalog.invite(id).is_some())).await;
     known.ok()?.ok()?.invite(id).cloned()
 }

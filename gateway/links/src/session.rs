@@ -21,7 +21,7 @@ use crate::timeouts::{CLOSE_TIMEOUT, HELLO_TIMEOUT, WRITE_TIMEOUT};
 use crate::transit::{DirectSession, RelayedSession};
 use causeway_catalog::LinkRecord;
 use causeway_gateway_state::telemetry::link_queries::LinkConnection;
-use causeway_gateway_state::{GatewayState, SessionMeter, StateChange};
+use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, SessionMeter, StateChange};
 use causeway_model::{ClusterFacts, Epoch, NodeId, Revision};
 use causeway_runtime::clock::unix_now;
 use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream, close};
@@ -79,10 +79,10 @@ impl LinkedGateway {
     }
 
     /// Keeps the `error` of a failed dial for the diagnosis.
-    pub(crate) fn record_dial_failure(&self, state: &GatewayState, error: String) {
-        if let Some(linked) = state.soft().peers.get_mut(&self.cluster.id) {
+    pub(crate) fn record_dial_failure(&self, links: &LinkTable, error: String) {
+        links.with_peer_mut(self.cluster.id, |linked| {
             linked.health.handle_dial_failure(Instant::now(), self.node, error);
-        }
+        });
     }
 }
 
@@ -118,17 +118,21 @@ pub(crate) async fn run(
         registry_updates::remove_link(state, &peer);
     }
     if dialled && !hello_done {
-        peer.record_dial_failure(state, format!("{remote}: {end}"));
+        peer.record_dial_failure(&state.links, format!("{remote}: {end}"));
     }
     let (code, message) = end.close_frame();
     close(connection, code, &message);
     let reason = end.reason();
     // A gateway that just joined does not know its cluster's links yet, while its siblings do.
-    let others =
-        || state.with_peer(peer.cluster.id, |peer| peer.sessions.values().any(|&count| count > 0));
+    let others = || {
+        state
+            .links
+            .with_peer(peer.cluster.id, |peer| peer.sessions.values().any(|&count| count > 0))
+    };
     // A new link may not have reached all of the peer's gateways.
     let recently_linked = || {
-        let link = state.catalog().link_by_id(peer.cluster.id).map(|link| link.established_at);
+        let link =
+            state.replica.catalog().link_by_id(peer.cluster.id).map(|link| link.established_at);
         link.is_some_and(|at| unix_now().saturating_sub(at) < LINK_PROPAGATION_SECS)
     };
     let is_new = end.is_unknown_to_peer() && (others() == Some(true) || recently_linked());
@@ -167,17 +171,17 @@ async fn session(
     hello_done: &mut bool,
 ) -> LinkCloseReason {
     // Subscribe before reading any state, so that no change is missed.
-    let changes = state.subscribe();
-    let Some((mut open, have)) = LinkSessionGuard::new(state, peer) else {
+    let changes = state.changes.subscribe();
+    let Some((mut open, have)) = LinkSessionGuard::new(&state.links, peer) else {
         // A new link may not be in the soft state yet. The peer must not think it was removed.
-        let exists = state.catalog().link_by_id(peer.cluster.id).is_some();
+        let exists = state.replica.catalog().link_by_id(peer.cluster.id).is_some();
         return if exists {
             LinkCloseReason::Inconsistent
         } else {
             LinkCloseReason::RemovedLocally
         };
     };
-    let hello = match exchange_hello(state, peer, have, &queue, &mut frames).await {
+    let hello = match exchange_hello(&state.replica, peer, have, &queue, &mut frames).await {
         Ok(hello) => hello,
         Err(end) => return end,
     };
@@ -192,13 +196,13 @@ async fn session(
         "link connection up"
     );
     let remote = connection.remote_address();
-    state.record_remote_addr((Some(peer.cluster.id), peer.node), remote);
+    state.addresses.record_remote_addr((Some(peer.cluster.id), peer.node), remote);
     start_queries(state, connection, peer, hello.version.protocol);
     let now = Instant::now();
     let outgoing = OutgoingQueue::new(state, peer, now);
     let services = ServiceUpdates::new(state, peer, hello.have, open.holds_imports(), now);
-    let direct = DirectSession::new(state, peer.cluster.id, peer.node, remote);
-    let relayed = RelayedSession::new(state, peer.cluster.id, peer.node, remote);
+    let direct = DirectSession::new(&state.transit, peer.cluster.id, peer.node, remote);
+    let relayed = RelayedSession::new(&state.transit, peer.cluster.id, peer.node, remote);
     let announcer =
         direct.as_ref().map(|_| TransitAnnouncer::new(peer.cluster.id, state.transit.watch(), now));
     let incoming = IncomingHandler::new(state, peer, direct);
@@ -239,7 +243,7 @@ fn start_queries(
 
 /// Exchanges the hello frames.
 async fn exchange_hello(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     peer: &LinkedGateway,
     have: Option<(Epoch, Revision)>,
     queue: &mpsc::Sender<LinkMessage>,
@@ -247,8 +251,8 @@ async fn exchange_hello(
 ) -> Result<LinkHello, LinkCloseReason> {
     let hello = LinkHello {
         version: link_version(),
-        cluster: state.cluster(),
-        node: state.node.id(),
+        cluster: replica.cluster(),
+        node: replica.node.id(),
         unix_time: unix_now(),
         have,
     };
@@ -393,7 +397,7 @@ impl LinkSession<'_> {
         if self.limits.charge(now, &message) {
             self.meter.delayed();
         }
-        self.state.with_peer_mut(self.peer.cluster.id, |linked| {
+        self.state.links.update_imports(self.peer.cluster.id, |linked| {
             ((), linked.imports.handle_activity(now))
         });
         match self.services.handle_message(now, message, &mut self.outgoing)? {
@@ -471,7 +475,7 @@ impl LinkSession<'_> {
 
     /// Checks that the link has not been removed or replaced.
     async fn check_link(&mut self) -> Result<(), LinkCloseReason> {
-        let catalog = self.state.catalog();
+        let catalog = self.state.replica.catalog();
         match catalog.link_by_id(self.peer.cluster.id) {
             Some(link) if link.established == self.peer.established => Ok(()),
             Some(_) => Err(LinkCloseReason::LinkReplaced),

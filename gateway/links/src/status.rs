@@ -8,7 +8,7 @@ use causeway_federation::path_health::PairConnectivity;
 use causeway_gateway_state::link_health::PairStats;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -19,8 +19,10 @@ use std::time::{Duration, Instant};
 /// been unresponsive.
 pub fn link_state(state: &GatewayState, link: &LinkRecord) -> (&'static str, Option<Duration>) {
     if link.paused || link.peer_paused {
-        let stale =
-            state.with_peer(link.peer.id, |peer| peer.imports.stale_for(Instant::now())).flatten();
+        let stale = state
+            .links
+            .with_peer(link.peer.id, |peer| peer.imports.stale_for(Instant::now()))
+            .flatten();
         return ("paused", stale);
     }
     let cluster = link.peer.id;
@@ -32,7 +34,7 @@ pub fn link_state(state: &GatewayState, link: &LinkRecord) -> (&'static str, Opt
             .get(&cluster)
             .is_some_and(|others| !others.is_empty());
     let now = Instant::now();
-    let known = state.with_peer(link.peer.id, |peer| {
+    let known = state.links.with_peer(link.peer.id, |peer| {
         (peer.sessions.len(), peer.imports.stale_for(now), peer.health.is_one_way(now))
     });
     let (sessions, stale, one_way) = known.unwrap_or_default();
@@ -53,38 +55,12 @@ fn classify(sessions: usize, stale_for: Option<Duration>, reached: bool) -> &'st
 }
 
 /// Collects link metrics at scrape time.
-pub struct LinkCollector(GatewayState);
-
-impl LinkCollector {
-    /// Creates a collector for the links of `state`.
-    pub fn new(state: GatewayState) -> Self {
-        Self(state)
-    }
-}
+pub struct LinkCollector(pub GatewayState);
 
 impl fmt::Debug for LinkCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("LinkCollector")
     }
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct LinkLabels {
-    cluster: String,
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct LinkPairLabels {
-    cluster: String,
-    gateway: String,
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct DirectionLabels {
-    cluster: String,
-    gateway: String,
-    /// `in` for packets from the linked gateway, `out` for packets to it.
-    direction: &'static str,
 }
 
 /// Metric values of one link.
@@ -141,94 +117,97 @@ const COUNTERS: [(&str, &str, LinkSampleGetter); 3] = [
 
 impl Collector for LinkCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let catalog = self.0.catalog();
+        let catalog = self.0.replica.catalog();
         let sample = |link: &LinkRecord| {
-            let label = LinkLabels { cluster: link.peer.name.to_string() };
-            let sample = self.0.with_peer(link.peer.id, LinkSample::of).unwrap_or_default();
+            let label = [("cluster", link.peer.name.to_string())];
+            let sample = self.0.links.with_peer(link.peer.id, LinkSample::of).unwrap_or_default();
             let choice = self.0.forwarder.path_choice(link.peer.id);
             let diverted = choice.chosen().is_some().into();
             (label, LinkSample { diverted, moves: choice.moves, ..sample })
         };
-        let samples: Vec<(LinkLabels, LinkSample)> = catalog.links().map(sample).collect();
+        let samples: Vec<_> = catalog.links().map(sample).collect();
         for (name, help, read) in GAUGES {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for (label, sample) in &samples {
-                let value = i64::try_from(read(sample)).unwrap_or(i64::MAX);
-                ConstGauge::new(value).encode(family.encode_family(label)?)?;
-            }
+            let gauge = |sample: &_| i64::try_from(read(sample)).ok().map(ConstGauge::new);
+            encode_family(&mut encoder, name, help, MetricType::Gauge, &samples, gauge)?;
         }
         for (name, help, read) in COUNTERS {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            for (label, sample) in &samples {
-                ConstCounter::new(read(sample)).encode(family.encode_family(label)?)?;
-            }
+            let counter = |sample: &_| Some(ConstCounter::new(read(sample)));
+            encode_family(&mut encoder, name, help, MetricType::Counter, &samples, counter)?;
         }
         let help = "How long a linked cluster has been unresponsive, 0 while it is responsive";
-        let mut family =
-            encoder.encode_descriptor("link_stale_seconds", help, None, MetricType::Gauge)?;
-        for (label, sample) in &samples {
-            ConstGauge::new(sample.stale).encode(family.encode_family(label)?)?;
-        }
+        let stale = |sample: &LinkSample| Some(ConstGauge::new(sample.stale));
+        encode_family(
+            &mut encoder,
+            "link_stale_seconds",
+            help,
+            MetricType::Gauge,
+            &samples,
+            stale,
+        )?;
         let (via_transit, refused) = self.0.transit.counts();
         let help = "Clusters reached through other clusters";
         let via_transit = i64::try_from(via_transit).unwrap_or(i64::MAX);
-        ConstGauge::new(via_transit).encode(encoder.encode_descriptor(
-            "transit_clusters",
-            help,
-            None,
-            MetricType::Gauge,
-        )?)?;
+        let family = encoder.encode_descriptor("transit_clusters", help, None, MetricType::Gauge);
+        ConstGauge::new(via_transit).encode(family?)?;
         let help = "Transit paths from linked clusters that were refused as invalid";
-        ConstCounter::new(refused).encode(encoder.encode_descriptor(
-            "transit_paths_refused",
-            help,
-            None,
-            MetricType::Counter,
-        )?)?;
+        let family =
+            encoder.encode_descriptor("transit_paths_refused", help, None, MetricType::Counter);
+        ConstCounter::new(refused).encode(family?)?;
         let now = Instant::now();
         let pairs = |link: &LinkRecord| {
             let name = link.peer.name.to_string();
-            let pairs =
-                self.0.with_peer(link.peer.id, |peer| peer.health.pairs(now)).unwrap_or_default();
+            let pairs = self
+                .0
+                .links
+                .with_peer(link.peer.id, |peer| peer.health.pairs(now))
+                .unwrap_or_default();
             pairs.into_iter().map(move |(node, pair)| {
-                (LinkPairLabels { cluster: name.clone(), gateway: node.to_string() }, pair)
+                ([("cluster", name.clone()), ("gateway", node.to_string())], pair)
             })
         };
         encode_pairs(&mut encoder, &catalog.links().flat_map(pairs).collect::<Vec<_>>())
     }
 }
 
+/// Values with their `N` labels.
+type LabeledSamples<T, const N: usize> = [([(&'static str, String); N], T)];
+
+fn encode_family<T, M: EncodeMetric, const N: usize>(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    kind: MetricType,
+    samples: &LabeledSamples<T, N>,
+    read: impl Fn(&T) -> Option<M>,
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+    let mut known = samples.iter().filter_map(|(labels, sample)| Some((labels, read(sample)?)));
+    known.try_for_each(|(labels, metric)| metric.encode(family.encode_family(labels)?))
+}
+
 fn encode_pairs(
     encoder: &mut DescriptorEncoder<'_>,
-    pairs: &[(LinkPairLabels, PairStats)],
-) -> Result<(), fmt::Error> {
+    pairs: &LabeledSamples<PairStats, 2>,
+) -> fmt::Result {
     let help = "Whether heartbeats between this gateway and a linked gateway arrive in both \
         directions: 1 or 0";
-    let mut family = encoder.encode_descriptor("link_pair_up", help, None, MetricType::Gauge)?;
-    for (label, pair) in pairs {
-        let up = i64::from(pair.verdict == Some(PairConnectivity::Up));
-        ConstGauge::new(up).encode(family.encode_family(label)?)?;
-    }
+    encode_family(encoder, "link_pair_up", help, MetricType::Gauge, pairs, |pair| {
+        Some(ConstGauge::new(i64::from(pair.verdict == Some(PairConnectivity::Up))))
+    })?;
     let help = "Smoothed round-trip time of heartbeats between this gateway and a linked gateway";
-    let mut family =
-        encoder.encode_descriptor("link_pair_rtt_seconds", help, None, MetricType::Gauge)?;
-    for (label, pair) in pairs {
-        let Some(rtt) = pair.rtt else { continue };
-        ConstGauge::new(rtt.as_secs_f64()).encode(family.encode_family(label)?)?;
-    }
+    let rtt = |pair: &PairStats| Some(ConstGauge::new(pair.rtt?.as_secs_f64()));
+    encode_family(encoder, "link_pair_rtt_seconds", help, MetricType::Gauge, pairs, rtt)?;
     let help = "Fraction of heartbeats lost between this gateway and a linked gateway in the last \
         20 s: 0 to 1";
-    let mut family =
-        encoder.encode_descriptor("link_pair_loss_ratio", help, None, MetricType::Gauge)?;
-    for (label, pair) in pairs {
-        for (direction, loss) in [("in", pair.loss_in), ("out", pair.loss_out)] {
-            let Some(percent) = loss else { continue };
-            let LinkPairLabels { cluster, gateway } = label.clone();
-            let label = DirectionLabels { cluster, gateway, direction };
-            ConstGauge::new(f64::from(percent) / 100.0).encode(family.encode_family(&label)?)?;
+    let mut losses = Vec::new();
+    for ([cluster, gateway], pair) in pairs {
+        // `in` for packets from the linked gateway, `out` for packets to it
+        for (way, loss) in [("in", pair.loss_in), ("out", pair.loss_out)] {
+            losses.push(([cluster.clone(), gateway.clone(), ("direction", way.to_owned())], loss));
         }
     }
-    Ok(())
+    let ratio = |loss: &Option<u8>| loss.map(|percent| ConstGauge::new(f64::from(percent) / 100.0));
+    encode_family(encoder, "link_pair_loss_ratio", help, MetricType::Gauge, &losses, ratio)
 }
 
 #[cfg(test)]

@@ -1,11 +1,10 @@
 //! Routes to clusters through other clusters. Passes session and probe state to the gateway's
 //! `TransitRouter` and installs its plan in the forwarder.
 
-use causeway_catalog::Catalog;
 use causeway_federation::transit::{BestPath, TransitPlan, TransitSessionId};
-use causeway_forwarder::TransitRoutes;
-use causeway_gateway_state::GatewayState;
-use causeway_gateway_state::transit_router::{LinkedGatewayId, SiblingReachKind};
+use causeway_forwarder::{Forwarder, TransitRoutes};
+use causeway_gateway_state::transit_router::{LinkedGatewayId, SiblingReachKind, TransitRouter};
+use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::gateway::envelope_scope;
 use causeway_wire::envelope::EnvelopeScope;
@@ -23,7 +22,7 @@ const MAX_LOGGED_CLUSTERS: usize = 8;
 
 /// A direct connection with a neighbor's gateway. Its paths are valid until this is dropped.
 pub(crate) struct DirectSession {
-    state: GatewayState,
+    transit: Arc<TransitRouter>,
     cluster: ClusterId,
     id: TransitSessionId,
 }
@@ -31,7 +30,7 @@ pub(crate) struct DirectSession {
 impl DirectSession {
     /// Registers a connection with gateway `node` of `cluster`. `None` if it uses transit.
     pub(crate) fn new(
-        state: &GatewayState,
+        transit: &Arc<TransitRouter>,
         cluster: ClusterId,
         node: NodeId,
         remote: SocketAddr,
@@ -39,51 +38,51 @@ impl DirectSession {
         if envelope_scope(remote) == Some(EnvelopeScope::Transit) {
             return None;
         }
-        let id = state.transit.open_direct(cluster, node);
-        Some(Self { state: state.clone(), cluster, id })
+        let id = transit.open_direct(cluster, node);
+        Some(Self { transit: transit.clone(), cluster, id })
     }
 
     /// Handles the paths that the neighbor announced.
     pub(crate) fn handle_routes(&self, routes: &Routes) {
-        self.state.transit.handle_routes(self.cluster, self.id, routes);
+        self.transit.handle_routes(self.cluster, self.id, routes);
     }
 }
 
 impl Drop for DirectSession {
     fn drop(&mut self) {
-        self.state.transit.close_direct(self.cluster, self.id);
+        self.transit.close_direct(self.cluster, self.id);
     }
 }
 
 /// Counts a connection through transit until dropped.
 pub(crate) struct RelayedSession {
-    state: GatewayState,
+    transit: Arc<TransitRouter>,
     gateway: LinkedGatewayId,
 }
 
 impl RelayedSession {
     /// Registers a connection with gateway `node` of `cluster`. `None` if it is direct.
     pub(crate) fn new(
-        state: &GatewayState,
+        transit: &Arc<TransitRouter>,
         cluster: ClusterId,
         node: NodeId,
         remote: SocketAddr,
     ) -> Option<Self> {
         envelope_scope(remote).filter(|scope| *scope == EnvelopeScope::Transit)?;
         let gateway = (cluster, node);
-        state.transit.open_relayed(gateway);
-        Some(Self { state: state.clone(), gateway })
+        transit.open_relayed(gateway);
+        Some(Self { transit: transit.clone(), gateway })
     }
 
     /// Whether a direct connection has replaced this one.
     pub(crate) fn is_superseded(&self) -> bool {
-        self.state.transit.has_direct_session(self.gateway)
+        self.transit.has_direct_session(self.gateway)
     }
 }
 
 impl Drop for RelayedSession {
     fn drop(&mut self) {
-        self.state.transit.close_relayed(self.gateway);
+        self.transit.close_relayed(self.gateway);
     }
 }
 
@@ -94,7 +93,7 @@ pub(crate) fn start(state: &GatewayState) {
 
 async fn run(state: GatewayState) {
     let stop = state.tasks.token();
-    let mut catalog = state.registry.watch();
+    let mut catalog = state.replica.registry.watch();
     let mut tick = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
@@ -109,14 +108,16 @@ async fn run(state: GatewayState) {
 }
 
 fn update_plan(state: &GatewayState, now: Instant) {
-    let catalog = state.catalog();
+    let catalog = state.replica.catalog();
     let responsive = state.forwarder.reachability();
     state.transit.observe(now, &responsive);
     let [via_siblings, direct] = [SiblingReachKind::Any, SiblingReachKind::Direct]
         .map(|kind| state.transit.reach_via_siblings(now, kind));
     // A load balancer may give all of a neighbor's packets to the siblings.
     let mut relayed: Vec<_> = via_siblings.keys().copied().collect();
-    relayed.retain(|to| state.forwarder.reaches(*to) == Some(false) && state.is_load_balanced());
+    relayed.retain(|to| {
+        state.forwarder.reaches(*to) == Some(false) && state.replica.is_load_balanced()
+    });
     state.forwarder.set_sibling_reachability(via_siblings, direct);
     // Pausing a link stops sharing services but does not affect transit.
     let on: BTreeSet<ClusterId> =
@@ -132,7 +133,7 @@ fn update_plan(state: &GatewayState, now: Instant) {
     if *before == plan {
         return;
     }
-    log_changes(&catalog, &before, &plan);
+    log_changes(&state.replica, &before, &plan);
     let routes = Arc::new(tables(&plan));
     state.forwarder.update(|inputs| inputs.transit = routes);
     state.transit.set_plan(plan);
@@ -148,7 +149,7 @@ fn tables(plan: &TransitPlan) -> TransitRoutes {
 }
 
 /// Logs all new and withdrawn transit paths in one line.
-fn log_changes(catalog: &Catalog, before: &TransitPlan, now: &TransitPlan) {
+fn log_changes(replica: &ClusterReplica, before: &TransitPlan, now: &TransitPlan) {
     let (new, gone) = changes(before, now);
     if new.is_empty() && gone.is_empty() {
         return;
@@ -157,9 +158,9 @@ fn log_changes(catalog: &Catalog, before: &TransitPlan, now: &TransitPlan) {
     let describe = |&to: &ClusterId| {
         let path = now.routes.get(&to).map(|route| &route.path[..]).unwrap_or_default();
         let via = path.split_last().map_or(&[][..], |(_, via)| via);
-        format!("{} via {}", name(catalog, to), names(catalog, via).join(", "))
+        format!("{} via {}", replica.cluster_name(to), names(replica, via).join(", "))
     };
-    let (new, gone) = (summarize(&new, describe), summarize(&gone, |&to| name(catalog, to)));
+    let (new, gone) = (summarize(&new, describe), summarize(&gone, |&to| replica.cluster_name(to)));
     tracing::info!(reached, new, gone, "transit routes changed");
 }
 
@@ -186,19 +187,13 @@ fn summarize(clusters: &[ClusterId], text: impl Fn(&ClusterId) -> String) -> Str
 }
 
 /// Display names: the name of a linked cluster, otherwise the id.
-fn names(catalog: &Catalog, clusters: &[ClusterId]) -> Vec<String> {
-    clusters.iter().map(|&cluster| name(catalog, cluster)).collect()
-}
-
-fn name(catalog: &Catalog, cluster: ClusterId) -> String {
-    catalog
-        .link_by_id(cluster)
-        .map_or_else(|| cluster.to_string(), |link| link.peer.name.to_string())
+fn names(replica: &ClusterReplica, clusters: &[ClusterId]) -> Vec<String> {
+    clusters.iter().map(|&cluster| replica.cluster_name(cluster)).collect()
 }
 
 /// The linked clusters that this gateway reaches, directly or through others.
 pub fn reachable_clusters(state: &GatewayState) -> Reaches {
-    let linked = state.catalog().links().map(|link| link.peer.id).collect::<Vec<_>>();
+    let linked = state.replica.catalog().links().map(|link| link.peer.id).collect::<Vec<_>>();
     let is_reached = |cluster: &ClusterId| {
         state.forwarder.reaches(*cluster) == Some(true) || state.transit.path_to(*cluster).is_some()
     };
@@ -206,21 +201,21 @@ pub fn reachable_clusters(state: &GatewayState) -> Reaches {
 }
 
 /// The clusters for which siblings should prefer this gateway to transit, if there are any.
-pub fn directly_reached(state: &GatewayState) -> Option<ReachesDirectly> {
-    let plan = state.transit.plan();
-    let direct = plan.detours.keys().filter(|to| state.forwarder.reaches(**to) == Some(true));
+pub fn directly_reached(forwarder: &Forwarder, transit: &TransitRouter) -> Option<ReachesDirectly> {
+    let plan = transit.plan();
+    let direct = plan.detours.keys().filter(|to| forwarder.reaches(**to) == Some(true));
     let clusters: Vec<_> = direct.copied().take(MAX_REACHED).collect();
     (!clusters.is_empty()).then_some(ReachesDirectly(Reaches { clusters }))
 }
 
 /// Records the clusters that sibling `node` reaches.
 pub fn handle_sibling_reach(
-    state: &GatewayState,
+    transit: &TransitRouter,
     node: NodeId,
     kind: SiblingReachKind,
     message: Reaches,
 ) {
-    state.transit.record_sibling_reach(node, kind, message.clusters.into_iter().collect());
+    transit.record_sibling_reach(node, kind, message.clusters.into_iter().collect());
 }
 
 /// The intermediate clusters on the path to `cluster`. Empty if it responds directly, here or to a
@@ -233,7 +228,7 @@ pub fn via(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
     state
         .transit
         .path_to(cluster)
-        .map(|through| names(&state.catalog(), &through))
+        .map(|through| names(&state.replica, &through))
         .unwrap_or_default()
 }
 

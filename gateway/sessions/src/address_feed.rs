@@ -1,6 +1,6 @@
 //! Decides which messages about addresses one sidecar still needs. No I/O.
 
-use causeway_gateway_state::platform::PlatformView;
+use causeway_gateway_state::PlatformView;
 use causeway_inventory::InventoryChange;
 use causeway_wire::addresses::{AddressAnswer, AddressIs, AddressQuery, Placement, WatchAddresses};
 use causeway_wire::control::ToSidecar;

@@ -11,7 +11,8 @@ pub(crate) use kubernetes::KubernetesAttestation;
 
 use crate::join_token::{PresentedToken, redeem_token, verify_token_proof};
 use causeway_catalog::{AdmitWorkload, Catalog, CommandRefusal, TokenKind, TokenRecord, TokenUser};
-use causeway_gateway_state::{GatewayState, RequestError};
+use causeway_gateway_state::attestor_cache::AttestorCache;
+use causeway_gateway_state::{ClusterReplica, RequestError};
 use causeway_model::{SpiffeId, WorkloadId};
 use causeway_store::ProposeError;
 use causeway_transport::Connection;
@@ -30,7 +31,8 @@ pub(crate) trait AttestationMethod: Sync {
     /// Verifies the evidence. Must have no side effects, because the input is unauthenticated.
     fn attest(
         &self,
-        state: &GatewayState,
+        replica: &ClusterReplica,
+        attestors: &AttestorCache,
         connection: &Connection,
     ) -> impl Future<Output = Result<Self::Attested, RequestError>> + Send;
 
@@ -38,7 +40,8 @@ pub(crate) trait AttestationMethod: Sync {
     /// which stays the same if it retries after a lost reply.
     fn admit(
         &self,
-        state: &GatewayState,
+        replica: &ClusterReplica,
+        attestors: &AttestorCache,
         attested: Self::Attested,
         key: WorkloadId,
     ) -> impl Future<Output = Result<SpiffeId, RequestError>> + Send;
@@ -54,11 +57,12 @@ impl AttestationMethod for Join {
 
     async fn attest(
         &self,
-        state: &GatewayState,
+        replica: &ClusterReplica,
+        _: &AttestorCache,
         connection: &Connection,
     ) -> Result<TokenRecord, RequestError> {
         verify_token_proof(
-            state,
+            replica,
             connection,
             PresentedToken { id: self.token, proof: &self.proof, csr: &self.csr },
         )
@@ -67,11 +71,12 @@ impl AttestationMethod for Join {
 
     async fn admit(
         &self,
-        state: &GatewayState,
+        replica: &ClusterReplica,
+        _: &AttestorCache,
         token: TokenRecord,
         key: WorkloadId,
     ) -> Result<SpiffeId, RequestError> {
-        match redeem_token(state, &token, TokenUser::Workload(key)).await? {
+        match redeem_token(replica, &token, TokenUser::Workload(key)).await? {
             TokenKind::Workload { identity, .. } => Ok(identity),
             TokenKind::Gateway { .. } | TokenKind::Operator { .. } => {
                 Err(RequestError::new("token-wrong-kind", "the token is not for a workload"))
@@ -104,20 +109,20 @@ pub(crate) fn first_allowed(
 /// evidence already admitted it. Otherwise one workload could flood every disk and the audit log by
 /// joining repeatedly.
 async fn record_admission(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    attestors: &AttestorCache,
     admission: AdmitWorkload,
     by: &str,
     evidence: &str,
 ) -> Result<SpiffeId, RequestError> {
-    let (catalog, identity) = (state.catalog(), admission.identity.clone());
+    let (catalog, identity) = (replica.catalog(), admission.identity.clone());
     let may_serve =
         admission.services.iter().all(|service| catalog.may_serve(&identity, service).is_ok());
-    if may_serve && (state.attestors.has_seen(evidence) || state.registry.status().leader.is_none())
-    {
+    if may_serve && (attestors.has_seen(evidence) || replica.registry.status().leader.is_none()) {
         return Ok(identity);
     }
-    match state.propose(by, admission).await {
-        Ok(_) => state.attestors.mark_seen(evidence),
+    match replica.propose(by, admission).await {
+        Ok(_) => attestors.mark_seen(evidence),
         // The registry already allows everything it needs.
         Err(error) if may_serve && is_leaderless(&error) => {}
         Err(error) => return Err(error.into()),
@@ -129,17 +134,17 @@ async fn record_admission(
 /// while any gateway is up. The error is returned too, because a refusal by the replica may be out
 /// of date.
 async fn latest_catalog(
-    state: &GatewayState,
+    replica: &ClusterReplica,
 ) -> Result<(Arc<Catalog>, Option<ProposeError>), RequestError> {
-    match state.registry.current().await {
+    match replica.registry.current().await {
         Ok(catalog) => Ok((catalog, None)),
-        Err(error) if is_leaderless(&error) && state.catalog().cluster().is_some() => {
+        Err(error) if is_leaderless(&error) && replica.catalog().cluster().is_some() => {
             tracing::warn!(
                 %error,
                 "the registry has no leader: admitting a workload from the local replica, without \
                  an audit log entry"
             );
-            Ok((state.catalog(), Some(error)))
+            Ok((replica.catalog(), Some(error)))
         }
         Err(error) => Err(error.into()),
     }

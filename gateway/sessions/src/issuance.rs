@@ -8,7 +8,8 @@ use crate::registration::check_service_count;
 use crate::renewal_deadline::RenewalDeadline;
 use crate::stream::{MeteredReader, SidecarSessionError, SidecarWriter, read_message};
 use causeway_catalog::{Catalog, RevocationRecord};
-use causeway_gateway_state::{GatewayState, RequestError, refusal};
+use causeway_gateway_state::attestor_cache::AttestorCache;
+use causeway_gateway_state::{ClusterReplica, ObservedAddrs, RequestError, refusal};
 use causeway_identity::{
     CertificateDer, ClusterCa, SVID_TTL, VerifyError, csr_key_id, issued_at, not_after,
 };
@@ -19,23 +20,36 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Serves a sidecar without a certificate. It gets one attempt to join.
 pub(crate) async fn join(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    attestors: &AttestorCache,
     connection: &Connection,
     out: &mut SidecarWriter,
     input: &mut FrameReader,
 ) -> Result<(), SidecarSessionError> {
     match read_message(input).await? {
         Some(ToGateway::Join(join)) => {
-            let issued = issue(state, connection, join.request, &join.csr, &join).await;
+            let issued =
+                issue(replica, attestors, connection, join.request, &join.csr, &join).await;
             send_join_result(connection, out, join.request, &join.name(), issued).await
         }
         Some(ToGateway::Attest(attest)) => {
             let (request, csr) = (attest.request, attest.csr.as_slice());
             let issued = match check_evidence(&attest) {
                 Ok(()) if attest.method == Attest::KUBERNETES => {
-                    issue(state, connection, request, csr, &KubernetesAttestation(&attest)).await
+                    issue(
+                        replica,
+                        attestors,
+                        connection,
+                        request,
+                        csr,
+                        &KubernetesAttestation(&attest),
+                    )
+                    .await
                 }
-                Ok(()) => issue(state, connection, request, csr, &CloudAttestation(&attest)).await,
+                Ok(()) => {
+                    issue(replica, attestors, connection, request, csr, &CloudAttestation(&attest))
+                        .await
+                }
                 Err(error) => Err(error),
             };
             send_join_result(connection, out, request, "platform evidence", issued).await
@@ -94,7 +108,8 @@ fn check_evidence(attest: &Attest) -> Result<(), RequestError> {
 
 /// Serves a sidecar that has an SVID but no workload id. It may renew and attach.
 pub(crate) async fn attach(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    addresses: &ObservedAddrs,
     connection: &Connection,
     identity: &SpiffeId,
     out: &mut SidecarWriter,
@@ -109,14 +124,15 @@ pub(crate) async fn attach(
         }
         match message {
             ToGateway::Renew(request) => {
-                let issued = renew(state, connection, &deadline, identity, &request).await;
+                let issued = renew(replica, connection, &deadline, identity, &request).await;
                 out.reply(request.request, issued).await?;
             }
             ToGateway::Attach(attach) => {
-                let workload = state
+                let workload = replica
                     .mint_workload(identity)
-                    .ok_or_else(|| RequestError::not_ready(state.node.id()));
-                let attached = workload.and_then(|id| attach_response(state, id, &attach));
+                    .ok_or_else(|| RequestError::not_ready(replica.node.id()));
+                let attached =
+                    workload.and_then(|id| attach_response(replica, addresses, id, &attach));
                 return out.reply(attach.request, attached).await;
             }
             _ => {
@@ -136,32 +152,34 @@ pub(crate) async fn attach(
 
 /// Builds the attach reply with the keys and gateways that an instance needs.
 pub(crate) fn attach_response(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    addresses: &ObservedAddrs,
     workload: WorkloadId,
     attach: &Attach,
 ) -> Result<Attached, RequestError> {
     let probe_key =
-        state.probe_secret(workload).ok_or_else(|| RequestError::not_ready(state.node.id()))?;
-    let (cid_keys, gateways) = (state.cid_secrets(), state.reachable_gateways());
+        replica.probe_secret(workload).ok_or_else(|| RequestError::not_ready(replica.node.id()))?;
+    let (cid_keys, gateways) = (replica.cid_secrets(), addresses.reachable_gateways());
     Ok(Attached { request: attach.request, workload, cid_keys, probe_key, gateways })
 }
 
 /// Issues an SVID for the key in `csr` to the workload that `attestor` authenticates.
 async fn issue(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    attestors: &AttestorCache,
     connection: &Connection,
     request: u32,
     csr: &[u8],
     attestor: &impl AttestationMethod,
 ) -> Result<Issued, RequestError> {
     check_csr(csr)?;
-    let attested = attestor.attest(state, connection).await?;
+    let attested = attestor.attest(replica, attestors, connection).await?;
     // Checked first, so that a gateway that cannot sign does not consume the token.
-    let ca = state.ca()?;
+    let ca = replica.ca()?;
     let key = csr_key_id(csr)?;
-    let identity = attestor.admit(state, attested, WorkloadId(key)).await?;
+    let identity = attestor.admit(replica, attestors, attested, WorkloadId(key)).await?;
     tracing::info!(%identity, with = attestor.name(), "workload joined");
-    sign(state, &ca, request, csr, &identity)
+    sign(replica, &ca, request, csr, &identity)
 }
 
 /// An SVID with less than this fraction (1/N) of its lifetime left is renewed even if the leader
@@ -170,7 +188,7 @@ const EXPIRY_WINDOW_DIVISOR: u32 = 6;
 
 /// Issues a new SVID for the same identity.
 pub(crate) async fn renew(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     connection: &Connection,
     deadline: &RenewalDeadline,
     identity: &SpiffeId,
@@ -179,9 +197,9 @@ pub(crate) async fn renew(
     check_csr(&renew.csr)?;
     deadline.enforce()?;
     let chain = causeway_transport::peer_chain(connection).unwrap_or_default();
-    check_not_revoked(state, &chain).await?;
-    let ca = state.ca()?;
-    let issued = sign(state, &ca, renew.request, &renew.csr, identity)?;
+    check_not_revoked(replica, &chain).await?;
+    let ca = replica.ca()?;
+    let issued = sign(replica, &ca, renew.request, &renew.csr, identity)?;
     deadline.extend(&issued.chain);
     Ok(issued)
 }
@@ -190,11 +208,11 @@ pub(crate) async fn renew(
 /// leader, because this replica may lag. If no leader is available, only an SVID that is about to
 /// expire passes.
 async fn check_not_revoked(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     chain: &[CertificateDer<'_>],
 ) -> Result<(), RequestError> {
-    let peer_trust = state.node.bundles().peer_trust(chain)?;
-    match state.registry.current().await {
+    let peer_trust = replica.node.bundles().peer_trust(chain)?;
+    match replica.registry.current().await {
         Ok(current) => {
             let revoked = current.revoked().any(|revoked| match &revoked.revocation.subject {
                 RevokedSubject::Identity(id) => {
@@ -237,13 +255,13 @@ fn issue_time(catalog: &Catalog, identity: &SpiffeId) -> SystemTime {
 }
 
 fn sign(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     ca: &ClusterCa,
     request: u32,
     csr: &[u8],
     identity: &SpiffeId,
 ) -> Result<Issued, RequestError> {
-    let chain = ca.sign_svid(csr, identity, issue_time(&state.catalog(), identity), SVID_TTL)?;
+    let chain = ca.sign_svid(csr, identity, issue_time(&replica.catalog(), identity), SVID_TTL)?;
     tracing::info!(%identity, "SVID issued");
-    Ok(Issued { request, chain, bundle: state.own_bundle(&state.catalog()) })
+    Ok(Issued { request, chain, bundle: replica.own_bundle(&replica.catalog()) })
 }

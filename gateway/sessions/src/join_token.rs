@@ -3,7 +3,7 @@
 use causeway_catalog::{
     CommandOutcome, CommandRefusal, TokenKind, TokenRecord, TokenUser, UseToken,
 };
-use causeway_gateway_state::{GatewayState, RequestError};
+use causeway_gateway_state::{ClusterReplica, RequestError};
 use causeway_transport::{Connection, exporter};
 use causeway_wire::join_token::{EXPORTER_LABEL, token_id_text, verify_join_proof};
 
@@ -42,25 +42,25 @@ pub struct PresentedToken<'a> {
 /// Verifies that the client knows a token's secret and returns the token. Nothing is parsed or
 /// signed before this, so an unauthenticated client only costs two hashes.
 pub async fn verify_token_proof(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     connection: &Connection,
     presented: PresentedToken<'_>,
 ) -> Result<TokenRecord, RequestError> {
     let PresentedToken { id, proof, csr } = presented;
     check_csr(csr)?;
     let binding = session_binding(connection)?;
-    let catalog = state.catalog();
+    let catalog = replica.catalog();
     // This replica may lag, so unknown tokens are looked up at the leader.
     let token: TokenRecord = match catalog.token(id.into()) {
         Some(token) => token.clone(),
         None => {
-            let current = state.registry.current().await?;
-            current.token(id.into()).cloned().ok_or_else(|| unknown_token(state, &id))?
+            let current = replica.registry.current().await?;
+            current.token(id.into()).cloned().ok_or_else(|| unknown_token(replica, &id))?
         }
     };
-    let verifier = state.node.mask_verifier(&id, token.verifier.0)?;
+    let verifier = replica.node.mask_verifier(&id, token.verifier.0)?;
     if !verify_join_proof(&verifier, &binding, csr, proof) {
-        return Err(unknown_token(state, &id));
+        return Err(unknown_token(replica, &id));
     }
     Ok(token)
 }
@@ -69,19 +69,19 @@ pub async fn verify_token_proof(
 /// proposed: every command is written to all disks and the audit log, and the holder of a spent
 /// token could flood them.
 pub async fn redeem_token(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     token: &TokenRecord,
     user: TokenUser,
 ) -> Result<TokenKind, RequestError> {
     let (id, now) = (token.id, causeway_runtime::clock::unix_now());
     let usable = token.check_for(user, now);
-    if state.catalog().used_by(id, user)
+    if replica.catalog().used_by(id, user)
         || matches!(usable, Err(CommandRefusal::TokenUsedUp { .. }))
     {
         // This may be a retry by the same user. The leader knows, and also whether the token was
         // revoked since.
-        let current = state.registry.current().await?;
-        let token = current.token(id).ok_or_else(|| unknown_token(state, &id.0))?;
+        let current = replica.registry.current().await?;
+        let token = current.token(id).ok_or_else(|| unknown_token(replica, &id.0))?;
         if current.used_by(id, user) {
             token.check_retry(user, now)?;
             return Ok(token.kind.clone());
@@ -90,14 +90,14 @@ pub async fn redeem_token(
     } else {
         usable?;
     }
-    match state.propose("token holder", UseToken { id, user }).await?.outcome {
+    match replica.propose("token holder", UseToken { id, user }).await?.outcome {
         CommandOutcome::Token { kind } => Ok(kind),
         _ => Err(RequestError::new("internal", "unexpected response from the registry")),
     }
 }
 
-fn unknown_token(state: &GatewayState, id: &[u8; 8]) -> RequestError {
-    let (text, cluster) = (token_id_text(id), &state.node.cluster().name);
+fn unknown_token(replica: &ClusterReplica, id: &[u8; 8]) -> RequestError {
+    let (text, cluster) = (token_id_text(id), &replica.node.cluster().name);
     let message = format!(
         "token {text} is not known to cluster {cluster}, or its secret is wrong: create a new one \
          with `causeway token create`"

@@ -3,7 +3,7 @@
 use crate::attached_sidecar::AttachedSidecar;
 use causeway_catalog::{Catalog, DeclarePorts};
 use causeway_gateway_state::{
-    GatewayState, RequestError, min_enforcing_version, protocol_mismatch,
+    ClusterReplica, LiveWorkloads, RequestError, min_enforcing_version, protocol_mismatch,
 };
 use causeway_model::ServiceName;
 use causeway_presence::{WorkloadRow, WorkloadService};
@@ -24,13 +24,14 @@ pub(crate) enum PortSource {
 
 /// Checks a registration against the catalog and attaches the workload.
 pub(crate) async fn register(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    workloads: &LiveWorkloads,
     sidecar: &AttachedSidecar,
     register: &Register,
     source: PortSource,
 ) -> Result<(), RequestError> {
     check_service_count(register.services.len())?;
-    let catalog = state.catalog();
+    let catalog = replica.catalog();
     if let Some(served) = register
         .services
         .iter()
@@ -40,9 +41,9 @@ pub(crate) async fn register(
     }
     drop(catalog);
     for served in &register.services {
-        ensure_may_serve(state, sidecar, served, source).await?;
+        ensure_may_serve(replica, sidecar, served, source).await?;
     }
-    let catalog = state.catalog();
+    let catalog = replica.catalog();
     let declared =
         |name| catalog.service(name).map(|service| service.ports.clone()).unwrap_or_default();
     let services = register
@@ -58,7 +59,7 @@ pub(crate) async fn register(
         workload: sidecar.workload,
         identity: sidecar.identity.clone(),
         services,
-        locality: register.locality.clone().unwrap_or_else(|| state.node.locality().clone()),
+        locality: register.locality.clone().unwrap_or_else(|| replica.node.locality().clone()),
         weight: register.weight.clamp(1, 1000),
         overlay: register.overlay.clone(),
         release: sidecar.release.clone(),
@@ -67,7 +68,7 @@ pub(crate) async fn register(
         seq: 0,
         attached: true,
     };
-    Ok(state.attach(row)?)
+    Ok(workloads.attach(row)?)
 }
 
 /// Checks that one workload may serve `count` services.
@@ -80,8 +81,8 @@ pub(crate) fn check_service_count(count: usize) -> Result<(), RequestError> {
 }
 
 /// Warnings for the operator about an accepted registration.
-pub(crate) fn advice(state: &GatewayState, register: &Register) -> Vec<Advice> {
-    let catalog = state.catalog();
+pub(crate) fn advice(replica: &ClusterReplica, register: &Register) -> Vec<Advice> {
+    let catalog = replica.catalog();
     let of_service = |served: &ServedService| {
         let declared =
             catalog.service(&served.name).map(|service| service.ports.clone()).unwrap_or_default();
@@ -109,17 +110,17 @@ pub(crate) fn too_old_message(sidecar: &AttachedSidecar, name: &ServiceName) -> 
 /// Ensures that `sidecar` may serve the service, declaring its ports if needed. Refuses only after
 /// checking with the leader.
 async fn ensure_may_serve(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     sidecar: &AttachedSidecar,
     served: &ServedService,
     source: PortSource,
 ) -> Result<(), RequestError> {
-    let declared = match check_service(&state.catalog(), sidecar, served, source) {
+    let declared = match check_service(&replica.catalog(), sidecar, served, source) {
         Ok(declared) => declared,
         // This replica may not have applied the token yet. A refusal stops the sidecar, so without
         // a leader the error is the registry's.
         Err(_) => {
-            let current = state.registry.current().await?;
+            let current = replica.registry.current().await?;
             check_service(&current, sidecar, served, source)?
         }
     };
@@ -127,9 +128,9 @@ async fn ensure_may_serve(
         return Ok(());
     }
     let declare = DeclarePorts { service: served.name.clone(), ports: served.ports.clone() };
-    let proposed = state.propose(&sidecar.identity.to_string(), declare).await?;
+    let proposed = replica.propose(&sidecar.identity.to_string(), declare).await?;
     // A lagging replica shows the ports later. The registration is valid either way.
-    let _ = state.registry.wait_applied(proposed.revision, APPLY_TIMEOUT).await;
+    let _ = replica.registry.wait_applied(proposed.revision, APPLY_TIMEOUT).await;
     Ok(())
 }
 

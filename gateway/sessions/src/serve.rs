@@ -17,10 +17,12 @@ pub async fn serve(state: GatewayState, connection: Connection, identity: Option
         .as_ref()
         .map_or_else(|| "a sidecar without a certificate".to_owned(), ToString::to_string);
     // Anonymous connections were already counted, across all protocols.
-    let _open = match identity.clone().map(|identity| state.open_session(identity)).transpose() {
-        Ok(open) => open,
-        Err(limit) => return refuse(&connection, &name, &limit),
-    };
+    let _open =
+        match identity.clone().map(|identity| state.connections.open_session(identity)).transpose()
+        {
+            Ok(open) => open,
+            Err(limit) => return refuse(&connection, &name, &limit),
+        };
     // Anonymous clients keep the lower rate limit: a handshake without a certificate proves
     // nothing.
     let _admitted =
@@ -64,8 +66,8 @@ async fn handle_connection(
     };
     out.send(Welcome {
         version: causeway_wire::control::own_version(),
-        cluster: state.cluster(),
-        node: state.node.id(),
+        cluster: state.replica.cluster(),
+        node: state.replica.node.id(),
         unix_time: causeway_runtime::clock::unix_now(),
     })
     .await?;
@@ -86,16 +88,33 @@ async fn dispatch(
 ) -> Result<(), SidecarSessionError> {
     match (identity, hello.workload) {
         (None, _) => {
-            issuance::join(state, connection, &mut out, &mut reader.input).await?;
+            issuance::join(
+                &state.replica,
+                &state.attestors,
+                connection,
+                &mut out,
+                &mut reader.input,
+            )
+            .await?;
             out.finish(connection).await;
             Ok(())
         }
         (Some(identity), None) => {
-            issuance::attach(state, connection, &identity, &mut out, reader).await?;
+            issuance::attach(
+                &state.replica,
+                &state.addresses,
+                connection,
+                &identity,
+                &mut out,
+                reader,
+            )
+            .await?;
             out.finish(connection).await;
             Ok(())
         }
-        (Some(identity), Some(workload)) if !state.owns_workload_id(&identity, workload) => {
+        (Some(identity), Some(workload))
+            if !state.replica.owns_workload_id(&identity, workload) =>
+        {
             let message = format!(
                 "workload id {workload} was not issued to {identity}: attach to get a new one"
             );
@@ -106,7 +125,7 @@ async fn dispatch(
         (Some(identity), Some(workload)) => {
             let release: String = hello.version.release.chars().take(64).collect();
             let peer_trust = peer_chain(connection)
-                .and_then(|chain| state.node.bundles().peer_trust(&chain).ok());
+                .and_then(|chain| state.replica.node.bundles().peer_trust(&chain).ok());
             let svid_keys = peer_trust.iter().map(|peer_trust| *peer_trust.key()).collect();
             let protocol = hello.version.protocol;
             let sidecar = AttachedSidecar { identity, workload, release, protocol, svid_keys };

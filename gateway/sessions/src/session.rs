@@ -78,8 +78,9 @@ pub(crate) async fn run(
     out: SidecarWriter,
     reader: &mut MeteredReader,
 ) -> Result<(), SidecarSessionError> {
-    let mut changes = state.subscribe();
-    let attachment = state.track_attachment(&sidecar.identity, sidecar.workload, peer_trust)?;
+    let mut changes = state.changes.subscribe();
+    let attachment =
+        state.workloads.track_attachment(&sidecar.identity, sidecar.workload, peer_trust)?;
     let (vips, mut vip_replies) = PendingVipRequests::new();
     let mut session = SidecarSession {
         state,
@@ -93,8 +94,8 @@ pub(crate) async fn run(
         sent_rtts: BTreeSet::new(),
         serves: BTreeSet::new(),
         registered: false,
-        locality: state.cluster().locality,
-        local_instances: WatchedInstances::with_uptime(Instant::now(), state.uptime()),
+        locality: state.replica.cluster().locality,
+        local_instances: WatchedInstances::with_uptime(Instant::now(), state.replica.uptime()),
         root: None,
         renewal_requested_for: None,
         renewal_deadline: RenewalDeadline::new(connection),
@@ -112,7 +113,7 @@ pub(crate) async fn run(
     let (mut drained, mut drain_sent) = (false, false);
     loop {
         reader.record_skipped();
-        let is_draining = state.catalog().is_draining(state.node.id());
+        let is_draining = state.replica.catalog().is_draining(state.replica.node.id());
         if is_draining && !std::mem::replace(&mut drain_sent, true) {
             session.out.send(Draining {}).await?;
         }
@@ -124,7 +125,7 @@ pub(crate) async fn run(
             // keeps running.
             message = reader.input.next::<ToGateway>(), if resume.is_none() => match message? {
                 Some(ToGateway::Deregister(_)) => {
-                    state.deregister(session.sidecar.workload);
+                    state.workloads.deregister(session.sidecar.workload);
                     return Ok(());
                 }
                 Some(message) => session.charge_and_handle(message, &reader.meter).await?,
@@ -172,23 +173,34 @@ impl SidecarSession<'_> {
 
     async fn handle_message(&mut self, message: ToGateway) -> Result<(), SidecarSessionError> {
         let workload = self.sidecar.workload;
-        self.state.mark_seen(workload);
+        self.state.workloads.mark_seen(workload);
         match message {
             ToGateway::Register(request) => self.register(request).await,
             // A sidecar that was disconnected for a long time needs the current keys.
             ToGateway::Attach(attach) => {
-                let attached = issuance::attach_response(self.state, workload, &attach);
+                let attached = issuance::attach_response(
+                    &self.state.replica,
+                    &self.state.addresses,
+                    workload,
+                    &attach,
+                );
                 self.out.reply(attach.request, attached).await
             }
             ToGateway::Renew(renew) => {
                 let (deadline, identity) = (&self.renewal_deadline, &self.sidecar.identity);
-                let issued =
-                    issuance::renew(self.state, &self.connection, deadline, identity, &renew).await;
+                let issued = issuance::renew(
+                    &self.state.replica,
+                    &self.connection,
+                    deadline,
+                    identity,
+                    &renew,
+                )
+                .await;
                 let issued = issued.inspect(|issued| self.record_renewal(issued));
                 self.out.reply(renew.request, issued).await
             }
             ToGateway::ReportHealth(report) => {
-                self.state.set_health(workload, &report.service, report.health);
+                self.state.workloads.set_health(workload, &report.service, report.health);
                 Ok(())
             }
             ToGateway::Subscribe(subscribe) => {
@@ -202,49 +214,59 @@ impl SidecarSession<'_> {
             }
             ToGateway::WatchInstances(watch) => {
                 check_limit("watched instances", watch.instances.len(), MAX_WATCHED)?;
-                let own = self.state.node.cluster().id;
+                let own = self.state.replica.node.cluster().id;
                 let (local_instances, remote_instances): (Vec<_>, Vec<_>) =
                     watch.instances.into_iter().partition(|(cluster, _)| *cluster == own);
                 let local_instances = local_instances.into_iter().map(|(_, instance)| instance);
-                self.local_instances
-                    .set(Instant::now(), local_instances, |instance| self.state.is_alive(instance));
+                self.local_instances.set(Instant::now(), local_instances, |instance| {
+                    self.state.workloads.is_alive(instance)
+                });
                 self.remote_instances = remote_instances.into_iter().collect();
                 self.update_demand();
                 self.send_gone_instances().await
             }
             ToGateway::Trust(report) => {
                 let root = report.root;
-                self.state.record_trust_report(workload, report);
+                self.state.workloads.record_trust_report(workload, report);
                 self.root = Some(root);
                 self.request_renewal().await
             }
             ToGateway::Traffic(report) => {
                 let identity = self.sidecar.identity.clone();
-                self.state.handle_report(AttributedReport { workload, identity, report });
+                self.state.telemetry.handle_report(AttributedReport { workload, identity, report });
                 Ok(())
             }
             ToGateway::Details(report) => {
                 let identity = self.sidecar.identity.clone();
-                self.state.handle_details(AttributedReport { workload, identity, report });
+                self.state.telemetry.handle_details(AttributedReport {
+                    workload,
+                    identity,
+                    report,
+                });
                 Ok(())
             }
             ToGateway::DryRuns(report) => {
-                let (catalog, identity) = (self.state.catalog(), &self.sidecar.identity);
+                let (catalog, identity) = (self.state.replica.catalog(), &self.sidecar.identity);
                 let serves = |service: &ServiceName| match identity.role() {
                     SpiffeRole::Workload { namespace, .. } if service.is_workload_ports() => {
                         namespace == *service.namespace()
                     }
                     _ => catalog.may_serve(identity, service).is_ok(),
                 };
-                self.state.soft().dry_runs.handle_report(Instant::now(), &catalog, serves, report);
+                self.state.telemetry.dry_runs().handle_report(
+                    Instant::now(),
+                    &catalog,
+                    serves,
+                    report,
+                );
                 Ok(())
             }
             ToGateway::Exposed(exposed) => {
                 check_limit("exposed services", exposed.services.len(), MAX_SERVED)?;
-                let (catalog, identity) = (self.state.catalog(), &self.sidecar.identity);
+                let (catalog, identity) = (self.state.replica.catalog(), &self.sidecar.identity);
                 let mut services = exposed.services;
                 services.retain(|service| catalog.may_serve(identity, service).is_ok());
-                self.state.soft().exposed.set(workload, services);
+                self.state.workloads.set_exposed(workload, services);
                 Ok(())
             }
             ToGateway::RunsAs(runs) => {
@@ -279,7 +301,14 @@ impl SidecarSession<'_> {
             Some(_) => PortSource::Controller,
             None => PortSource::Configuration,
         };
-        let registered = registration::register(self.state, &self.sidecar, &request, source).await;
+        let registered = registration::register(
+            &self.state.replica,
+            &self.state.workloads,
+            &self.sidecar,
+            &request,
+            source,
+        )
+        .await;
         if let Err(error) = registered {
             let refused = error.into_refusal(request.request);
             tracing::warn!(
@@ -291,7 +320,7 @@ impl SidecarSession<'_> {
             );
             return self.out.send(refused).await;
         }
-        let advice = registration::advice(self.state, &request);
+        let advice = registration::advice(&self.state.replica, &request);
         self.serves = request.services.into_iter().map(|served| served.name).collect();
         self.registered = true;
         self.forget_unused_services();
@@ -311,7 +340,7 @@ impl SidecarSession<'_> {
         &mut self,
         locality: Option<Locality>,
     ) -> Result<(), SidecarSessionError> {
-        let locality = locality.unwrap_or_else(|| self.state.cluster().locality);
+        let locality = locality.unwrap_or_else(|| self.state.replica.cluster().locality);
         if std::mem::replace(&mut self.locality, locality) == self.locality {
             return Ok(());
         }
@@ -322,12 +351,12 @@ impl SidecarSession<'_> {
     fn record_renewal(&mut self, issued: &Issued) {
         let chain: Vec<CertificateDer<'_>> =
             issued.chain.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
-        match self.state.node.bundles().peer_trust(&chain) {
+        match self.state.replica.node.bundles().peer_trust(&chain) {
             Ok(peer_trust) => {
                 let key = *peer_trust.key();
                 self.sidecar.svid_keys.insert(0, key);
                 self.sidecar.svid_keys.truncate(1 + WorkloadRow::MAX_OLDER_KEYS);
-                self.state.record_renewal(self.sidecar.workload, key);
+                self.state.workloads.record_renewal(self.sidecar.workload, key);
                 self.attachment.record_renewal(peer_trust);
             }
             Err(error) => {
@@ -403,7 +432,7 @@ impl SidecarSession<'_> {
             workload: self.sidecar.workload,
             instance: self.addresses.placement().and(self.assignment.instance.as_deref()),
         };
-        let (merged, balancing) = self.state.service_for_sidecar(name, requester);
+        let (merged, balancing) = self.state.services.service_for_sidecar(name, requester);
         if let Some(rules) = balancing.filter(|_| requester.instance.is_some())
             && self.sidecar.protocol >= ADDRESSES
             && self.sent_balancing.insert(name.clone(), rules) != Some(rules)
@@ -465,22 +494,24 @@ impl SidecarSession<'_> {
         self.addresses.reset_summary();
         self.send_catalog_changes().await?;
         self.send_assignment().await?;
-        self.local_instances.check(Instant::now(), |instance| self.state.is_alive(instance));
+        self.local_instances
+            .check(Instant::now(), |instance| self.state.workloads.is_alive(instance));
         self.update_demand();
         self.send_gone_instances().await
     }
 
     /// Requests a renewal if the sidecar's SVID is not from the active root.
     async fn request_renewal(&mut self) -> Result<(), SidecarSessionError> {
-        let Some(root) =
-            self.root.and_then(|root| ca_rotation::renewal_root(&self.state.catalog(), root))
+        let Some(root) = self
+            .root
+            .and_then(|root| ca_rotation::renewal_root(&self.state.replica.catalog(), root))
         else {
             return Ok(());
         };
         if self.renewal_requested_for.replace(root) == Some(root) {
             return Ok(());
         }
-        let within = ca_rotation::renewal_spread(self.state.soft().attached.len());
+        let within = ca_rotation::renewal_spread(self.state.workloads.read().attached.len());
         self.out
             .send(RenewNow {
                 root,
@@ -492,9 +523,9 @@ impl SidecarSession<'_> {
     /// Reports watched instances of this cluster that are gone.
     async fn send_gone_instances(&mut self) -> Result<(), SidecarSessionError> {
         self.local_instances
-            .handle_timeout(Instant::now(), |instance| self.state.is_alive(instance));
+            .handle_timeout(Instant::now(), |instance| self.state.workloads.is_alive(instance));
         let Some(gone) = self.local_instances.take_gone() else { return Ok(()) };
-        let own = self.state.node.cluster().id;
+        let own = self.state.replica.node.cluster().id;
         let instances = gone.into_iter().map(|instance| (own, instance)).collect();
         self.out.send(InstancesGone { instances }).await
     }
@@ -505,7 +536,7 @@ impl SidecarSession<'_> {
         let offers = self.sent_services.values().flat_map(|view| &view.offers);
         let uses = offers.filter_map(|offer| Some((offer.cluster.id, offer.handle?))).collect();
         let instances = self.remote_instances.iter().copied().collect();
-        self.state.set_demand(self.sidecar.workload, uses, instances);
+        self.state.links.demand.set(self.sidecar.workload, uses, instances);
     }
 }
 

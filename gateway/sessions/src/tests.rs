@@ -44,7 +44,7 @@ impl Sidecar {
 
     async fn start_with(gateway: &Fixture, hello: Hello) -> Self {
         let id = id(gateway);
-        let client = gateway.connect(alpn::CTL, &gateway.state.ca().unwrap(), &id).await;
+        let client = gateway.connect(alpn::CTL, &gateway.state.replica.ca().unwrap(), &id).await;
         let (send, receive) = client.connection.open_bi().await.unwrap();
         let mut sidecar =
             Self { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
@@ -84,12 +84,12 @@ async fn start_gateway() -> Fixture {
 }
 
 fn id(gateway: &Fixture) -> SpiffeId {
-    let domain = &gateway.state.node.cluster().trust_domain;
+    let domain = &gateway.state.replica.node.cluster().trust_domain;
     ID.replace("iad.mesh", domain.as_str()).parse().unwrap()
 }
 
 fn workload(gateway: &Fixture) -> WorkloadId {
-    gateway.state.mint_workload(&id(gateway)).unwrap()
+    gateway.state.replica.mint_workload(&id(gateway)).unwrap()
 }
 
 fn register(request: u32) -> Register {
@@ -163,7 +163,7 @@ async fn connections_per_workload_are_limited_and_the_refusal_names_the_limit() 
     assert_eq!(again.registered().await, 9);
     drop((held, again, beyond));
     gateway.shows("causeway_control_connections 0").await;
-    assert!(gateway.state.soft().attached.is_empty());
+    assert!(gateway.state.workloads.read().attached.is_empty());
     gateway.stop().await;
 }
 
@@ -214,16 +214,16 @@ async fn join(gateway: &Fixture, key: &KeyPair) -> Result<(), String> {
 /// Creates token 7, valid for `uses` workloads.
 async fn make_token(gateway: &Fixture, uses: u32) {
     let id = 7_u64.to_be_bytes();
-    let verifier = TokenVerifier(gateway.state.node.mask_verifier(&id, [7; 32]).unwrap());
+    let verifier = TokenVerifier(gateway.state.replica.node.mask_verifier(&id, [7; 32]).unwrap());
     let kind = TokenKind::Workload { identity: self::id(gateway), services: Vec::new() };
     let expires_at = causeway_runtime::clock::unix_now() + 600;
     let token = CreateToken { id: id.into(), verifier, kind, uses, expires_at };
-    gateway.state.propose("test", token).await.unwrap();
+    gateway.state.replica.propose("test", token).await.unwrap();
 }
 
 /// The registry's revision and the length of its audit log.
 fn written(gateway: &Fixture) -> (causeway_model::Revision, usize) {
-    let catalog = gateway.state.catalog();
+    let catalog = gateway.state.replica.catalog();
     (catalog.revision(), catalog.audit().len())
 }
 
@@ -251,7 +251,7 @@ async fn only_the_same_key_may_retry_a_join() {
     );
     // A revoked token is refused for every key.
     let id = 7_u64.to_be_bytes().into();
-    gateway.state.propose("test", causeway_catalog::RevokeToken { id }).await.unwrap();
+    gateway.state.replica.propose("test", causeway_catalog::RevokeToken { id }).await.unwrap();
     for key in [&first, &other] {
         assert_eq!(join(&gateway, key).await, Err("token-revoked".to_owned()));
     }
@@ -300,7 +300,14 @@ async fn controller_assigned_ports_may_differ_from_the_declared_ones() {
         ("81/http", PortSource::Controller, Ok(())),
     ] {
         let (sidecar, asked) = asking(&gateway, port);
-        let registered = registration::register(&gateway.state, &sidecar, &asked, source).await;
+        let registered = registration::register(
+            &gateway.state.replica,
+            &gateway.state.workloads,
+            &sidecar,
+            &asked,
+            source,
+        )
+        .await;
         assert_eq!(registered.map_err(|refused| refused.reason), expected, "{port} {source:?}");
     }
     gateway.stop().await;
@@ -310,16 +317,26 @@ async fn controller_assigned_ports_may_differ_from_the_declared_ones() {
 async fn without_a_leader_no_registration_is_refused_permanently() {
     let gateway = start_gateway().await;
     let (sidecar, asked) = asking(&gateway, "8080/tcp");
-    let refused =
-        registration::register(&gateway.state, &sidecar, &asked, PortSource::Configuration)
-            .await
-            .unwrap_err();
+    let refused = registration::register(
+        &gateway.state.replica,
+        &gateway.state.workloads,
+        &sidecar,
+        &asked,
+        PortSource::Configuration,
+    )
+    .await
+    .unwrap_err();
     assert_eq!(refused.reason, "service-unknown", "the leader says so");
-    gateway.state.registry.shutdown().await.unwrap();
-    let refused =
-        registration::register(&gateway.state, &sidecar, &asked, PortSource::Configuration)
-            .await
-            .unwrap_err();
+    gateway.state.replica.registry.shutdown().await.unwrap();
+    let refused = registration::register(
+        &gateway.state.replica,
+        &gateway.state.workloads,
+        &sidecar,
+        &asked,
+        PortSource::Configuration,
+    )
+    .await
+    .unwrap_err();
     assert!(["no-quorum", "registry-failed", "timeout"].contains(&refused.reason), "{refused:?}");
     gateway.stop().await;
 }
@@ -334,7 +351,7 @@ async fn declare(gateway: &Fixture, id: u64, service: &str) {
     let expires_at = causeway_runtime::clock::unix_now() + 600;
     let id = id.to_be_bytes().into();
     let token = CreateToken { id, verifier: TokenVerifier([0; 32]), kind, uses: 1, expires_at };
-    gateway.state.propose("test", token).await.unwrap();
+    gateway.state.replica.propose("test", token).await.unwrap();
 }
 
 impl Sidecar {
@@ -363,7 +380,7 @@ async fn every_sidecar_gets_the_same_virtual_address() {
     let (request, told) = first.vip(ask(2, "web.shop")).await;
     let (name, number) = told.unwrap();
     assert_eq!((request, name.as_str()), (2, "web.shop"));
-    let pinned = format!("web.shop@{}", gateway.state.node.cluster().name);
+    let pinned = format!("web.shop@{}", gateway.state.replica.node.cluster().name);
     let (_, other) = first.vip(ask(3, &pinned)).await;
     assert_eq!(other.clone().unwrap().0, pinned);
     assert_ne!(other.unwrap().1, number);
@@ -438,7 +455,7 @@ async fn told_trust(sidecar: &mut Sidecar) -> (Vec<String>, Vec<String>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_revocation_lists_on_many_links_do_not_disconnect_sidecars() {
     let gateway = start_gateway().await;
-    let own = gateway.state.node.cluster().trust_domain.to_string();
+    let own = gateway.state.replica.node.cluster().trust_domain.to_string();
     let mut expected = vec![own.clone()];
     for n in 2..8u32 {
         let cluster = format!("c{n}");
@@ -446,12 +463,12 @@ async fn large_revocation_lists_on_many_links_do_not_disconnect_sidecars() {
             name: cluster.parse().unwrap(),
             id: causeway_model::ClusterId::new(n).unwrap(),
             trust_domain: format!("{cluster}.mesh").parse().unwrap(),
-            locality: gateway.state.node.locality().clone(),
+            locality: gateway.state.replica.node.locality().clone(),
         };
         let ca =
             causeway_identity::ClusterCa::create(&peer.trust_domain, std::time::SystemTime::now())
                 .unwrap();
-        let (roots, gateways) = (vec![ca.root_der().to_vec()], gateway.state.gateways());
+        let (roots, gateways) = (vec![ca.root_der().to_vec()], gateway.state.replica.gateways());
         let name = |m: usize| {
             format!(
                 "spiffe://{cluster}.mesh/ns/shop/sa/{m:04}/{}",
@@ -470,7 +487,7 @@ async fn large_revocation_lists_on_many_links_do_not_disconnect_sidecars() {
             key: causeway_catalog::LinkKey([3; 32]),
             merge_namespaces: causeway_catalog::MergeRule::All,
         };
-        gateway.state.propose("test", link).await.unwrap();
+        gateway.state.replica.propose("test", link).await.unwrap();
         let update = causeway_catalog::UpdateLinkPeer {
             cluster: cluster.parse().unwrap(),
             gateways,
@@ -479,7 +496,7 @@ async fn large_revocation_lists_on_many_links_do_not_disconnect_sidecars() {
             revoked,
             paused: false,
         };
-        gateway.state.propose("test", update).await.unwrap();
+        gateway.state.replica.propose("test", update).await.unwrap();
         expected.push(format!("{cluster}.mesh"));
     }
     expected.sort();
@@ -497,6 +514,7 @@ async fn large_revocation_lists_on_many_links_do_not_disconnect_sidecars() {
     // Removing a link sends only the list of domains, no bundles.
     gateway
         .state
+        .replica
         .propose("test", causeway_catalog::RemoveLink { cluster: "c3".parse().unwrap() })
         .await
         .unwrap();
@@ -509,7 +527,7 @@ async fn large_revocation_lists_on_many_links_do_not_disconnect_sidecars() {
         }
     }
     // a change in a linked cluster does not resend this cluster's bundle
-    let catalog = gateway.state.catalog();
+    let catalog = gateway.state.replica.catalog();
     let link = catalog.link(&"c2".parse().unwrap()).unwrap();
     let update = causeway_catalog::UpdateLinkPeer {
         cluster: link.peer.name.clone(),
@@ -519,13 +537,13 @@ async fn large_revocation_lists_on_many_links_do_not_disconnect_sidecars() {
         revoked: Vec::new(),
         paused: false,
     };
-    gateway.state.propose("test", update).await.unwrap();
+    gateway.state.replica.propose("test", update).await.unwrap();
     assert_eq!(told_trust(&mut sidecar).await, (vec!["c2.mesh".to_owned()], expected));
     let revoke = causeway_catalog::Revoke {
         subjects: [RevokedSubject::Key([1; 32])].into(),
         ends_at: u64::MAX,
     };
-    gateway.state.propose("test", revoke).await.unwrap();
+    gateway.state.replica.propose("test", revoke).await.unwrap();
     assert_eq!(told_trust(&mut sidecar).await.0, [own]);
     gateway.stop().await;
 }
@@ -537,7 +555,7 @@ async fn a_renewed_workload_is_evicted_as_soon_as_all_its_keys_are_revoked() {
     let mut sidecar = Sidecar::start(&gateway, Some(workload)).await;
     sidecar.send(register(1)).await;
     assert_eq!(sidecar.registered().await, 1);
-    let keys = || gateway.state.soft().presence.svid_keys(workload);
+    let keys = || gateway.state.workloads.read().presence.svid_keys(workload);
     let first = keys();
     assert_eq!(first.len(), 1);
     let new = KeyPair::generate().unwrap();
@@ -555,17 +573,20 @@ async fn a_renewed_workload_is_evicted_as_soon_as_all_its_keys_are_revoked() {
     sidecar.send(register(3)).await;
     assert_eq!(sidecar.registered().await, 3);
     assert_eq!(keys(), renewed);
-    assert_eq!(gateway.state.soft().presence.get(workload).unwrap().row.svid_key, *svid.key_hash());
+    assert_eq!(
+        gateway.state.workloads.read().presence.get(workload).unwrap().row.svid_key,
+        *svid.key_hash()
+    );
 
     let revoke = |keys: &[[u8; 32]]| causeway_catalog::Revoke {
         subjects: keys.iter().map(|key| RevokedSubject::Key(*key)).collect(),
         ends_at: u64::MAX,
     };
     // If only the older key is revoked, the workload stays alive and reconnects with the newer one.
-    gateway.state.propose("test", revoke(&Vec::from_iter(first))).await.unwrap();
+    gateway.state.replica.propose("test", revoke(&Vec::from_iter(first))).await.unwrap();
     let closed = timeout(SOON, sidecar.client.connection.closed()).await.unwrap();
     assert!(close_reason_text(&closed).contains("revoked"), "{closed}");
-    assert!(gateway.state.is_alive(workload));
+    assert!(gateway.state.workloads.is_alive(workload));
     let source = causeway_identity::SvidSource::new(svid);
     let client = gateway.dial(alpn::CTL, Some(&source)).await;
     let (send, receive) = client.connection.open_bi().await.unwrap();
@@ -576,10 +597,10 @@ async fn a_renewed_workload_is_evicted_as_soon_as_all_its_keys_are_revoked() {
     assert_eq!(again.registered().await, 4);
     assert_eq!(keys(), renewed, "peers may still have connections of the older one");
 
-    let mut changes = gateway.state.subscribe();
-    let expired = || gateway.state.soft().presence.counters().expired_leases;
+    let mut changes = gateway.state.changes.subscribe();
+    let expired = || gateway.state.workloads.read().presence.counters().expired_leases;
     let before = expired();
-    gateway.state.propose("test", revoke(&Vec::from_iter(renewed))).await.unwrap();
+    gateway.state.replica.propose("test", revoke(&Vec::from_iter(renewed))).await.unwrap();
     let gone = async {
         while changes.recv().await.unwrap()
             != causeway_gateway_state::StateChange::WorkloadGone(workload)
@@ -588,8 +609,8 @@ async fn a_renewed_workload_is_evicted_as_soon_as_all_its_keys_are_revoked() {
     timeout(SOON, gone).await.unwrap();
     assert_eq!(expired(), before, "it waited for its lease");
     assert!(
-        !gateway.state.is_alive(workload)
-            && gateway.state.soft().lost.recent(Instant::now()).next().is_none()
+        !gateway.state.workloads.is_alive(workload)
+            && gateway.state.workloads.read().lost.recent(Instant::now()).next().is_none()
     );
     gateway.stop().await;
 }

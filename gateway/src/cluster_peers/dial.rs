@@ -2,8 +2,9 @@
 
 use super::ack_timeout::wait_unresponsive;
 use causeway_catalog::CommandBody;
+use causeway_gateway_links::{directly_reached, reachable_clusters};
 use causeway_gateway_state::sibling_status::STATUS_INTERVAL;
-use causeway_gateway_state::{ClusterPeers, GatewayState, cluster_addrs};
+use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState, cluster_addrs};
 use causeway_identity::{ServerRule, client_config};
 use causeway_model::{GatewayFacts, NodeId, SpiffeId, SpiffeRole};
 use causeway_presence::PresenceMessage;
@@ -30,9 +31,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) async fn run_dialer(state: GatewayState, peers: ClusterPeers) {
     let stop = state.tasks.token();
     let mut dialled: BTreeSet<NodeId> = BTreeSet::new();
-    let mut watch = state.registry.watch();
+    let mut watch = state.replica.registry.watch();
     loop {
-        for gateway in others(&state.gateways(), state.node.id()) {
+        for gateway in others(&state.replica.gateways(), state.replica.node.id()) {
             if dialled.insert(gateway.node) {
                 let name = format!("dial gateway {}", gateway.node);
                 state.tasks.spawn(name, dial(state.clone(), peers.clone(), gateway.node));
@@ -43,7 +44,8 @@ pub(crate) async fn run_dialer(state: GatewayState, peers: ClusterPeers) {
             () = peers.redial_requested() => {}
             () = stop.cancelled() => return,
         }
-        let known: BTreeSet<NodeId> = state.gateways().iter().map(|gateway| gateway.node).collect();
+        let known: BTreeSet<NodeId> =
+            state.replica.gateways().iter().map(|gateway| gateway.node).collect();
         dialled.retain(|node| known.contains(node));
     }
 }
@@ -52,11 +54,14 @@ async fn dial(state: GatewayState, peers: ClusterPeers, node: NodeId) {
     let stop = state.tasks.token();
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
     let mut warned: Option<Instant> = None;
-    while let Some(gateway) = state.gateways().into_iter().find(|gateway| gateway.node == node) {
-        let observed = state.last_remote_addr((None, node));
+    while let Some(gateway) =
+        state.replica.gateways().into_iter().find(|gateway| gateway.node == node)
+    {
+        let observed = state.addresses.last_remote_addr((None, node));
+        let connecting = connect_any(&state.replica, &state.endpoint, &gateway, observed);
         let connected = tokio::select! {
-            connected = connect_any(&state, &gateway, observed) => connected,
-            () = state.wait_addr_change((None, node), observed) => continue,
+            connected = connecting => connected,
+            () = state.addresses.wait_addr_change((None, node), observed) => continue,
             () = stop.cancelled() => return,
         };
         match connected {
@@ -78,7 +83,7 @@ async fn dial(state: GatewayState, peers: ClusterPeers, node: NodeId) {
         let wait = backoff.next_delay(rand::random());
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
-            () = state.wait_addr_change((None, node), observed) => {}
+            () = state.addresses.wait_addr_change((None, node), observed) => {}
             () = stop.cancelled() => return,
         }
     }
@@ -86,7 +91,8 @@ async fn dial(state: GatewayState, peers: ClusterPeers, node: NodeId) {
 
 /// Dials `gateway` at its last `observed` address and its advertised addresses.
 async fn connect_any(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    endpoint: &GatewayEndpoint,
     gateway: &GatewayFacts,
     observed: Option<SocketAddr>,
 ) -> Result<Connection, String> {
@@ -96,20 +102,21 @@ async fn connect_any(
             addrs.push(addr);
         }
     }
-    let call = |addr| connect(state, &state.endpoint, gateway, addr);
+    let call = |addr| connect(replica, endpoint, gateway, addr);
     race_connect(addrs, CONNECT_TIMEOUT, call).await
 }
 
 fn connect(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     endpoint: &GatewayEndpoint,
+
     gateway: &GatewayFacts,
     addr: SocketAddr,
 ) -> Result<causeway_transport::Connecting, String> {
-    let cluster = state.node.cluster();
+    let cluster = replica.node.cluster();
     let rule =
         ServerRule::GatewayNode(SpiffeId::node(&cluster.trust_domain, gateway.role, gateway.node));
-    let tls = client_config(rule, state.node.bundles(), Some(state.node.svid()), alpn::RAFT)
+    let tls = client_config(rule, replica.node.bundles(), Some(replica.node.svid()), alpn::RAFT)
         .map_err(|e| e.to_string())?;
     endpoint
         .connect(addr, cluster.id, gateway.node, tls, "gateway.mesh")
@@ -126,9 +133,9 @@ async fn run_connection(
 ) {
     let (sender, queue) = mpsc::channel(PRESENCE_QUEUE);
     let _admitted = state.forwarder.admit_control(connection.remote_address());
-    state.soft().presence.handle_peer_up(Instant::now(), node);
+    state.workloads.update_presence(|it| it.handle_peer_up(Instant::now(), node));
     let suspect = peers.insert(node, connection.clone(), sender);
-    state.presence_work.notify_one();
+    state.workloads.wake();
     tracing::info!(gateway = %node, "connected to a gateway of this cluster");
     let writer = tokio::spawn(write_presence(state.clone(), connection.clone(), queue));
     tokio::select! {
@@ -140,7 +147,7 @@ async fn run_connection(
             if is_revoked_close(&error) {
                 // The sibling knows that this gateway was removed, but this replica does not yet.
                 let removed = causeway_catalog::CommandRefusal::GatewayRemoved {
-                    node: state.node.id()
+                    node: state.replica.node.id()
                 };
                 state.tasks.fail("registry members", removed.to_string());
             }
@@ -156,8 +163,7 @@ async fn run_connection(
     }
     writer.abort();
     peers.remove(node, &connection);
-    state.soft().presence.handle_peer_down(Instant::now(), node);
-    state.presence_work.notify_one();
+    state.workloads.update_presence(|it| it.handle_peer_down(Instant::now(), node));
 }
 
 /// Streams presence, status, reachability and link reports to a sibling until the queue or
@@ -171,7 +177,7 @@ async fn write_presence(
     let mut writer = FrameWriter::new(stream);
     let hello = PeerHello {
         version: VersionInfo::current(),
-        node: state.node.id(),
+        node: state.replica.node.id(),
         commands: CommandBody::announced(),
     };
     let mut next = Some(PeerMessage::from(hello));
@@ -181,7 +187,7 @@ async fn write_presence(
     // Forwarders hold no links.
     let holds_links =
         peer_identity(&connection).is_ok_and(|id| matches!(id.role(), SpiffeRole::Gateway(_)));
-    let mut pair_reports = state.pair_reports.subscribe();
+    let mut pair_reports = state.links.pair_reports.subscribe();
     let mut draining = Some(Box::pin(state.drain.started()));
     loop {
         if let Some(message) = next.take()
@@ -206,11 +212,11 @@ async fn write_presence(
             () = async { if let Some(draining) = &mut draining { draining.await } },
             if draining.is_some() => {
                 draining = None;
-                Some(state.own_status().into())
+                Some(state.status.report().into())
             }
-            _ = status.tick() => Some(state.own_status().into()),
-            _ = reach.tick() => Some(causeway_gateway_links::reachable_clusters(&state).into()),
-            _ = direct.tick() => causeway_gateway_links::directly_reached(&state).map(Into::into),
+            _ = status.tick() => Some(state.status.report().into()),
+            _ = reach.tick() => Some(reachable_clusters(&state).into()),
+            _ = direct.tick() => directly_reached(&state.forwarder, &state.transit).map(Into::into),
         };
     }
 }

@@ -6,7 +6,9 @@ use causeway_gateway_sessions::{
     PresentedToken, RenewalDeadline, redeem_token, verify_token_proof,
 };
 use causeway_gateway_state::transit_router::SiblingReachKind;
-use causeway_gateway_state::{ClusterPeers, GatewayState, RequestError, StateChange, refusal};
+use causeway_gateway_state::{
+    ClusterPeers, ClusterReplica, GatewayState, RequestError, SiblingGateways, StateChange, refusal,
+};
 use causeway_identity::{ClusterCa, GATEWAY_SVID_TTL, csr_key_id};
 use causeway_model::{GatewayFacts, GatewayName, GatewayRole, NodeId, SpiffeId};
 use causeway_presence::PresenceMessage;
@@ -44,7 +46,7 @@ pub(crate) async fn serve(
     caller: SiblingIdentity,
 ) {
     let _admitted = state.forwarder.admit_control(connection.remote_address());
-    state.record_remote_addr((None, caller.node), connection.remote_address());
+    state.addresses.record_remote_addr((None, caller.node), connection.remote_address());
     peers.handle_accepted(caller.node);
     let (stop, deadline) = (state.tasks.token(), RenewalDeadline::new(connection));
     loop {
@@ -72,7 +74,7 @@ pub(crate) async fn serve(
 }
 
 /// Serves a gateway without a certificate, which may only join with a token.
-pub(crate) async fn serve_join(state: &GatewayState, connection: &Connection) {
+pub(crate) async fn serve_join(replica: &ClusterReplica, connection: &Connection) {
     let read_request = async {
         let (send, receive) = connection.accept_bi().await.ok()?;
         let message = FrameReader::new(receive).next::<PeerMessage>().await.ok()??;
@@ -83,7 +85,7 @@ pub(crate) async fn serve_join(state: &GatewayState, connection: &Connection) {
         return close(connection, CloseCode::ProtocolViolation, "timed out waiting for a request");
     };
     let reply = match message {
-        PeerMessage::Join(join) => match admit(state, connection, &join).await {
+        PeerMessage::Join(join) => match admit(replica, connection, &join).await {
             Ok(joined) => joined.into(),
             Err(error) => {
                 let refused = error.into_refusal(0);
@@ -126,7 +128,7 @@ fn check_kind(kind: &TokenKind, requested: GatewayRole) -> Result<(), RequestErr
 }
 
 async fn admit(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     connection: &Connection,
     join: &JoinGateway,
 ) -> Result<GatewayJoined, RequestError> {
@@ -139,16 +141,16 @@ async fn admit(
         return Err(RequestError::new("bad-addresses", message));
     }
     let presented = PresentedToken { id: join.token, proof: &join.proof, csr: &join.csr };
-    let token = verify_token_proof(state, connection, presented).await?;
+    let token = verify_token_proof(replica, connection, presented).await?;
     check_kind(&token.kind, join.role)?;
     // Checked first, so that a gateway that cannot sign does not consume the token.
-    let ca = state.ca()?;
+    let ca = replica.ca()?;
     // A retry after a lost reply has the same key and gets the same node id.
     let key = csr_key_id(&join.csr)?;
     let node = NodeId(key.max(1));
-    let kind = redeem_token(state, &token, TokenUser::Gateway(node)).await?;
+    let kind = redeem_token(replica, &token, TokenUser::Gateway(node)).await?;
     check_kind(&kind, join.role)?;
-    let chain = sign(state, &ca, &join.csr, SiblingIdentity { node, role: join.role })?;
+    let chain = sign(replica, &ca, &join.csr, SiblingIdentity { node, role: join.role })?;
     let facts = GatewayFacts {
         node,
         role: join.role,
@@ -156,40 +158,40 @@ async fn admit(
         cluster_addrs: join.cluster_addrs.clone(),
         link_addrs: join.link_addrs.clone(),
     };
-    let gateways = state.gateways();
+    let gateways = replica.gateways();
     // On a retry the gateway is already registered. It publishes changed addresses itself.
-    if state.catalog().gateway(node).is_none_or(|known| known.role != join.role) {
-        state.propose(&format!("gateway {node}"), AddGateway { facts }).await?;
+    if replica.catalog().gateway(node).is_none_or(|known| known.role != join.role) {
+        replica.propose(&format!("gateway {node}"), AddGateway { facts }).await?;
     }
-    state.registry.add_learner(node).await?;
+    replica.registry.add_learner(node).await?;
     let seal_key = (join.role == GatewayRole::Gateway)
-        .then(|| state.node.seal().map(|seal| seal.to_hex().to_string()))
+        .then(|| replica.node.seal().map(|seal| seal.to_hex().to_string()))
         .flatten();
     tracing::info!(gateway = %node, role = %join.role, "a gateway joined the cluster");
     Ok(GatewayJoined {
-        cluster: state.cluster(),
+        cluster: replica.cluster(),
         node,
         chain,
-        bundle: state.own_bundle(&state.catalog()),
+        bundle: replica.own_bundle(&replica.catalog()),
         gateways,
         seal_key,
     })
 }
 
 fn sign(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     ca: &ClusterCa,
     csr: &[u8],
     SiblingIdentity { node, role }: SiblingIdentity,
 ) -> Result<Vec<Vec<u8>>, RequestError> {
-    let id = SpiffeId::node(&state.node.cluster().trust_domain, role, node);
+    let id = SpiffeId::node(&replica.node.cluster().trust_domain, role, node);
     Ok(ca.sign_svid(csr, &id, SystemTime::now(), GATEWAY_SVID_TTL)?)
 }
 
 /// Renews the caller's SVID if the registry knows it. Only forwarders need this: a signing gateway
 /// signs its own and cannot be stopped here.
 async fn renew(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     csr: &[u8],
     caller: SiblingIdentity,
     deadline: &RenewalDeadline,
@@ -197,10 +199,10 @@ async fn renew(
     deadline.enforce()?;
     let SiblingIdentity { node, role } = caller;
     // Check with the leader. This replica may not know of a removal, which a new SVID would escape.
-    let current = state.registry.current().await?;
+    let current = replica.registry.current().await?;
     if current.gateway(node).map(|gateway| gateway.role) == Some(role) {
-        let ca = state.ca()?;
-        return sign(state, &ca, csr, caller).inspect(|chain| deadline.extend(chain));
+        let ca = replica.ca()?;
+        return sign(replica, &ca, csr, caller).inspect(|chain| deadline.extend(chain));
     }
     let message = format!(
         "the registry has no {role} {node}: if this persists, use a new --data-dir and a new token \
@@ -225,17 +227,19 @@ async fn reply(
         return;
     };
     let reply: PeerMessage = match message {
-        PeerMessage::Call(_) if MembershipStatus::of(&state, node) == MembershipStatus::Removed => {
+        PeerMessage::Call(_)
+            if MembershipStatus::of(&state.replica, node) == MembershipStatus::Removed =>
+        {
             removed_refusal(node).into()
         }
         PeerMessage::Call(call)
-            if !may_call(role, MembershipStatus::of(&state, node), call.method) =>
+            if !may_call(role, MembershipStatus::of(&state.replica, node), call.method) =>
         {
             let message = format!("{role} {node} may not change the registry: it is a forwarder");
             refusal(0, "wrong-role", message).into()
         }
         PeerMessage::Call(call) => {
-            match state.registry.handle_call(node, call.method, call.body).await {
+            match state.replica.registry.handle_call(node, call.method, call.body).await {
                 Ok(body) => Reply { body }.into(),
                 Err(RaftCallError::Refused { reason, message }) => {
                     refusal(0, &reason, message).into()
@@ -244,29 +248,29 @@ async fn reply(
             }
         }
         PeerMessage::Renew(RenewGateway { csr }) => {
-            match renew(&state, &csr, caller, &deadline).await {
+            match renew(&state.replica, &csr, caller, &deadline).await {
                 Ok(chain) => GatewayRenewed { chain }.into(),
                 Err(error) => error.into_refusal(0).into(),
             }
         }
         // Forwarders take no part in access policies and serve no operators.
         PeerMessage::AskDryRuns(_) if role == GatewayRole::Gateway => {
-            state.soft().dry_runs.counts(Instant::now()).into()
+            state.telemetry.dry_runs().counts(Instant::now()).into()
         }
         PeerMessage::Reports(reports) if role == GatewayRole::Gateway => {
-            state.handle_relayed_reports(&reports);
+            state.telemetry.handle_relayed_reports(&reports);
             FactsUpdated {}.into()
         }
         PeerMessage::Details(details) if role == GatewayRole::Gateway => {
-            state.handle_relayed_details(&details);
+            state.telemetry.handle_relayed_details(&details);
             FactsUpdated {}.into()
         }
         PeerMessage::Taps(taps) if role == GatewayRole::Gateway => {
-            state.notify(StateChange::Taps(taps.into()));
+            state.changes.notify(StateChange::Taps(taps.into()));
             FactsUpdated {}.into()
         }
         PeerMessage::LogFilter(request) if role == GatewayRole::Gateway => {
-            match state.change_log_filter(request) {
+            match state.changes.change_log_filter(request) {
                 Ok(()) => FactsUpdated {}.into(),
                 Err(error) => error.into_refusal(0).into(),
             }
@@ -276,15 +280,17 @@ async fn reply(
             LocalCauses { json: serde_json::to_string(&causes).unwrap_or_default() }.into()
         }
         PeerMessage::UpdateFacts(update) => {
-            match record_facts(&state, caller, update.facts).await {
+            match record_facts(&state.replica, caller, update.facts).await {
                 Ok(()) => FactsUpdated {}.into(),
                 Err(error) => error.into_refusal(0).into(),
             }
         }
-        PeerMessage::TellName(request) => match record_name(&state, caller, request.name) {
-            Ok(()) => FactsUpdated {}.into(),
-            Err(error) => error.into_refusal(0).into(),
-        },
+        PeerMessage::TellName(request) => {
+            match record_name(&state.replica, &state.siblings, caller, request.name) {
+                Ok(()) => FactsUpdated {}.into(),
+                Err(error) => error.into_refusal(0).into(),
+            }
+        }
         _ => refusal(0, "protocol-violation", "not a request").into(),
     };
     if writer.send(&reply).await.is_ok() {
@@ -300,28 +306,29 @@ fn removed_refusal(node: NodeId) -> Refusal {
 
 /// Records the caller's addresses and locality. Its role cannot change.
 async fn record_facts(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     SiblingIdentity { node, role }: SiblingIdentity,
     facts: GatewayFacts,
 ) -> Result<(), RequestError> {
-    if facts.node != node || facts.role != role || state.role_of(node) != Some(role) {
+    if facts.node != node || facts.role != role || replica.role_of(node) != Some(role) {
         let message = format!("{role} {node} may only change its own addresses and locality");
         return Err(RequestError::new("wrong-role", message));
     }
-    state.propose(&format!("gateway {node}"), UpdateGateway { facts }).await?;
+    replica.propose(&format!("gateway {node}"), UpdateGateway { facts }).await?;
     Ok(())
 }
 
 /// Records the caller's display name.
 fn record_name(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    siblings: &SiblingGateways,
     SiblingIdentity { node, role }: SiblingIdentity,
     name: GatewayName,
 ) -> Result<(), RequestError> {
-    if state.role_of(node) != Some(role) {
+    if replica.role_of(node) != Some(role) {
         return Err(RequestError::new("wrong-role", format!("the registry has no {role} {node}")));
     }
-    state.set_gateway_name(node, name);
+    siblings.set_gateway_name(node, name);
     Ok(())
 }
 
@@ -335,10 +342,10 @@ enum MembershipStatus {
 }
 
 impl MembershipStatus {
-    fn of(state: &GatewayState, node: NodeId) -> Self {
-        match state.role_of(node) {
+    fn of(replica: &ClusterReplica, node: NodeId) -> Self {
+        match replica.role_of(node) {
             Some(role) => Self::Known(role),
-            None if state.catalog().removed_at(node).is_some() => Self::Removed,
+            None if replica.catalog().removed_at(node).is_some() => Self::Removed,
             None => Self::Unknown,
         }
     }
@@ -384,7 +391,7 @@ fn handle_presence(
 ) -> Result<(), RequestError> {
     let message = causeway_wire::codec::from_slice::<PresenceMessage>(presence)
         .map_err(|error| RequestError::new(error.reason(), error.to_string()))?;
-    let known = state.catalog().gateway(node).map(|gateway| gateway.role);
+    let known = state.replica.catalog().gateway(node).map(|gateway| gateway.role);
     if !may_send_presence(role, known, &message) {
         return Err(RequestError::new(
             "wrong-role",
@@ -394,10 +401,9 @@ fn handle_presence(
     if let PresenceMessage::Hello { incarnation, .. } = &message {
         peers.record_incarnation(node, *incarnation);
     }
-    let (handled, bad) = {
-        let presence = &mut state.soft().presence;
+    let (handled, bad) = state.workloads.update_presence(|presence| {
         (presence.handle_message(Instant::now(), node, message), presence.take_bad_row(node))
-    };
+    });
     if let Some(error) = bad {
         tracing::warn!(
             gateway = %node, reason = error.reason(),
@@ -417,35 +423,39 @@ async fn read_presence(
     let SiblingIdentity { node, role } = caller;
     let mut reader = FrameReader::new(receive);
     let mut meter = state.metrics.meter("raft");
-    let known = state.gateways().iter().any(|gateway| gateway.node == node);
+    let known = state.replica.gateways().iter().any(|gateway| gateway.node == node);
     if known {
-        state.soft().presence.handle_peer_up(Instant::now(), node);
-        state.presence_work.notify_one();
+        state.workloads.update_presence(|it| it.handle_peer_up(Instant::now(), node));
     }
     while let Ok(Some(message)) = reader.next::<PeerMessage>().await {
         meter.skipped(reader.skipped());
         let presence = match message {
             PeerMessage::Presence(presence) => presence,
             PeerMessage::Hello(hello) if hello.node == node => {
-                state.registry.announce(node, hello.commands).await;
+                state.replica.registry.announce(node, hello.commands).await;
                 continue;
             }
             PeerMessage::Status(mut status) => {
                 // Forwarders serve no admin API.
                 status.admin = status.admin.filter(|_| role == GatewayRole::Gateway);
-                state.soft().siblings.handle_status(Instant::now(), node, status);
+                state.siblings.handle_status(Instant::now(), node, status);
                 continue;
             }
             PeerMessage::Reaches(reaches) => {
-                links::handle_sibling_reach(&state, node, SiblingReachKind::Any, reaches);
+                links::handle_sibling_reach(&state.transit, node, SiblingReachKind::Any, reaches);
                 continue;
             }
             PeerMessage::ReachesDirectly(reaches) => {
-                links::handle_sibling_reach(&state, node, SiblingReachKind::Direct, reaches.0);
+                links::handle_sibling_reach(
+                    &state.transit,
+                    node,
+                    SiblingReachKind::Direct,
+                    reaches.0,
+                );
                 continue;
             }
             PeerMessage::PairReports(reports) => {
-                links::handle_sibling_reports(&state, node, role, &reports);
+                links::handle_sibling_reports(&state.replica, &state.links, node, role, &reports);
                 continue;
             }
             _ => continue,
@@ -455,7 +465,6 @@ async fn read_presence(
         {
             tracing::debug!(gateway = %node, reason, cause, "presence message rejected");
         }
-        state.presence_work.notify_one();
     }
     meter.skipped(reader.skipped());
 }

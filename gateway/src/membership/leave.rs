@@ -1,8 +1,8 @@
 //! Graceful departure from the Raft group, so that it keeps a leader and a majority even if this
 //! gateway's disk never returns.
 
-use super::{HANDOVER_TIMEOUT, is_leader, set_voters, transfer_leadership};
-use causeway_gateway_state::GatewayState;
+use super::{HANDOVER_TIMEOUT, set_voters, transfer_leadership};
+use causeway_gateway_state::{ClusterReplica, SiblingGateways};
 use causeway_model::{GatewayFacts, GatewayRole, NodeId};
 use causeway_store::{VoterCandidate, voters_after_shutdown};
 use std::collections::BTreeSet;
@@ -13,8 +13,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Gives up this gateway's leadership and, if [`voters_after_shutdown`] finds a replacement, its
 /// vote. Takes at most 3 s, and returns immediately if no gateway can take over.
-pub(crate) async fn leave(state: &GatewayState) {
-    if tokio::time::timeout(HANDOVER_TIMEOUT, resign(state)).await.is_err() {
+pub(crate) async fn leave(replica: &ClusterReplica, siblings: &SiblingGateways) {
+    if tokio::time::timeout(HANDOVER_TIMEOUT, resign(replica, siblings)).await.is_err() {
         tracing::warn!(
             "this gateway is stopping without handing over its registry vote: changes may be \
              refused until it is back"
@@ -22,24 +22,24 @@ pub(crate) async fn leave(state: &GatewayState) {
     }
 }
 
-async fn resign(state: &GatewayState) {
-    let node = state.node.id();
+async fn resign(replica: &ClusterReplica, siblings: &SiblingGateways) {
+    let node = replica.node.id();
     loop {
-        let status = state.registry.status();
+        let status = replica.registry.status();
         let voters: BTreeSet<NodeId> = status.voters.into_iter().collect();
-        let candidates = candidates(state, Instant::now());
+        let candidates = candidates(replica, siblings, Instant::now());
         let others =
             candidates.iter().any(|other| other.is_signer && other.alive && !other.unready);
         if !voters.contains(&node) || !others || status.failure.is_some() {
             return;
         }
         let Some(next) = voters_after_shutdown(&voters, node, &candidates) else {
-            if is_leader(state) {
-                transfer_leadership(state).await;
+            if replica.is_leader() {
+                transfer_leadership(replica).await;
             }
             return;
         };
-        match set_voters(state, next).await {
+        match set_voters(replica, next).await {
             Ok(()) => return,
             Err(error) => {
                 tracing::debug!(reason = error.reason(), "vote not handed over yet: {error}")
@@ -50,12 +50,16 @@ async fn resign(state: &GatewayState) {
 }
 
 /// The other gateways, based on their last status. The leader rechecks whether they can vote.
-fn candidates(state: &GatewayState, now: Instant) -> Vec<VoterCandidate> {
-    let (catalog, own) = (state.catalog(), state.node.id());
-    let soft = state.soft();
+fn candidates(
+    replica: &ClusterReplica,
+    siblings: &SiblingGateways,
+    now: Instant,
+) -> Vec<VoterCandidate> {
+    let (catalog, own) = (replica.catalog(), replica.node.id());
+    let statuses = siblings.read();
     let candidate = |facts: &GatewayFacts| {
-        let last_status = soft.siblings.get(now, facts.node).map(|(status, _)| status);
-        let dead_for = soft.siblings.dead_for(now, facts.node);
+        let last_status = statuses.get(now, facts.node).map(|(status, _)| status);
+        let dead_for = statuses.dead_for(now, facts.node);
         VoterCandidate {
             node: facts.node,
             is_signer: facts.role == GatewayRole::Gateway,

@@ -1,6 +1,6 @@
 //! Logs loss of quorum once, with the missing voters and a remedy.
 
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState, SiblingGateways};
 use causeway_model::NodeId;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ pub(crate) async fn monitor(state: GatewayState) {
             () = stop.cancelled() => return,
         }
         let now = Instant::now();
-        let Some(missing) = missing(&state, now) else {
+        let Some(missing) = missing(&state.replica, &state.siblings, now) else {
             if std::mem::take(&mut warned) {
                 tracing::info!(
                     "the registry has a majority of its voters again and accepts changes"
@@ -32,24 +32,23 @@ pub(crate) async fn monitor(state: GatewayState) {
                 "the registry refuses changes, because {missing}; existing traffic and discovery \
                  continue. Start these gateways. If a majority of the voters is permanently lost, \
                  stop all gateways and run `{}` here",
-                state.node.recover_command()
+                state.replica.node.recover_command()
             );
         }
     }
 }
 
 /// Describes the unresponsive voters if the rest are not a majority.
-fn missing(state: &GatewayState, now: Instant) -> Option<String> {
-    let (voters, own) = (state.registry.status().voters, state.node.id());
-    let soft = state.soft();
-    let is_unresponsive =
-        |node: &NodeId| *node != own && soft.siblings.dead_for(now, *node).is_some();
+fn missing(replica: &ClusterReplica, siblings: &SiblingGateways, now: Instant) -> Option<String> {
+    let (voters, own) = (replica.registry.status().voters, replica.node.id());
+    let statuses = siblings.read();
+    let is_unresponsive = |node: &NodeId| *node != own && statuses.dead_for(now, *node).is_some();
     let missing: Vec<NodeId> = voters.iter().copied().filter(is_unresponsive).collect();
-    drop(soft);
+    drop(statuses);
     if (voters.len() - missing.len()) * 2 > voters.len() || voters.is_empty() {
         return None;
     }
-    let catalog = state.catalog();
+    let catalog = replica.catalog();
     let named = |node: &NodeId| {
         let addrs =
             catalog.gateway(*node).map(|facts| facts.cluster_addrs.clone()).unwrap_or_default();

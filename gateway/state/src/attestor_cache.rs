@@ -1,6 +1,5 @@
 //! Caches attestor keys, and the evidence that has already admitted a workload.
 
-use crate::sync::lock;
 use causeway_catalog::Catalog;
 use causeway_identity::{CertificateDer, all_expired};
 use causeway_jwks::{JwksClient, JwksGeneration, JwksSubscription};
@@ -10,9 +9,10 @@ use causeway_model::{
     PublicKeys,
 };
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 /// Maximum number of evidence hashes kept.
@@ -190,7 +190,9 @@ impl AttestorCache {
     /// Refetches the keys of `issuer` as soon as the rate limit allows. Verify again afterwards in
     /// any case: new keys may have arrived just before this call, which then fetches nothing.
     pub async fn refresh_keys(&self, issuer: &str) {
-        let renewals: Vec<_> = lock(&self.attestors)
+        let renewals: Vec<_> = self
+            .attestors
+            .lock()
             .values()
             .filter(|cached| {
                 cached.attestor.platform.issuer().is_some_and(|own| own.issuer.as_str() == issuer)
@@ -204,7 +206,7 @@ impl AttestorCache {
     }
 
     fn lock_synced(&self, catalog: &Catalog) -> MutexGuard<'_, BTreeMap<Label, CachedAttestor>> {
-        let mut cached = lock(&self.attestors);
+        let mut cached = self.attestors.lock();
         let same = cached.len() == catalog.attestors_after(None).count()
             && catalog.attestors_after(None).all(|(name, attestor)| {
                 cached.get(name).is_some_and(|cached| cached.attestor == *attestor)
@@ -243,12 +245,12 @@ impl AttestorCache {
 
     /// Whether `evidence` has already admitted a workload.
     pub fn has_seen(&self, evidence: &str) -> bool {
-        lock(&self.seen).contains(&evidence_hash(evidence))
+        self.seen.lock().contains(&evidence_hash(evidence))
     }
 
     /// Records that `evidence` admitted a workload.
     pub fn mark_seen(&self, evidence: &str) {
-        let (mut seen, hash) = (lock(&self.seen), evidence_hash(evidence));
+        let (mut seen, hash) = (self.seen.lock(), evidence_hash(evidence));
         if seen.contains(&hash) {
             return;
         }

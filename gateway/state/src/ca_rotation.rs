@@ -13,6 +13,7 @@
 use crate::node::NodeError;
 use crate::sibling_status::SettleTimer;
 use crate::state::{GatewayState, RootId, root_id};
+use crate::{ClusterReplica, OwnStatus};
 use causeway_catalog::{ActivateRoot, CaState, Catalog, DropRoot, LinkRecord, StageRoot};
 use causeway_identity::{ClusterCa, IdentityError, OperatorCa, fingerprint};
 use causeway_store::ProposeError;
@@ -56,13 +57,13 @@ impl RotateCaError {
 
 /// Announces a new root, either generated here or supplied by the operator.
 pub async fn start_rotation(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     by: &str,
     own: Option<OperatorCa>,
     keep_secs: u64,
 ) -> Result<[u8; 32], RotateCaError> {
     let (ca, domain, now) =
-        (state.catalog(), state.node.cluster().trust_domain.clone(), SystemTime::now());
+        (replica.catalog(), replica.node.cluster().trust_domain.clone(), SystemTime::now());
     if let Some(staged) = ca.cluster().and_then(|cluster| cluster.ca.staged.as_ref()) {
         let refusal = causeway_catalog::CommandRefusal::RotationUnderWay { since: staged.at };
         return Err(ProposeError::from(refusal).into());
@@ -84,9 +85,9 @@ pub async fn start_rotation(
             (made.root_der().to_vec(), Vec::new(), made.export_key())
         }
     };
-    let sealed_key = state.node.seal_ca_key(&key)?;
+    let sealed_key = replica.node.seal_ca_key(&key)?;
     let root = fingerprint(&root_der);
-    state.propose(by, StageRoot { root_der, chain, sealed_key, keep_secs }).await?;
+    replica.propose(by, StageRoot { root_der, chain, sealed_key, keep_secs }).await?;
     Ok(root)
 }
 
@@ -105,14 +106,14 @@ pub enum RotationBlocker {
 
 /// What the current rotation is waiting for. Empty if none is in progress.
 pub fn rotation_blockers(
-    state: &GatewayState,
+    status: &OwnStatus,
     catalog: &Catalog,
     now: Instant,
 ) -> Vec<RotationBlocker> {
     let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca) else { return Vec::new() };
     if ca.staged.is_some() {
         let members =
-            (!state.is_trust_applied(now, ca.roots_changed)).then_some(RotationBlocker::Members);
+            (!status.is_trust_applied(now, ca.roots_changed)).then_some(RotationBlocker::Members);
         let clusters = unconfirmed_links(catalog, ca)
             .map(|link| RotationBlocker::Cluster(link.peer.name.to_string()));
         return members.into_iter().chain(clusters).collect();
@@ -120,7 +121,7 @@ pub fn rotation_blockers(
     if ca.roots.len() < 2 {
         return Vec::new();
     }
-    let renewals = !is_only_active_root_used(ca, &state.roots_in_use(now));
+    let renewals = !is_only_active_root_used(ca, &status.roots_in_use(now));
     let until = ca.activated_at.saturating_add(ca.keep_secs);
     let time =
         (until > causeway_runtime::clock::unix_now()).then_some(RotationBlocker::Time(until));
@@ -150,12 +151,12 @@ pub async fn run(state: GatewayState) {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
-        let catalog = state.catalog();
-        let is_leader = state.registry.status().leader == Some(state.node.id());
+        let catalog = state.replica.catalog();
+        let is_leader = state.replica.is_leader();
         let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca).filter(|_| is_leader) else {
             continue;
         };
-        let blockers = rotation_blockers(&state, &catalog, Instant::now());
+        let blockers = rotation_blockers(&state.status, &catalog, Instant::now());
         let (now, ready) = (Instant::now(), blockers.is_empty());
         let stepped = match &ca.staged {
             Some(staged) if announced.observe(now, ready) => {
@@ -164,13 +165,16 @@ pub async fn run(state: GatewayState) {
                      activating it"
                 );
                 announced = SettleTimer::default();
-                state.propose("rotation", ActivateRoot { root_der: staged.root_der.clone() }).await
+                state
+                    .replica
+                    .propose("rotation", ActivateRoot { root_der: staged.root_der.clone() })
+                    .await
             }
             None if unused.observe(now, ready && ca.roots.len() > 1) => {
                 let Some(old) = inactive_root(ca) else { continue };
                 tracing::info!("the old root is no longer in use: dropping it");
                 unused = SettleTimer::default();
-                state.propose("rotation", DropRoot { root_der: old }).await
+                state.replica.propose("rotation", DropRoot { root_der: old }).await
             }
             _ => continue,
         };

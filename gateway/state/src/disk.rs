@@ -3,16 +3,16 @@
 //! A full, read-only or hung disk is detected before the registry runs into it, and the gateway is
 //! not ready until it recovers.
 
-use crate::sync::lock;
 use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
 use causeway_runtime::files::open_no_follow;
 use causeway_runtime::{DiskError, Readiness};
+use parking_lot::Mutex;
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -122,7 +122,7 @@ impl DiskMonitor {
 
     /// The latest probe results.
     pub fn status(&self) -> DiskStatus {
-        lock(&self.status).clone()
+        self.status.lock().clone()
     }
 
     /// The data directory.
@@ -171,7 +171,7 @@ impl DiskMonitor {
 
     /// Records a probe result. Only the first of consecutive failures is logged.
     fn record(&self, outcome: Result<Duration, String>, now: Instant, readiness: &Readiness) {
-        let mut status = lock(&self.status);
+        let mut status = self.status.lock();
         match outcome {
             Ok(took) => {
                 if let Some((_, since)) = status.failure.take() {

@@ -1,8 +1,8 @@
 //! What the parts of a gateway share.
 //!
-//! [`GatewayState`] holds this gateway's identity ([`node`]), its replica of the registry, and the
-//! soft state about workloads, siblings and linked clusters. Links, sessions with sidecars and the
-//! admin API read and update it, and exchange changes only through it.
+//! Separate components hold this gateway's identity ([`node`]), its replica of the registry, and
+//! the soft state about workloads, siblings and linked clusters. [`GatewayState`] lists them.
+//! Links, sessions with sidecars and the admin API exchange changes only through them.
 
 pub mod attestor_cache;
 pub mod ca_rotation;
@@ -19,7 +19,6 @@ pub mod revalidation;
 mod sibling_connections;
 pub mod sibling_status;
 mod state;
-mod sync;
 pub mod throttle;
 pub mod token_bucket;
 pub mod transit_router;
@@ -28,11 +27,13 @@ mod workload_id;
 pub use request_error::{REGISTRY_NOT_RECEIVED, RequestError, refusal};
 pub use sibling_connections::{ClusterPeers, exchange};
 pub use state::{
-    AttachmentGuard, ChangedServices, ConnectionLimitError, DescriptionMap, GatewayState,
-    LinkedCluster, MAX_ANONYMOUS, MAX_SESSIONS, RefusedOffers, ReplicaLag, RootId, SessionMeter,
-    SoftState, StateChange, ViewRequester, VipOutcome, VipWaiter, WatchCursor, cluster_addrs,
-    command, link_addrs, min_enforcing_version, names_from, platform, root_id, spawn_tasks,
-    telemetry,
+    AttachmentGuard, ChangeFeed, ChangedServices, ClusterReplica, ConnectionLimitError,
+    ControlConnections, DescriptionMap, GatewayCollector, GatewayState, LinkTable, LinkedCluster,
+    LiveWorkloads, MAX_ANONYMOUS, MAX_SESSIONS, ObservedAddrs, OfferSources, OwnStatus,
+    PlatformMirror, PlatformView, RefusedOffers, ReplicaLag, RootId, ServiceViews, SessionMeter,
+    SessionMetrics, SiblingGateways, StateChange, ViewRequester, VipAllocator, VipOutcome,
+    VipWaiter, WatchCursor, cluster_addrs, command, inbound_policy, link_addrs,
+    min_enforcing_version, names_from, root_id, service_access, spawn_tasks, telemetry,
 };
 
 // The fixture is shared with other crates, so it names this one as they do.

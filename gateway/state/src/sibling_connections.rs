@@ -1,16 +1,16 @@
 //! The connections that this gateway dialed to the other gateways of its cluster, and requests over
 //! them. The registry uses them as its Raft transport.
 
-use crate::sync::lock;
 use causeway_model::{GatewayFacts, GatewayName, NodeId};
 use causeway_presence::{Incarnation, PresenceMessage};
 use causeway_store::{RaftCallError, RaftCallFuture, RaftTransport};
 use causeway_transport::{Connection, FrameReader, FrameWriter, close, close_reason_text};
 use causeway_wire::CloseCode;
 use causeway_wire::peer::{Call, PeerMessage, RegistryMethod, TellName, UpdateFacts};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -42,7 +42,7 @@ pub struct ClusterPeers(Arc<Inner>);
 
 impl ClusterPeers {
     fn connection(&self, node: NodeId) -> Option<Connection> {
-        lock(&self.0.connections).get(&node).map(|sibling| sibling.connection.clone())
+        self.0.connections.lock().get(&node).map(|sibling| sibling.connection.clone())
     }
 
     /// Registers a connection to `node`. Returns the signal that marks it as suspect.
@@ -53,7 +53,7 @@ impl ClusterPeers {
         presence: mpsc::Sender<PresenceMessage>,
     ) -> Arc<Notify> {
         let suspect = Arc::<Notify>::default();
-        lock(&self.0.connections).insert(
+        self.0.connections.lock().insert(
             node,
             SiblingConnection {
                 connection,
@@ -76,14 +76,14 @@ impl ClusterPeers {
     /// becomes suspect. An unknown sibling will soon appear in this replica and is dialed then.
     pub fn handle_accepted(&self, node: NodeId) {
         self.0.redial.notify_one();
-        if let Some(sibling) = lock(&self.0.connections).get(&node) {
+        if let Some(sibling) = self.0.connections.lock().get(&node) {
             sibling.suspect.notify_one();
         }
     }
 
     /// Removes the connection to `node`, unless a newer one replaced it.
     pub fn remove(&self, node: NodeId, connection: &Connection) {
-        let mut connections = lock(&self.0.connections);
+        let mut connections = self.0.connections.lock();
         if connections
             .get(&node)
             .is_some_and(|sibling| sibling.connection.stable_id() == connection.stable_id())
@@ -97,7 +97,7 @@ impl ClusterPeers {
     /// Records the incarnation that `node` reported. Closes our connection if it leads to an older
     /// process, so that it is redialed without waiting for a timeout.
     pub fn record_incarnation(&self, node: NodeId, incarnation: Incarnation) {
-        let mut connections = lock(&self.0.connections);
+        let mut connections = self.0.connections.lock();
         let Some(sibling) = connections.get_mut(&node) else { return };
         if *sibling.incarnation.get_or_insert(incarnation) != incarnation {
             close(&sibling.connection, CloseCode::Superseded, "the gateway restarted");
@@ -106,24 +106,24 @@ impl ClusterPeers {
 
     /// The connected siblings.
     pub fn connected(&self) -> Vec<NodeId> {
-        lock(&self.0.connections).keys().copied().collect()
+        self.0.connections.lock().keys().copied().collect()
     }
 
     /// Whether the presence queue for `node` has room.
     pub(crate) fn has_capacity(&self, node: NodeId) -> bool {
-        lock(&self.0.connections).get(&node).is_some_and(|sibling| sibling.presence.capacity() > 0)
+        self.0.connections.lock().get(&node).is_some_and(|sibling| sibling.presence.capacity() > 0)
     }
 
     /// Sends presence to a sibling. Digests repair any loss.
     pub(crate) fn send_presence(&self, node: NodeId, message: &PresenceMessage) {
-        if let Some(sibling) = lock(&self.0.connections).get(&node) {
+        if let Some(sibling) = self.0.connections.lock().get(&node) {
             let _ = sibling.presence.try_send(message.clone());
         }
     }
 
     /// Sends this gateway's name to each sibling that has not confirmed it on its connection.
     pub async fn publish_name(&self, name: &GatewayName) {
-        let pending: Vec<_> = (lock(&self.0.connections).values())
+        let pending: Vec<_> = (self.0.connections.lock().values())
             .filter(|sibling| !sibling.has_name.load(Relaxed))
             .map(|sibling| (sibling.connection.clone(), sibling.has_name.clone()))
             .collect();

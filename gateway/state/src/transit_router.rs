@@ -3,14 +3,14 @@
 //! Only direct sessions with a neighbor count. A session through transit would give a path that
 //! depends on itself.
 
-use crate::sync::lock;
 use crate::throttle::UpdateThrottle;
 use causeway_federation::transit::{RoutesChange, TransitPlan, TransitRib, TransitSessionId};
 use causeway_forwarder::SiblingReachability;
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::link::Routes;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
@@ -82,7 +82,7 @@ impl TransitRouter {
 
     /// Registers a direct connection with gateway `node` of `cluster`.
     pub fn open_direct(&self, cluster: ClusterId, node: NodeId) -> TransitSessionId {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         inner.connections += 1;
         let session = (node, inner.connections);
         inner.routing.open(cluster, session);
@@ -103,7 +103,7 @@ impl TransitRouter {
     }
 
     fn change_routes(&self, apply: impl FnOnce(&mut TransitRib) -> RoutesChange) {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let change = apply(&mut inner.routing);
         schedule_plan(&mut inner.replan, Instant::now(), change);
         drop(inner);
@@ -112,12 +112,12 @@ impl TransitRouter {
 
     /// Counts a connection with `gateway` through transit.
     pub fn open_relayed(&self, gateway: LinkedGatewayId) {
-        *lock(&self.inner).relayed.entry(gateway).or_insert(0) += 1;
+        *self.inner.lock().relayed.entry(gateway).or_insert(0) += 1;
     }
 
     /// Records that a connection with `gateway` through transit ended.
     pub fn close_relayed(&self, gateway: LinkedGatewayId) {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let Some(count) = inner.relayed.get_mut(&gateway) else { return };
         *count -= 1;
         if *count == 0 {
@@ -132,12 +132,12 @@ impl TransitRouter {
         kind: SiblingReachKind,
         clusters: BTreeSet<ClusterId>,
     ) {
-        lock(&self.inner).sibling_reach.insert((kind, node), (clusters, Instant::now()));
+        self.inner.lock().sibling_reach.insert((kind, node), (clusters, Instant::now()));
     }
 
     /// Waits until paths change or a scheduled plan is due.
     pub async fn wait_for_work(&self) {
-        let due = lock(&self.inner).replan.due();
+        let due = self.inner.lock().replan.due();
         match due {
             Some(due) => {
                 let _ = tokio::time::timeout_at(due.into(), self.work.notified()).await;
@@ -154,7 +154,7 @@ impl TransitRouter {
         transit_on: BTreeSet<ClusterId>,
         responsive: BTreeSet<ClusterId>,
     ) -> Option<TransitPlan> {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let current = (transit_on, responsive);
         if inner.planned_for != current {
             schedule_plan(&mut inner.replan, now, RoutesChange::Withdrawn);
@@ -191,7 +191,7 @@ impl TransitRouter {
 
     /// Whether `gateway` responds directly, and for how long that has been so.
     pub fn direct_status(&self, now: Instant, gateway: LinkedGatewayId) -> DirectStatus {
-        let known = lock(&self.inner).direct.get(&gateway).copied();
+        let known = self.inner.lock().direct.get(&gateway).copied();
         known.map_or_else(DirectStatus::default, |(responsive, since)| DirectStatus {
             responsive,
             duration: now.saturating_duration_since(since),
@@ -200,12 +200,12 @@ impl TransitRouter {
 
     /// Whether a direct connection with `gateway` is open.
     pub fn has_direct_session(&self, gateway: LinkedGatewayId) -> bool {
-        lock(&self.inner).routing.is_open(gateway.0, gateway.1)
+        self.inner.lock().routing.is_open(gateway.0, gateway.1)
     }
 
     /// The gateways of `cluster` that are only connected through transit.
     pub fn relayed_only_gateways(&self, cluster: ClusterId) -> Vec<NodeId> {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let of = inner.relayed.range((cluster, NodeId(0))..=(cluster, NodeId(u64::MAX)));
         of.map(|(&(_, node), _)| node)
             .filter(|&node| !inner.routing.is_open(cluster, node))
@@ -214,7 +214,7 @@ impl TransitRouter {
 
     /// The siblings that recently reported reaching each linked cluster.
     pub fn reach_via_siblings(&self, now: Instant, kind: SiblingReachKind) -> SiblingReachability {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         inner
             .sibling_reach
             .retain(|_, (_, at)| now.saturating_duration_since(*at) < SIBLING_REPORT_TTL);
@@ -233,12 +233,12 @@ impl TransitRouter {
     pub fn counts(&self) -> (usize, u64) {
         let through =
             self.plan.borrow().routes.values().filter(|route| route.path.len() > 1).count();
-        (through, lock(&self.inner).routing.refused())
+        (through, self.inner.lock().routing.refused())
     }
 
     /// Records which gateways respond directly, and forgets those not listed.
     pub fn observe(&self, now: Instant, responsive: &BTreeMap<LinkedGatewayId, bool>) {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         inner.direct.retain(|gateway, _| responsive.contains_key(gateway));
         for (&gateway, &direct) in responsive {
             let known = inner.direct.entry(gateway).or_insert((direct, now));

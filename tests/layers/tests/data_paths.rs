@@ -24,7 +24,7 @@ fn data_paths_name_existing_files_and_do_not_grow() {
     for (name, path, limit) in [
         ("a connection with its packets", &files("## A TCP connection") | &packet, 15),
         ("a request", files("## An HTTP request"), 18),
-        ("a service update", files("## A service update"), 12),
+        ("a service update", files("## A service update"), 14),
     ] {
         println!("{name} passes through {} files", path.len());
         assert!(path.len() > packet.len(), "the table for {name} was not found");

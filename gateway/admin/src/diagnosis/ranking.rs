@@ -73,18 +73,17 @@ fn merge(causes: Vec<DiagnosedCause>) -> Vec<DiagnosedCause> {
 /// Each gateway sees only a part of a line's fault: without traffic of its own, the loss or the
 /// queue of a throttled line; behind a load balancer, perhaps only the tunnel that replaces UDP.
 fn remove_partial_views(causes: &mut Vec<DiagnosedCause>) {
-    let reason = |cause: &DiagnosedCause| Reason::from_name(&cause.reason);
     let [throttled, too_small] = [Reason::ThrottledPath, Reason::MtuTooSmall].map(|wanted| {
-        let found = causes.iter().filter(|cause| reason(cause) == Some(wanted));
+        let found = causes.iter().filter(|cause| reason_of(cause) == wanted);
         found.map(|cause| cause.location.clone()).collect::<BTreeSet<_>>()
     });
     causes.retain(|cause| {
         let is_throttled = throttled.contains(&cause.location);
-        match reason(cause) {
-            Some(Reason::PacketLoss | Reason::SlowPath) => !is_throttled,
+        match reason_of(cause) {
+            Reason::PacketLoss | Reason::SlowPath => !is_throttled,
             // an exhausted policer still passes small packets
-            Some(Reason::MtuTooSmall) => !is_throttled || cause.severity == CRITICAL,
-            Some(Reason::UdpBlocked) => !is_throttled && !too_small.contains(&cause.location),
+            Reason::MtuTooSmall => !is_throttled || cause.severity == CRITICAL,
+            Reason::UdpBlocked => !is_throttled && !too_small.contains(&cause.location),
             _ => true,
         }
     });

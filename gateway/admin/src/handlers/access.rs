@@ -16,7 +16,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use causeway_api::{
     AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
 };
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{GatewayState, inbound_policy};
 use causeway_model::{AccessPolicy, AccessPort, ClaimName, PolicyName, PortKey, ServiceName};
 use causeway_policy::{
     AccessOutcome, AccessRequest, Caller, Claims, InboundDecision, InboundPolicy, Operation,
@@ -28,11 +28,13 @@ pub(super) async fn test_access(
 ) -> Result<Json<AccessTestResponse>, ApiError> {
     let caller = match query.from.parse() {
         Ok(ip) => Caller::unauthenticated(ip),
-        Err(_) => Caller::new(parse_identity(&state.node.cluster().trust_domain, &query.from)?),
+        Err(_) => {
+            Caller::new(parse_identity(&state.replica.node.cluster().trust_domain, &query.from)?)
+        }
     };
     let (service, port) = parse_destination(&query.to)?;
-    let catalog = state.catalog();
-    let policy = state.inbound_policy(&catalog, &service);
+    let catalog = state.replica.catalog();
+    let policy = inbound_policy(state.replica.node.cluster(), &catalog, &service);
     let decision = match &query.request {
         None => policy.authorize(&caller, &service, &Operation::Opaque { port }),
         Some(request) => {
@@ -179,13 +181,19 @@ mod tests {
     }
 
     async fn propose(fixture: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {
-        let proposed = fixture.state.propose("test", command).await.unwrap();
-        fixture.state.registry.wait_applied(proposed.revision, crate::fixture::SOON).await.unwrap();
+        let proposed = fixture.state.replica.propose("test", command).await.unwrap();
+        fixture
+            .state
+            .replica
+            .registry
+            .wait_applied(proposed.revision, crate::fixture::SOON)
+            .await
+            .unwrap();
     }
 
     async fn serve(fixture: &Fixture, service: &str) {
         let identity =
-            parse_identity(&fixture.state.node.cluster().trust_domain, "shop/pay").unwrap();
+            parse_identity(&fixture.state.replica.node.cluster().trust_domain, "shop/pay").unwrap();
         let ports = vec!["80/http".parse().unwrap()].try_into().unwrap();
         let services = vec![ServiceDeclaration { name: service.parse().unwrap(), ports }];
         let token = CreateToken {

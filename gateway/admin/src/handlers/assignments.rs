@@ -10,8 +10,10 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
-use causeway_api::{AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment};
-use causeway_gateway_state::{GatewayState, StateChange, platform};
+use causeway_api::{
+    AssignmentsRequest, EmptyResponse, ListenerAssignment, PortAssignment, ServiceAssignment,
+};
+use causeway_gateway_state::{GatewayState, PlatformMirror};
 use causeway_model::inventory::{InventoryUpdate, MAX_ADDRESSES};
 use causeway_model::{Health, Locality, PortSet};
 use causeway_wire::addresses::MAX_INSTANCE_ADDRESSES;
@@ -21,19 +23,14 @@ use causeway_wire::control::{
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Instant;
 
 /// Maximum number of instances stored per gateway.
 const MAX_INSTANCES: usize = 100_000;
 /// Maximum number of objects in the inventory.
 const MAX_OBJECTS: usize = 250_000;
-/// A change notification lists up to this many instances. Above that, every session checks its own
-/// assignment.
-const MAX_NOTIFIED_BY_NAME: usize = 256;
 /// Maximum number of JSON values in a request. Those of a platform average over 10 bytes, so it
 /// reaches the limit of the body first.
 const MAX_VALUES: usize = 1_600_000;
@@ -64,50 +61,48 @@ pub(super) async fn store(
     actor: AuditActor,
     method: Method,
     body: Bytes,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     let is_small = body.len() <= MAX_BODY_BYTES;
     let change = if method == Method::PUT { replace } else { update };
     let work = move || {
         check_counts(&body)?;
         let request = parse_json(&body)?;
         drop(body);
-        change(&state, request)?;
-        actions.record_unless_repeated(&actor, "assign-services", &state.node.id().to_string());
-        Ok(Json(json!({})))
+        change(&state.platform, request)?;
+        actions.record_unless_repeated(
+            &actor,
+            "assign-services",
+            &state.replica.node.id().to_string(),
+        );
+        Ok(Json(EmptyResponse {}))
     };
     // Small updates keep the assignments alive, so they do not wait for a thread.
     if is_small { work() } else { worker.run(work).await? }
 }
 
-fn replace(state: &GatewayState, mut request: AssignmentsRequest) -> Result<(), ApiError> {
+fn replace(platform: &PlatformMirror, mut request: AssignmentsRequest) -> Result<(), ApiError> {
     let inventory = take_inventory(&mut request, 0)?;
     let (revision, all) = (request.revision, parse_assignments(request)?);
-    state.soft().assignments.replace(Instant::now(), revision, all.into_iter());
-    platform::replace(state, inventory);
-    state.notify(StateChange::Assignments(None));
+    platform.replace(revision, all, inventory);
     Ok(())
 }
 
-fn update(state: &GatewayState, mut request: AssignmentsRequest) -> Result<(), ApiError> {
-    let stored = state.soft().platform.as_ref().map_or(0, |known| known.inventory.object_count());
+fn update(platform: &PlatformMirror, mut request: AssignmentsRequest) -> Result<(), ApiError> {
+    let stored =
+        platform.read().platform.as_ref().map_or(0, |known| known.inventory.object_count());
     let inventory = take_inventory(&mut request, stored)?;
     let (revision, changed) = (request.revision, parse_assignments(request)?);
-    let names = (changed.len() <= MAX_NOTIFIED_BY_NAME)
-        .then(|| Arc::new(changed.iter().map(|(instance, _)| instance.clone()).collect()));
     let reassigned: Vec<String> = changed.iter().map(|(instance, _)| instance.clone()).collect();
-    {
-        let assignments = &mut state.soft().assignments;
+    platform.edit_assignments(|assignments| {
         check_instance_count(assignments.len() + changed.len())?;
         if !assignments.update(Instant::now(), revision, changed.into_iter()) {
             let message = "this gateway has no full set of assignments to patch: send all of them \
                 first (PUT)";
             return Err(ApiError::new(StatusCode::CONFLICT, "assignments-unknown", message));
         }
-    }
-    platform::update(state, inventory.unwrap_or_default(), &reassigned);
-    if !reassigned.is_empty() {
-        state.notify(StateChange::Assignments(names));
-    }
+        Ok(())
+    })?;
+    platform.update(inventory.unwrap_or_default(), &reassigned);
     Ok(())
 }
 
@@ -263,6 +258,7 @@ fn parse_health(text: &str) -> Result<Health, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{Value, json};
 
     fn request(value: &Value) -> Result<InstanceAssignments, ApiError> {
         parse_assignments(

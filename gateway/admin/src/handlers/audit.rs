@@ -5,7 +5,7 @@ mod credential_names;
 
 use crate::action_log::stored_action;
 use crate::error::ApiError;
-use crate::extract::{QueryParams, page_limit};
+use crate::extract::{QueryParams, in_range};
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{AuditEntryInfo, AuditQuery};
@@ -21,8 +21,8 @@ pub(super) async fn list(
     State(state): State<GatewayState>,
     QueryParams(query): QueryParams<AuditQuery>,
 ) -> Result<Json<Vec<AuditEntryInfo>>, ApiError> {
-    let limit = page_limit(query.limit, DEFAULT_LIMIT, MAX_AUDIT_ENTRIES)?;
-    let catalog = state.catalog();
+    let limit = in_range("limit", query.limit, DEFAULT_LIMIT, MAX_AUDIT_ENTRIES)?;
+    let catalog = state.replica.catalog();
     let names = CredentialNames::from_catalog(&catalog);
     let older = catalog.audit().len().saturating_sub(limit);
     let mut entries: Vec<AuditEntryInfo> =

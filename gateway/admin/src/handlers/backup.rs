@@ -16,9 +16,9 @@ pub(super) async fn download(
     Extension(worker): Extension<RequestWorker>,
     actor: AuditActor,
 ) -> Result<Response, ApiError> {
-    let current = state.registry.current().await?;
-    let _ = state.registry.wait_applied(current.revision(), REPLICA_WAIT_TIMEOUT).await;
-    let registry = state.registry.clone();
+    let current = state.replica.registry.current().await?;
+    let _ = state.replica.registry.wait_applied(current.revision(), REPLICA_WAIT_TIMEOUT).await;
+    let registry = state.replica.registry.clone();
     let bytes = worker
         .run(move || registry.backup())
         .await?

@@ -6,25 +6,24 @@ use crate::join_tokens::addresses;
 use crate::propose::propose_change;
 use axum::Json;
 use axum::extract::State;
-use causeway_api::{CaInfo, CaRootInfo, RotateRequest, RotateResponse};
+use causeway_api::{CaInfo, CaRootInfo, EmptyResponse, RotateRequest, RotateResponse};
 use causeway_catalog::{ActivateRoot, CaState, CommandRefusal, DropRoot};
 use causeway_gateway_state::ca_rotation::{self, DEFAULT_KEEP_SECS, RotationBlocker};
-use causeway_gateway_state::{GatewayState, root_id};
+use causeway_gateway_state::{ClusterReplica, GatewayState, root_id};
 use causeway_identity::{CertificateDer, OperatorCa, certificate_pem, fingerprint, not_after};
 use causeway_model::ClusterFacts;
 use causeway_wire::join_token::ClusterPin;
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
-use serde_json::{Value, json};
 use std::time::{Instant, SystemTime};
 
 /// Maximum retention of an old root: 90 days.
 const MAX_KEEP_SECS: u64 = 90 * 24 * 3600;
 
 pub(super) async fn show(State(state): State<GatewayState>) -> Result<Json<CaInfo>, ApiError> {
-    let catalog = state.catalog();
+    let catalog = state.replica.catalog();
     let cluster = catalog.cluster().ok_or(CommandRefusal::NotInitialised)?;
     let ca = &cluster.ca;
-    let in_use = state.roots_in_use(Instant::now());
+    let in_use = state.status.roots_in_use(Instant::now());
     let roots = ca.roots.iter().enumerate().map(|(index, der)| {
         let id = fingerprint(der);
         CaRootInfo {
@@ -37,22 +36,22 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Result<Json<CaInf
             pem: certificate_pem(der),
         }
     });
-    let waits_for = ca_rotation::rotation_blockers(&state, &catalog, Instant::now());
+    let waits_for = ca_rotation::rotation_blockers(&state.status, &catalog, Instant::now());
     Ok(Json(CaInfo {
         trust_domain: cluster.facts.trust_domain.to_string(),
-        pin: pin(&state, &cluster.facts, &ca.roots),
+        pin: pin(&state.replica, &cluster.facts, &ca.roots),
         roots: roots.collect(),
         intermediates: ca.chain.iter().map(|der| HEXLOWER.encode(&fingerprint(der))).collect(),
         activated_at: ca.activated_at,
         rotating: ca.staged.is_some() || ca.roots.len() > 1,
         waits_for: waits_for.iter().map(describe_blocker).collect(),
-        warning: state.ca().ok().and_then(|ca| ca.expiry_warning(SystemTime::now())),
+        warning: state.replica.ca().ok().and_then(|ca| ca.expiry_warning(SystemTime::now())),
     }))
 }
 
 /// Builds the pin with which a sidecar finds the cluster and verifies its gateways against `roots`.
-fn pin(state: &GatewayState, facts: &ClusterFacts, roots: &[Vec<u8>]) -> Option<String> {
-    let gateways = addresses(state.node.id(), &state.gateways());
+fn pin(replica: &ClusterReplica, facts: &ClusterFacts, roots: &[Vec<u8>]) -> Option<String> {
+    let gateways = addresses(replica.node.id(), &replica.gateways());
     let pin = ClusterPin {
         cluster: facts.name.clone(),
         cluster_id: facts.id,
@@ -115,7 +114,7 @@ pub(super) async fn rotate(
             ));
         }
     };
-    let root = ca_rotation::start_rotation(&state, &actor.0, own, keep)
+    let root = ca_rotation::start_rotation(&state.replica, &actor.0, own, keep)
         .await
         .map_err(|error| ApiError::from_reason(error.reason(), error))?;
     let root = HEXLOWER.encode(&root);
@@ -127,22 +126,22 @@ pub(super) async fn rotate(
 pub(super) async fn activate(
     State(state): State<GatewayState>,
     actor: AuditActor,
-) -> Result<Json<Value>, ApiError> {
-    let catalog = state.catalog();
+) -> Result<Json<EmptyResponse>, ApiError> {
+    let catalog = state.replica.catalog();
     let staged = catalog
         .cluster()
         .and_then(|cluster| cluster.ca.staged.clone())
         .ok_or(CommandRefusal::RootNotStaged)?;
-    propose_change(&state, &actor, ActivateRoot { root_der: staged.root_der }).await?;
-    Ok(Json(json!({})))
+    propose_change(&state.replica, &actor, ActivateRoot { root_der: staged.root_der }).await?;
+    Ok(Json(EmptyResponse {}))
 }
 
 pub(super) async fn drop_root(
     State(state): State<GatewayState>,
     actor: AuditActor,
     PathParam(root): PathParam,
-) -> Result<Json<Value>, ApiError> {
-    let catalog = state.catalog();
+) -> Result<Json<EmptyResponse>, ApiError> {
+    let catalog = state.replica.catalog();
     let roots = catalog.cluster().map(|cluster| cluster.ca.roots.as_slice()).unwrap_or_default();
     let wanted = HEXLOWER_PERMISSIVE
         .decode(root.as_bytes())
@@ -157,6 +156,6 @@ pub(super) async fn drop_root(
     let (Some(root_der), None) = (found.next(), found.next()) else {
         return Err(CommandRefusal::RootUnknown.into());
     };
-    propose_change(&state, &actor, DropRoot { root_der: root_der.clone() }).await?;
-    Ok(Json(json!({})))
+    propose_change(&state.replica, &actor, DropRoot { root_der: root_der.clone() }).await?;
+    Ok(Json(EmptyResponse {}))
 }

@@ -12,14 +12,13 @@ use crate::propose::propose_change;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use causeway_api::{CreateCredentialRequest, CreatedCredential, CredentialInfo};
+use causeway_api::{CreateCredentialRequest, CreatedCredential, CredentialInfo, EmptyResponse};
 use causeway_catalog::{
     Catalog, CreateToken, OperatorRole, RevokeToken, TokenId, TokenKind, TokenRecord,
 };
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_model::Label;
 use causeway_runtime::clock::unix_now;
-use serde_json::{Value, json};
 
 /// Default credential lifetime: 90 days.
 const DEFAULT_TTL_SECS: u64 = 90 * 24 * 3600;
@@ -27,7 +26,7 @@ const DEFAULT_TTL_SECS: u64 = 90 * 24 * 3600;
 const MAX_TTL_SECS: u64 = 366 * 24 * 3600;
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<CredentialInfo>> {
-    let (catalog, now) = (state.catalog(), unix_now());
+    let (catalog, now) = (state.replica.catalog(), unix_now());
     let shared = CredentialInfo {
         name: SHARED_NAME.to_owned(),
         id: shared_token(&catalog).map(|token| token.id.to_string()),
@@ -67,7 +66,7 @@ pub(super) async fn create(
     let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_TTL_SECS, MAX_TTL_SECS)?;
     let now = unix_now();
     if name.as_str() == SHARED_NAME
-        || valid_credentials(&state.catalog(), &name, now).next().is_some()
+        || valid_credentials(&state.replica.catalog(), &name, now).next().is_some()
     {
         let message =
             format!("{name} already has a credential: revoke it first, or choose another name");
@@ -77,7 +76,8 @@ pub(super) async fn create(
     let expires_at = now + ttl;
     let kind = TokenKind::Operator { name: name.clone(), role };
     let verifier = secret_hash(&secret).into();
-    propose_change(&state, &actor, CreateToken { id, verifier, kind, uses: 1, expires_at }).await?;
+    propose_change(&state.replica, &actor, CreateToken { id, verifier, kind, uses: 1, expires_at })
+        .await?;
     tracing::warn!(%name, %role, by = actor.0, "admin API credential created");
     Ok(Json(CreatedCredential {
         id: id.to_string(),
@@ -103,13 +103,14 @@ pub(super) async fn revoke(
     actor: AuditActor,
     Extension(operator): Extension<AdminPrincipal>,
     PathParam(name): PathParam,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     let name: Label = parse_field("name", &name)?;
     if name.as_str() == SHARED_NAME {
-        return replace_shared(&state, &actor, &operator).await;
+        return replace_shared(&state.replica, &actor, &operator).await;
     }
-    let ids: Vec<TokenId> =
-        valid_credentials(&state.catalog(), &name, unix_now()).map(|token| token.id).collect();
+    let ids: Vec<TokenId> = valid_credentials(&state.replica.catalog(), &name, unix_now())
+        .map(|token| token.id)
+        .collect();
     if ids.is_empty() {
         let message = format!(
             "there is no valid credential for {:?}: see `causeway credential list`",
@@ -119,19 +120,19 @@ pub(super) async fn revoke(
         return Err(error.with_unknown_name(NameKind::Credential, name.as_str()));
     }
     for id in ids {
-        propose_change(&state, &actor, RevokeToken { id }).await?;
+        propose_change(&state.replica, &actor, RevokeToken { id }).await?;
     }
     tracing::warn!(%name, by = actor.0, "admin API credential revoked");
-    Ok(Json(json!({})))
+    Ok(Json(EmptyResponse {}))
 }
 
 /// Replaces the shared credential. Gateways write the new one into the contexts on their hosts, so
 /// nobody is locked out permanently.
 async fn replace_shared(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     actor: &AuditActor,
     operator: &AdminPrincipal,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     if operator.is_shared {
         let message = "this request uses the credential it would revoke: create your own with \
             `causeway credential create NAME --role admin` and use that (--credential FILE)";
@@ -142,8 +143,12 @@ async fn replace_shared(
     // The next credential is derived from the ID. The verifier is random and matches no secret.
     let id: TokenId = rand::random::<[u8; 8]>().into();
     let verifier = rand::random::<[u8; 32]>().into();
-    propose_change(state, actor, CreateToken { id, verifier, kind, uses: 1, expires_at: u64::MAX })
-        .await?;
+    propose_change(
+        replica,
+        actor,
+        CreateToken { id, verifier, kind, uses: 1, expires_at: u64::MAX },
+    )
+    .await?;
     tracing::warn!(by = actor.0, "shared admin API credential replaced");
-    Ok(Json(json!({})))
+    Ok(Json(EmptyResponse {}))
 }

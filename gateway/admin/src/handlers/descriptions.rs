@@ -6,14 +6,16 @@ use crate::extract::{AuditActor, count_entries, measure_body, parse_field, parse
 use crate::request_limits::RequestWorker;
 use axum::body::Bytes;
 use axum::extract::State;
+use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use causeway_api::EmptyResponse;
 use causeway_catalog::CatalogLimit;
 use causeway_documents::JsonSize;
-use causeway_gateway_state::{DescriptionMap, GatewayState, StateChange};
+use causeway_gateway_state::{DescriptionMap, GatewayState};
 use causeway_wire::link::MAX_DESCRIPTION;
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -35,13 +37,15 @@ pub(super) async fn replace(
     Extension(actions): Extension<ActionLog>,
     actor: AuditActor,
     body: Bytes,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     let (revision, texts) = worker.run(move || parse_descriptions(&body)).await??;
-    if state.soft().descriptions.set_own(revision, texts) {
-        state.notify(StateChange::Descriptions);
-    }
-    actions.record_unless_repeated(&actor, "describe-services", &state.node.id().to_string());
-    Ok(Json(json!({})))
+    state.links.set_descriptions(revision, texts);
+    actions.record_unless_repeated(
+        &actor,
+        "describe-services",
+        &state.replica.node.id().to_string(),
+    );
+    Ok(Json(EmptyResponse {}))
 }
 
 /// Returns the revision and the descriptions in their shortest form.
@@ -76,16 +80,16 @@ fn parse_descriptions(body: &[u8]) -> Result<(u64, DescriptionMap), ApiError> {
     Ok((revision, texts))
 }
 
-pub(super) async fn show(State(state): State<GatewayState>) -> Json<EncodedDescriptions> {
-    let catalog = state.catalog();
-    let soft = state.soft();
+pub(super) async fn show(State(state): State<GatewayState>) -> Response {
+    let catalog = state.replica.catalog();
+    let descriptions = state.links.descriptions();
     let of = |link: &causeway_catalog::LinkRecord| {
-        let texts = soft.descriptions.for_cluster(link.peer.id)?;
+        let texts = descriptions.for_cluster(link.peer.id)?;
         // Another cluster may send invalid JSON.
         let services = texts
             .iter()
             .filter_map(|(name, text)| Some((name.to_string(), serde_json::from_str(text).ok()?)));
         Some((link.peer.name.to_string(), services.collect()))
     };
-    Json(catalog.links().filter_map(of).collect())
+    Json::<EncodedDescriptions>(catalog.links().filter_map(of).collect()).into_response()
 }

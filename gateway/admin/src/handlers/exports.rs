@@ -1,5 +1,6 @@
 //! `/v1/exports`: services offered to linked clusters.
 
+use super::status::to_strings;
 use crate::error::ApiError;
 use crate::extract::{
     AuditActor, JsonBody, PathParam, QueryParams, parse_field, parse_optional_field,
@@ -8,34 +9,22 @@ use crate::name_check::{NameChecker, NameKind};
 use crate::propose::propose_change;
 use axum::Json;
 use axum::extract::State;
-use causeway_api::{ExportInfo, ExportRequest};
+use causeway_api::{ConsistencyQuery, EmptyResponse, ExportInfo, ExportRequest, UnexportQuery};
 use causeway_catalog::{Catalog, CommandOutcome, ExportRecord, ExportTo, Unexport};
 use causeway_documents::{ALL_CLUSTERS, target_clusters};
 use causeway_gateway_state::GatewayState;
 use causeway_model::{ClusterName, ServiceHandle, ServiceName};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
-
-/// The cluster to withdraw an export from. Defaults to all.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct UnexportQuery {
-    from: Option<String>,
-}
-
-/// Whether the response must reflect all committed changes.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct ConsistencyQuery {
-    consistent: bool,
-}
 
 pub(super) async fn list(
     State(state): State<GatewayState>,
     QueryParams(query): QueryParams<ConsistencyQuery>,
 ) -> Result<Json<Vec<ExportInfo>>, ApiError> {
-    let catalog = if query.consistent { state.registry.current().await? } else { state.catalog() };
+    let catalog = if query.consistent {
+        state.replica.registry.current().await?
+    } else {
+        state.replica.catalog()
+    };
     Ok(Json(catalog.exports().map(|export| export_to_api(&catalog, export)).collect()))
 }
 
@@ -48,12 +37,12 @@ pub(super) async fn put(
     let command =
         export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
     let (service, to) = (command.service.clone(), command.to.clone());
-    let proposed = propose_change(&state, &actor, command).await?;
+    let proposed = propose_change(&state.replica, &actor, command).await?;
     tracing::info!(%service, %to, by = actor.0, "service exported");
     let CommandOutcome::Exported { handle, unlinked } = proposed.outcome else {
         return Err(ApiError::from_reason("internal", "unexpected registry response to an export"));
     };
-    let catalog = state.catalog();
+    let catalog = state.replica.catalog();
     // The result includes clusters from earlier exports. A lagging replica falls back to those in
     // this request.
     let export = catalog.export_of(&service).filter(|export| export.handle == handle);
@@ -62,7 +51,7 @@ pub(super) async fn put(
             service: service.to_string(),
             handle: handle.to_string(),
             to: target_clusters(&to),
-            not_linked: cluster_names(&unlinked),
+            not_linked: to_strings(&unlinked),
             warnings: Vec::new(),
         },
         |export| export_to_api(&catalog, export),
@@ -80,27 +69,27 @@ pub(super) async fn delete(
     actor: AuditActor,
     PathParam(service): PathParam,
     QueryParams(query): QueryParams<UnexportQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     let service: ServiceName = parse_field("service", &service)?;
     let from: Option<ClusterName> = parse_optional_field("from", query.from.as_deref())?;
     let from = from.map(|cluster| BTreeSet::from([cluster]));
-    propose_change(&state, &actor, Unexport { service: service.clone(), from }).await.map_err(
-        |error| {
+    propose_change(&state.replica, &actor, Unexport { service: service.clone(), from })
+        .await
+        .map_err(|error| {
             // If the service is exported, the wrong name is the cluster's.
-            let known = state.catalog().export_of(&service).is_some();
+            let known = state.replica.catalog().export_of(&service).is_some();
             match query.from.as_deref().filter(|_| known && error.problem.reason == "not-exported")
             {
                 Some(cluster) => error.with_unknown_name(NameKind::Cluster, cluster),
                 None => error,
             }
-        },
-    )?;
+        })?;
     tracing::info!(
         %service, from = query.from.as_deref().unwrap_or(ALL_CLUSTERS),
         by = actor.0,
         "export removed"
     );
-    Ok(Json(json!({})))
+    Ok(Json(EmptyResponse {}))
 }
 
 fn export_command(
@@ -131,7 +120,7 @@ fn export_to_api(catalog: &Catalog, export: &ExportRecord) -> ExportInfo {
     let not_linked = match &export.to {
         ExportTo::All => Vec::new(),
         ExportTo::Clusters(named) => {
-            cluster_names(named.iter().filter(|cluster| catalog.link(cluster).is_none()))
+            to_strings(named.iter().filter(|cluster| catalog.link(cluster).is_none()))
         }
     };
     ExportInfo {
@@ -141,10 +130,6 @@ fn export_to_api(catalog: &Catalog, export: &ExportRecord) -> ExportInfo {
         not_linked,
         warnings: Vec::new(),
     }
-}
-
-fn cluster_names<'a>(clusters: impl IntoIterator<Item = &'a ClusterName>) -> Vec<String> {
-    clusters.into_iter().map(ToString::to_string).collect()
 }
 
 #[cfg(test)]

@@ -7,14 +7,13 @@ use crate::extract::{AuditActor, JsonBody, PathParam, parse_field};
 use crate::propose::propose_change;
 use axum::extract::State;
 use axum::{Extension, Json};
-use causeway_api::{AdvertiseRequest, DrainRequest, GatewayDetail};
+use causeway_api::{AdvertiseRequest, DrainRequest, EmptyResponse, GatewayDetail, RemovedGateway};
 use causeway_catalog::{Catalog, CommandRefusal, DrainGateway, RemoveGateway};
 use causeway_forwarder::PathStatus;
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_identity::GATEWAY_SVID_TTL;
 use causeway_model::{GatewayFacts, HostPort, NodeId};
 use causeway_store::RegistryStatus;
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -25,7 +24,7 @@ const MAX_ADDRESSES: usize = 16;
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<GatewayDetail>> {
     let builder = GatewayInfoBuilder::new(&state);
-    Json(state.gateways().iter().map(|facts| builder.build(facts)).collect())
+    Json(state.replica.gateways().iter().map(|facts| builder.build(facts)).collect())
 }
 
 pub(super) async fn show(
@@ -33,7 +32,7 @@ pub(super) async fn show(
     PathParam(node): PathParam,
 ) -> Result<Json<GatewayDetail>, ApiError> {
     let node: NodeId = parse_field("gateway", &node)?;
-    let gateways = state.gateways();
+    let gateways = state.replica.gateways();
     let facts = gateways
         .iter()
         .find(|facts| facts.node == node)
@@ -50,7 +49,7 @@ pub(super) async fn drain(
     let node: NodeId = parse_field("gateway", &node)?;
     let draining = request.draining;
     let ready = ready_gateways(&state, Instant::now());
-    propose_change(&state, &actor, DrainGateway { node, draining, ready }).await?;
+    propose_change(&state.replica, &actor, DrainGateway { node, draining, ready }).await?;
     tracing::info!(gateway = %node, draining, by = actor.0, "gateway drain state changed");
     show(State(state), PathParam(node.to_string())).await
 }
@@ -61,34 +60,34 @@ pub(super) async fn advertise(
     Extension(actions): Extension<ActionLog>,
     actor: AuditActor,
     JsonBody(request): JsonBody<AdvertiseRequest>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     let addrs: Vec<HostPort> =
         request.link.iter().map(|addr| parse_field("link", addr)).collect::<Result<_, _>>()?;
     if addrs.len() > MAX_ADDRESSES {
         let message = format!("{} addresses; the limit is {MAX_ADDRESSES}", addrs.len());
         return Err(ApiError::invalid("link", message));
     }
-    state.node.advertise_to_links(addrs);
-    let subject = format!("{}: {}", state.node.id(), request.link.join(", "));
+    state.replica.node.advertise_to_links(addrs);
+    let subject = format!("{}: {}", state.replica.node.id(), request.link.join(", "));
     actions.record_unless_repeated(&actor, "advertise", &subject);
-    Ok(Json(json!({})))
+    Ok(Json(EmptyResponse {}))
 }
 
 /// Returns the gateways that recently reported ready. With this set the registry can refuse the
 /// second of two concurrent drains if it would leave no ready gateway.
 fn ready_gateways(state: &GatewayState, now: Instant) -> BTreeSet<NodeId> {
-    let own = state.node.id();
-    let nodes = state.gateways().into_iter().map(|gateway| gateway.node);
-    let own_ready = state.readiness_blockers().is_empty();
-    let soft = state.soft();
-    let reports_ready = |node| soft.siblings.get(now, node).is_some_and(|(status, _)| status.ready);
-    let is_ready = |node| reports_ready(node) && soft.siblings.dead_for(now, node).is_none();
+    let own = state.replica.node.id();
+    let nodes = state.replica.gateways().into_iter().map(|gateway| gateway.node);
+    let own_ready = state.status.readiness_blockers().is_empty();
+    let statuses = state.siblings.read();
+    let reports_ready = |node| statuses.get(now, node).is_some_and(|(status, _)| status.ready);
+    let is_ready = |node| reports_ready(node) && statuses.dead_for(now, node).is_none();
     nodes.filter(|node| if *node == own { own_ready } else { is_ready(*node) }).collect()
 }
 
 /// Refuses to remove the only voter: no leader could be elected, and the registry would be lost.
-fn ensure_not_last_voter(state: &GatewayState, node: NodeId) -> Result<(), ApiError> {
-    let voters = state.registry.status().voters;
+fn ensure_not_last_voter(replica: &ClusterReplica, node: NodeId) -> Result<(), ApiError> {
+    let voters = replica.registry.status().voters;
     if !voters.contains(&node) || voters.len() > 1 {
         return Ok(());
     }
@@ -103,15 +102,15 @@ pub(super) async fn remove(
     State(state): State<GatewayState>,
     actor: AuditActor,
     PathParam(node): PathParam,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RemovedGateway>, ApiError> {
     let node: NodeId = parse_field("gateway", &node)?;
-    ensure_not_last_voter(&state, node)?;
+    ensure_not_last_voter(&state.replica, node)?;
     let revoked_until =
         causeway_runtime::clock::unix_now() + (GATEWAY_SVID_TTL + CLOCK_SKEW_MARGIN).as_secs();
-    propose_change(&state, &actor, RemoveGateway { node, revoked_until }).await?;
+    propose_change(&state.replica, &actor, RemoveGateway { node, revoked_until }).await?;
     tracing::warn!(gateway = %node, by = actor.0, "gateway removed");
-    let left = wait_until_removed(&state, node).await;
-    Ok(Json(json!({ "left": left })))
+    let left = wait_until_removed(&state.replica, node).await;
+    Ok(Json(RemovedGateway { left }))
 }
 
 /// Combines a gateway's registered facts with live state.
@@ -126,28 +125,28 @@ impl<'h> GatewayInfoBuilder<'h> {
     fn new(state: &'h GatewayState) -> Self {
         Self {
             state,
-            status: state.registry.status(),
+            status: state.replica.registry.status(),
             paths: state.forwarder.paths(),
-            catalog: state.catalog(),
+            catalog: state.replica.catalog(),
         }
     }
 
     fn build(&self, facts: &GatewayFacts) -> GatewayDetail {
         let node = facts.node;
-        let own = node == self.state.node.id();
+        let own = node == self.state.replica.node.id();
         let path = self.paths.iter().find(|path| path.cluster.is_none() && path.node == node);
         let now = Instant::now();
         let reported = if own {
-            Some((self.state.own_status(), Duration::ZERO))
+            Some((self.state.status.report(), Duration::ZERO))
         } else {
             self.last_status(now, node)
         };
         let newest = self.catalog.revision().0;
         // A dead gateway's last report is out of date.
-        let alive = own || self.state.soft().siblings.dead_for(now, node).is_none();
+        let alive = own || self.state.siblings.read().dead_for(now, node).is_none();
         GatewayDetail {
             node: node.to_string(),
-            name: self.state.gateway_name(node).map(|name| name.to_string()),
+            name: self.state.siblings.gateway_name(node).map(|name| name.to_string()),
             role: facts.role.to_string(),
             registry: registry_role(node, &self.status).to_owned(),
             draining: self.catalog.is_draining(node),
@@ -161,7 +160,7 @@ impl<'h> GatewayInfoBuilder<'h> {
             attached: reported.as_ref().filter(|_| alive).map(|(status, _)| status.attached),
             packets_per_second: match own {
                 true => self.state.telemetry.own_load().packets_per_second,
-                false => self.state.soft().siblings.packets_per_second(node).filter(|_| alive),
+                false => self.state.siblings.read().packets_per_second(node).filter(|_| alive),
             },
             release: reported.as_ref().map(|(status, _)| status.release.clone()),
             up_seconds: reported.as_ref().map(|(status, _)| status.up_secs),
@@ -175,7 +174,7 @@ impl<'h> GatewayInfoBuilder<'h> {
         now: Instant,
         node: NodeId,
     ) -> Option<(causeway_wire::peer::GatewayStatus, Duration)> {
-        self.state.soft().siblings.get(now, node).map(|(status, ago)| (status.clone(), ago))
+        self.state.siblings.read().get(now, node).map(|(status, ago)| (status.clone(), ago))
     }
 }
 
@@ -193,14 +192,14 @@ fn registry_role(node: NodeId, status: &RegistryStatus) -> &'static str {
 }
 
 /// Waits for `node` to leave the group and returns whether it did.
-async fn wait_until_removed(state: &GatewayState, node: NodeId) -> bool {
+async fn wait_until_removed(replica: &ClusterReplica, node: NodeId) -> bool {
     let deadline = tokio::time::Instant::now() + REMOVAL_TIMEOUT;
     loop {
-        let status = state.registry.status();
+        let status = replica.registry.status();
         if !status.voters.contains(&node) && !status.learners.contains(&node) {
             return true;
         }
-        if tokio::time::Instant::now() >= deadline || node == state.node.id() {
+        if tokio::time::Instant::now() >= deadline || node == replica.node.id() {
             return false;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -225,7 +224,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_last_responsive_gateway_cannot_be_drained() {
         let fixture = Fixture::start().await;
-        let own = fixture.state.node.id();
+        let own = fixture.state.replica.node.id();
         let try_drain = async || {
             let answer = drain(
                 State(fixture.state.clone()),
@@ -236,14 +235,14 @@ mod tests {
             answer.await.map(drop).map_err(|error| (error.status.as_u16(), error.problem.reason))
         };
         assert_eq!(try_drain().await, Err((409, "gateway-last-in-use".into())));
-        let facts = GatewayFacts { node: NodeId(2), ..fixture.state.gateways().remove(0) };
-        let added = fixture.state.propose("test", AddGateway { facts }).await.unwrap();
-        fixture.state.registry.wait_applied(added.revision, SOON).await.unwrap();
+        let facts = GatewayFacts { node: NodeId(2), ..fixture.state.replica.gateways().remove(0) };
+        let added = fixture.state.replica.propose("test", AddGateway { facts }).await.unwrap();
+        fixture.state.replica.registry.wait_applied(added.revision, SOON).await.unwrap();
         // A member that never reported its status cannot take over the traffic.
         assert_eq!(try_drain().await, Err((409, "gateway-last-in-use".into())));
         let report_status = |ready| {
-            let status = GatewayStatus { ready, ..fixture.state.own_status() };
-            fixture.state.soft().siblings.handle_status(Instant::now(), NodeId(2), status);
+            let status = GatewayStatus { ready, ..fixture.state.status.report() };
+            fixture.state.siblings.handle_status(Instant::now(), NodeId(2), status);
         };
         // Nor can one whose disk is full.
         report_status(false);
@@ -255,18 +254,19 @@ mod tests {
         );
         fixture.state.forwarder.update(|inputs| inputs.ready = true);
         let deadline = Instant::now() + SOON;
-        while !fixture.state.readiness_blockers().is_empty() {
-            assert!(Instant::now() < deadline, "{:?}", fixture.state.readiness_blockers());
+        while !fixture.state.status.readiness_blockers().is_empty() {
+            assert!(Instant::now() < deadline, "{:?}", fixture.state.status.readiness_blockers());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         report_status(true);
         assert_eq!(ready_gateways(&fixture.state, Instant::now()), [own, NodeId(2)].into());
         assert_eq!(try_drain().await, Ok(()));
-        assert!(fixture.state.catalog().is_draining(own));
+        assert!(fixture.state.replica.catalog().is_draining(own));
         // Gateway 2 accepted its own drain while it still saw this one in service.
         let ready = [own].into();
         let second = fixture
             .state
+            .replica
             .propose("test", DrainGateway { node: NodeId(2), draining: true, ready })
             .await;
         assert_eq!(second.unwrap_err().reason(), "gateway-last-in-use");

@@ -18,13 +18,14 @@ pub(super) async fn run(
     JsonBody(request): JsonBody<LinkBenchRequest>,
 ) -> Result<Json<LinkBenchResult>, ApiError> {
     let length = seconds("seconds", request.seconds.map(u64::from), 3, MAX_BENCH.as_secs())?;
-    let cluster = require_link(&state.catalog(), &parse_field("cluster", &name)?)?.peer.id;
+    let cluster = require_link(&state.replica.catalog(), &parse_field("cluster", &name)?)?.peer.id;
     let failed = |error: LinkQueryError| {
         let message = format!("cannot measure the link to {name}: {error}");
         ApiError::new(StatusCode::CONFLICT, "bench-failed", message)
     };
-    let link = state.link_connection(cluster).map_err(failed)?;
-    let measured = bench(&state, &link, Duration::from_secs(length)).await.map_err(failed)?;
+    let link = state.telemetry.links.link_connection(cluster).map_err(failed)?;
+    let measured =
+        bench(&state.telemetry, &link, Duration::from_secs(length)).await.map_err(failed)?;
     let paths = state.forwarder.paths();
     let over_tcp = paths.iter().any(|path| path.node == link.node && path.over_tcp);
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);

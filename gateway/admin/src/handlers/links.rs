@@ -12,8 +12,8 @@ use crate::propose::propose_change;
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{
-    AcceptInviteRequest, ApiWarning, CreatedToken, InviteRequest, LinkGatewayInfo, LinkInfo,
-    LinkPolicyRequest, LinkSummary, PauseRequest,
+    AcceptInviteRequest, ApiWarning, CreatedToken, EmptyResponse, InviteRequest, LinkGatewayInfo,
+    LinkInfo, LinkPolicyRequest, LinkSummary, PauseRequest,
 };
 use causeway_catalog::{
     Catalog, ChangeIf, CommandRefusal, LinkRecord, MergeRule, PauseLink, RemoveLink, SetLinkPolicy,
@@ -22,13 +22,12 @@ use causeway_federation::OfferConflict;
 use causeway_forwarder::PathStatus;
 use causeway_gateway_links as linking;
 use causeway_gateway_state::link_health::PairStats;
-use causeway_gateway_state::{GatewayState, LinkedCluster};
+use causeway_gateway_state::{GatewayState, LinkTable, LinkedCluster, ServiceViews};
 use causeway_model::{
     ClusterId, ClusterName, GatewayFacts, Label, NodeId, ServiceName, StalePolicy,
 };
 use causeway_wire::join_token::LinkToken;
 use data_encoding::HEXLOWER;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -43,7 +42,7 @@ const OVER_LIMIT_MESSAGE: &str =
     "it offers more services than the per-cluster import limit: export fewer from there";
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<LinkInfo>> {
-    let catalog = state.catalog();
+    let catalog = state.replica.catalog();
     let paths = state.forwarder.paths();
     Json(catalog.links().map(|link| link_to_api(&state, link, &paths, Vec::new())).collect())
 }
@@ -53,13 +52,13 @@ pub(super) async fn show(
     PathParam(cluster): PathParam,
 ) -> Result<Json<LinkInfo>, ApiError> {
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
-    let catalog = state.catalog();
+    let catalog = state.replica.catalog();
     let link = require_link(&catalog, &cluster)?;
     Ok(Json(link_to_api(
         &state,
         link,
         &state.forwarder.paths(),
-        refused(&state, link.peer.id).await,
+        refused(&state.links, &state.services, link.peer.id).await,
     )))
 }
 
@@ -67,11 +66,11 @@ pub(super) async fn remove(
     State(state): State<GatewayState>,
     actor: AuditActor,
     PathParam(cluster): PathParam,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
-    propose_change(&state, &actor, RemoveLink { cluster: cluster.clone() }).await?;
+    propose_change(&state.replica, &actor, RemoveLink { cluster: cluster.clone() }).await?;
     tracing::info!(%cluster, by = actor.0, "link removed");
-    Ok(Json(json!({})))
+    Ok(Json(EmptyResponse {}))
 }
 
 pub(super) async fn pause(
@@ -81,8 +80,12 @@ pub(super) async fn pause(
     JsonBody(request): JsonBody<PauseRequest>,
 ) -> Result<Json<LinkInfo>, ApiError> {
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
-    propose_change(&state, &actor, PauseLink { cluster: cluster.clone(), paused: request.paused })
-        .await?;
+    propose_change(
+        &state.replica,
+        &actor,
+        PauseLink { cluster: cluster.clone(), paused: request.paused },
+    )
+    .await?;
     tracing::info!(%cluster, paused = request.paused, by = actor.0, "link pause state changed");
     show(State(state), PathParam(cluster.to_string())).await
 }
@@ -96,7 +99,7 @@ pub(super) async fn policy(
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     // Omitted fields keep their value, so the change is conditional to avoid reverting a concurrent
     // update.
-    let catalog = state.registry.current().await?;
+    let catalog = state.replica.registry.current().await?;
     let was = catalog.link_precondition(&cluster);
     let link = require_link(&catalog, &cluster)?;
     let namespaces = request.merge_namespaces.as_deref();
@@ -108,7 +111,7 @@ pub(super) async fn policy(
     let stale = request.stale.map_or(Ok(link.stale), check_stale_policy)?;
     let transit = request.transit.unwrap_or(link.transit);
     let policy = SetLinkPolicy { cluster: cluster.clone(), merge_namespaces, stale, transit };
-    propose_change(&state, &actor, ChangeIf { was, change: policy.into() }).await?;
+    propose_change(&state.replica, &actor, ChangeIf { was, change: policy.into() }).await?;
     let warnings = namespace_warnings(&state, namespaces);
     let Json(link) = show(State(state), PathParam(cluster.to_string())).await?;
     Ok(Json(LinkInfo { warnings, ..link }))
@@ -139,14 +142,15 @@ pub(super) async fn invite(
 ) -> Result<Json<CreatedToken>, ApiError> {
     let for_cluster: Option<ClusterName> =
         parse_optional_field("for_cluster", request.for_cluster.as_deref())?;
-    if for_cluster.as_ref() == Some(&state.node.cluster().name) {
+    if for_cluster.as_ref() == Some(&state.replica.node.cluster().name) {
         return Err(ApiError::invalid(
             "for_cluster",
             "that is this cluster: name the cluster that should accept the invite, or omit it",
         ));
     }
     let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_INVITE_TTL_SECS, MAX_TTL_SECS)?;
-    let token = linking::invite(&state, &actor.0, for_cluster, Duration::from_secs(ttl)).await?;
+    let token =
+        linking::invite(&state.replica, &actor.0, for_cluster, Duration::from_secs(ttl)).await?;
     let (id, expires_at) = (token.core.id_text(), token.core.expires_at);
     tracing::info!(token = id, by = actor.0, "link invite created");
     Ok(Json(CreatedToken { id, token: token.to_string(), expires_at, warnings: Vec::new() }))
@@ -160,10 +164,10 @@ pub(super) async fn accept(
     let token: LinkToken = request.token.parse()?;
     let merge = merge_rule(request.merge_namespaces.as_deref())?;
     let cluster = linking::accept(&state, &actor.0, &token, merge).await?;
-    let mut catalog = state.catalog();
+    let mut catalog = state.replica.catalog();
     if catalog.link(&cluster).is_none() {
         // This replica lags behind the leader.
-        catalog = state.registry.current().await?;
+        catalog = state.replica.registry.current().await?;
     }
     tracing::info!(%cluster, by = actor.0, "linked");
     let link = require_link(&catalog, &cluster)?;
@@ -203,7 +207,7 @@ fn link_to_api(
 ) -> LinkInfo {
     let summary = link_summary(state, link);
     let peer = &link.peer;
-    let live = state.with_peer(peer.id, LiveLinkState::from_peer).unwrap_or_default();
+    let live = state.links.with_peer(peer.id, LiveLinkState::from_peer).unwrap_or_default();
     let choice = state.forwarder.path_choice(peer.id);
     LinkInfo {
         cluster: summary.cluster,
@@ -214,7 +218,7 @@ fn link_to_api(
         stale_for: summary.stale_for,
         established_at: link.established_at,
         imports: live.imports,
-        exports: state.catalog().exports_to(&peer.name).count() as u64,
+        exports: state.replica.catalog().exports_to(&peer.name).count() as u64,
         refused,
         gateways: link
             .gateways
@@ -236,8 +240,8 @@ fn link_to_api(
         stale: link.stale,
         transit: link.transit,
         via: linking::via(state, peer.id),
-        paths: path_choice::to_api(state, peer.id, &choice),
-        path_choice: path_choice::explain(state, &choice),
+        paths: path_choice::to_api(&state.replica, &state.forwarder, peer.id, &choice),
+        path_choice: path_choice::explain(&state.replica, &state.forwarder, &choice),
         warnings: Vec::new(),
     }
 }
@@ -309,8 +313,8 @@ fn gateway_to_api(
 
 /// Lists the excluded offers of `cluster` with reasons: refused ones, newest first, then those with
 /// conflicting definitions.
-async fn refused(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
-    let (mut refused, offered) = state
+async fn refused(links: &LinkTable, services: &ServiceViews, cluster: ClusterId) -> Vec<String> {
+    let (mut refused, offered) = links
         .with_peer(cluster, |peer| {
             let newest = peer
                 .refused
@@ -331,7 +335,7 @@ async fn refused(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
         if count % 256 == 255 {
             tokio::task::yield_now().await;
         }
-        let conflicts = state.service(name, state.operator_requester()).conflicts;
+        let conflicts = services.view(name, services.operator_requester()).conflicts;
         refused.extend(
             conflicts.iter().filter(|conflict| conflict.cluster == cluster).map(describe_conflict),
         );

@@ -8,7 +8,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use causeway_api::sidecars::{LogLevelRequest, LogLevelResponse};
-use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_gateway_state::{
+    ChangeFeed, ClusterPeers, ClusterReplica, GatewayState, SiblingGateways,
+};
 use causeway_model::{NodeId, ServiceName, WorkloadId};
 use causeway_wire::telemetry::siblings::{MAX_LOG_TARGETS, RelayedLogFilter};
 use causeway_wire::telemetry::{MAX_TEXT, SetLogFilter};
@@ -18,7 +20,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn set(
-    State((state, peers)): State<(GatewayState, ClusterPeers)>,
+    State(state): State<GatewayState>,
+    Extension(peers): Extension<ClusterPeers>,
     Extension(actions): Extension<ActionLog>,
     actor: AuditActor,
     JsonBody(request): JsonBody<LogLevelRequest>,
@@ -26,7 +29,7 @@ pub(super) async fn set(
     let change = parse_change(&request)?;
     let (seconds, filter) = (change.seconds, change.filter.clone());
     let mut response = LogLevelResponse { processes: Vec::new(), skipped: Vec::new(), seconds };
-    let gateways = named_gateways(&state, &request.target);
+    let gateways = named_gateways(&state.replica, &state.siblings, &request.target);
     let workloads = gateways.is_empty().then(|| named_workloads(&state, &request.target));
     let workloads = workloads.transpose()?;
     let subject = match filter.as_str() {
@@ -38,7 +41,10 @@ pub(super) async fn set(
     tracing::info!(by = actor.0, processes = request.target, filter, seconds, "log filter changed");
     match workloads {
         Some(workloads) => tell_sidecars(&state, &peers, workloads, change, &mut response).await,
-        None => tell_gateways(&state, &peers, gateways, change, &mut response).await,
+        None => {
+            tell_gateways(&state.replica, &state.changes, &peers, gateways, change, &mut response)
+                .await
+        }
     }
     recorded.await;
     Ok(Json(response))
@@ -57,20 +63,25 @@ fn parse_change(request: &LogLevelRequest) -> Result<SetLogFilter, ApiError> {
     Ok(SetLogFilter { filter, seconds: u32::try_from(seconds).unwrap_or(u32::MAX) })
 }
 
-fn named_gateways(state: &GatewayState, target: &str) -> Vec<NodeId> {
+fn named_gateways(
+    replica: &ClusterReplica,
+    siblings: &SiblingGateways,
+    target: &str,
+) -> Vec<NodeId> {
     let is_named = |node: &NodeId| {
         target == "gateways"
             || target.parse().is_ok_and(|named: NodeId| named == *node)
-            || state.gateway_name(*node).is_some_and(|name| name.to_string() == target)
+            || siblings.gateway_name(*node).is_some_and(|name| name.to_string() == target)
     };
-    state.gateways().iter().map(|gateway| gateway.node).filter(is_named).collect()
+    replica.gateways().iter().map(|gateway| gateway.node).filter(is_named).collect()
 }
 
 fn named_workloads(state: &GatewayState, target: &str) -> Result<Vec<WorkloadId>, ApiError> {
     let (id, service) = (target.parse::<WorkloadId>().ok(), target.parse::<ServiceName>().ok());
-    let mut workloads: Vec<_> = id.filter(|id| state.is_alive(*id)).into_iter().collect();
+    let mut workloads: Vec<_> = id.filter(|id| state.workloads.is_alive(*id)).into_iter().collect();
     if let Some(service) = &service {
-        workloads.extend(state.soft().presence.endpoints(service).map(|row| row.workload));
+        workloads
+            .extend(state.workloads.read().presence.endpoints(service).map(|row| row.workload));
     }
     if workloads.is_empty() {
         let message = format!(
@@ -86,7 +97,8 @@ fn named_workloads(state: &GatewayState, target: &str) -> Result<Vec<WorkloadId>
 }
 
 async fn tell_gateways(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    changes: &ChangeFeed,
     peers: &ClusterPeers,
     nodes: Vec<NodeId>,
     change: SetLogFilter,
@@ -94,8 +106,8 @@ async fn tell_gateways(
 ) {
     let request = &RelayedLogFilter { workloads: Vec::new(), change };
     let requests = nodes.into_iter().map(|node| async move {
-        let result = match node == state.node.id() {
-            true => state.change_log_filter(request.clone()).is_ok(),
+        let result = match node == replica.node.id() {
+            true => changes.change_log_filter(request.clone()).is_ok(),
             false => peers.request(node, request.clone().into(), TIMEOUT).await.is_ok(),
         };
         (node, result)
@@ -123,6 +135,6 @@ async fn tell_sidecars(
     }
     let request = RelayedLogFilter { workloads, change };
     // only fails for a gateway's own filter
-    let _ = state.change_log_filter(request.clone());
-    state.tell_gateways(peers, request.into()).await;
+    let _ = state.changes.change_log_filter(request.clone());
+    state.replica.tell_gateways(peers, request.into()).await;
 }

@@ -6,13 +6,11 @@ use crate::name_check::NameChecker;
 use crate::propose::{propose_change, propose_command};
 use axum::Json;
 use axum::extract::State;
-use causeway_api::{RevocationInfo, RevokeRequest};
+use causeway_api::{EmptyResponse, ReinstateQuery, RevocationInfo, RevokeRequest};
 use causeway_catalog::{Reinstate, RevocationRecord};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{GatewayState, LiveWorkloads};
 use causeway_identity::SVID_TTL;
 use causeway_model::{RevokedSubject, WorkloadId};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -20,7 +18,7 @@ use std::time::Duration;
 pub(super) const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(3600);
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<RevocationInfo>> {
-    Json(state.catalog().revoked().map(revocation_to_api).collect())
+    Json(state.replica.catalog().revoked().map(revocation_to_api).collect())
 }
 
 fn revocation_to_api(revoked: &RevocationRecord) -> RevocationInfo {
@@ -41,13 +39,13 @@ pub(super) async fn revoke(
     let subjects: BTreeSet<RevokedSubject> =
         match (&request.identity, &request.key, &request.workload) {
             (Some(identity), None, None) => [RevokedSubject::Identity(parse_identity(
-                &state.node.cluster().trust_domain,
+                &state.replica.node.cluster().trust_domain,
                 identity,
             )?)]
             .into(),
             (None, Some(key), None) => [parse_field("key", key)?].into(),
             (None, None, Some(workload)) => {
-                workload_keys(&state, parse_field("workload", workload)?)?
+                workload_keys(&state.workloads, parse_field("workload", workload)?)?
             }
             _ => {
                 return Err(ApiError::invalid(
@@ -62,7 +60,7 @@ pub(super) async fn revoke(
     let (issued_before, by) = (command.at, command.by.clone());
     let named = request.identity.as_deref();
     let warning = named.and_then(|name| NameChecker::new(&state).check_revoked_identity(name));
-    propose_command(&state, command).await?;
+    propose_command(&state.replica, command).await?;
     for subject in &subjects {
         tracing::warn!(%subject, by, "certificates revoked");
     }
@@ -79,10 +77,10 @@ pub(super) async fn revoke(
 /// Returns the keys of a live workload's current SVID and of earlier ones that its connections may
 /// still use.
 fn workload_keys(
-    state: &GatewayState,
+    workloads: &LiveWorkloads,
     workload: WorkloadId,
 ) -> Result<BTreeSet<RevokedSubject>, ApiError> {
-    let keys = state.soft().presence.svid_keys(workload);
+    let keys = workloads.read().presence.svid_keys(workload);
     if keys.is_empty() {
         let message = format!(
             "no live workload {workload} found: list workloads with `causeway workloads`, or \
@@ -93,28 +91,21 @@ fn workload_keys(
     Ok(keys.into_iter().map(RevokedSubject::Key).collect())
 }
 
-/// Query parameters of a request to remove a revocation.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ReinstateQuery {
-    subject: String,
-}
-
 pub(super) async fn reinstate(
     State(state): State<GatewayState>,
     actor: AuditActor,
     QueryParams(query): QueryParams<ReinstateQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     let subject = match query.subject.strip_prefix("key:") {
         Some(_) => parse_field("subject", &query.subject)?,
         None => RevokedSubject::Identity(parse_identity(
-            &state.node.cluster().trust_domain,
+            &state.replica.node.cluster().trust_domain,
             &query.subject,
         )?),
     };
-    propose_change(&state, &actor, Reinstate { subject: subject.clone() }).await?;
+    propose_change(&state.replica, &actor, Reinstate { subject: subject.clone() }).await?;
     tracing::warn!(%subject, by = actor.0, "revocation removed");
-    Ok(Json(json!({})))
+    Ok(Json(EmptyResponse {}))
 }
 
 #[cfg(test)]
@@ -130,11 +121,14 @@ mod tests {
         let state = &fixture.state;
         let row = |workload: u64, keys: [u8; 2]| WorkloadRow {
             workload: WorkloadId(workload),
-            identity: format!("spiffe://{}/ns/shop/sa/a", state.node.cluster().trust_domain)
-                .parse()
-                .unwrap(),
+            identity: format!(
+                "spiffe://{}/ns/shop/sa/a",
+                state.replica.node.cluster().trust_domain
+            )
+            .parse()
+            .unwrap(),
             services: Vec::new(),
-            locality: state.node.locality().clone(),
+            locality: state.replica.node.locality().clone(),
             weight: 1,
             overlay: Vec::new(),
             release: "1.0.0".into(),
@@ -147,8 +141,8 @@ mod tests {
         // Another workload shares its oldest key.
         for row in [row(7, [2, 1]), row(8, [3, 1])] {
             let workload = row.workload;
-            state.attach(row).unwrap();
-            state.soft().presence.handle_detach(Instant::now(), workload);
+            state.workloads.attach(row).unwrap();
+            state.workloads.update_presence(|it| it.handle_detach(Instant::now(), workload));
         }
         let request =
             RevokeRequest { workload: Some(WorkloadId(7).to_string()), ..RevokeRequest::default() };
@@ -160,13 +154,13 @@ mod tests {
         let subjects: Vec<String> = made.into_iter().map(|made| made.subject).collect();
         assert_eq!(subjects, ["01", "02"].map(|byte| format!("key:{}", byte.repeat(32))));
         let began = Instant::now();
-        while state.is_alive(WorkloadId(7)) {
+        while state.workloads.is_alive(WorkloadId(7)) {
             assert!(began.elapsed() < Duration::from_secs(2), "its probes keep it alive");
-            state.mark_seen(WorkloadId(7));
-            state.mark_seen(WorkloadId(8));
+            state.workloads.mark_seen(WorkloadId(7));
+            state.workloads.mark_seen(WorkloadId(8));
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        assert!(state.is_alive(WorkloadId(8)), "it has a key that is good");
+        assert!(state.workloads.is_alive(WorkloadId(8)), "it has a key that is good");
         let request =
             RevokeRequest { workload: Some(WorkloadId(7).to_string()), ..RevokeRequest::default() };
         let error = revoke(State(state.clone()), AuditActor("test".into()), JsonBody(request))

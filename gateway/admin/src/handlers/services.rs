@@ -22,14 +22,14 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use causeway_api::{ApiWarning, ServiceDetail, ServiceInfo, ServicePage, ServiceQuery};
 use causeway_catalog::CommandRefusal;
-use causeway_gateway_state::{GatewayState, WatchCursor};
+use causeway_gateway_state::{ClusterReplica, GatewayState, WatchCursor};
 use causeway_model::ServiceName;
 use filter::ServiceFilter;
 use page::PageRequest;
 use std::time::Duration;
 use view::service;
 
-/// Services processed per hold of the soft state lock before yielding.
+/// Services processed per hold of the state's locks before yielding.
 const BATCH_SIZE: usize = 64;
 /// How long a watch resumed from another gateway waits for the local replica to catch up.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ pub(super) async fn list(
         ));
     }
     if let Some(position) = resume {
-        catch_up(&state, position).await?;
+        catch_up(&state.replica, position).await?;
     }
     Ok(watch::stream(state, filter, resume.filter(|_| !query.anew)))
 }
@@ -88,8 +88,8 @@ fn query_warnings(state: &GatewayState, query: &ServiceQuery) -> Vec<ApiWarning>
 
 /// Waits until the local replica reaches the client's revision, so that the client never receives
 /// older state.
-async fn catch_up(state: &GatewayState, position: WatchCursor) -> Result<(), ApiError> {
-    state.registry.wait_applied(position.revision, RESUME_TIMEOUT).await.map_err(|lagging| {
+async fn catch_up(replica: &ClusterReplica, position: WatchCursor) -> Result<(), ApiError> {
+    replica.registry.wait_applied(position.revision, RESUME_TIMEOUT).await.map_err(|lagging| {
         let message = format!(
             "the watch is ahead of this gateway: {lagging}; retry shortly or on another gateway, \
              or watch without resume"

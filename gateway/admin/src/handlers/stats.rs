@@ -8,7 +8,8 @@ use axum::Json;
 use axum::extract::State;
 use causeway_api::sidecars::SidecarInfo;
 use causeway_api::stats::{EdgesResponse, ServiceActivity, StatsQuery, StatsResponse};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::telemetry::TelemetryState;
+use causeway_gateway_state::{GatewayState, ServiceViews};
 use causeway_model::{Label, ServiceName};
 use causeway_stats::{EdgeKey, MAX_WINDOW};
 use causeway_wire::telemetry::details::GroupedBy;
@@ -34,10 +35,12 @@ impl StatsSelection {
         }
         let service = parse_optional_field("service", query.service.as_deref())?;
         if let Some(service) = &service {
-            require_service(state, service)?;
+            require_service(&state.services, &state.telemetry, service)?;
         }
         if let Some(name) = &query.cluster
-            && !ClusterDirectory::new(state).all().any(|cluster| cluster.name.as_str() == name)
+            && !ClusterDirectory::new(&state.replica)
+                .all()
+                .any(|cluster| cluster.name.as_str() == name)
         {
             let name: causeway_model::ClusterName = parse_field("cluster", name)?;
             let error = ApiError::from_reason("link-unknown", format!("{name} is not linked"));
@@ -58,9 +61,13 @@ impl StatsSelection {
 }
 
 /// Refuses a service that no cluster offers and nobody has called in the last hour.
-pub(super) fn require_service(state: &GatewayState, service: &ServiceName) -> Result<(), ApiError> {
-    if state.service(service, state.operator_requester()).view.offers.is_empty()
-        && !state.telemetry.store().has_service(service)
+pub(super) fn require_service(
+    services: &ServiceViews,
+    telemetry: &TelemetryState,
+    service: &ServiceName,
+) -> Result<(), ApiError> {
+    if services.view(service, services.operator_requester()).view.offers.is_empty()
+        && !telemetry.store().has_service(service)
     {
         let message =
             format!("{service} is not in this cluster, and no linked cluster exports it here");
@@ -76,8 +83,8 @@ pub(super) async fn list(
 ) -> Result<Json<StatsResponse>, ApiError> {
     let selection = StatsSelection::parse(&state, query)?;
     let totals = ServiceTotals::gather(&state, selection.window, PATIENCE).await;
-    let mut offers = OfferIndex::scan(&state).await;
-    offers.load(&state, selection.service.iter().cloned().collect());
+    let mut offers = OfferIndex::scan(&state.services).await;
+    offers.load(&state.services, selection.service.iter().cloned().collect());
     let mut services = totals.services(&state, &mut offers, |name| selection.selects(name));
     services.retain(|service| selection.selects_cluster(service.cluster.as_deref()));
     Ok(Json(StatsResponse {
@@ -97,20 +104,22 @@ pub(super) async fn show(
     let selection = StatsSelection::parse(&state, StatsQuery { service: Some(name), ..query })?;
     let window = selection.window;
     let totals = ServiceTotals::gather(&state, window, PATIENCE).await;
-    let mut offers = OfferIndex::scan(&state).await;
-    offers.load(&state, vec![service.clone()]);
+    let mut offers = OfferIndex::scan(&state.services).await;
+    offers.load(&state.services, vec![service.clone()]);
     let clusters = totals.services(&state, &mut offers, |name| *name == service);
     let is_callee = |key: &EdgeKey| offers.served_by(&key.caller).contains(&service);
-    let (history, recent) = traffic::history(&state, &service);
+    let (history, recent) = traffic::history(&state.telemetry, &service);
     Ok(Json(ServiceActivity {
         service: service.to_string(),
         window_seconds: totals.seconds(),
         clusters,
-        callers: traffic::edges_where(&state, window, &offers, |key| key.service == service),
-        callees: traffic::edges_where(&state, window, &offers, is_callee),
+        callers: traffic::edges_where(&state.replica, &state.telemetry, window, &offers, |key| {
+            key.service == service
+        }),
+        callees: traffic::edges_where(&state.replica, &state.telemetry, window, &offers, is_callee),
         endpoints: traffic::endpoints(&state, &service, window),
-        routes: traffic::groups(&state, &service, GroupedBy::Route, window),
-        paths: traffic::groups(&state, &service, GroupedBy::Path, window),
+        routes: traffic::groups(&state.telemetry, &service, GroupedBy::Route, window),
+        paths: traffic::groups(&state.telemetry, &service, GroupedBy::Path, window),
         history,
         recent,
     }))
@@ -121,12 +130,13 @@ pub(super) async fn edges(
     QueryParams(query): QueryParams<StatsQuery>,
 ) -> Result<Json<EdgesResponse>, ApiError> {
     let selection = StatsSelection::parse(&state, query)?;
-    let offers = OfferIndex::scan(&state).await;
+    let offers = OfferIndex::scan(&state.services).await;
     let select = |key: &EdgeKey| {
         let mut services = offers.served_by(&key.caller).iter().chain([&key.service]);
         services.any(|service| selection.selects(service))
     };
-    let mut edges = traffic::edges_where(&state, selection.window, &offers, select);
+    let mut edges =
+        traffic::edges_where(&state.replica, &state.telemetry, selection.window, &offers, select);
     edges.retain(|edge| {
         selection.selects_cluster(edge.cluster.as_deref())
             || selection.selects_cluster(Some(&edge.caller_cluster))

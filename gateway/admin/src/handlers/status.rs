@@ -4,29 +4,29 @@ use super::links::link_summary;
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{PacketTotals, RegistryInfo, StatusResponse};
-use causeway_catalog::Catalog;
 use causeway_forwarder::{DropReason, ForwarderTotals};
 use causeway_gateway_state::GatewayState;
 use causeway_runtime::clock::unix_secs;
 use causeway_store::RegistryStatus;
 use causeway_wire::view::VersionInfo;
-use std::collections::BTreeMap;
 
 pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusResponse> {
     let (attached, workloads, imports) = {
-        let soft = state.soft();
-        let imports: usize = soft.peers.values().map(|peer| peer.imports.len()).sum();
-        (soft.attached.len(), soft.presence.workload_count(), imports)
+        let live = state.workloads.read();
+        let imports: usize = state.links.read().values().map(|peer| peer.imports.len()).sum();
+        (live.attached.len(), live.presence.workload_count(), imports)
     };
-    let (cluster, catalog, node) = (state.cluster(), state.catalog(), &state.node);
-    let registry_status = state.registry.status();
-    let not_ready = state.readiness_blockers();
+    let (cluster, catalog, node) =
+        (state.replica.cluster(), state.replica.catalog(), &state.replica.node);
+    let registry_status = state.replica.registry.status();
+    let names = state.siblings.names().into_iter();
+    let not_ready = state.status.readiness_blockers();
     Json(StatusResponse {
         cluster: cluster.name.to_string(),
         cluster_id: cluster.id.get(),
         trust_domain: cluster.trust_domain.to_string(),
         node: node.id().to_string(),
-        names: gateway_names(&state, &catalog),
+        names: names.map(|(node, name)| (node.to_string(), name.to_string())).collect(),
         role: node.role().to_string(),
         release: VersionInfo::current().release,
         region: node.locality().region.clone(),
@@ -34,7 +34,7 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusRespon
         ready: not_ready.is_empty(),
         not_ready,
         listen: to_strings(&state.forwarder.sockets().listen),
-        advertised: to_strings(&node.addresses()),
+        advertised: to_strings(node.addresses()),
         registry: registry(&registry_status),
         attached: attached as u64,
         workloads: workloads as u64,
@@ -44,12 +44,6 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusRespon
         packets: packets(&state.forwarder.totals()),
         svid_expires_at: unix_secs(node.svid().current().not_after()),
     })
-}
-
-fn gateway_names(state: &GatewayState, catalog: &Catalog) -> BTreeMap<String, String> {
-    let named =
-        catalog.gateways().filter_map(|facts| Some((facts.node, state.gateway_name(facts.node)?)));
-    named.map(|(node, name)| (node.to_string(), name.to_string())).collect()
 }
 
 fn registry(status: &RegistryStatus) -> RegistryInfo {
@@ -74,8 +68,8 @@ fn packets(totals: &ForwarderTotals) -> PacketTotals {
     }
 }
 
-pub(super) fn to_strings(values: &[impl ToString]) -> Vec<String> {
-    values.iter().map(ToString::to_string).collect()
+pub(super) fn to_strings(values: impl IntoIterator<Item: ToString>) -> Vec<String> {
+    values.into_iter().map(|value| value.to_string()).collect()
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use super::stats::require_service;
 use crate::error::ApiError;
 use crate::extract::{QueryParams, parse_optional_field};
 use crate::traffic::{ClusterDirectory, caller_name, side_name};
-use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
 use causeway_api::tap::{TapEventInfo, TapPage, TapQuery};
 use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_model::{ClusterId, Label, SpiffeId, account};
@@ -15,14 +15,15 @@ use causeway_wire::telemetry::{MAX_TEXT, ObservedBy, ResponsibleParty, TapFilter
 use data_encoding::HEXLOWER;
 
 pub(super) async fn poll(
-    State((state, peers)): State<(GatewayState, ClusterPeers)>,
+    State(state): State<GatewayState>,
+    Extension(peers): Extension<ClusterPeers>,
     QueryParams(query): QueryParams<TapQuery>,
 ) -> Result<Json<TapPage>, ApiError> {
     let filter = parse_filter(&query)?;
     if let (Some(service), None) = (&filter.service, query.after) {
-        require_service(&state, service)?;
+        require_service(&state.services, &state.telemetry, service)?;
     }
-    let (names, own) = (ClusterDirectory::new(&state), state.node.cluster().id);
+    let (names, own) = (ClusterDirectory::new(&state.replica), state.replica.node.cluster().id);
     let page = {
         let mut log = state.telemetry.events();
         let next = log.position(state.telemetry.now_micros());
@@ -37,7 +38,7 @@ pub(super) async fn poll(
         events.sort_by_key(|event| event.at_ms);
         TapPage { events, skipped, next }
     };
-    state.renew_tap(&peers, &filter).await.map_err(|error| {
+    state.telemetry.renew_tap(&peers, &filter).await.map_err(|error| {
         ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too-many-taps", error.to_string())
     })?;
     Ok(Json(page))

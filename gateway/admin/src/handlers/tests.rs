@@ -1,5 +1,8 @@
 //! Services, links and registry states for the handler tests.
 
+pub(super) mod openapi;
+mod reference_page;
+
 use super::tokens;
 use crate::authorize::AdminPrincipal;
 use crate::extract::{AuditActor, JsonBody};
@@ -53,8 +56,14 @@ pub(crate) async fn link(fixture: &Fixture, cluster: &str) {
         key: LinkKey([3; 32]),
         merge_namespaces: MergeRule::All,
     };
-    let proposed = fixture.state.propose("test", command).await.unwrap();
-    fixture.state.registry.wait_applied(proposed.revision, crate::fixture::SOON).await.unwrap();
+    let proposed = fixture.state.replica.propose("test", command).await.unwrap();
+    fixture
+        .state
+        .replica
+        .registry
+        .wait_applied(proposed.revision, crate::fixture::SOON)
+        .await
+        .unwrap();
 }
 
 /// The status of node 1, a follower. Node 2 is the leader, node 3 a voter and node 4 a learner.

@@ -3,20 +3,19 @@
 use crate::authorize::AdminPrincipal;
 use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, PathParam, parse_field};
-use crate::join_tokens::{TokenRequestError, TokenSeed, addresses, mint, plan};
+use crate::join_tokens::{TokenSeed, addresses, mint, plan};
 use crate::name_check::NameChecker;
 use crate::propose::propose_change;
 use axum::extract::State;
 use axum::{Extension, Json};
-use causeway_api::{ApiWarning, CreateTokenRequest, CreatedToken, TokenInfo};
+use causeway_api::{ApiWarning, CreateTokenRequest, CreatedToken, EmptyResponse, TokenInfo};
 use causeway_catalog::{
     Catalog, CommandRefusal, InviteId, InviteRecord, OperatorRole, RevokeInvite, RevokeToken,
     ServiceDeclaration, TokenId, TokenKind, TokenRecord,
 };
-use causeway_gateway_state::{GatewayState, protocol_mismatch};
+use causeway_gateway_state::{GatewayState, REGISTRY_NOT_RECEIVED, protocol_mismatch};
 use causeway_model::{PortSet, ServicePort};
 use causeway_runtime::clock::unix_now;
-use serde_json::{Value, json};
 
 pub(super) async fn create(
     State(state): State<GatewayState>,
@@ -24,17 +23,17 @@ pub(super) async fn create(
     Extension(operator): Extension<AdminPrincipal>,
     JsonBody(request): JsonBody<CreateTokenRequest>,
 ) -> Result<Json<CreatedToken>, ApiError> {
-    let cluster = state.cluster();
+    let cluster = state.replica.cluster();
     let plan = plan(&request, &cluster.trust_domain)?;
     let fingerprint = {
-        let catalog = state.catalog();
+        let catalog = state.replica.catalog();
         let root = catalog
             .cluster()
             .and_then(|cluster| cluster.ca.active_root_der())
-            .ok_or(TokenRequestError::NotReady)?;
+            .ok_or_else(|| ApiError::from_reason("not-ready", REGISTRY_NOT_RECEIVED))?;
         causeway_identity::fingerprint(root)
     };
-    let gateways = addresses(state.node.id(), &state.gateways());
+    let gateways = addresses(state.replica.node.id(), &state.replica.gateways());
     let fresh = TokenSeed { id: rand::random(), secret: rand::random(), now: unix_now() };
     let (token, mut command) = mint(&plan, &cluster, fingerprint, gateways, &fresh)?;
     if matches!(command.kind, TokenKind::Gateway { .. }) {
@@ -42,15 +41,15 @@ pub(super) async fn create(
     }
     let mut warnings = Vec::new();
     if let TokenKind::Workload { services, .. } = &mut command.kind {
-        let catalog = state.catalog();
+        let catalog = state.replica.catalog();
         warnings = protocol_warnings(services, &catalog);
         inherit_declared_protocols(services, &catalog);
     }
-    let masked = state.node.mask_verifier(&token.core.id, command.verifier.0);
+    let masked = state.replica.node.mask_verifier(&token.core.id, command.verifier.0);
     command.verifier = masked.map_err(|error| ApiError::from_reason("not-ready", error))?.into();
-    omit_declared_ports(&state.catalog(), &mut command.kind);
+    omit_declared_ports(&state.replica.catalog(), &mut command.kind);
     warnings.extend(imported_name_warnings(&state, &command.kind));
-    propose_change(&state, &actor, command).await?;
+    propose_change(&state.replica, &actor, command).await?;
     tracing::info!(
         token = token.core.id_text(),
         role = request.role,
@@ -97,29 +96,31 @@ fn protocol_warnings(services: &[ServiceDeclaration], catalog: &Catalog) -> Vec<
 }
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<TokenInfo>> {
-    Json(tokens(&state.catalog(), unix_now()))
+    Json(tokens(&state.replica.catalog(), unix_now()))
 }
 
 pub(super) async fn revoke(
     State(state): State<GatewayState>,
     actor: AuditActor,
     PathParam(id): PathParam,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EmptyResponse>, ApiError> {
     let id: TokenId = parse_field("token id", &id.to_ascii_lowercase())?;
     let invite = InviteId(id.0);
     // The local replica may not have the token yet.
-    let catalog = state.registry.current().await?;
+    let catalog = state.replica.registry.current().await?;
     match (catalog.token(id), catalog.invite(invite)) {
         (Some(TokenRecord { kind: TokenKind::Operator { name, .. }, .. }), _) => {
             let message =
                 format!("{id} is the credential of {name}: use causeway credential revoke {name}");
             return Err(ApiError::from_reason("token-kind", message));
         }
-        (None, Some(_)) => propose_change(&state, &actor, RevokeInvite { id: invite }).await?,
-        _ => propose_change(&state, &actor, RevokeToken { id }).await?,
+        (None, Some(_)) => {
+            propose_change(&state.replica, &actor, RevokeInvite { id: invite }).await?
+        }
+        _ => propose_change(&state.replica, &actor, RevokeToken { id }).await?,
     };
     tracing::info!(token = %id, by = actor.0, "token revoked");
-    Ok(Json(json!({})))
+    Ok(Json(EmptyResponse {}))
 }
 
 /// Clears the ports in `kind` if they are a subset of the service's ports: a token for some ports

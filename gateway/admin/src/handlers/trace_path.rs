@@ -27,13 +27,13 @@ pub(super) async fn trace(
     let caller = find_caller(&state, &query.from)?;
     let (name, port) = query.to.split_once(':').map_or((&*query.to, None), |(n, p)| (n, Some(p)));
     let service: ServiceName = parse_field("to", name)?;
-    require_service(&state, &service)?;
+    require_service(&state.services, &state.telemetry, &service)?;
     let requester = causeway_gateway_state::ViewRequester {
         instance: None,
         locality: &caller.locality,
         workload: caller.workload,
     };
-    let mut offers = state.service(&service, requester).view.offers;
+    let mut offers = state.services.view(&service, requester).view.offers;
     let port = find_port(&offers, &service, parse_optional_field("to", port)?)?;
     offers.retain(|offer| offer.ports.protocol(port.key()).is_some());
     let call = AskCall {
@@ -51,7 +51,8 @@ pub(super) async fn trace(
 
 /// The live workload that `from` names. Of several, the one with the most connections.
 fn find_caller(state: &GatewayState, from: &str) -> Result<Arc<WorkloadRow>, ApiError> {
-    let rows: Vec<_> = state.soft().presence.workloads().map(|view| view.row.clone()).collect();
+    let rows: Vec<_> =
+        state.workloads.read().presence.workloads().map(|view| view.row.clone()).collect();
     let suffix = parse_caller(from).ok();
     let named = rows.iter().filter(|row| {
         names_of(row)
@@ -64,7 +65,7 @@ fn find_caller(state: &GatewayState, from: &str) -> Result<Arc<WorkloadRow>, Api
         let message = format!(
             "{from:?} is no running workload of cluster {}: use a name from `causeway workloads`, \
              in the context of the caller's cluster{}",
-            state.node.cluster().name,
+            state.replica.node.cluster().name,
             did_you_mean(closest_name(from, known.iter().map(String::as_str)))
         );
         ApiError::new(StatusCode::NOT_FOUND, "workload-unknown", message)

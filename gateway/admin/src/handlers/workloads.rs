@@ -9,9 +9,14 @@ use causeway_presence::WorkloadRow;
 use std::sync::Arc;
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<WorkloadInfo>> {
-    // Hold the soft state lock only while copying pointers.
-    let rows: Vec<(Arc<WorkloadRow>, Vec<NodeId>)> =
-        state.soft().presence.workloads().map(|view| (view.row.clone(), view.gateways)).collect();
+    // Hold the lock only while copying pointers.
+    let rows: Vec<(Arc<WorkloadRow>, Vec<NodeId>)> = state
+        .workloads
+        .read()
+        .presence
+        .workloads()
+        .map(|view| (view.row.clone(), view.gateways))
+        .collect();
     Json(rows.iter().map(|(row, gateways)| workload_to_api(row, gateways)).collect())
 }
 

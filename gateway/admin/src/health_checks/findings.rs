@@ -3,7 +3,7 @@
 use super::Reason;
 use causeway_api::CheckResult;
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::ClusterReplica;
 use causeway_runtime::clock::unix_now;
 use std::fmt::Display;
 use std::time::Duration;
@@ -107,11 +107,11 @@ pub(crate) fn location(kind: &str, name: impl Display, cluster: impl Display) ->
 }
 
 /// A location in this cluster.
-pub(super) fn local(state: &GatewayState, kind: &str, name: impl Display) -> CauseLocation {
-    location(kind, name, &state.node.cluster().name)
+pub(super) fn local(replica: &ClusterReplica, kind: &str, name: impl Display) -> CauseLocation {
+    location(kind, name, &replica.node.cluster().name)
 }
 
 /// The location of something of which this cluster has only one.
-pub(super) fn cluster_wide(state: &GatewayState, kind: &str) -> CauseLocation {
-    local(state, kind, &state.node.cluster().name)
+pub(super) fn cluster_wide(replica: &ClusterReplica, kind: &str) -> CauseLocation {
+    local(replica, kind, &replica.node.cluster().name)
 }

@@ -1,28 +1,21 @@
 //! Adds gateway display names next to the node IDs in check results.
 
 use causeway_api::CheckResult;
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::SiblingGateways;
 
 /// Rewrites each `gateway NODE` in `text` as `gateway NAME (NODE)`.
-pub(crate) fn with_gateway_names(state: &GatewayState, mut text: String) -> String {
-    for facts in state.catalog().gateways() {
-        let node = facts.node;
-        if let Some(name) = state.gateway_name(node) {
-            text = text.replace(&format!("gateway {node}"), &format!("gateway {name} ({node})"));
-        }
+pub(crate) fn add_to_text(siblings: &SiblingGateways, text: &mut String) {
+    for (node, name) in siblings.names() {
+        *text = text.replace(&format!("gateway {node}"), &format!("gateway {name} ({node})"));
     }
-    text
 }
 
 /// Adds gateway names to `checks`. Suggested fixes keep bare node IDs, because names need not be
 /// unique.
-pub(crate) fn add_to_checks(state: &GatewayState, checks: &mut [CheckResult]) {
+pub(crate) fn add_to_checks(siblings: &SiblingGateways, checks: &mut [CheckResult]) {
     for check in checks {
-        for text in [Some(&mut check.name), Some(&mut check.seen), check.cause.as_mut()]
-            .into_iter()
-            .flatten()
-        {
-            *text = with_gateway_names(state, std::mem::take(text));
+        for text in [&mut check.name, &mut check.seen].into_iter().chain(&mut check.cause) {
+            add_to_text(siblings, text);
         }
     }
 }
@@ -35,7 +28,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn gateway_names_are_added_except_in_fixes() {
         let fixture = Fixture::start().await;
-        let node = fixture.state.node.id();
+        let node = fixture.state.replica.node.id();
         let mut checks = [CheckResult {
             name: format!("gateway {node}"),
             state: "failed".into(),
@@ -43,7 +36,7 @@ mod tests {
             cause: None,
             fix: Some(format!("`causeway gateways remove {node}`")),
         }];
-        add_to_checks(&fixture.state, &mut checks);
+        add_to_checks(&fixture.state.siblings, &mut checks);
         let [check] = checks;
         assert_eq!(check.name, format!("gateway iad-1 ({node})"));
         assert_eq!(check.seen, format!("no status report from gateway iad-1 ({node}) for 3 s"));

@@ -386,10 +386,7 @@ fn unreachable_link(
         format!(
             "probes to {cluster} get no response despite {} to it: it was just disconnected, or \
              one direction is lost",
-            match observed.sessions {
-                1 => "1 open control connection".to_owned(),
-                more => format!("{more} open control connections"),
-            }
+            pluralize(observed.sessions, "open control connection")
         )
     } else {
         format!(

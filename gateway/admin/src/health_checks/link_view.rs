@@ -7,9 +7,10 @@ use crate::path_choice;
 use causeway_api::CheckResult;
 use causeway_api::check::warning;
 use causeway_federation::path_health::{GatewayId, PairConnectivity};
+use causeway_forwarder::Forwarder;
 use causeway_gateway_links as links;
 use causeway_gateway_state::link_health::LinkDialFailure;
-use causeway_gateway_state::{GatewayState, LinkedCluster};
+use causeway_gateway_state::{ClusterReplica, GatewayState, LinkedCluster};
 use causeway_model::NodeId;
 use causeway_paths::{PathChoiceReport, PathFault};
 use std::time::{Duration, Instant};
@@ -43,17 +44,17 @@ impl LinkControlView {
 }
 
 pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFindings) {
-    let (catalog, paths) = (state.catalog(), state.forwarder.paths());
-    let own = GatewayId { cluster: state.node.cluster().id, node: state.node.id() };
+    let (catalog, paths) = (state.replica.catalog(), state.forwarder.paths());
+    let own = GatewayId { cluster: state.replica.node.cluster().id, node: state.replica.node.id() };
     let reached_by = state.forwarder.sibling_reachability();
-    let is_alive = |node: &NodeId| state.soft().siblings.dead_for(now, *node).is_none();
+    let is_alive = |node: &NodeId| state.siblings.read().dead_for(now, *node).is_none();
     for link in catalog.links() {
         let (cluster, (link_state, stale_for)) = (link.peer.id, links::link_state(state, link));
-        let control = state.with_peer(cluster, |peer| LinkControlView::new(peer, own, now));
+        let control = state.links.with_peer(cluster, |peer| LinkControlView::new(peer, own, now));
         let control = control.unwrap_or_default();
         let mut of_link: Vec<_> =
             paths.iter().filter(|path| path.cluster == Some(cluster)).collect();
-        let is_load_balanced = link_state == "up" && state.is_load_balanced();
+        let is_load_balanced = link_state == "up" && state.replica.is_load_balanced();
         // a load balancer decides which gateways of a peer behind NAT this one reaches
         of_link.retain(|path| {
             !is_load_balanced
@@ -82,10 +83,10 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
             sibling_connected: control.sibling_connected,
             dial_failure: control.dial_failure.as_ref(),
         };
-        add_causes(state, &observed, found);
-        add_path_fault(state, &observed, &choice, found);
+        add_causes(&state.replica, &observed, found);
+        add_path_fault(&state.replica, &state.forwarder, &observed, &choice, found);
         if let Some(check) = choice.direct_lost_for.and_then(|time| lost_direct(&observed, time)) {
-            let at = local(state, "link", observed.cluster);
+            let at = local(&state.replica, "link", observed.cluster);
             set_age(found.add(Reason::DirectPathDown, &at, check), choice.direct_lost_for);
         }
     }
@@ -103,7 +104,8 @@ fn lost_direct(observed: &LinkObservation<'_>, time: Duration) -> Option<CheckRe
 }
 
 fn add_path_fault(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    forwarder: &Forwarder,
     observed: &LinkObservation<'_>,
     choice: &PathChoiceReport,
     found: &mut CheckFindings,
@@ -127,18 +129,18 @@ fn add_path_fault(
     let check = warning(
         format!("paths to {cluster}"),
         "degraded",
-        path_choice::explain(state, choice),
+        path_choice::explain(replica, forwarder, choice),
         fix,
     );
-    set_age(found.add(reason, &local(state, "link", cluster), check), Some(age));
+    set_age(found.add(reason, &local(replica, "link", cluster), check), Some(age));
 }
 
-fn add_causes(state: &GatewayState, observed: &LinkObservation<'_>, found: &mut CheckFindings) {
-    let (reason, check) = link_paths::link(observed, state.node.cluster().id);
-    let of_link = local(state, "link", observed.cluster);
+fn add_causes(replica: &ClusterReplica, observed: &LinkObservation<'_>, found: &mut CheckFindings) {
+    let (reason, check) = link_paths::link(observed, replica.node.cluster().id);
+    let of_link = local(replica, "link", observed.cluster);
     let at = match (reason, observed.dead_path()) {
         (Reason::DeadGateway, Some(path)) => location("gateway", path.node, observed.cluster),
-        (Reason::CutOffGateway, _) => local(state, "gateway", state.node.id()),
+        (Reason::CutOffGateway, _) => local(replica, "gateway", replica.node.id()),
         _ => of_link.clone(),
     };
     set_age(found.add(reason, &at, check), observed.stale_for);

@@ -61,7 +61,7 @@ pub(super) fn check(lost: &[LostSidecarInfo]) -> CheckResult {
 
 /// A cause for each service of a sidecar that this gateway has lost, until that is replaced.
 pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
-    let (catalog, lost) = (state.catalog(), state.telemetry.statuses().lost.clone());
+    let (catalog, lost) = (state.replica.catalog(), state.telemetry.statuses().lost.clone());
     let mut causes = Vec::new();
     for LostSidecar { workload, since, reported } in lost {
         let (identity, host) = (&reported.identity, &reported.status.host);
@@ -69,8 +69,9 @@ pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
             "it went silent without shutting down: it is frozen or was killed, its host failed, or \
              the network to it is down (workload {workload} of {identity})"
         );
-        for service in catalog.services_of(identity).filter(|_| !state.is_alive(workload)) {
-            let mut at = local(state, "sidecar", workload);
+        for service in catalog.services_of(identity).filter(|_| !state.workloads.is_alive(workload))
+        {
+            let mut at = local(&state.replica, "sidecar", workload);
             (at.service, at.host) = (Some(service.name.to_string()), Some(host.clone()));
             causes.push(cause(Reason::LostSidecar, at, &detail, REMEDY));
             set_age(causes.last_mut(), Some(since.elapsed()));

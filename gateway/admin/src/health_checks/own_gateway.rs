@@ -8,14 +8,15 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Instant, SystemTime};
 
 pub(crate) fn check(state: &GatewayState) -> CheckFindings {
-    let (mut found, here) = (CheckFindings::default(), local(state, "gateway", state.node.id()));
-    let (now, probe) = (Instant::now(), state.disk.status());
-    let writable = disk::writable(state.disk.dir(), &probe, now);
+    let (mut found, here) =
+        (CheckFindings::default(), local(&state.replica, "gateway", state.replica.node.id()));
+    let (now, probe) = (Instant::now(), state.status.disk.status());
+    let writable = disk::writable(state.status.disk.dir(), &probe, now);
     let failing_for = probe.failure.map(|(_, since)| now.saturating_duration_since(since));
     set_age(found.add(Reason::FailingDisk, &here, writable), failing_for);
-    found.add(Reason::FullDisk, &here, disk::available(state.disk.dir()));
+    found.add(Reason::FullDisk, &here, disk::available(state.status.disk.dir()));
 
-    let (svid, wall_time) = (state.node.svid().current(), SystemTime::now());
+    let (svid, wall_time) = (state.replica.node.svid().current(), SystemTime::now());
     let validity = certificates::SvidValidity {
         issued: svid.issued_at(),
         renew_at: svid.renew_at(),
@@ -24,8 +25,12 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     let expired_for = wall_time.duration_since(validity.not_after).ok();
     let reason = expired_for.map_or(Reason::CertificateExpiring, |_| Reason::CertificateExpired);
     set_age(found.add(reason, &here, certificates::gateway_svid(validity, wall_time)), expired_for);
-    let refused = state.ca().err();
-    let seal_key = certificates::seal_key(state.node.role(), state.node.seal(), refused.as_ref());
+    let refused = state.replica.ca().err();
+    let seal_key = certificates::seal_key(
+        state.replica.node.role(),
+        state.replica.node.seal(),
+        refused.as_ref(),
+    );
     found.add(Reason::CannotSign, &here, seal_key);
 
     let paths = state.forwarder.paths().into_iter();

@@ -6,12 +6,12 @@ use crate::name_check::NameChecker;
 use causeway_api::ApiWarning;
 use causeway_api::diagnosis::CauseLocation;
 use causeway_catalog::Catalog;
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{GatewayState, LinkTable};
 use causeway_model::{ClusterId, ServiceName};
 
 /// Maximum number of imports scanned for conflicts. More would take seconds.
 const MAX_IMPORTS_SCANNED: usize = 20_000;
-/// Imports scanned per hold of the soft state lock.
+/// Imports scanned per hold of the state's locks.
 const IMPORT_PAGE_SIZE: usize = 128;
 
 pub(crate) async fn check(state: &GatewayState) -> CheckFindings {
@@ -25,25 +25,24 @@ pub(crate) async fn check(state: &GatewayState) -> CheckFindings {
 /// Checks imported services for offers excluded by conflicting definitions, and for endpoints that
 /// are all unavailable.
 async fn check_imports(state: &GatewayState) -> CheckFindings {
-    let catalog = state.catalog();
-    let named = |id: ClusterId| match catalog.link_by_id(id) {
-        Some(link) => link.peer.name.to_string(),
-        None if id == state.node.cluster().id => state.node.cluster().name.to_string(),
-        None => id.to_string(),
-    };
+    let catalog = state.replica.catalog();
+    let named = |id| state.replica.cluster_name(id);
     let (mut excluded, mut scanned, mut all) = (Vec::new(), 0, 0);
     let mut down = service_health::DownServices::default();
     for cluster in catalog.links().map(|link| link.peer.id) {
-        all += state.with_peer(cluster, |peer| peer.imports.len()).unwrap_or_default();
+        all += state.links.with_peer(cluster, |peer| peer.imports.len()).unwrap_or_default();
         let mut after = None;
         while scanned < MAX_IMPORTS_SCANNED {
-            let Some(page) = import_page(state, &catalog, cluster, after.as_ref()) else { break };
+            let Some(page) = import_page(&state.links, &catalog, cluster, after.as_ref()) else {
+                break;
+            };
             scanned += page.count;
             for (name, total) in page.down {
                 down.add(|| service_health::DownImport { name, cluster: named(cluster), total });
             }
             for name in page.shared {
-                let lost = state.service(&name, state.operator_requester()).conflicts;
+                let lost =
+                    state.services.view(&name, state.services.operator_requester()).conflicts;
                 excluded.extend(lost.into_iter().filter(|lost| lost.cluster == cluster).map(
                     |lost| {
                         let (cluster, against) = (named(lost.cluster), named(lost.against));
@@ -62,7 +61,7 @@ async fn check_imports(state: &GatewayState) -> CheckFindings {
     }
     let mut found = CheckFindings::default();
     let definitions = imports::definitions(&excluded, scanned, all);
-    found.add(Reason::ServiceConflict, &cluster_wide(state, "cluster"), definitions);
+    found.add(Reason::ServiceConflict, &cluster_wide(&state.replica, "cluster"), definitions);
     found.checks.push(service_health::imported(&down));
     for one in down.each() {
         let Some(import) = one.first() else { continue };
@@ -84,19 +83,19 @@ struct ImportPage {
 
 /// Returns the imports of `cluster` that follow `after`, or `None` at the end.
 fn import_page(
-    state: &GatewayState,
+    links: &LinkTable,
     catalog: &Catalog,
     cluster: ClusterId,
     after: Option<&ServiceName>,
 ) -> Option<ImportPage> {
-    let soft = state.soft();
-    let peer = soft.peers.get(&cluster)?;
+    let linked = links.read();
+    let peer = linked.get(&cluster)?;
     let offers: Vec<_> = peer.imports.after(after).take(IMPORT_PAGE_SIZE).collect();
     let names: Vec<ServiceName> = offers.iter().map(|import| import.name()).collect();
     let down = offers.iter().filter(|import| import.healthy() == 0 && import.total() > 0);
     let down = down.map(|import| (import.name(), import.total())).collect();
     let others = |name: &ServiceName| {
-        let mut others = soft.peers.iter().filter(|(id, _)| **id != cluster);
+        let mut others = linked.iter().filter(|(id, _)| **id != cluster);
         others.any(|(_, other)| other.imports.by_name(name).is_some())
     };
     let (count, last) = (names.len(), names.last().cloned()?);
@@ -136,9 +135,9 @@ fn broken_reference(
     if is_export_target || (is_backend && path.ends_with(".cluster")) {
         return Some((Reason::UnlinkedCluster, location("cluster", &warning.name, &warning.name)));
     }
-    let catalog = is_backend.then(|| state.catalog())?;
+    let catalog = is_backend.then(|| state.replica.catalog())?;
     let parent = catalog.route(&document.parse().ok()?)?.route.parent_refs.first()?;
     let service = Some(parent.name.to_string());
-    let at = CauseLocation { service, ..local(state, "service", &warning.name) };
+    let at = CauseLocation { service, ..local(&state.replica, "service", &warning.name) };
     Some((Reason::RouteToUnknownService, at))
 }

@@ -3,7 +3,7 @@
 use super::NameKind;
 use crate::wildcard::wildcard_matches;
 use causeway_catalog::{Catalog, LinkRecord, TokenKind};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, LiveWorkloads};
 use causeway_model::{AccountPattern, Locality, ServiceName, SpiffeId, SpiffeRole};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -14,7 +14,9 @@ pub(super) const MAX_CANDIDATES: usize = 20_000;
 
 /// Existing names, plus those created by the documents being applied.
 pub(super) struct KnownNames {
-    state: GatewayState,
+    replica: Arc<ClusterReplica>,
+    workloads: Arc<LiveWorkloads>,
+    links: Arc<LinkTable>,
     catalog: Arc<Catalog>,
     /// Kind and name of the documents being applied.
     pending: Arc<BTreeSet<(&'static str, String)>>,
@@ -28,7 +30,15 @@ impl KnownNames {
         pending: Arc<BTreeSet<(&'static str, String)>>,
     ) -> Self {
         let (namespaces, identities) = (OnceCell::new(), OnceCell::new());
-        Self { state: state.clone(), catalog: state.catalog(), pending, namespaces, identities }
+        Self {
+            replica: state.replica.clone(),
+            workloads: state.workloads.clone(),
+            links: state.links.clone(),
+            catalog: state.replica.catalog(),
+            pending,
+            namespaces,
+            identities,
+        }
     }
 
     /// Whether `name` exists. It may contain a `*` wildcard where [`NameKind`] allows one.
@@ -76,7 +86,7 @@ impl KnownNames {
     }
 
     fn has_current_imports(&self, link: &LinkRecord) -> bool {
-        let is_current = self.state.with_peer(link.peer.id, |peer| {
+        let is_current = self.links.with_peer(link.peer.id, |peer| {
             peer.sessions.values().any(|count| *count > 0) && !peer.imports.is_withheld()
         });
         is_current == Some(true) && !link.paused && !link.peer_paused
@@ -95,13 +105,13 @@ impl KnownNames {
             NameKind::Cluster => {
                 let linked = self.catalog.links().map(|link| link.peer.name.to_string());
                 linked
-                    .chain([self.state.node.cluster().name.to_string()])
+                    .chain([self.replica.node.cluster().name.to_string()])
                     .chain(self.pending("Link"))
                     .collect()
             }
             NameKind::TrustDomain => {
                 let linked = self.catalog.links().map(|link| link.peer.trust_domain.to_string());
-                linked.chain([self.state.node.cluster().trust_domain.to_string()]).collect()
+                linked.chain([self.replica.node.cluster().trust_domain.to_string()]).collect()
             }
             NameKind::Identity if name.contains("://") => {
                 self.identities().iter().map(ToString::to_string).collect()
@@ -138,10 +148,10 @@ impl KnownNames {
             let gateways = link.gateways.values().map(|gateway| gateway.locality.clone());
             gateways.chain([link.peer.locality.clone()])
         });
-        let soft = self.state.soft();
+        let live = self.workloads.read();
         let workloads: BTreeSet<Locality> =
-            soft.presence.workloads().map(|workload| workload.row.locality.clone()).collect();
-        drop(soft);
+            live.presence.workloads().map(|workload| workload.row.locality.clone()).collect();
+        drop(live);
         own.chain(linked).chain(workloads)
     }
 
@@ -150,7 +160,7 @@ impl KnownNames {
         let Ok(name) = name.parse::<ServiceName>() else { return Vec::new() };
         let offers = |link: &&LinkRecord| {
             let offered =
-                self.state.with_peer(link.peer.id, |peer| peer.imports.by_name(&name).is_some());
+                self.links.with_peer(link.peer.id, |peer| peer.imports.by_name(&name).is_some());
             offered == Some(true)
         };
         self.catalog.links().filter(offers).map(|link| link.peer.name.to_string()).collect()
@@ -182,8 +192,8 @@ impl KnownNames {
     }
 
     fn imported_services(&self) -> Vec<String> {
-        let soft = self.state.soft();
-        let offers = soft.peers.values().flat_map(|peer| peer.imports.imports());
+        let linked = self.links.read();
+        let offers = linked.values().flat_map(|peer| peer.imports.imports());
         offers.take(MAX_CANDIDATES).map(|offer| offer.name().to_string()).collect()
     }
 
@@ -207,8 +217,8 @@ impl KnownNames {
             });
             let mut candidates: BTreeSet<SpiffeId> = servers.chain(tokens).collect();
             candidates.extend(
-                self.state
-                    .soft()
+                self.workloads
+                    .read()
                     .presence
                     .workloads()
                     .map(|workload| workload.row.identity.clone()),

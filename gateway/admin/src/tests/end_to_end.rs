@@ -1,10 +1,12 @@
 //! Tests the handlers against real gateway state, without other gateways or sidecars.
 
 use super::{SOON, TestResponse, send};
+use crate::action_log::ActionLog;
+use crate::extract::AuditActor;
 use crate::router;
 use causeway_api::{
-    ApiProblem, CheckResult, CreatedToken, ExportInfo, GatewayDetail, LinkInfo, ServiceEvent,
-    ServiceInfo, ServicePage, StatusResponse, TokenInfo,
+    ApiProblem, AuditEntryInfo, CheckResult, CreatedToken, ExportInfo, GatewayDetail, LinkInfo,
+    ServiceEvent, ServiceInfo, ServicePage, StatusResponse, TokenInfo,
 };
 use causeway_wire::join_token::JoinToken;
 use serde::de::DeserializeOwned;
@@ -114,7 +116,8 @@ async fn tokens_are_created_listed_and_revoked() {
         gateway
             .gateway
             .state
-            .own_bundle(&gateway.gateway.state.catalog())
+            .replica
+            .own_bundle(&gateway.gateway.state.replica.catalog())
             .roots
             .iter()
             .any(|root| { causeway_identity::fingerprint(root) == token.core.root_fingerprint })
@@ -206,6 +209,32 @@ async fn services_are_paged_resolved_and_exported() {
     gateway.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_audit_entry_is_cut_between_characters() {
+    let gateway = AdminFixture::start().await;
+    let actions = ActionLog::start(&gateway.gateway.state);
+    let mut entries = Vec::<AuditEntryInfo>::new();
+    // `ana | test | ` takes 13 of the 256 bytes, and `é` takes two.
+    let cases = [
+        ("x".repeat(243), "x".repeat(243)),
+        ("x".repeat(244), format!("{}...", "x".repeat(240))),
+        (format!("x{}", "é".repeat(200)), format!("x{}...", "é".repeat(119))),
+    ];
+    for (subject, _) in &cases {
+        actions.record(&AuditActor("ana".into()), "test", subject).await;
+    }
+    let all_stored = async {
+        while entries.len() < cases.len() {
+            entries = gateway.get("/v1/audit").await;
+            entries.retain(|entry| entry.by == "ana" && entry.command == "test");
+        }
+    };
+    timeout(SOON, all_stored).await.unwrap();
+    let subjects: Vec<String> = entries.into_iter().rev().map(|entry| entry.subject).collect();
+    assert_eq!(subjects, cases.map(|(_, stored)| stored));
+    gateway.stop().await;
+}
+
 /// Reads the events of a watch.
 struct WatchTestClient(Lines<BufReader<TcpStream>>);
 
@@ -269,6 +298,7 @@ async fn a_watch_sends_a_snapshot_then_changes_until_the_drain() {
     gateway
         .gateway
         .state
+        .replica
         .propose("test", causeway_catalog::RemoveService { name: "orders.shop".parse().unwrap() })
         .await
         .unwrap();

@@ -1,7 +1,7 @@
 //! The names of clusters and callers in traffic statistics.
 
 use causeway_catalog::Catalog;
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::ClusterReplica;
 use causeway_model::{ClusterFacts, ClusterId, SpiffeId, SpiffeRole, account};
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ pub(crate) struct ClusterDirectory {
 }
 
 impl ClusterDirectory {
-    pub(crate) fn new(state: &GatewayState) -> Self {
-        Self { own: state.cluster(), catalog: state.catalog() }
+    pub(crate) fn new(replica: &ClusterReplica) -> Self {
+        Self { own: replica.cluster(), catalog: replica.catalog() }
     }
 
     /// This cluster, then the linked ones.

@@ -1,13 +1,13 @@
 //! Which clusters and identities serve which services.
 
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::ServiceViews;
 use causeway_model::{ClusterId, ServiceName, SpiffeId};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// Maximum number of services in a scan. Those with traffic are listed in any case.
 const MAX_SCANNED: usize = 20_000;
-/// Services looked up per hold of the soft state lock.
+/// Services looked up per hold of the state's locks.
 const BATCH_SIZE: usize = 128;
 
 /// The endpoints of a service in one cluster.
@@ -27,26 +27,27 @@ pub(crate) struct OfferIndex {
 
 impl OfferIndex {
     /// The offers of the first [`MAX_SCANNED`] services.
-    pub(crate) async fn scan(state: &GatewayState) -> Self {
+    pub(crate) async fn scan(services: &ServiceViews) -> Self {
         let (mut index, mut from) = (Self::default(), Bound::Unbounded);
         for _ in 0..MAX_SCANNED / BATCH_SIZE {
-            let names = state.service_names(from.as_ref(), BATCH_SIZE);
+            let names = services.names(from.as_ref(), BATCH_SIZE);
             let Some(last) = names.last() else { break };
             from = Bound::Excluded(last.clone());
-            index.load(state, names);
+            index.load(services, names);
             tokio::task::yield_now().await;
         }
         index
     }
 
     /// Adds the offers of `names`.
-    pub(crate) fn load(&mut self, state: &GatewayState, mut names: Vec<ServiceName>) {
+    pub(crate) fn load(&mut self, services: &ServiceViews, mut names: Vec<ServiceName>) {
         names.sort();
         names.dedup();
         names.retain(|name| !self.by_service.contains_key(name));
-        let requester = state.operator_requester();
+        let requester = services.operator_requester();
         let batches = names.chunks(BATCH_SIZE);
-        for view in batches.flat_map(|names| state.services(names, requester, |_, _, m| m.view)) {
+        for view in batches.flat_map(|names| services.map_views(names, requester, |_, _, m| m.view))
+        {
             for offer in view.offers {
                 let (cluster, healthy, total) = (offer.cluster.id, offer.healthy, offer.total);
                 let endpoints = OfferedEndpoints { cluster, healthy, total };

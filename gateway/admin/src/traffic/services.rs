@@ -6,8 +6,8 @@ use super::offers::OfferIndex;
 use super::summary::summarize;
 use causeway_api::stats::{ClusterStats, ServiceStats};
 use causeway_gateway_state::GatewayState;
-use causeway_gateway_state::telemetry::EdgeSums;
 use causeway_gateway_state::telemetry::link_queries::LinkQueryError;
+use causeway_gateway_state::telemetry::{EdgeSums, TelemetryState};
 use causeway_model::{ClusterFacts, ClusterId, ServiceName};
 use causeway_stats::MAX_WINDOW;
 use causeway_wire::telemetry::TrafficCounts;
@@ -42,7 +42,7 @@ pub(crate) async fn service_stats(state: &GatewayState, window_seconds: u32) -> 
 
 /// A pause removes the imported services, so only past calls show where they ran.
 fn withdrawn_services(
-    state: &GatewayState,
+    telemetry: &TelemetryState,
     linked: &LinkedAnswers,
 ) -> BTreeMap<ServiceName, ClusterId> {
     let is_paused = |cluster: &ClusterId| {
@@ -51,7 +51,7 @@ fn withdrawn_services(
     if !linked.keys().any(is_paused) {
         return BTreeMap::new();
     }
-    let last_hour = state.telemetry.edges(MAX_WINDOW);
+    let last_hour = telemetry.edges(MAX_WINDOW);
     let served = last_hour.edges.iter().filter_map(|(key, ..)| {
         let cluster = key.cluster.filter(is_paused)?;
         Some((key.service.clone(), cluster))
@@ -62,19 +62,19 @@ fn withdrawn_services(
 impl ServiceTotals {
     /// Asks all linked clusters at once, and waits at most `patience`.
     pub(crate) async fn gather(state: &GatewayState, seconds: u32, patience: Duration) -> Self {
-        let catalog = state.catalog();
+        let catalog = state.replica.catalog();
         let answers = catalog.links().map(|link| async move {
             let answer = match causeway_gateway_links::link_state(state, link).0 {
-                "up" => state.linked_stats(link.peer.id, seconds, patience).await,
+                "up" => state.telemetry.links.linked_stats(link.peer.id, seconds, patience).await,
                 other => Err(LinkQueryError::LinkNotUp(other)),
             };
             (link.peer.id, answer)
         });
         let answers: Vec<_> = answers.collect();
         let linked = futures_util::future::join_all(answers).await.into_iter().collect();
-        let (own, local) = (state.node.cluster().id, state.telemetry.edges(seconds));
-        let withdrawn = withdrawn_services(state, &linked);
-        Self { own, clusters: ClusterDirectory::new(state), local, withdrawn, linked }
+        let (own, local) = (state.replica.node.cluster().id, state.telemetry.edges(seconds));
+        let withdrawn = withdrawn_services(&state.telemetry, &linked);
+        Self { own, clusters: ClusterDirectory::new(&state.replica), local, withdrawn, linked }
     }
 
     /// The time that this cluster's counts cover.
@@ -112,7 +112,7 @@ impl ServiceTotals {
     ) -> Vec<ServiceStats> {
         let local = self.local.edges.iter().map(|(key, ..)| &key.service);
         let names = local.chain(self.answers().flat_map(|(_, s)| s.services.iter().map(|s| &s.0)));
-        offers.load(state, names.filter(|name| select(name)).cloned().collect());
+        offers.load(&state.services, names.filter(|name| select(name)).cloned().collect());
         let parts = self.parts(offers).into_iter().filter(|((name, _), _)| select(name));
         let to_api = parts.map(|((name, cluster), parts)| {
             let offer = offers.of(name).iter().find(|offer| Some(offer.cluster) == cluster);

@@ -2,7 +2,7 @@
 
 use super::LinkedGateway;
 use causeway_gateway_state::throttle::UpdateThrottle;
-use causeway_gateway_state::{DescriptionMap, GatewayState};
+use causeway_gateway_state::{ClusterReplica, DescriptionMap, GatewayState, LinkTable};
 use causeway_wire::link::{Description, Descriptions, LinkMessage, MAX_DESCRIPTIONS};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct DescriptionUpdates<'h> {
-    state: &'h GatewayState,
+    replica: &'h ClusterReplica,
+    links: &'h LinkTable,
     peer: &'h LinkedGateway,
     throttle: UpdateThrottle,
     /// What the peer has. `None` before the first message.
@@ -22,7 +23,8 @@ pub(super) struct DescriptionUpdates<'h> {
 impl<'h> DescriptionUpdates<'h> {
     pub(super) fn new(state: &'h GatewayState, peer: &'h LinkedGateway) -> Self {
         Self {
-            state,
+            replica: &state.replica,
+            links: &state.links,
             peer,
             throttle: UpdateThrottle::new(Duration::ZERO, MIN_INTERVAL),
             sent: None,
@@ -48,7 +50,7 @@ impl<'h> DescriptionUpdates<'h> {
 
     /// Queues the differences from what the peer has.
     fn queue_changes(&mut self) {
-        let catalog = self.state.catalog();
+        let catalog = self.replica.catalog();
         let cluster = &self.peer.cluster;
         let is_paused = catalog.link_by_id(cluster.id).is_none_or(|link| link.paused);
         let is_exported = |service| {
@@ -57,14 +59,14 @@ impl<'h> DescriptionUpdates<'h> {
                     .export_of(service)
                     .is_some_and(|export| export.to.includes(&cluster.name))
         };
-        let soft = self.state.soft();
-        let Some((revision, own)) = soft.descriptions.own() else { return };
+        let descriptions = self.links.descriptions();
+        let Some((revision, own)) = descriptions.own() else { return };
         let current: DescriptionMap = own
             .iter()
             .filter(|(name, _)| is_exported(name))
             .map(|(name, text)| (name.clone(), text.clone()))
             .collect();
-        drop(soft);
+        drop(descriptions);
         let is_first = self.sent.is_none();
         let sent = self.sent.take().unwrap_or_default();
         let new = current.iter().filter(|(name, text)| sent.get(*name) != Some(*text));

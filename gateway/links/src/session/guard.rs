@@ -1,15 +1,14 @@
 //! Registers an open link connection in the gateway state.
 
 use super::LinkedGateway;
-use causeway_federation::ImportChange;
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::LinkTable;
 use causeway_gateway_state::link_health::HealthFeed;
 use causeway_model::{ClusterId, Epoch, NodeId, Revision};
 use std::time::Instant;
 
 /// Counts a connection until dropped.
 pub(super) struct LinkSessionGuard<'h> {
-    state: &'h GatewayState,
+    links: &'h LinkTable,
     cluster: ClusterId,
     node: NodeId,
     /// Whether the peer's exports are imported over this connection.
@@ -22,13 +21,13 @@ impl<'h> LinkSessionGuard<'h> {
     /// Registers a connection with `peer` and returns the position of our copy of its exports.
     /// `None` if its cluster is not linked.
     pub(super) fn new(
-        state: &'h GatewayState,
+        links: &'h LinkTable,
         peer: &LinkedGateway,
     ) -> Option<(Self, Option<(Epoch, Revision)>)> {
         let (cluster, node) = (peer.cluster.id, peer.node);
-        let opened = state.with_peer_mut(cluster, |linked| {
+        let opened = links.with_peer_mut(cluster, |linked| {
             *linked.sessions.entry(node).or_insert(0) += 1;
-            (linked.imports.handle_open(Instant::now(), node), ImportChange::default())
+            linked.imports.handle_open(Instant::now(), node)
         })?;
         let (imports, have) = match opened {
             Ok(have) => (true, have),
@@ -41,7 +40,7 @@ impl<'h> LinkSessionGuard<'h> {
                 (false, None)
             }
         };
-        Some((Self { state, cluster, node, imports, hello_done: false }, have))
+        Some((Self { links, cluster, node, imports, hello_done: false }, have))
     }
 
     /// Whether the peer's exports are imported over this connection.
@@ -53,20 +52,20 @@ impl<'h> LinkSessionGuard<'h> {
     /// health feed, or `None` if the link is gone.
     pub(super) fn hello_done(&mut self, release: String, skew: i64) -> Option<HealthFeed> {
         let now = Instant::now();
-        let feed = self.state.with_peer_mut(self.cluster, |linked| {
+        let feed = self.links.update_imports(self.cluster, |linked| {
             linked.release = Some(release);
             linked.clock_skew = Some((self.node, skew));
             (linked.health.handle_open(now, self.node), linked.imports.handle_activity(now))
         })?;
         self.hello_done = true;
-        self.state.pair_reports.wake();
+        self.links.pair_reports.wake();
         Some(feed)
     }
 }
 
 impl Drop for LinkSessionGuard<'_> {
     fn drop(&mut self) {
-        self.state.with_peer_mut(self.cluster, |linked| {
+        self.links.update_imports(self.cluster, |linked| {
             if let Some(count) = linked.sessions.get_mut(&self.node) {
                 *count = count.saturating_sub(1);
                 if *count == 0 {

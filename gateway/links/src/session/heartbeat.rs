@@ -116,10 +116,10 @@ mod tests {
         Heartbeat {
             seq,
             unix_ms: seq,
-            heard: seq,
+            last_received_seq: seq,
             received: seq,
-            heard_ago_ms: u32::MAX,
-            hearing: 255,
+            received_ago_ms: u32::MAX,
+            status: 255,
         }
     }
 

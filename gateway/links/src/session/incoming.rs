@@ -7,9 +7,8 @@ use super::{LinkedGateway, registry_updates};
 use crate::health::is_link_gateway;
 use crate::introduction::{check_bundle, check_gateways};
 use crate::transit::DirectSession;
-use causeway_federation::ImportChange;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
-use causeway_model::{NodeId, Revision, WorkloadId};
+use causeway_model::{Revision, WorkloadId};
 use causeway_wire::link::{
     Descriptions, Facts, FactsTaken, Heartbeat, LinkMessage, MAX_PAIR_REPORTS, MAX_PATHS,
     PairReports, PeerInstancesGone, WatchPeerInstances,
@@ -119,7 +118,13 @@ impl<'h> IncomingHandler<'h> {
     pub(super) fn handle_timeout(&mut self, now: Instant, outgoing: &mut OutgoingQueue<'_>) {
         if let Some((facts, due)) = self.unapplied.as_mut().filter(|(_, due)| *due <= now) {
             *due = now + APPLIED_POLL_INTERVAL;
-            if registry_updates::is_applied(self.state, self.peer, facts, now) {
+            if registry_updates::is_applied(
+                &self.state.replica,
+                &self.state.status,
+                self.peer,
+                facts,
+                now,
+            ) {
                 outgoing.confirm_facts(facts.revision);
                 // Repeated periodically, because the peer may have no leader to record it.
                 *due = now + APPLIED_RESEND_INTERVAL;
@@ -135,11 +140,8 @@ impl<'h> IncomingHandler<'h> {
         self.facts_due.into_iter().chain(self.unapplied.as_ref().map(|(_, due)| *due)).min()
     }
 
-    fn with_peer<T>(
-        &self,
-        change: impl FnOnce(&mut LinkedCluster) -> (T, ImportChange),
-    ) -> Option<T> {
-        self.state.with_peer_mut(self.peer.cluster.id, change)
+    fn with_peer<T>(&self, change: impl FnOnce(&mut LinkedCluster) -> T) -> Option<T> {
+        self.state.links.with_peer_mut(self.peer.cluster.id, change)
     }
 
     fn handle_facts(&mut self, now: Instant, facts: Facts) -> Result<(), LinkCloseReason> {
@@ -153,8 +155,8 @@ impl<'h> IncomingHandler<'h> {
         self.unapplied = Some((facts.clone(), now));
         // Pending facts are superseded, whether or not these differ from the registry.
         (self.facts, self.facts_due) = (None, None);
-        if registry_updates::is_new(&self.state.catalog(), self.peer, &facts) {
-            let is_leader = self.state.registry.status().leader == Some(self.state.node.id());
+        if registry_updates::is_new(&self.state.replica.catalog(), self.peer, &facts) {
+            let is_leader = self.state.replica.is_leader();
             let delay = if is_leader {
                 Duration::ZERO
             } else {
@@ -169,7 +171,7 @@ impl<'h> IncomingHandler<'h> {
     fn record_facts(&mut self, now: Instant) {
         self.facts_due = None;
         let Some(facts) = &self.facts else { return };
-        if !registry_updates::is_new(&self.state.catalog(), self.peer, facts) {
+        if !registry_updates::is_new(&self.state.replica.catalog(), self.peer, facts) {
             self.facts = None;
             return;
         }
@@ -179,9 +181,7 @@ impl<'h> IncomingHandler<'h> {
         }
         // All connections of the link share one rate limit. While it is exhausted, newer facts
         // replace pending ones.
-        match self
-            .with_peer(|linked| (linked.try_acquire_facts_write(now), ImportChange::default()))
-        {
+        match self.with_peer(|linked| linked.try_acquire_facts_write(now)) {
             Some(Ok(())) => {
                 self.update =
                     Some(registry_updates::record_facts(self.state, self.peer, facts.clone()))
@@ -193,34 +193,21 @@ impl<'h> IncomingHandler<'h> {
 
     fn handle_heartbeat(&self, now: Instant, heartbeat: &Heartbeat) {
         let node = self.peer.node;
-        self.with_peer(|linked| {
-            (linked.health.handle_heartbeat(now, node, heartbeat), ImportChange::default())
-        });
-        self.state.pair_reports.wake();
+        self.with_peer(|linked| linked.health.handle_heartbeat(now, node, heartbeat));
+        self.state.links.pair_reports.wake();
     }
 
     fn handle_reports(&self, now: Instant, reports: &PairReports) {
-        let (catalog, own) = (self.state.catalog(), self.state.node.cluster().id);
+        let (catalog, own) = (self.state.replica.catalog(), self.state.replica.node.cluster().id);
         let Some(link) = catalog.link_by_id(self.peer.cluster.id) else { return };
         let is_member = |gateway| is_link_gateway(&catalog, own, link, gateway);
-        self.with_peer(|linked| {
-            (linked.health.handle_peer_reports(now, reports, is_member), ImportChange::default())
-        });
-        self.state.pair_reports.wake();
+        self.with_peer(|linked| linked.health.handle_peer_reports(now, reports, is_member));
+        self.state.links.pair_reports.wake();
     }
 
     fn handle_descriptions(&self, received: Descriptions) {
         let (cluster, node) = (self.peer.cluster.id, self.peer.node);
-        let mut soft = self.state.soft();
-        let connected: Vec<NodeId> = soft
-            .peers
-            .get(&cluster)
-            .map(|peer| peer.sessions.keys().copied().collect())
-            .unwrap_or_default();
-        let dropped = soft
-            .descriptions
-            .handle_update(cluster, node, received, |other| connected.contains(&other));
-        drop(soft);
+        let dropped = self.state.links.handle_descriptions(cluster, node, received);
         if dropped > 0 {
             let cluster = &self.peer.cluster.name;
             tracing::debug!(
@@ -232,7 +219,7 @@ impl<'h> IncomingHandler<'h> {
 
     fn handle_gone(&self, instances: Vec<WorkloadId>) {
         for instance in instances {
-            self.state.handle_peer_instance_gone(self.peer.cluster.id, instance);
+            self.state.links.demand.handle_instance_gone(self.peer.cluster.id, instance);
         }
     }
 }

@@ -5,7 +5,7 @@ use super::descriptions::DescriptionUpdates;
 use crate::introduction::advertised_gateways;
 use causeway_gateway_state::instance_watch::WatchedInstances;
 use causeway_gateway_state::throttle::UpdateThrottle;
-use causeway_gateway_state::{GatewayState, StateChange};
+use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, LiveWorkloads, StateChange};
 use causeway_model::{Epoch, GatewayFacts, Revision, WorkloadId};
 use causeway_wire::link::{
     Facts, FactsTaken, HaveExports, LinkMessage, PeerInstancesGone, SendSnapshot, UseServices,
@@ -23,7 +23,9 @@ const FACTS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Pending output of one connection, tracked as what changed and what was last sent.
 pub(super) struct OutgoingQueue<'h> {
-    state: &'h GatewayState,
+    replica: &'h ClusterReplica,
+    workloads: &'h LiveWorkloads,
+    links: &'h LinkTable,
     peer: &'h LinkedGateway,
 
     descriptions: DescriptionUpdates<'h>,
@@ -50,7 +52,9 @@ impl<'h> OutgoingQueue<'h> {
     /// Starts with everything pending.
     pub(super) fn new(state: &'h GatewayState, peer: &'h LinkedGateway, now: Instant) -> Self {
         let mut queue = Self {
-            state,
+            replica: &state.replica,
+            workloads: &state.workloads,
+            links: &state.links,
             peer,
 
             descriptions: DescriptionUpdates::new(state, peer),
@@ -61,7 +65,7 @@ impl<'h> OutgoingQueue<'h> {
             watches: UpdateThrottle::new(Duration::ZERO, WATCHES_INTERVAL),
             watches_sent: None,
 
-            watched: WatchedInstances::with_uptime(now, state.uptime()),
+            watched: WatchedInstances::with_uptime(now, state.replica.uptime()),
             snapshot_needed: false,
             have: None,
             have_sent: false,
@@ -78,8 +82,8 @@ impl<'h> OutgoingQueue<'h> {
             throttle.schedule(now);
         }
 
-        let soft = self.state.soft();
-        self.watched.check(now, |instance| soft.presence.is_alive(instance));
+        let live = self.workloads.read();
+        self.watched.check(now, |instance| live.presence.is_alive(instance));
     }
 
     /// Schedules the updates that `change` may require.
@@ -109,8 +113,8 @@ impl<'h> OutgoingQueue<'h> {
 
     /// Replaces the set of local instances that the peer watches.
     pub(super) fn set_watched_instances(&mut self, now: Instant, instances: Vec<WorkloadId>) {
-        let soft = self.state.soft();
-        self.watched.set(now, instances, |instance| soft.presence.is_alive(instance));
+        let live = self.workloads.read();
+        self.watched.set(now, instances, |instance| live.presence.is_alive(instance));
     }
 
     /// Queues a confirmation that this cluster applied the peer's trust bundle of `revision`.
@@ -142,8 +146,8 @@ impl<'h> OutgoingQueue<'h> {
     /// The next message, the most urgent first.
     pub(super) fn next(&mut self, now: Instant) -> Option<LinkMessage> {
         if self.watched.poll_timeout().is_some_and(|due| due <= now) {
-            let soft = self.state.soft();
-            self.watched.handle_timeout(now, |instance| soft.presence.is_alive(instance));
+            let live = self.workloads.read();
+            self.watched.handle_timeout(now, |instance| live.presence.is_alive(instance));
         }
         if let Some(instances) = self.watched.take_gone() {
             return Some(PeerInstancesGone { instances }.into());
@@ -169,14 +173,14 @@ impl<'h> OutgoingQueue<'h> {
         if !self.facts.take(now) {
             return None;
         }
-        let catalog = self.state.catalog();
+        let catalog = self.replica.catalog();
         // An empty replica only knows the seed gateways.
         catalog.cluster()?;
         let paused = catalog.link_by_id(self.peer.cluster.id).is_some_and(|link| link.paused);
         let gateways = advertised_gateways(catalog.gateways().cloned().collect());
         // Roots that changed back to an earlier list must be confirmed too.
         let roots = catalog.cluster().map(|cluster| cluster.ca.roots_changed);
-        let current = (self.state.own_bundle(&catalog), gateways, paused, roots);
+        let current = (self.replica.own_bundle(&catalog), gateways, paused, roots);
         if current.1.is_empty() {
             return None;
         }
@@ -192,7 +196,7 @@ impl<'h> OutgoingQueue<'h> {
         if !self.uses.take(now) {
             return None;
         }
-        let uses = self.state.refresh_used_services(self.peer.cluster.id);
+        let uses = self.links.refresh_used_services(self.peer.cluster.id);
         if self.uses_sent.as_ref() == Some(&uses) {
             return None;
         }
@@ -204,7 +208,7 @@ impl<'h> OutgoingQueue<'h> {
         if !self.watches.take(now) {
             return None;
         }
-        let watches = self.state.watched_instances(self.peer.cluster.id);
+        let watches = self.links.demand.watched_instances(self.peer.cluster.id);
         let hash = hash(&watches.instances);
         if self.watches_sent.replace(hash) == Some(hash) {
             return None;

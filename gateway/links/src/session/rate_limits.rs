@@ -122,7 +122,7 @@ mod tests {
     use causeway_federation::IDLE_TIMEOUT;
     use causeway_model::{ClusterId, Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
     use causeway_wire::link::{
-        Endpoints, Exports, Heartbeat, MAX_PATH, MAX_PATHS, PairEnd, PairReport, PairReports,
+        Endpoints, Exports, GatewayId, Heartbeat, MAX_PATH, MAX_PATHS, PairReport, PairReports,
         PeerInstancesGone, Routes, TransitPath, UseServices, WatchPeerInstances,
     };
 
@@ -149,14 +149,22 @@ mod tests {
     }
 
     fn heartbeat() -> LinkMessage {
-        Heartbeat { seq: 1, unix_ms: 1, heard: 1, received: 1, heard_ago_ms: 1, hearing: 0 }.into()
+        Heartbeat {
+            seq: 1,
+            unix_ms: 1,
+            last_received_seq: 1,
+            received: 1,
+            received_ago_ms: 1,
+            status: 0,
+        }
+        .into()
     }
 
     fn reports(count: usize) -> LinkMessage {
-        let end = |id| PairEnd { cluster: ClusterId::new(id).unwrap(), node: NodeId(1) };
+        let end = |id| GatewayId { cluster: ClusterId::new(id).unwrap(), node: NodeId(1) };
         let (from, to) = (end(1), end(2));
         let report =
-            PairReport { from, to, unix_ms: 1, heard_ago_ms: 1, said_ago_ms: 1, hearing: 0 };
+            PairReport { from, to, unix_ms: 1, received_ago_ms: 1, reported_ago_ms: 1, status: 0 };
         PairReports { reports: vec![report; count] }.into()
     }
 

@@ -2,7 +2,7 @@
 
 use super::LinkedGateway;
 use causeway_catalog::{Catalog, ConfirmRoots, RemoveLink, UpdateLinkPeer};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState, OwnStatus};
 use causeway_model::Revision;
 use causeway_runtime::Backoff;
 use causeway_store::ProposeError;
@@ -23,21 +23,22 @@ pub(super) fn is_new(catalog: &Catalog, peer: &LinkedGateway, facts: &Facts) -> 
 
 /// Whether this whole cluster has applied the trust bundle in `facts`.
 pub(super) fn is_applied(
-    state: &GatewayState,
+    replica: &ClusterReplica,
+    status: &OwnStatus,
     peer: &LinkedGateway,
     facts: &Facts,
     now: Instant,
 ) -> bool {
-    let catalog = state.catalog();
+    let catalog = replica.catalog();
     let Some(link) = catalog.link_by_id(peer.cluster.id) else { return false };
     let same = link.roots == facts.bundle.roots && link.revoked == facts.bundle.revoked;
-    same && state.is_trust_applied(now, link.trust_changed)
+    same && status.is_trust_applied(now, link.trust_changed)
 }
 
 /// Records that the peer applied this cluster's roots of `revision`, if a rotation is waiting for
 /// that.
 pub(super) fn record_confirmation(state: &GatewayState, peer: &LinkedGateway, revision: Revision) {
-    let catalog = state.catalog();
+    let catalog = state.replica.catalog();
     let (Some(cluster), Some(link)) = (catalog.cluster(), catalog.link_by_id(peer.cluster.id))
     else {
         return;
@@ -50,7 +51,7 @@ pub(super) fn record_confirmation(state: &GatewayState, peer: &LinkedGateway, re
     let by = format!("gateway {} of cluster {name}", peer.node);
     let tasks = state.tasks.clone();
     tasks.spawn("link roots", async move {
-        match state.propose(&by, ConfirmRoots { cluster: name.clone(), revision }).await {
+        match state.replica.propose(&by, ConfirmRoots { cluster: name.clone(), revision }).await {
             Ok(_) => tracing::info!(
                 cluster = %name, %revision,
                 "the linked cluster confirmed this cluster's roots"
@@ -82,7 +83,7 @@ pub(super) fn record_facts(
             revoked: facts.bundle.revoked,
             paused: facts.paused,
         };
-        match state.propose(&by, command).await {
+        match state.replica.propose(&by, command).await {
             Ok(proposed) => tracing::info!(
                 %cluster, revision = %proposed.revision,
                 "the linked cluster's gateways or roots changed"
@@ -107,8 +108,8 @@ pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
         let cluster = peer.cluster.name.clone();
         let by = format!("gateway {} of cluster {cluster}", peer.node);
         let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
-        while link_exists(&state, &peer) {
-            match state.propose(&by, RemoveLink { cluster: cluster.clone() }).await {
+        while link_exists(&state.replica, &peer) {
+            match state.replica.propose(&by, RemoveLink { cluster: cluster.clone() }).await {
                 Ok(_) => {
                     tracing::warn!(
                         %cluster,
@@ -133,7 +134,7 @@ pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
 }
 
 /// Whether the connection's link still exists and was not replaced.
-fn link_exists(state: &GatewayState, peer: &LinkedGateway) -> bool {
-    let catalog = state.catalog();
+fn link_exists(replica: &ClusterReplica, peer: &LinkedGateway) -> bool {
+    let catalog = replica.catalog();
     catalog.link_by_id(peer.cluster.id).is_some_and(|link| link.established == peer.established)
 }

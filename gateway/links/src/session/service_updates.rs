@@ -16,7 +16,7 @@ use causeway_federation::{
     DIGEST_INTERVAL, DigestAction, ExportCursor, ImportChange, SkippedExport, SnapshotFetch,
 };
 use causeway_gateway_state::throttle::UpdateThrottle;
-use causeway_gateway_state::{GatewayState, StateChange};
+use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, ServiceViews, StateChange};
 use causeway_model::{Epoch, NodeId, Revision, ServiceHandle, ServiceName};
 use causeway_wire::codec::to_vec;
 use causeway_wire::link::{
@@ -43,7 +43,7 @@ const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The service updates of one connection, in both directions.
 pub(super) struct ServiceUpdates<'h> {
-    state: &'h GatewayState,
+    links: &'h LinkTable,
     peer: &'h LinkedGateway,
     exports: ExportUpdates<'h>,
     endpoints: EndpointUpdates<'h>,
@@ -62,7 +62,7 @@ impl<'h> ServiceUpdates<'h> {
     ) -> Self {
         let (exports, endpoints) =
             (ExportUpdates::new(state, peer, have, now), EndpointUpdates::new(state, peer));
-        let mut updates = Self { state, peer, exports, endpoints, imports };
+        let mut updates = Self { links: &state.links, peer, exports, endpoints, imports };
         updates.resync(now);
         updates
     }
@@ -134,7 +134,7 @@ impl<'h> ServiceUpdates<'h> {
             return Ok(());
         }
         let node = self.peer.node;
-        let result = self.state.with_peer_mut(self.peer.cluster.id, |linked| {
+        let result = self.links.update_imports(self.peer.cluster.id, |linked| {
             match linked.imports.handle_exports(now, node, exports) {
                 Ok(change) => (Ok(()), change),
                 Err(error) => (Err(error), ImportChange::default()),
@@ -168,9 +168,9 @@ impl<'h> ServiceUpdates<'h> {
             return;
         }
         let node: NodeId = self.peer.node;
-        let has_capacity = self.state.snapshots_in_flight(now) < MAX_CONCURRENT_SNAPSHOTS;
+        let has_capacity = self.links.snapshots_in_flight(now) < MAX_CONCURRENT_SNAPSHOTS;
         let fetch = if has_capacity { SnapshotFetch::Allowed } else { SnapshotFetch::Deferred };
-        let outcome = self.state.with_peer_mut(self.peer.cluster.id, |linked| {
+        let outcome = self.links.update_imports(self.peer.cluster.id, |linked| {
             let result = linked.imports.handle_digest(now, node, digest, fetch);
             ((result.action, result.adopted), result.change)
         });
@@ -185,7 +185,7 @@ impl<'h> ServiceUpdates<'h> {
 
     fn handle_endpoints(&self, received: Endpoints) {
         let handle: ServiceHandle = received.handle;
-        let result = self.state.with_peer_mut(self.peer.cluster.id, |linked| {
+        let result = self.links.update_imports(self.peer.cluster.id, |linked| {
             let result = linked.endpoints.handle_endpoints(received);
             let mut change = ImportChange::default();
             if let Some(import) = linked.imports.by_handle(handle).filter(|_| result.changed) {
@@ -212,7 +212,9 @@ impl<'h> ServiceUpdates<'h> {
 
 /// Pending export updates for one connection.
 struct ExportUpdates<'h> {
-    state: &'h GatewayState,
+    replica: &'h ClusterReplica,
+    links: &'h LinkTable,
+    services: &'h ServiceViews,
     peer: &'h LinkedGateway,
     cursor: ExportCursor,
     /// The peer requested a snapshot or reported its position, and the exporter has not been polled
@@ -242,7 +244,9 @@ impl<'h> ExportUpdates<'h> {
         now: Instant,
     ) -> Self {
         let mut updates = Self {
-            state,
+            replica: &state.replica,
+            links: &state.links,
+            services: &state.services,
             peer,
             cursor: ExportCursor::new(have),
             peer_requested: false,
@@ -250,7 +254,7 @@ impl<'h> ExportUpdates<'h> {
             changed: BTreeSet::new(),
             partial_scan: UpdateThrottle::new(BATCH_DELAY, BATCH_DELAY),
             full_scan: UpdateThrottle::new(BATCH_DELAY, BATCH_DELAY),
-            last_revision: state.catalog().revision(),
+            last_revision: state.replica.catalog().revision(),
             paused: false,
             left_out: BTreeSet::new(),
             digest_due: now,
@@ -272,13 +276,13 @@ impl<'h> ExportUpdates<'h> {
     /// Handles a new catalog revision.
     fn catalog_changed(&mut self, now: Instant) {
         let paused =
-            self.state.catalog().link_by_id(self.peer.cluster.id).is_some_and(|link| link.paused);
+            self.replica.catalog().link_by_id(self.peer.cluster.id).is_some_and(|link| link.paused);
         if std::mem::replace(&mut self.paused, paused) != paused {
             self.full_scan.schedule(now);
         }
-        let EventReplay::Deltas(events) = self.state.registry.events_since(self.last_revision)
+        let EventReplay::Deltas(events) = self.replica.registry.events_since(self.last_revision)
         else {
-            self.last_revision = self.state.catalog().revision();
+            self.last_revision = self.replica.catalog().revision();
             return self.full_scan.schedule(now);
         };
         for (revision, event) in events {
@@ -331,8 +335,8 @@ impl<'h> ExportUpdates<'h> {
             return None;
         }
         let cluster = self.peer.cluster.id;
-        if self.state.is_awaiting_sidecars(cluster)
-            && self.state.with_peer(cluster, |linked| !linked.exporter.is_served()).unwrap_or(false)
+        if self.links.is_awaiting_sidecars(cluster)
+            && self.links.with_peer(cluster, |linked| !linked.exporter.is_served()).unwrap_or(false)
         {
             // Keep everything that is due now pending until then.
             self.digest_due = now;
@@ -342,9 +346,9 @@ impl<'h> ExportUpdates<'h> {
         }
         self.held_until = None;
         let cursor = &mut self.cursor;
-        let polled = self.state.with_peer_mut(cluster, |linked| {
+        let polled = self.links.with_peer_mut(cluster, |linked| {
             // Under one lock, so that the digest covers exactly the preceding frames.
-            ((linked.exporter.poll(now, cursor), linked.exporter.digest()), ImportChange::default())
+            (linked.exporter.poll(now, cursor), linked.exporter.digest())
         });
         let Some((frames, digest_due)) = polled else {
             // The link was just removed. The notification will follow.
@@ -368,7 +372,7 @@ impl<'h> ExportUpdates<'h> {
         if self.full_scan.take(now) {
             let started = Instant::now();
             self.changed.clear();
-            let left_out = self.state.refresh_exports(cluster);
+            let left_out = self.services.refresh_exports(cluster);
             self.full_scan
                 .set_interval(BATCH_DELAY.max(started.elapsed() * FULL_SCAN_TIME_DIVISOR));
             let before = std::mem::take(&mut self.left_out);
@@ -379,7 +383,7 @@ impl<'h> ExportUpdates<'h> {
             return false;
         }
         let changed = std::mem::take(&mut self.changed);
-        let left_out = self.state.refresh_exports_of(cluster, &changed);
+        let left_out = self.services.refresh_exports_of(cluster, &changed);
         let before = self.left_out.clone();
         self.left_out.retain(|name| !changed.contains(name));
         self.record_left_out(&before, left_out);
@@ -413,7 +417,9 @@ type EndpointsVersion = (Option<Revision>, Option<Epoch>);
 
 /// Pending endpoint lists of the services that the peer uses.
 struct EndpointUpdates<'h> {
-    state: &'h GatewayState,
+    replica: &'h ClusterReplica,
+    links: &'h LinkTable,
+    services: &'h ServiceViews,
     peer: &'h LinkedGateway,
     used: BTreeMap<ServiceHandle, UsedService>,
     /// The services in use whose endpoints may have changed.
@@ -425,7 +431,9 @@ struct EndpointUpdates<'h> {
 impl<'h> EndpointUpdates<'h> {
     fn new(state: &'h GatewayState, peer: &'h LinkedGateway) -> Self {
         Self {
-            state,
+            replica: &state.replica,
+            links: &state.links,
+            services: &state.services,
             peer,
             used: BTreeMap::new(),
             changed: BTreeSet::new(),
@@ -436,7 +444,7 @@ impl<'h> EndpointUpdates<'h> {
 
     /// Marks the endpoints of `name` as possibly changed, if the peer uses it.
     fn service_changed(&mut self, now: Instant, name: &ServiceName) {
-        let catalog = self.state.catalog();
+        let catalog = self.replica.catalog();
         let Some(export) =
             catalog.export_of(name).filter(|e| e.to.includes(&self.peer.cluster.name))
         else {
@@ -450,7 +458,7 @@ impl<'h> EndpointUpdates<'h> {
 
     /// Marks the used services whose endpoints the catalog change may affect.
     fn catalog_changed(&mut self, now: Instant) {
-        let catalog = self.state.catalog();
+        let catalog = self.replica.catalog();
         let changed =
             self.used.iter().filter(|(handle, used)| used.version != version(&catalog, **handle));
         self.changed.extend(changed.map(|(handle, _)| handle));
@@ -478,11 +486,11 @@ impl<'h> EndpointUpdates<'h> {
         }
         while let Some(handle) = self.to_send.pop_first() {
             let Some(used) = self.used.get_mut(&handle) else { continue };
-            used.version = version(&self.state.catalog(), handle);
-            let endpoints = self.state.endpoints_for(&self.peer.cluster.name, handle);
+            used.version = version(&self.replica.catalog(), handle);
+            let endpoints = self.services.endpoints_for(&self.peer.cluster.name, handle);
             if endpoints.is_empty()
                 && used.sent_hash.is_none()
-                && self.state.is_awaiting_sidecars(self.peer.cluster.id)
+                && self.links.is_awaiting_sidecars(self.peer.cluster.id)
             {
                 self.changed.insert(handle);
                 self.throttle.schedule(now + STARTUP_POLL_INTERVAL);

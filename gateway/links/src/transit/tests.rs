@@ -18,15 +18,15 @@ async fn a_direct_connection_supersedes_a_relayed_one() {
     let state = &fixture.state;
     let peer = cluster(2);
     let direct: SocketAddr = "127.9.0.2:7443".parse().unwrap();
-    assert!(RelayedSession::new(state, peer, NodeId(7), direct).is_none());
-    let round = RelayedSession::new(state, peer, NodeId(7), transit_addr(peer)).unwrap();
-    let again = RelayedSession::new(state, peer, NodeId(7), transit_addr(peer)).unwrap();
+    assert!(RelayedSession::new(&state.transit, peer, NodeId(7), direct).is_none());
+    let round = RelayedSession::new(&state.transit, peer, NodeId(7), transit_addr(peer)).unwrap();
+    let again = RelayedSession::new(&state.transit, peer, NodeId(7), transit_addr(peer)).unwrap();
     drop(again);
-    let other = DirectSession::new(state, peer, NodeId(8), direct).unwrap();
+    let other = DirectSession::new(&state.transit, peer, NodeId(8), direct).unwrap();
     assert!(!round.is_superseded(), "another gateway of the cluster is reached directly");
     assert_eq!(state.transit.relayed_only_gateways(peer), [NodeId(7)]);
     assert!(state.transit.relayed_only_gateways(cluster(3)).is_empty());
-    let straight = DirectSession::new(state, peer, NodeId(7), direct).unwrap();
+    let straight = DirectSession::new(&state.transit, peer, NodeId(7), direct).unwrap();
     assert!(round.is_superseded() && state.transit.relayed_only_gateways(peer).is_empty());
     drop(straight);
     assert_eq!(state.transit.relayed_only_gateways(peer), [NodeId(7)]);
@@ -62,9 +62,9 @@ async fn sibling_reachability_expires_without_reports() {
     let state = &fixture.state;
     let told = |ids: &[u32]| Reaches { clusters: ids.iter().map(|&id| cluster(id)).collect() };
     assert_eq!(reachable_clusters(state), told(&[]));
-    handle_sibling_reach(state, NodeId(8), SiblingReachKind::Any, told(&[2, 3]));
-    handle_sibling_reach(state, NodeId(9), SiblingReachKind::Any, told(&[2]));
-    handle_sibling_reach(state, NodeId(8), SiblingReachKind::Any, told(&[2, 4]));
+    handle_sibling_reach(&state.transit, NodeId(8), SiblingReachKind::Any, told(&[2, 3]));
+    handle_sibling_reach(&state.transit, NodeId(9), SiblingReachKind::Any, told(&[2]));
+    handle_sibling_reach(&state.transit, NodeId(8), SiblingReachKind::Any, told(&[2, 4]));
     let now = Instant::now();
     let beside = |now| {
         state
@@ -86,7 +86,7 @@ async fn policy(fixture: &Fixture, transit: bool) {
         stale: StalePolicy::ServeLast,
         transit,
     };
-    fixture.state.propose("test", command).await.unwrap();
+    fixture.state.replica.propose("test", command).await.unwrap();
 }
 
 /// Waits until the plan starts or stops advertising routes to `phx`, according to `transit`.
@@ -109,7 +109,7 @@ async fn the_plan_includes_only_transit_links_even_if_paused() {
         key: [3; 32].into(),
         merge_namespaces: MergeRule::All,
     };
-    state.propose("test", link).await.unwrap();
+    state.replica.propose("test", link).await.unwrap();
     start(state);
     let routes = Routes {
         transit: true,
@@ -119,8 +119,11 @@ async fn the_plan_includes_only_transit_links_even_if_paused() {
         ],
     };
     let direct =
-        DirectSession::new(state, peer.id, NodeId(7), "127.9.0.2:7443".parse().unwrap()).unwrap();
-    assert!(DirectSession::new(state, peer.id, NodeId(7), transit_addr(peer.id)).is_none());
+        DirectSession::new(&state.transit, peer.id, NodeId(7), "127.9.0.2:7443".parse().unwrap())
+            .unwrap();
+    assert!(
+        DirectSession::new(&state.transit, peer.id, NodeId(7), transit_addr(peer.id)).is_none()
+    );
     direct.handle_routes(&routes);
     assert_eq!(state.transit.counts(), (0, 1), "transit is off, and one path made no sense");
     policy(&fixture, true).await;
@@ -129,12 +132,16 @@ async fn the_plan_includes_only_transit_links_even_if_paused() {
     assert_eq!(origins[&peer.id], BTreeSet::from([peer.id, cluster(9)]));
     // The peer's gateway does not respond to probes.
     assert!(state.transit.path_to(cluster(9)).is_none() && via(state, peer.id).is_empty());
-    state.propose("test", PauseLink { cluster: peer.name.clone(), paused: true }).await.unwrap();
+    state
+        .replica
+        .propose("test", PauseLink { cluster: peer.name.clone(), paused: true })
+        .await
+        .unwrap();
     drop(direct);
     let mut plan = state.transit.watch();
     let alone = |plan: &Arc<TransitPlan>| plan.origins[&peer.id].len() == 1;
     tokio::time::timeout(SOON, plan.wait_for(alone)).await.unwrap().unwrap();
-    assert!(state.catalog().link_by_id(peer.id).unwrap().paused);
+    assert!(state.replica.catalog().link_by_id(peer.id).unwrap().paused);
     policy(&fixture, false).await;
     told(&fixture, peer.id, false).await;
     fixture.stop().await;

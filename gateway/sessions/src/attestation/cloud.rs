@@ -12,9 +12,9 @@ use super::{AttestationMethod, first_allowed, latest_catalog, record_admission};
 use crate::join_token::session_binding;
 use causeway_catalog::AdmitWorkload;
 use causeway_gateway_state::attestor_cache::{
-    ActiveAttestor, AttestorIssuer, EvidenceVerifier, LoadedIssuer,
+    ActiveAttestor, AttestorCache, AttestorIssuer, EvidenceVerifier, LoadedIssuer,
 };
-use causeway_gateway_state::{GatewayState, RequestError};
+use causeway_gateway_state::{ClusterReplica, RequestError};
 use causeway_jwt::{JwtError, VerifiedJwt};
 use causeway_model::{
     Admission, ClusterName, InstanceAttributes, Label, Platform, ServiceName, SpiffeId,
@@ -44,7 +44,8 @@ impl AttestationMethod for CloudAttestation<'_> {
 
     async fn attest(
         &self,
-        state: &GatewayState,
+        replica: &ClusterReplica,
+        attestors: &AttestorCache,
         connection: &Connection,
     ) -> Result<AttestedInstance, RequestError> {
         let binding = session_binding(connection)?;
@@ -54,19 +55,19 @@ impl AttestationMethod for CloudAttestation<'_> {
             challenge: &instance_challenge(&binding, &self.0.csr),
             now: causeway_runtime::clock::unix_now(),
         };
-        let (catalog, leaderless) = latest_catalog(state).await?;
-        let own = state.node.cluster();
+        let (catalog, leaderless) = latest_catalog(replica).await?;
+        let own = replica.node.cluster();
         let evaluate = || {
             verify(
                 &own.name,
-                &state.attestors.for_platform(&catalog, presented.method),
+                &attestors.for_platform(&catalog, presented.method),
                 presented,
                 &self.0.services,
             )
         };
         let mut result = evaluate();
         if let Err(CloudRejection { refresh_issuer: Some(issuer), .. }) = &result {
-            state.attestors.refresh_keys(issuer).await;
+            attestors.refresh_keys(issuer).await;
             result = evaluate();
         }
         let allowed = result
@@ -88,7 +89,8 @@ impl AttestationMethod for CloudAttestation<'_> {
 
     async fn admit(
         &self,
-        state: &GatewayState,
+        replica: &ClusterReplica,
+        attestors: &AttestorCache,
         admitted: AttestedInstance,
         _: WorkloadId,
     ) -> Result<SpiffeId, RequestError> {
@@ -101,7 +103,7 @@ impl AttestationMethod for CloudAttestation<'_> {
         // Clouds issue new evidence on every request. One audit entry per hour is enough.
         let seen =
             format!("{instance} {} {} {}", admit.identity, admit.attestor, admit.issued_at / 3600);
-        record_admission(state, admit, &instance, &seen).await
+        record_admission(replica, attestors, admit, &instance, &seen).await
     }
 }
 

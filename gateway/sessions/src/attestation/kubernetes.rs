@@ -4,9 +4,9 @@
 use super::{AttestationMethod, first_allowed, latest_catalog, record_admission};
 use causeway_catalog::{AdmitWorkload, Catalog};
 use causeway_gateway_state::attestor_cache::{
-    ActiveAttestor, AttestorIssuer, EvidenceVerifier, LoadedIssuer,
+    ActiveAttestor, AttestorCache, AttestorIssuer, EvidenceVerifier, LoadedIssuer,
 };
-use causeway_gateway_state::{GatewayState, RequestError};
+use causeway_gateway_state::{ClusterReplica, RequestError};
 use causeway_identity::SVID_TTL;
 use causeway_jwt::{JwksError, JwtError, VerifiedJwt};
 use causeway_model::account::label_of;
@@ -33,19 +33,20 @@ impl AttestationMethod for KubernetesAttestation<'_> {
 
     async fn attest(
         &self,
-        state: &GatewayState,
+        replica: &ClusterReplica,
+        attestors: &AttestorCache,
         _: &Connection,
     ) -> Result<AdmitWorkload, RequestError> {
         // Reads from the leader: an attestor or key may have just been added or removed.
-        let (catalog, leaderless) = latest_catalog(state).await?;
-        let (own, now) = (state.node.cluster(), causeway_runtime::clock::unix_now());
-        let issuers = || issuers(state.attestors.for_platform(&catalog, Attest::KUBERNETES));
+        let (catalog, leaderless) = latest_catalog(replica).await?;
+        let (own, now) = (replica.node.cluster(), causeway_runtime::clock::unix_now());
+        let issuers = || issuers(attestors.for_platform(&catalog, Attest::KUBERNETES));
         let evaluate = || verify(&own.name, &issuers(), &self.0.evidence.0, now);
         let mut result = evaluate();
         if let Err(refused) = &result
             && let Some(issuer) = refused.issuer_to_refresh(&catalog)
         {
-            state.attestors.refresh_keys(issuer).await;
+            attestors.refresh_keys(issuer).await;
             result = evaluate();
         }
         let allowed = result
@@ -64,12 +65,13 @@ impl AttestationMethod for KubernetesAttestation<'_> {
 
     async fn admit(
         &self,
-        state: &GatewayState,
+        replica: &ClusterReplica,
+        attestors: &AttestorCache,
         admit: AdmitWorkload,
         _: WorkloadId,
     ) -> Result<SpiffeId, RequestError> {
         let by = admit.identity.to_string();
-        record_admission(state, admit, &by, &self.0.evidence.0).await
+        record_admission(replica, attestors, admit, &by, &self.0.evidence.0).await
     }
 }
 

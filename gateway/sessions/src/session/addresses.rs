@@ -2,7 +2,7 @@
 
 use super::SidecarSession;
 use crate::stream::SidecarSessionError;
-use causeway_gateway_state::platform::PlatformView;
+use causeway_gateway_state::PlatformView;
 use causeway_inventory::InventoryChange;
 use causeway_wire::control::ADDRESSES;
 
@@ -17,7 +17,7 @@ impl SidecarSession<'_> {
     pub(super) fn awaits_egress_rules(&self) -> bool {
         let identity = &self.sidecar.identity;
         let may_restrict = |instance| {
-            PlatformView::read(self.state, instance, identity, |view| {
+            PlatformView::read(&self.state.services, instance, identity, |view| {
                 view.may_restrict_egress(identity)
             })
         };
@@ -33,9 +33,10 @@ impl SidecarSession<'_> {
         let Some(instance) = &self.assignment.instance else { return Ok(()) };
         let checks_all = change.is_global || change.instances.contains(&**instance);
         let was_placed = self.addresses.placement().is_some();
-        let messages = PlatformView::read(self.state, instance, &self.sidecar.identity, |view| {
-            self.addresses.updates(view, change, checks_all)
-        });
+        let messages =
+            PlatformView::read(&self.state.services, instance, &self.sidecar.identity, |view| {
+                self.addresses.updates(view, change, checks_all)
+            });
         let Some(messages) = messages else { return Ok(()) };
         if self.sidecar.protocol >= ADDRESSES {
             for message in messages {

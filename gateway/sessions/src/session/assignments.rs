@@ -5,7 +5,7 @@ use crate::attached_sidecar::AttachedSidecar;
 use crate::attestation::first_allowed;
 use crate::stream::SidecarSessionError;
 use causeway_catalog::{AdmitWorkload, CommandRefusal};
-use causeway_gateway_state::{GatewayState, RequestError, min_enforcing_version};
+use causeway_gateway_state::{ClusterReplica, RequestError, min_enforcing_version};
 use causeway_model::ServiceName;
 use causeway_wire::control::{Advice, Assigned, AssignedService};
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ impl SidecarSession<'_> {
     pub(super) async fn send_assignment(&mut self) -> Result<(), SidecarSessionError> {
         let Some(instance) = &self.assignment.instance else { return Ok(()) };
         let now = Instant::now();
-        let Some(assigned) = self.state.soft().assignments.get(now, instance) else {
+        let Some(assigned) = self.state.platform.read().assignments.get(now, instance) else {
             return Ok(());
         };
         let same =
@@ -62,7 +62,7 @@ impl SidecarSession<'_> {
         let (complete, named): (Vec<_>, Vec<_>) =
             assigned.services.iter().partition(|service| service.marks_complete());
         for service in named {
-            match ensure_may_serve(self.state, &self.sidecar, &service.name).await {
+            match ensure_may_serve(&self.state.replica, &self.sidecar, &service.name).await {
                 Ok(()) => services.push(service.clone()),
                 Err(RequestError { reason, message }) => {
                     self.assignment.retry = Some((now + delay, delay));
@@ -74,7 +74,7 @@ impl SidecarSession<'_> {
             }
         }
         // the ports of a denied service must not look as if they had no policy
-        let catalog = self.state.catalog();
+        let catalog = self.state.replica.catalog();
         if denied.keys().all(|service| min_enforcing_version(&catalog, service) == 0) {
             services.extend(complete.into_iter().cloned());
         }
@@ -113,15 +113,15 @@ impl SidecarSession<'_> {
 /// Ensures the registry allows `sidecar` to serve `service`, admitting it through an attestor if
 /// necessary.
 async fn ensure_may_serve(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     sidecar: &AttachedSidecar,
     service: &ServiceName,
 ) -> Result<(), RequestError> {
-    if state.catalog().may_serve(&sidecar.identity, service).is_ok() {
+    if replica.catalog().may_serve(&sidecar.identity, service).is_ok() {
         return Ok(());
     }
 
-    let catalog = state.registry.current().await?;
+    let catalog = replica.registry.current().await?;
     if catalog.attestors_after(None).next().is_none() {
         let refusal = CommandRefusal::MayNotServe {
             identity: sidecar.identity.clone(),
@@ -136,6 +136,6 @@ async fn ensure_may_serve(
         issued_at: causeway_runtime::clock::unix_now(),
     });
     let admission = first_allowed(&catalog, admissions)?;
-    state.propose(&sidecar.identity.to_string(), admission).await?;
+    replica.propose(&sidecar.identity.to_string(), admission).await?;
     Ok(())
 }

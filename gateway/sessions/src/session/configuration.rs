@@ -5,7 +5,7 @@ use super::SidecarSession;
 use crate::registration::too_old_message;
 use crate::stream::SidecarSessionError;
 use causeway_catalog::{Catalog, RouteRecord};
-use causeway_gateway_state::min_enforcing_version;
+use causeway_gateway_state::{min_enforcing_version, service_access};
 use causeway_model::{GatewayFacts, Revision, RouteName, ServiceName, SpiffeRole, TrustDomain};
 use causeway_wire::control::{
     ACCESS_POLICIES, ADDRESSES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, ExportedTo, Gateways,
@@ -78,15 +78,17 @@ impl SentConfiguration {
 impl SidecarSession<'_> {
     /// Sends gateways, trust bundles and keys if they changed.
     pub(super) async fn send_cluster(&mut self) -> Result<(), SidecarSessionError> {
-        let gateways = self.state.reachable_gateways();
+        let gateways = self.state.addresses.reachable_gateways();
         if gateways != self.sent.gateways {
             self.sent.gateways.clone_from(&gateways);
             self.out.send(Gateways { gateways }).await?;
         }
-        let catalog = self.state.catalog();
+        let catalog = self.state.replica.catalog();
         self.send_trust(&catalog).await?;
-        let Some(probe_key) = self.state.probe_secret(self.sidecar.workload) else { return Ok(()) };
-        let keys = (self.state.cid_secrets(), probe_key);
+        let Some(probe_key) = self.state.replica.probe_secret(self.sidecar.workload) else {
+            return Ok(());
+        };
+        let keys = (self.state.replica.cid_secrets(), probe_key);
         if self.sent.keys.as_ref() != Some(&keys) {
             self.sent.keys = Some(keys.clone());
             self.out.send(Keys { cid_keys: keys.0, probe_key: keys.1 }).await?;
@@ -100,9 +102,9 @@ impl SidecarSession<'_> {
         if self.sent.trust.revision == Some(revision) {
             return Ok(());
         }
-        let trusted = self.state.trusted_domains(catalog);
+        let trusted = self.state.replica.trusted_domains(catalog);
         for domain in self.sent.trust.take_changed(revision, &trusted) {
-            if let Some(bundle) = self.state.bundle(catalog, &domain) {
+            if let Some(bundle) = self.state.replica.bundle(catalog, &domain) {
                 self.out.send(Bundle { bundle }).await?;
             }
         }
@@ -115,7 +117,7 @@ impl SidecarSession<'_> {
         if !self.registered {
             return Ok(());
         }
-        let catalog = self.state.catalog();
+        let catalog = self.state.replica.catalog();
         let at = (catalog.access_revision(), catalog.trust_revision());
         let serves = self.protected_names();
         let same = serves.iter().eq(self.sent.access.services.keys());
@@ -126,7 +128,7 @@ impl SidecarSession<'_> {
         if let Some(protected) =
             self.serves.iter().find(|service| protocol < min_enforcing_version(&catalog, service))
         {
-            self.state.deregister(self.sidecar.workload);
+            self.state.workloads.deregister(self.sidecar.workload);
             return Err(SidecarSessionError::Protocol(too_old_message(&self.sidecar, protected)));
         }
         if protocol < ACCESS_POLICIES {
@@ -134,7 +136,7 @@ impl SidecarSession<'_> {
         }
         self.sent.access.services.retain(|service, _| serves.contains(service));
         for service in &serves {
-            let access = self.state.service_access(&catalog, service);
+            let access = service_access(self.state.replica.node.cluster(), &catalog, service);
             if self.sent.access.services.get(service) != Some(&access) {
                 self.sent.access.services.insert(service.clone(), access.clone());
                 self.out.send(access).await?;
@@ -172,7 +174,7 @@ impl SidecarSession<'_> {
         if !self.registered {
             return Ok(());
         }
-        let catalog = self.state.catalog();
+        let catalog = self.state.replica.catalog();
         let services = exported(&catalog, &self.serves);
         if self.sent.exported.as_ref() != Some(&services) {
             self.sent.exported = Some(services.clone());
@@ -186,7 +188,7 @@ impl SidecarSession<'_> {
         &mut self,
         name: &ServiceName,
     ) -> Result<(), SidecarSessionError> {
-        let catalog = self.state.catalog();
+        let catalog = self.state.replica.catalog();
         let caller = &self.sidecar.identity;
         let concerns = |(_, record): &(&RouteName, &RouteRecord)| {
             let mut parents = record.route.parent_refs.iter();

@@ -10,7 +10,7 @@ impl SidecarSession<'_> {
         &mut self,
         FindEndpoint { request, service, ip }: FindEndpoint,
     ) -> Result<(), SidecarSessionError> {
-        match self.state.endpoint_at(&service, ip) {
+        match self.state.services.endpoint_at(&service, ip) {
             Some(endpoint) => self.out.send(EndpointIs { request, endpoint }).await,
             None => {
                 let message =

@@ -27,7 +27,7 @@ impl SidecarSession<'_> {
         &mut self,
         AskVip { request, name }: AskVip,
     ) -> Result<(), SidecarSessionError> {
-        let result = match self.state.vip(&name) {
+        let result = match self.state.vips.vip(&name) {
             Ok(Some(vip)) => Ok(VipIs { request, name, vip }),
             Ok(None) => match self.queue_vip_request(request, name) {
                 Ok(()) => return Ok(()),
@@ -42,7 +42,7 @@ impl SidecarSession<'_> {
         &mut self,
         FindVip { request, vip }: FindVip,
     ) -> Result<(), SidecarSessionError> {
-        let found = self.state.vip_name(vip).map(|name| VipIs { request, name, vip });
+        let found = self.state.vips.vip_name(vip).map(|name| VipIs { request, name, vip });
         self.out.reply(request, found).await
     }
 
@@ -64,7 +64,9 @@ impl SidecarSession<'_> {
             );
             return Err(RequestError::new("overloaded", message));
         }
-        self.state.allocate_vip(name, VipWaiter { request, reply: self.vips.reply.clone() })?;
+        self.state
+            .vips
+            .allocate_vip(name, VipWaiter { request, reply: self.vips.reply.clone() })?;
         self.vips.count += 1;
         Ok(())
     }

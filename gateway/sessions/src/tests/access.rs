@@ -13,8 +13,8 @@ use serde_json::json;
 const SERVICE: &str = "payments.shop";
 
 async fn propose(gateway: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {
-    let proposed = gateway.state.propose("test", command).await.unwrap();
-    gateway.state.registry.wait_applied(proposed.revision, SOON).await.unwrap();
+    let proposed = gateway.state.replica.propose("test", command).await.unwrap();
+    gateway.state.replica.registry.wait_applied(proposed.revision, SOON).await.unwrap();
 }
 
 /// Allows the test identity to serve the service.
@@ -57,7 +57,8 @@ pub(super) async fn of_release(
     version: VersionInfo,
     workload: WorkloadId,
 ) -> Sidecar {
-    let client = gateway.connect(alpn::CTL, &gateway.state.ca().unwrap(), &id(gateway)).await;
+    let client =
+        gateway.connect(alpn::CTL, &gateway.state.replica.ca().unwrap(), &id(gateway)).await;
     let (send, receive) = client.connection.open_bi().await.unwrap();
     let mut sidecar =
         Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
@@ -109,7 +110,7 @@ async fn a_sidecar_without_policy_support_cannot_serve_a_protected_service() {
     let mut sidecar = of_release(&gateway, old.clone(), workload).await;
     sidecar.send(serving(1)).await;
     assert_eq!(sidecar.registered().await, 1);
-    assert!(gateway.state.is_alive(workload));
+    assert!(gateway.state.workloads.is_alive(workload));
     close(&gateway).await;
     let closed = timeout(SOON, sidecar.client.connection.closed()).await.unwrap();
     assert!(
@@ -117,7 +118,7 @@ async fn a_sidecar_without_policy_support_cannot_serve_a_protected_service() {
         "{}",
         close_reason_text(&closed)
     );
-    assert!(!gateway.state.is_alive(workload), "it is called by nobody any more");
+    assert!(!gateway.state.workloads.is_alive(workload), "it is called by nobody any more");
     let mut again = of_release(&gateway, old, workload).await;
     again.send(serving(2)).await;
     let refused = again.receive(|message| match message {
@@ -159,7 +160,7 @@ async fn deny_rules_on_nested_claims_require_a_sidecar_that_supports_them() {
         "{}",
         close_reason_text(&closed)
     );
-    assert!(!gateway.state.is_alive(workload), "it is called by nobody any more");
+    assert!(!gateway.state.workloads.is_alive(workload), "it is called by nobody any more");
     let mut again = of_release(&gateway, version, workload).await;
     again.send(serving(4)).await;
     let refused = again.receive(|message| match message {
@@ -197,7 +198,7 @@ async fn a_sidecar_reports_dry_run_refusals_for_its_own_services() {
     // messages on one connection arrive in order
     sidecar.send(serving(2)).await;
     assert_eq!(sidecar.registered().await, 2);
-    let counts = gateway.state.soft().dry_runs.counts(Instant::now());
+    let counts = gateway.state.telemetry.dry_runs().counts(Instant::now());
     let counted: Vec<_> = counts
         .refusals
         .iter()

@@ -1,7 +1,6 @@
 //! What a sidecar learns about the platform's addresses.
 
 use super::*;
-use causeway_gateway_state::platform;
 use causeway_model::inventory::InventoryUpdate;
 use causeway_wire::addresses::{AddressAnswer, AddressQuery, WatchAddresses};
 use causeway_wire::control::{RunsAs, Subscribe, own_version};
@@ -52,7 +51,7 @@ async fn an_address_follows_its_pod_and_then_its_next_owner() {
     client.send(register(2)).await;
     client.registered().await;
 
-    platform::replace(&gateway.state, Some(inventory(&pod("payments"))));
+    gateway.state.platform.replace(0, Vec::new(), Some(inventory(&pod("payments"))));
     let payments = |sidecar| Some(("/ns/shop/sa/payments".to_owned(), sidecar));
     assert_eq!(client.instance().await, payments(None));
     let (_first, first) = Sidecar::in_pod(&gateway, "server", "10.1.0.7:7000").await;
@@ -60,9 +59,9 @@ async fn an_address_follows_its_pod_and_then_its_next_owner() {
     let (_second, second) = Sidecar::in_pod(&gateway, "server", "10.1.0.7:7000").await;
     assert_eq!(client.instance().await, payments(Some(second)));
 
-    platform::update(&gateway.state, inventory(&pod("other")), &[]);
+    gateway.state.platform.update(inventory(&pod("other")), &[]);
     assert_eq!(client.instance().await, Some(("/ns/shop/sa/other".to_owned(), None)));
-    platform::update(&gateway.state, inventory(&Value::Null), &[]);
+    gateway.state.platform.update(inventory(&Value::Null), &[]);
     assert_eq!(client.instance().await, None);
 }
 
@@ -70,7 +69,7 @@ async fn an_address_follows_its_pod_and_then_its_next_owner() {
 async fn a_pod_learns_the_zone_of_its_node_even_if_it_registered_first() {
     let gateway = start_gateway().await;
     let (mut sidecar, _) = Sidecar::in_pod(&gateway, "server", "10.1.0.7:7000").await;
-    platform::replace(&gateway.state, Some(inventory(&pod("payments"))));
+    gateway.state.platform.replace(0, Vec::new(), Some(inventory(&pod("payments"))));
     let locality = |message| match message {
         ToSidecar::Placement(placement) => placement.locality,
         _ => None,
@@ -85,7 +84,11 @@ async fn a_pod_gets_no_endpoints_before_its_egress_rules_are_known() {
         "namespaces": { "shop": { "policies": [{ "instances": [], "egress": [] }] } },
         "network": { "mode": "enforce", "remote_namespace": "mesh", "remote_labels": {} },
     });
-    platform::replace(&gateway.state, Some(serde_json::from_value(restricted).unwrap()));
+    gateway.state.platform.replace(
+        0,
+        Vec::new(),
+        Some(serde_json::from_value(restricted).unwrap()),
+    );
     let (mut sidecar, _) = Sidecar::in_pod(&gateway, "server", "10.1.0.7:7000").await;
     sidecar.send(Subscribe { services: vec!["web.shop".parse().unwrap()] }).await;
     let query = AddressQuery::Destination("192.0.2.1:80".parse().unwrap());
@@ -96,6 +99,6 @@ async fn a_pod_gets_no_endpoints_before_its_egress_rules_are_known() {
         _ => None,
     };
     assert!(!sidecar.receive(is_service).await);
-    platform::update(&gateway.state, inventory(&pod("payments")), &[]);
+    gateway.state.platform.update(inventory(&pod("payments")), &[]);
     assert!(sidecar.receive(is_service).await);
 }

@@ -20,8 +20,8 @@ async fn believe(gateway: &Fixture, kubernetes: &Kubernetes) {
 }
 
 async fn change(gateway: &Fixture, command: impl Into<CommandBody>) {
-    let made = gateway.state.propose("test", command).await.unwrap();
-    gateway.state.registry.wait_applied(made.revision, SOON).await.unwrap();
+    let made = gateway.state.replica.propose("test", command).await.unwrap();
+    gateway.state.replica.registry.wait_applied(made.revision, SOON).await.unwrap();
 }
 
 /// Joins with a new key, to serve `services`.
@@ -44,8 +44,9 @@ async fn a_workload_joins_by_a_service_account_token_and_is_audited() {
     assert_eq!(attest(&gateway, &token, &[]).await, Err("no-attestor".to_owned()));
     believe(&gateway, &kubernetes).await;
     assert_eq!(attest(&gateway, &token, &["web.shop"]).await, Ok(()));
-    let catalog = gateway.state.catalog();
-    let identity = format!("spiffe://{}/ns/shop/sa/web", gateway.state.node.cluster().trust_domain);
+    let catalog = gateway.state.replica.catalog();
+    let identity =
+        format!("spiffe://{}/ns/shop/sa/web", gateway.state.replica.node.cluster().trust_domain);
     assert!(catalog.may_serve(&identity.parse().unwrap(), &"web.shop".parse().unwrap()).is_ok());
     let last = catalog.audit().last().unwrap();
     assert_eq!((last.command.as_str(), last.by.as_str()), ("admit-workload", identity.as_str()));
@@ -109,7 +110,8 @@ async fn removed_attestors_and_tokens_from_before_a_revocation_admit_nobody() {
     believe(&gateway, &kubernetes).await;
     let token = kubernetes.sign(&claims("shop", "web", "causeway", now));
     assert_eq!(attest(&gateway, &token, &[]).await, Ok(()));
-    let identity = format!("spiffe://{}/ns/shop/sa/web", gateway.state.node.cluster().trust_domain);
+    let identity =
+        format!("spiffe://{}/ns/shop/sa/web", gateway.state.replica.node.cluster().trust_domain);
     let subjects = [RevokedSubject::Identity(identity.parse().unwrap())].into();
     change(&gateway, Revoke { subjects, ends_at: u64::MAX }).await;
     assert_eq!(attest(&gateway, &token, &[]).await, Err("evidence-revoked".to_owned()));
@@ -164,7 +166,7 @@ async fn without_a_leader_a_workload_joins_from_the_local_replica() {
     believe(&gateway, &kubernetes).await;
     let token = kubernetes.sign(&claims("shop", "web", "causeway", now));
     assert_eq!(attest(&gateway, &token, &["web.shop"]).await, Ok(()));
-    gateway.state.registry.shutdown().await.unwrap();
+    gateway.state.replica.registry.shutdown().await.unwrap();
     let next = kubernetes.sign(&claims("shop", "web", "causeway", now + 1));
     assert_eq!(attest(&gateway, &next, &["web.shop"]).await, Ok(()));
     // A join needs a leader if it requires a write or if the replica, which may be stale, would
@@ -191,7 +193,7 @@ async fn an_attestor_with_expired_roots_is_reported_as_failing() {
     });
     let attestor = serde_json::from_value::<causeway_model::Attestor>(spec).unwrap().into();
     change(&gateway, SetAttestor { name: "oci".parse().unwrap(), attestor }).await;
-    let failing = gateway.state.attestors.failing(&gateway.state.catalog());
+    let failing = gateway.state.attestors.failing(&gateway.state.replica.catalog());
     let [found] = &failing[..] else { panic!("{failing:?}") };
     assert!(found.name.as_str() == "oci" && !found.has_cached_keys);
     assert!(found.cause.contains("certificateAuthority expired on 19"), "{}", found.cause);

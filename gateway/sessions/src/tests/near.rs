@@ -43,10 +43,10 @@ fn serve(gateway: &Fixture) {
     };
     let rows: Vec<WorkloadRow> = (0..ENDPOINTS).map(row).collect();
     let (state, stop) = (gateway.state.clone(), gateway.state.tasks.token());
-    rows.iter().for_each(|row| state.attach(row.clone()).unwrap());
+    rows.iter().for_each(|row| state.workloads.attach(row.clone()).unwrap());
     gateway.state.tasks.spawn("endpoints", async move {
         while !stop.is_cancelled() {
-            rows.iter().for_each(|row| state.mark_seen(row.workload));
+            rows.iter().for_each(|row| state.workloads.mark_seen(row.workload));
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     });
@@ -109,9 +109,9 @@ async fn a_linked_cluster_gets_more_endpoints_than_a_sidecar() {
         handle: ServiceHandle(7),
         to: ExportTo::All,
     };
-    gateway.state.propose("test", export).await.unwrap();
+    gateway.state.replica.propose("test", export).await.unwrap();
     serve(&gateway);
-    let told = gateway.state.endpoints_for(&"phx".parse().unwrap(), ServiceHandle(7));
+    let told = gateway.state.services.endpoints_for(&"phx".parse().unwrap(), ServiceHandle(7));
     assert_eq!(instances(&told).len(), ENDPOINTS);
     gateway.stop().await;
 }

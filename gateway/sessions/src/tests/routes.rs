@@ -10,8 +10,8 @@ use causeway_wire::view::ServiceRoutes;
 const SERVICE: &str = "payments.shop";
 
 async fn propose(gateway: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {
-    let proposed = gateway.state.propose("test", command).await.unwrap();
-    gateway.state.registry.wait_applied(proposed.revision, SOON).await.unwrap();
+    let proposed = gateway.state.replica.propose("test", command).await.unwrap();
+    gateway.state.replica.registry.wait_applied(proposed.revision, SOON).await.unwrap();
 }
 
 fn route(name: &str, service: &str) -> SetRoute {

@@ -94,8 +94,8 @@ fn facts(node: NodeId, role: GatewayRole) -> GatewayFacts {
 
 /// Connects as a sibling with a certificate for `role`.
 async fn sibling(fixture: &Fixture, role: GatewayRole, node: NodeId) -> Client {
-    let id = SpiffeId::node(&fixture.state.node.cluster().trust_domain, role, node);
-    fixture.connect(alpn::RAFT, &fixture.state.ca().unwrap(), &id).await
+    let id = SpiffeId::node(&fixture.state.replica.node.cluster().trust_domain, role, node);
+    fixture.connect(alpn::RAFT, &fixture.state.replica.ca().unwrap(), &id).await
 }
 
 /// Requests a vote and returns the refusal reason. The body is malformed, so even an authorized
@@ -131,16 +131,25 @@ async fn a_gateway_is_served_while_unknown_but_not_after_removal() {
     let gateway = sibling(&fixture, GatewayRole::Gateway, node).await;
     assert_ne!(vote(&gateway).await, "wrong-role");
     assert_eq!(renewed(&gateway).await, "gateway-unknown");
-    state.propose("test", AddGateway { facts: facts(node, GatewayRole::Gateway) }).await.unwrap();
+    state
+        .replica
+        .propose("test", AddGateway { facts: facts(node, GatewayRole::Gateway) })
+        .await
+        .unwrap();
     assert_ne!(vote(&gateway).await, "wrong-role");
     assert_eq!(renewed(&gateway).await, "/causeway/gateway/0000000000000009");
-    state.propose("test", RemoveGateway { node, revoked_until: u64::MAX }).await.unwrap();
+    state.replica.propose("test", RemoveGateway { node, revoked_until: u64::MAX }).await.unwrap();
     let closed = tokio::time::timeout(SOON, gateway.connection.closed()).await.unwrap();
     assert!(causeway_transport::is_revoked_close(&closed), "{closed}");
     // Reinstating its certificates does not make it a member again.
-    let id = SpiffeId::gateway(&state.node.cluster().trust_domain, node);
-    state.propose("test", Reinstate { subject: RevokedSubject::Identity(id) }).await.unwrap();
-    let (bundles, domain) = (state.node.bundles(), &state.node.cluster().trust_domain);
+    let id = SpiffeId::gateway(&state.replica.node.cluster().trust_domain, node);
+    state
+        .replica
+        .propose("test", Reinstate { subject: RevokedSubject::Identity(id) })
+        .await
+        .unwrap();
+    let (bundles, domain) =
+        (state.replica.node.bundles(), &state.replica.node.cluster().trust_domain);
     let good = async {
         while !bundles.get(domain).unwrap().revoked.is_empty() {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
@@ -158,7 +167,7 @@ async fn a_forwarder_can_only_renew_as_a_forwarder() {
     let fixture = start_gateway().await;
     let node = NodeId(8);
     let added = AddGateway { facts: facts(node, GatewayRole::Forwarder) };
-    fixture.state.propose("test", added).await.unwrap();
+    fixture.state.replica.propose("test", added).await.unwrap();
     let forwarder = sibling(&fixture, GatewayRole::Forwarder, node).await;
     assert_eq!(renewed(&forwarder).await, "/causeway/forwarder/0000000000000008");
     assert_eq!(vote(&forwarder).await, "wrong-role");
@@ -217,11 +226,16 @@ async fn presence_rows_from_a_forwarder_are_ignored() {
     let fixture = start_gateway().await;
     for (role, node, heard) in [(GatewayRole::Forwarder, 8, 1), (GatewayRole::Gateway, 9, 2)] {
         let node = NodeId(node);
-        fixture.state.propose("test", AddGateway { facts: facts(node, role) }).await.unwrap();
+        fixture
+            .state
+            .replica
+            .propose("test", AddGateway { facts: facts(node, role) })
+            .await
+            .unwrap();
         let client = sibling(&fixture, role, node).await;
         tell_row(&fixture, &client, node.0, heard).await;
         assert_eq!(
-            fixture.state.is_alive(WorkloadId(node.0)),
+            fixture.state.workloads.is_alive(WorkloadId(node.0)),
             role == GatewayRole::Gateway,
             "{role}"
         );
@@ -259,18 +273,22 @@ async fn join(
 async fn token_proof_precedes_parsing_and_a_spent_token_writes_nothing() {
     let fixture = start_gateway().await;
     let id = 7_u64.to_be_bytes();
-    let verifier = TokenVerifier(fixture.state.node.mask_verifier(&id, [7; 32]).unwrap());
+    let verifier = TokenVerifier(fixture.state.replica.node.mask_verifier(&id, [7; 32]).unwrap());
     let kind = TokenKind::Gateway { role: GatewayRole::Gateway };
     let expires_at = causeway_runtime::clock::unix_now() + 600;
     let token = CreateToken { id: id.into(), verifier, kind, uses: 1, expires_at };
-    fixture.state.propose("test", token).await.unwrap();
+    fixture.state.replica.propose("test", token).await.unwrap();
     assert_eq!(join(&fixture, vec![0; 100], |_, _| [0; 32]).await, "token-unknown");
     assert_eq!(join(&fixture, vec![0; 9000], |_, _| [0; 32]).await, "csr-too-large");
     let proven = |bound: &[u8; 32], csr: &[u8]| join_proof(&[7; 32], bound, csr);
     let [first, other] = [(); 2].map(|()| KeyPair::generate().unwrap().csr().unwrap());
     assert_eq!(join(&fixture, first.clone(), proven).await, "joined");
-    let written =
-        || (fixture.state.catalog().gateways().len(), fixture.state.catalog().audit().len());
+    let written = || {
+        (
+            fixture.state.replica.catalog().gateways().len(),
+            fixture.state.replica.catalog().audit().len(),
+        )
+    };
     let once = written();
     for _ in 0..3 {
         assert_eq!(join(&fixture, first.clone(), proven).await, "joined");

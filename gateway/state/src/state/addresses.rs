@@ -4,21 +4,22 @@
 //! clusters. The registry and DNS caches catch up later. So its source address is probed too, and
 //! sidecars are sent the address at which each gateway of their cluster responds.
 
-use super::{GatewayState, StateChange};
-use crate::sync::lock;
+use super::{ChangeFeed, ClusterReplica, StateChange};
 use causeway_catalog::Catalog;
+use causeway_forwarder::Forwarder;
 use causeway_model::{ClusterId, GatewayFacts, HostPort, NodeId};
 use causeway_transport::MAX_ADDRESSES;
 use causeway_transport::gateway::transit_cluster;
 use causeway_transport::tunnel::is_tunnel_addr;
-use std::collections::{BTreeMap, BTreeSet};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// How often to check at which addresses gateways respond.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Identifies a gateway. The cluster is `None` for this cluster.
 pub(crate) type GatewayKey = (Option<ClusterId>, NodeId);
@@ -41,50 +42,69 @@ impl LatestAddrs {
 }
 
 /// Addresses of other gateways.
-#[derive(Debug, Default)]
-pub(super) struct ObservedAddrs {
+pub struct ObservedAddrs {
+    replica: Arc<ClusterReplica>,
+    forwarder: Forwarder,
+    changes: Arc<ChangeFeed>,
     /// Remote address of the newest control connection with each gateway.
     connected: Mutex<LatestAddrs>,
     /// Where each gateway of this cluster last responded to probes.
     responding: Mutex<LatestAddrs>,
     /// Signaled when `connected` changes.
     changed: watch::Sender<()>,
+    pub(super) tables_work: Arc<Notify>,
 }
 
-impl GatewayState {
+impl ObservedAddrs {
+    pub(super) fn new(
+        replica: Arc<ClusterReplica>,
+        forwarder: Forwarder,
+        changes: Arc<ChangeFeed>,
+    ) -> Self {
+        Self {
+            connected: Mutex::default(),
+            responding: Mutex::default(),
+            changed: watch::Sender::default(),
+            tables_work: Arc::default(),
+            replica,
+            forwarder,
+            changes,
+        }
+    }
+
+    /// Signals that the forwarder's tables may be out of date.
+    pub fn refresh_tables(&self) {
+        self.tables_work.notify_one();
+    }
+
     /// Records the remote address of a new control connection with `gateway`.
     pub fn record_remote_addr(&self, gateway: GatewayKey, addr: SocketAddr) {
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
         // The synthetic addresses of transit and tunnels do not locate the gateway.
         if transit_cluster(addr).is_none()
             && !is_tunnel_addr(addr)
-            && lock(&self.addresses.connected).set(gateway, addr)
+            && self.connected.lock().set(gateway, addr)
         {
-            self.addresses.changed.send_replace(());
-            self.tables_work.notify_one();
+            self.changed.send_replace(());
+            self.refresh_tables();
         }
     }
 
     /// Remote address of the newest control connection with `gateway`.
     pub fn last_remote_addr(&self, gateway: GatewayKey) -> Option<SocketAddr> {
-        lock(&self.addresses.connected).0.get(&gateway).copied()
-    }
-
-    /// Whether linked clusters reach this gateway at an address that a sibling has too.
-    pub fn is_load_balanced(&self) -> bool {
-        self.node.facts().shares_link_addr(&self.gateways())
+        self.connected.lock().0.get(&gateway).copied()
     }
 
     /// Waits until the remote address of `gateway` differs from `known`.
     pub async fn wait_addr_change(&self, gateway: GatewayKey, known: Option<SocketAddr>) {
-        let mut changed = self.addresses.changed.subscribe();
+        let mut changed = self.changed.subscribe();
         // Cannot fail, because `self` holds the sender.
         let _ = changed.wait_for(|()| self.last_remote_addr(gateway) != known).await;
     }
 
     /// The cluster's gateways, each with its responding address added if it does not advertise it.
     pub fn reachable_gateways(&self) -> Vec<GatewayFacts> {
-        let (mut gateways, responding) = (self.gateways(), lock(&self.addresses.responding));
+        let (mut gateways, responding) = (self.replica.gateways(), self.responding.lock());
         for gateway in &mut gateways {
             let responding =
                 responding.0.get(&(None, gateway.node)).map(|&addr| HostPort::from(addr));
@@ -102,20 +122,10 @@ impl GatewayState {
         self.forwarder.paths().iter().any(|path| path.cluster.is_none() && path.ports_alive > 0)
     }
 
-    /// Whether presence is synced with every responsive gateway of this cluster.
-    pub fn is_presence_synced(&self) -> bool {
-        let synced: BTreeSet<NodeId> =
-            self.soft().presence.peers().filter(|peer| peer.synced).map(|peer| peer.node).collect();
-        let paths = self.forwarder.paths();
-        let mut responsive =
-            paths.iter().filter(|path| path.cluster.is_none() && path.ports_alive > 0);
-        responsive.all(|path| synced.contains(&path.node))
-    }
-
     /// Forgets the addresses of a removed gateway.
     pub(super) fn forget_address(&self, node: NodeId) {
-        for latest in [&self.addresses.connected, &self.addresses.responding] {
-            lock(latest).0.remove(&(None, node));
+        for latest in [&self.connected, &self.responding] {
+            latest.lock().0.remove(&(None, node));
         }
     }
 
@@ -126,13 +136,14 @@ impl GatewayState {
             let link = cluster.map(|cluster| catalog.link_by_id(cluster));
             link.is_none_or(|link| link.is_some_and(|link| link.gateways.contains_key(node)))
         };
-        lock(&self.addresses.connected).0.retain(|gateway, _| is_listed(gateway));
+        self.connected.lock().0.retain(|gateway, _| is_listed(gateway));
     }
 
-    fn record_probe_addrs(&self) {
+    /// Tracks the addresses at which gateways respond.
+    pub(super) fn record_probe_addrs(&self) {
         let paths = self.forwarder.paths();
         let siblings = paths.iter().filter(|path| path.cluster.is_none() && path.ports_alive > 0);
-        let mut responding = lock(&self.addresses.responding);
+        let mut responding = self.responding.lock();
         let before = responding.0.clone();
         siblings.for_each(|path| {
             responding.set((None, path.node), path.addr);
@@ -140,18 +151,7 @@ impl GatewayState {
         let changed = responding.0 != before;
         drop(responding);
         if changed {
-            self.notify(StateChange::Catalog);
-        }
-    }
-}
-
-/// Tracks the addresses at which gateways respond.
-pub(super) async fn run(state: GatewayState) {
-    let (stop, mut tick) = (state.tasks.token(), tokio::time::interval(POLL_INTERVAL));
-    loop {
-        tokio::select! {
-            _ = tick.tick() => state.record_probe_addrs(),
-            () = stop.cancelled() => return,
+            self.changes.notify(StateChange::Catalog);
         }
     }
 }

@@ -1,67 +1,104 @@
 //! Background tasks of the gateway state: applying catalog changes, refreshing workloads from
 //! probes, and expiring imports.
 
+use super::addresses::POLL_INTERVAL;
+use super::forwarding_tables::ForwardingTableWriter;
 use super::revocation::SeenRevocations;
-use super::service_updates::{BATCH_SIZE, publish_catalog_events, run_presence};
-use super::{GatewayState, forwarding_tables, import_rules, telemetry};
+use super::workloads::PROBE_POLL_INTERVAL;
+use super::{GatewayState, PlatformMirror, telemetry};
+use crate::ClusterReplica;
 use crate::sibling_connections::ClusterPeers;
 use causeway_catalog::Catalog;
 use causeway_identity::{IdentityError, TrustBundle};
-use causeway_model::{NodeId, Revision};
-use std::collections::BTreeSet;
+use causeway_model::Revision;
+use causeway_runtime::Tasks;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
-/// How often to poll the forwarder for workloads that sent probes.
-const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often to expire imports and measure the replica's lag.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Starts the background tasks.
 pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
-    state.tasks.spawn_critical("presence", run_presence(state.clone(), peers.clone()));
-    state.tasks.spawn_critical("heard", track_probes(state.clone()));
-    state.tasks.spawn_critical("catalog", follow_catalog(state.clone()));
-    state.tasks.spawn_critical("tables", forwarding_tables::run(state.clone()));
-    state.tasks.spawn_critical("imports", expire_imports(state.clone()));
-    state.tasks.spawn_critical("gateway addresses", super::addresses::run(state.clone()));
-    state.tasks.spawn_critical("reports", telemetry::run_relay(state.clone(), peers.clone()));
-    state.tasks.spawn_critical("platform", super::platform::follow_offers(state.clone()));
-    state.tasks.spawn("own load", telemetry::measure_load(state.clone()));
-    state.tasks.spawn_critical("virtual addresses", super::vips::run_allocator(state.clone()));
+    let GatewayState { tasks, forwarder, workloads, links, siblings, addresses, .. } =
+        state.clone();
+    let tables = ForwardingTableWriter {
+        replica: state.replica.clone(),
+        forwarder: forwarder.clone(),
+        workloads: workloads.clone(),
+        addresses: addresses.clone(),
+    };
+    let presence =
+        run_presence(tables.clone(), state.platform.clone(), peers.clone(), tasks.token());
+    tasks.spawn_critical("presence", presence);
+    repeat(&tasks, "heard", PROBE_POLL_INTERVAL, move || workloads.record_probes());
+    tasks.spawn_critical("catalog", follow_catalog(state.clone()));
+    tasks.spawn_critical("tables", tables.run(tasks.clone()));
+    repeat(&tasks, "imports", EXPIRY_INTERVAL, move || {
+        siblings.record_lag(Instant::now());
+        links.expire_imports(Instant::now());
+    });
+    repeat(&tasks, "gateway addresses", POLL_INTERVAL, move || addresses.record_probe_addrs());
+    let reports = state.telemetry.clone();
+    tasks.spawn_critical(
+        "reports",
+        telemetry::run_relay(reports.clone(), peers.clone(), tasks.token()),
+    );
+    tasks.spawn_critical("platform", state.platform.clone().follow_offers(tasks.token()));
+    tasks.spawn("own load", telemetry::measure_load(reports, forwarder, tasks.token()));
+    tasks.spawn_critical("virtual addresses", state.vips.clone().run(tasks.token()));
 }
 
-/// Refreshes workloads from their probes. Uses the arrival time, so that polling does not extend a
-/// lease.
-async fn track_probes(state: GatewayState) {
-    let stop = state.tasks.token();
-    let mut tick = tokio::time::interval(PROBE_POLL_INTERVAL);
-    loop {
-        tokio::select! {
-            _ = tick.tick() => {}
-            () = stop.cancelled() => return,
+/// Calls `work` every `period` until shutdown.
+fn repeat(tasks: &Tasks, name: &'static str, period: Duration, work: impl Fn() + Send + 'static) {
+    let (stop, mut tick) = (tasks.token(), tokio::time::interval(period));
+    tasks.spawn_critical(name, async move {
+        while stop.run_until_cancelled(tick.tick()).await.is_some() {
+            work();
         }
-        let workloads = state.forwarder.recently_seen(PROBE_POLL_INTERVAL * 2);
-        for workloads in workloads.chunks(BATCH_SIZE) {
-            let mut soft = state.soft();
-            workloads.iter().for_each(|&(workload, at)| soft.presence.handle_seen(at, workload));
-        }
-    }
+    });
+}
+
+/// The forwarder and the platform learn of a workload before any session does.
+async fn run_presence(
+    tables: ForwardingTableWriter,
+    platform: Arc<PlatformMirror>,
+    peers: ClusterPeers,
+    stop: CancellationToken,
+) {
+    let running = tables.workloads.run(&peers, |presence, events| {
+        tables.apply_presence_events(presence, events);
+        platform.apply_presence_events(presence, events);
+    });
+    stop.run_until_cancelled(running).await;
 }
 
 /// Applies catalog changes to trust bundles, links and siblings, and notifies sessions.
 async fn follow_catalog(state: GatewayState) {
-    let mut watch = state.registry.watch();
+    let mut watch = state.replica.registry.watch();
     let stop = state.tasks.token();
     let (mut seen, mut trusted, mut revoked) = (Revision(0), None, SeenRevocations::default());
+    let mut at_startup = true;
     loop {
         let catalog = watch.borrow_and_update().clone();
         // Only parse certificates when they changed.
         if trusted.replace(catalog.trust_revision()) != Some(catalog.trust_revision()) {
-            install_trust_bundles(&state, &catalog);
-            state.evict_revoked(&catalog, &mut revoked);
+            install_trust_bundles(&state.replica, &catalog);
+            revoked.evict(&catalog, &state.workloads);
         }
-        sync_with_catalog(&state, &catalog);
+        state.links.sync(&catalog, at_startup);
+        at_startup = catalog.gateways().len() == 0;
+        for node in state.siblings.sync(&catalog) {
+            state.workloads.update_presence(|it| it.handle_peer_removed(Instant::now(), node));
+            state.telemetry.dry_runs().handle_gateway_removed(Instant::now());
+            state.addresses.forget_address(node);
+        }
+        state.addresses.forget_linked_addresses(&catalog);
+        state.telemetry.dry_runs().handle_catalog(Instant::now(), &catalog);
         state.attestors.sync(&catalog);
-        seen = publish_catalog_events(&state, &catalog, seen);
-        state.tables_work.notify_one();
+        seen = state.changes.publish_catalog_events(&catalog, seen);
+        state.addresses.refresh_tables();
         tokio::select! {
             changed = watch.changed() => if changed.is_err() { return },
             () = stop.cancelled() => return,
@@ -70,8 +107,8 @@ async fn follow_catalog(state: GatewayState) {
 }
 
 /// Replaces the trusted bundles with those in the catalog.
-fn install_trust_bundles(state: &GatewayState, catalog: &Catalog) {
-    let own = state.own_bundle(catalog);
+fn install_trust_bundles(replica: &ClusterReplica, catalog: &Catalog) {
+    let own = replica.own_bundle(catalog);
     let linked = catalog
         .links()
         .map(|link| (link.peer.trust_domain.clone(), link.roots.clone(), link.revoked.clone()));
@@ -90,84 +127,16 @@ fn install_trust_bundles(state: &GatewayState, catalog: &Catalog) {
         })
         .collect();
     // Without its own bundle the gateway would refuse its own cluster.
-    if bundles.first().is_none_or(|first| first.trust_domain != state.node.cluster().trust_domain) {
+    if bundles.first().is_none_or(|first| first.trust_domain != replica.node.cluster().trust_domain)
+    {
         return tracing::error!(
             "this cluster's trust bundle is invalid; keeping the previous bundles"
         );
     }
-    if let Err(error) = state.node.bundles().replace_all(bundles) {
+    if let Err(error) = replica.node.bundles().replace_all(bundles) {
         tracing::error!(
             %error,
             "the registry's trust bundles are invalid; keeping the previous bundles"
         );
     }
-}
-
-fn sync_with_catalog(state: &GatewayState, catalog: &Catalog) {
-    let mut changed = Vec::new();
-    let mut soft = state.soft();
-    soft.peers.retain(|id, peer| {
-        let kept = catalog.link_by_id(*id).is_some();
-        if !kept {
-            changed.extend(peer.imports.retained(None).map(|import| import.name()));
-        }
-        kept
-    });
-    soft.descriptions.retain(|cluster| catalog.link_by_id(cluster).is_some());
-    let first = soft.members.is_empty();
-    for link in catalog.links() {
-        let rules = import_rules(link);
-        let now = Instant::now();
-        let linked = soft.peers.entry(link.peer.id).or_insert_with(|| state.new_peer(link, first));
-        if linked.rules != rules {
-            linked.rules = rules.clone();
-            let change = linked.imports.set_rules(now, rules);
-            changed.extend(linked.apply_import_change(change));
-        }
-    }
-    // Only former members count as removed: a replica that is catching up does not know every
-    // gateway yet.
-    let members: BTreeSet<NodeId> = catalog.gateways().map(|gateway| gateway.node).collect();
-    let removed: Vec<NodeId> = soft.members.difference(&members).copied().collect();
-    for node in removed {
-        soft.presence.handle_peer_removed(Instant::now(), node);
-        soft.dry_runs.handle_gateway_removed(Instant::now());
-        state.forget_address(node);
-    }
-    state.forget_linked_addresses(catalog);
-    soft.dry_runs.handle_catalog(Instant::now(), catalog);
-    soft.siblings.retain(&members);
-    soft.members = members;
-    drop(soft);
-    state.notify_services(changed);
-}
-
-/// Marks the imports of unresponsive links stale and eventually withdraws them. Also tracks replica
-/// lag.
-async fn expire_imports(state: GatewayState) {
-    let stop = state.tasks.token();
-    let mut tick = tokio::time::interval(Duration::from_millis(250));
-    loop {
-        tokio::select! {
-            _ = tick.tick() => {}
-            () = stop.cancelled() => return,
-        }
-        let now = Instant::now();
-        record_lag(&state, now);
-        let mut changed = Vec::new();
-        for peer in state.soft().peers.values_mut() {
-            if peer.imports.poll_timeout().is_some_and(|due| due <= now) {
-                let change = peer.imports.handle_timeout(now);
-                changed.extend(peer.apply_import_change(change));
-            }
-        }
-        state.notify_services(changed);
-    }
-}
-
-fn record_lag(state: &GatewayState, now: Instant) {
-    let status = state.registry.status();
-    let mut soft = state.soft();
-    let newest = soft.siblings.newest_revision().unwrap_or_default().max(status.last_log);
-    soft.lag.observe(now, status.applied, newest);
 }

@@ -1,7 +1,10 @@
-//! Counts and limits sidecar control connections and connections without a certificate. No I/O.
+//! Counts and limits sidecar control connections and connections without a certificate.
 
+use super::SessionMetrics;
 use causeway_model::{SpiffeId, WorkloadId};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum number of sidecar control connections. Each sidecar connects to two gateways.
 pub const MAX_SESSIONS: usize = 120_000;
@@ -120,6 +123,58 @@ pub(super) fn check_workload(
         return Ok(());
     }
     Err(ConnectionLimitError::Workload { identity: identity.clone(), workload, open })
+}
+
+/// Admits connections up to the limits.
+pub struct ControlConnections {
+    metrics: Arc<SessionMetrics>,
+    counts: Mutex<ConnectionCounts>,
+}
+
+impl ControlConnections {
+    pub(super) fn new(metrics: Arc<SessionMetrics>) -> Self {
+        Self { counts: Mutex::default(), metrics }
+    }
+
+    /// Counts a control connection of `identity` until the guard is dropped.
+    pub fn open_session(
+        self: &Arc<Self>,
+        identity: SpiffeId,
+    ) -> Result<SessionGuard, ConnectionLimitError> {
+        self.update(|counts| counts.open(&identity))?;
+        Ok(SessionGuard { limits: self.clone(), identity: Some(identity) })
+    }
+
+    /// Counts a connection without a certificate, on any protocol, until the guard is dropped.
+    pub fn open_anonymous(self: &Arc<Self>) -> Result<SessionGuard, ConnectionLimitError> {
+        self.update(ConnectionCounts::open_anonymous)?;
+        Ok(SessionGuard { limits: self.clone(), identity: None })
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut ConnectionCounts) -> T) -> T {
+        let mut counts = self.counts.lock();
+        let result = change(&mut counts);
+        let count = |open| i64::try_from(open).unwrap_or(i64::MAX);
+        self.metrics.control_connections.set(count(counts.len()));
+        self.metrics.stranger_connections.set(count(counts.anonymous()));
+        result
+    }
+}
+
+/// Counts a connection until dropped.
+pub struct SessionGuard {
+    limits: Arc<ControlConnections>,
+    /// `None` without a certificate.
+    identity: Option<SpiffeId>,
+}
+
+impl Drop for SessionGuard {
+    fn drop(&mut self) {
+        self.limits.update(|counts| match &self.identity {
+            Some(identity) => counts.close(identity),
+            None => counts.close_anonymous(),
+        });
+    }
 }
 
 #[cfg(test)]

@@ -1,20 +1,23 @@
 //! Builds the forwarder's tables from the catalog and presence.
 //!
 //! Presence events update workloads and services incrementally, and the catalog supplies the rest.
-//! Both write while holding the soft state lock, so the last write reflects the last read.
+//! Both write while holding the workloads' lock, so the last write reflects the last read.
 
 use super::resolver::{GatewayNameCache, GatewayReachability, RESOLVE_INTERVAL};
 use super::service_index::collect_affected;
-use crate::state::GatewayState;
+use super::{ClusterReplica, LiveWorkloads, ObservedAddrs};
 use causeway_catalog::{Catalog, EventReplay, ExportRecord};
 use causeway_forwarder::{
-    ForwarderInputs, LinkRoute, LinkRouteMap, ServiceTargetMap, ServiceTargets, SiblingAddrs,
+    Forwarder, ForwarderInputs, LinkRoute, LinkRouteMap, ServiceTargetMap, ServiceTargets,
+    SiblingAddrs,
 };
 use causeway_model::{
     ClusterId, GatewayFacts, Health, HostPort, NodeId, Revision, ServiceHandle, ServiceName,
     WorkloadId,
 };
 use causeway_presence::{PresenceEvent, PresenceTracker, WorkloadRow};
+use causeway_runtime::Tasks;
+use causeway_store::Registry;
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -31,40 +34,120 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Responsive gateways of this and linked clusters, with their addresses.
 type ResponsiveGateways = FxHashMap<(Option<ClusterId>, NodeId), SocketAddr>;
 
-/// Keeps the tables in sync with the catalog.
-pub(super) async fn run(state: GatewayState) {
-    let stop = state.tasks.token();
-    let resolver = GatewayNameCache::default();
-    let (mut published, mut exports) = (None, PublishedExports::default());
-    loop {
-        let catalog = state.catalog();
-        let known = (catalog.revision(), gateway_routes(&state, &catalog, &resolver));
-        if published.as_ref() != Some(&known) {
-            let (links, siblings) = known.1.clone();
-            publish(&state, &catalog, links, siblings, &mut exports);
-            published = Some(known);
-        }
-        let interval = if resolver.is_empty() { RESOLVE_INTERVAL } else { POLL_INTERVAL };
-        tokio::select! {
-            () = state.tables_work.notified() => tokio::time::sleep(UPDATE_DEBOUNCE).await,
-            () = tokio::time::sleep(interval) => {}
-            () = stop.cancelled() => return,
-        }
-    }
+/// Writes the forwarder's tables.
+#[derive(Clone)]
+pub(super) struct ForwardingTableWriter {
+    pub(super) replica: Arc<ClusterReplica>,
+    pub(super) forwarder: Forwarder,
+    pub(super) workloads: Arc<LiveWorkloads>,
+    pub(super) addresses: Arc<ObservedAddrs>,
 }
 
-/// Applies presence events to the tables. The caller holds the soft state lock.
-pub(super) fn apply_presence_events(
-    state: &GatewayState,
-    presence: &PresenceTracker,
-    events: &[PresenceEvent],
-) {
-    if !events.is_empty() {
-        let catalog = state.catalog();
-        let scope_of = |service: &ServiceName| {
-            catalog.export_of(service).map(|export| export_scope(&catalog, export))
+impl ForwardingTableWriter {
+    /// Keeps the tables in sync with the catalog.
+    pub(super) async fn run(self, tasks: Tasks) {
+        let (stop, work) = (tasks.token(), &self.addresses.tables_work);
+        let resolver = GatewayNameCache::new(tasks, work.clone());
+        let (mut published, mut exports) = (None, PublishedExports::default());
+        loop {
+            let catalog = self.replica.catalog();
+            let known = (catalog.revision(), self.gateway_routes(&catalog, &resolver));
+            if published.as_ref() != Some(&known) {
+                let (links, siblings) = known.1.clone();
+                self.publish(&catalog, links, siblings, &mut exports);
+                published = Some(known);
+            }
+            let interval = if resolver.is_empty() { RESOLVE_INTERVAL } else { POLL_INTERVAL };
+            tokio::select! {
+                () = work.notified() => tokio::time::sleep(UPDATE_DEBOUNCE).await,
+                () = tokio::time::sleep(interval) => {}
+                () = stop.cancelled() => return,
+            }
+        }
+    }
+
+    /// Applies presence events to the tables. The caller holds the workloads' lock.
+    pub(super) fn apply_presence_events(
+        &self,
+        presence: &PresenceTracker,
+        events: &[PresenceEvent],
+    ) {
+        if !events.is_empty() {
+            let catalog = self.replica.catalog();
+            let scope_of = |service: &ServiceName| {
+                catalog.export_of(service).map(|export| export_scope(&catalog, export))
+            };
+            self.forwarder.update(|inputs| write(inputs, presence, scope_of, events));
+        }
+    }
+
+    fn gateway_routes(
+        &self,
+        catalog: &Catalog,
+        resolver: &GatewayNameCache,
+    ) -> (LinkRouteMap, SiblingAddrs) {
+        let (mut links, mut siblings) = (LinkRouteMap::default(), SiblingAddrs::default());
+        let paths = self
+            .forwarder
+            .paths()
+            .into_iter()
+            .filter(|path| path.ports_alive > 0 && !path.is_return_path);
+        let responsive: ResponsiveGateways =
+            paths.map(|path| ((path.cluster, path.node), path.addr)).collect();
+        let addrs_of = |gateway, advertised: &[HostPort]| {
+            let responding = responsive.get(&gateway).copied();
+            let reachability = match responding {
+                Some(_) => GatewayReachability::Responsive,
+                None => GatewayReachability::Unresponsive,
+            };
+            let addrs = resolver.lookup_all(advertised, reachability);
+            probe_addrs(
+                addrs,
+                self.addresses.last_remote_addr(gateway).into_iter().chain(responding),
+            )
         };
-        state.forwarder.update(|inputs| write(inputs, presence, scope_of, events));
+        for link in catalog.links() {
+            let cluster = link.peer.id;
+            let addrs = |gateway: &GatewayFacts| {
+                let node = gateway.node;
+                let addrs = addrs_of((Some(cluster), node), &gateway.link_addrs);
+                addrs.into_iter().map(move |addr| (node, addr))
+            };
+            let gateways = link.gateways.values().flat_map(addrs).collect();
+            let nodes = link.gateways.keys().copied().collect();
+            links.insert(cluster, LinkRoute { key: link.key.0, gateways, nodes });
+        }
+        for gateway in
+            self.replica.gateways().iter().filter(|gateway| gateway.node != self.replica.node.id())
+        {
+            siblings.insert(gateway.node, addrs_of((None, gateway.node), &gateway.cluster_addrs));
+        }
+        (links, siblings)
+    }
+
+    /// Writes the catalog to the tables. Workloads are only rewritten if the keys changed, because
+    /// their tags derive from the keys.
+    fn publish(
+        &self,
+        catalog: &Catalog,
+        links: LinkRouteMap,
+        siblings: SiblingAddrs,
+        exports: &mut PublishedExports,
+    ) {
+        let keys = self.replica.cid_keys(catalog);
+        let probe_keys = catalog
+            .cluster()
+            .map(|c| c.probe_keys.iter().map(|(&epoch, key)| (epoch, key.0)).collect());
+        let table = self.workloads.read();
+        self.forwarder.update(|inputs| {
+            if inputs.set_keys(keys) {
+                inputs.replace_workloads(workloads(&table.presence));
+            }
+            exports.write(&self.replica.registry, catalog, &table.presence, inputs);
+            inputs.set_gateways(links, siblings);
+            inputs.probe_keys = probe_keys.unwrap_or_default();
+            inputs.populated = catalog.cluster().is_some();
+        });
     }
 }
 
@@ -131,45 +214,6 @@ fn service_route(
     ServiceTargets { endpoints, exported_to }
 }
 
-fn gateway_routes(
-    state: &GatewayState,
-    catalog: &Catalog,
-    resolver: &GatewayNameCache,
-) -> (LinkRouteMap, SiblingAddrs) {
-    let (mut links, mut siblings) = (LinkRouteMap::default(), SiblingAddrs::default());
-    let paths = state
-        .forwarder
-        .paths()
-        .into_iter()
-        .filter(|path| path.ports_alive > 0 && !path.is_return_path);
-    let responsive: ResponsiveGateways =
-        paths.map(|path| ((path.cluster, path.node), path.addr)).collect();
-    let addrs_of = |gateway, advertised: &[HostPort]| {
-        let responding = responsive.get(&gateway).copied();
-        let reachability = match responding {
-            Some(_) => GatewayReachability::Responsive,
-            None => GatewayReachability::Unresponsive,
-        };
-        let addrs = resolver.lookup_all(state, advertised, reachability);
-        probe_addrs(addrs, state.last_remote_addr(gateway).into_iter().chain(responding))
-    };
-    for link in catalog.links() {
-        let cluster = link.peer.id;
-        let addrs = |gateway: &GatewayFacts| {
-            let node = gateway.node;
-            let addrs = addrs_of((Some(cluster), node), &gateway.link_addrs);
-            addrs.into_iter().map(move |addr| (node, addr))
-        };
-        let gateways = link.gateways.values().flat_map(addrs).collect();
-        let nodes = link.gateways.keys().copied().collect();
-        links.insert(cluster, LinkRoute { key: link.key.0, gateways, nodes });
-    }
-    for gateway in state.gateways().iter().filter(|gateway| gateway.node != state.node.id()) {
-        siblings.insert(gateway.node, addrs_of((None, gateway.node), &gateway.cluster_addrs));
-    }
-    (links, siblings)
-}
-
 /// The distinct addresses to probe: the first few advertised ones and all `others`. These include
 /// the address that currently responds, so it stays in use until a new one does.
 fn probe_addrs(
@@ -199,14 +243,14 @@ impl PublishedExports {
     /// Writes the exports that changed since the last call, or all of them if a link changed.
     fn write(
         &mut self,
-        state: &GatewayState,
+        registry: &Registry,
         catalog: &Catalog,
         presence: &PresenceTracker,
         inputs: &mut ForwarderInputs,
     ) {
         let events = match self.at.replace(catalog.revision()) {
             Some(at) if at == catalog.revision() => return,
-            Some(at) => state.registry.events_since(at),
+            Some(at) => registry.events_since(at),
             None => EventReplay::Snapshot,
         };
         let Some(changed) = changed_services(events) else {
@@ -237,31 +281,6 @@ fn changed_services(events: EventReplay) -> Option<BTreeSet<ServiceName>> {
     let mut services = Vec::new();
     let any = collect_affected(events.into_iter().map(|(_, event)| event), &mut services);
     (!any).then(|| services.into_iter().collect())
-}
-
-/// Writes the catalog to the tables. Workloads are only rewritten if the keys changed, because
-/// their tags derive from the keys.
-fn publish(
-    state: &GatewayState,
-    catalog: &Catalog,
-    links: LinkRouteMap,
-    siblings: SiblingAddrs,
-    exports: &mut PublishedExports,
-) {
-    let keys = state.cid_keys(catalog);
-    let probe_keys = catalog
-        .cluster()
-        .map(|c| c.probe_keys.iter().map(|(&epoch, key)| (epoch, key.0)).collect());
-    let soft = state.soft();
-    state.forwarder.update(|inputs| {
-        if inputs.set_keys(keys) {
-            inputs.replace_workloads(workloads(&soft.presence));
-        }
-        exports.write(state, catalog, &soft.presence, inputs);
-        inputs.set_gateways(links, siblings);
-        inputs.probe_keys = probe_keys.unwrap_or_default();
-        inputs.populated = catalog.cluster().is_some();
-    });
 }
 
 #[cfg(test)]

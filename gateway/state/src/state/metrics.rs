@@ -3,6 +3,9 @@
 mod link_connections;
 mod status;
 
+pub use status::GatewayCollector;
+
+use causeway_jwks::JwksMetrics;
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::Connection;
 use link_connections::LinkConnectionTable;
@@ -17,11 +20,13 @@ type PerProtocol = Family<[(&'static str, &'static str); 1], Counter>;
 /// Metrics for sessions with sidecars, linked clusters and siblings.
 #[derive(Clone, Debug, Default)]
 pub struct SessionMetrics {
-    pub(super) control: Gauge,
-    pub(super) anonymous: Gauge,
+    pub(super) control_connections: Gauge,
+    pub(super) stranger_connections: Gauge,
     delayed: PerProtocol,
     skipped: PerProtocol,
     links: LinkConnectionTable,
+    /// Metrics for fetching attestor keys.
+    pub attestor_keys: JwksMetrics,
 }
 
 impl SessionMetrics {
@@ -30,13 +35,13 @@ impl SessionMetrics {
         registry.register(
             "control_connections",
             "Open control connections between sidecars and gateways",
-            self.control.clone(),
+            self.control_connections.clone(),
         );
         registry.register(
             "stranger_connections",
             "Open connections without a client certificate, on any protocol, such as clients \
              joining with a token",
-            self.anonymous.clone(),
+            self.stranger_connections.clone(),
         );
         registry.register(
             "messages_delayed",

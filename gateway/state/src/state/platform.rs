@@ -2,20 +2,23 @@
 //!
 //! The inventory stays in use while the controller is unresponsive.
 
-mod answers;
-
-pub use answers::PlatformView;
-
-use super::{GatewayState, SoftState, StateChange};
-use causeway_catalog::Catalog;
+use super::assignments::AssignmentTable;
+use super::{ChangeFeed, ClusterReplica, LinkTable, LiveWorkloads, StateChange};
 use causeway_inventory::{Inventory, InventoryChange, MeshOffers, WorkloadAddresses};
 use causeway_model::ServiceName;
 use causeway_model::inventory::InventoryUpdate;
-use causeway_presence::PresenceEvent;
+use causeway_presence::{PresenceEvent, PresenceTracker};
+use causeway_wire::control::Assigned;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
+/// A change notification lists up to this many instances. Above that, every session checks its own
+/// assignment.
+const MAX_NOTIFIED_BY_NAME: usize = 256;
 /// How often to check whether the controller is responsive.
 const CONTROLLER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -23,121 +26,177 @@ const CONTROLLER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub struct PlatformState {
     /// What the platform reports.
     pub inventory: Inventory,
-    workloads: WorkloadAddresses,
+    pub(super) workloads: WorkloadAddresses,
 }
 
-/// Replaces the inventory.
-pub fn replace(state: &GatewayState, all: Option<InventoryUpdate>) {
-    let mut soft = state.soft();
-    let catalog = state.catalog();
-    // freed first, so that the new indexes reuse its memory
-    soft.platform = None;
-    soft.platform = all.map(|all| {
-        let mut inventory = Inventory::new(state.node.cluster().trust_domain.clone());
-        inventory.apply(all, |name| offers(&catalog, &soft, name));
-        let mut workloads = WorkloadAddresses::default();
-        for present in soft.presence.workloads() {
-            workloads.set(present.row.workload, present.row.addresses().collect());
-        }
-        PlatformState { inventory, workloads }
-    });
-    let names = soft.platform.as_ref().map(|platform| platform.inventory.service_names());
-    drop(soft);
-    state.notify(StateChange::Inventory(None));
-    state.notify_services(names.unwrap_or_default());
+/// What the platform's controller has sent.
+#[derive(Default)]
+pub struct PlatformTable {
+    /// Services that it assigned to workloads.
+    pub assignments: AssignmentTable,
+    /// The addresses that it reported, if any.
+    pub platform: Option<PlatformState>,
 }
 
-/// Applies changes to the inventory. The services of the `reassigned` instances changed with it.
-pub fn update(state: &GatewayState, changes: InventoryUpdate, reassigned: &[String]) {
-    let mut services: BTreeSet<ServiceName> = changes.services.keys().cloned().collect();
-    edit(state, &mut state.soft(), |PlatformState { inventory, .. }, soft| {
-        let catalog = state.catalog();
-        let assigned = changes.instances.keys().flat_map(|one| soft.assignments.last_services(one));
-        services.extend(assigned.map(|service| service.name.clone()));
-        let mut change = inventory.apply(changes, |name| offers(&catalog, soft, name));
-        let reassigned = reassigned.iter().filter_map(|name| inventory.instance(name));
-        change.addresses.extend(reassigned.flat_map(|one| inventory.addresses_of(one)));
-        change
-    });
-    if !services.is_empty() {
-        state.notify_services(services);
+/// This gateway's copy of the platform's assignments and inventory.
+pub struct PlatformMirror {
+    replica: Arc<ClusterReplica>,
+    changes: Arc<ChangeFeed>,
+    workloads: Arc<LiveWorkloads>,
+    links: Arc<LinkTable>,
+    table: Mutex<PlatformTable>,
+}
+
+impl PlatformMirror {
+    pub(super) fn new(
+        replica: Arc<ClusterReplica>,
+        changes: Arc<ChangeFeed>,
+        workloads: Arc<LiveWorkloads>,
+        links: Arc<LinkTable>,
+    ) -> Self {
+        Self { table: Mutex::default(), replica, changes, workloads, links }
     }
-}
 
-/// Records where sidecars have appeared, changed or gone.
-pub(super) fn apply_presence_events(
-    state: &GatewayState,
-    soft: &mut SoftState,
-    events: &[PresenceEvent],
-) {
-    use PresenceEvent::{Changed, Gone, Up};
-    edit(state, soft, |PlatformState { inventory, workloads }, soft| {
-        let mut addresses = BTreeSet::new();
-        for event in events {
-            let (Up(workload) | Changed(workload) | Gone(workload)) = *event else { continue };
-            let present = soft.presence.get(workload);
-            let claimed = present.iter().flat_map(|present| present.row.addresses());
-            let affected = workloads.set(workload, claimed.collect()).into_iter();
-            let instances = affected.flat_map(|ip| inventory.instances_at(ip));
-            addresses.extend(instances.flat_map(|one| inventory.addresses_of(one)));
-        }
-        InventoryChange { addresses, ..InventoryChange::default() }
-    });
-}
+    /// Locks the table for reading.
+    pub fn read(&self) -> impl Deref<Target = PlatformTable> {
+        self.table.lock()
+    }
 
-/// Updates the inventory when the mesh gains or loses endpoints or routes, until shutdown.
-pub(super) async fn follow_offers(state: GatewayState) {
-    let (mut changes, stop) = (state.subscribe(), state.tasks.token());
-    let mut check = tokio::time::interval(CONTROLLER_CHECK_INTERVAL);
-    let mut was_fresh = false;
-    loop {
-        let names = tokio::select! {
-            change = changes.recv() => match change {
-                Ok(StateChange::Service(name)) => Some(vec![name]),
-                Ok(StateChange::Catalog) | Err(_) => None,
-                Ok(_) => continue,
-            },
-            _ = check.tick() => {
-                let is_fresh = state.soft().assignments.is_fresh(Instant::now());
-                if std::mem::replace(&mut was_fresh, is_fresh) == is_fresh {
-                    continue;
-                }
-                None
+    /// Replaces the assignments and the inventory, as of `revision`.
+    pub fn replace(
+        &self,
+        revision: u64,
+        assigned: Vec<(String, Assigned)>,
+        all: Option<InventoryUpdate>,
+    ) {
+        self.table.lock().assignments.replace(Instant::now(), revision, assigned.into_iter());
+        let (live, mut table) = (self.workloads.read(), self.table.lock());
+        // freed first, so that the new indexes reuse its memory
+        table.platform = None;
+        table.platform = all.map(|all| {
+            let mut inventory = Inventory::new(self.replica.node.cluster().trust_domain.clone());
+            inventory.apply(all, self.offers(&live.presence, &table.assignments));
+            let mut workloads = WorkloadAddresses::default();
+            for present in live.presence.workloads() {
+                workloads.set(present.row.workload, present.row.addresses().collect());
             }
-            () = stop.cancelled() => return,
-        };
-        edit(&state, &mut state.soft(), |PlatformState { inventory, .. }, soft| {
-            let (catalog, names) =
-                (state.catalog(), names.unwrap_or_else(|| inventory.service_names()));
-            inventory.refresh(&names, |name| offers(&catalog, soft, name))
+            PlatformState { inventory, workloads }
+        });
+        let names = table.platform.as_ref().map(|platform| platform.inventory.service_names());
+        drop((table, live));
+        self.changes.notify(StateChange::Inventory(None));
+        self.changes.notify_services(names.unwrap_or_default());
+        self.changes.notify(StateChange::Assignments(None));
+    }
+
+    /// Changes some assignments. Call [`Self::update`] afterwards.
+    pub fn edit_assignments<T>(&self, change: impl FnOnce(&mut AssignmentTable) -> T) -> T {
+        change(&mut self.table.lock().assignments)
+    }
+
+    /// Applies changes to the inventory. The services of the `reassigned` instances changed too.
+    pub fn update(&self, changes: InventoryUpdate, reassigned: &[String]) {
+        let mut services: BTreeSet<ServiceName> = changes.services.keys().cloned().collect();
+        let live = self.workloads.read();
+        self.edit(|PlatformState { inventory, .. }, assignments| {
+            let assigned = changes.instances.keys().flat_map(|one| assignments.last_services(one));
+            services.extend(assigned.map(|service| service.name.clone()));
+            let mut change = inventory.apply(changes, self.offers(&live.presence, assignments));
+            let reassigned = reassigned.iter().filter_map(|name| inventory.instance(name));
+            change.addresses.extend(reassigned.flat_map(|one| inventory.addresses_of(one)));
+            change
+        });
+        drop(live);
+        if !services.is_empty() {
+            self.changes.notify_services(services);
+        }
+        if !reassigned.is_empty() {
+            let names = || Arc::new(reassigned.iter().cloned().collect());
+            let names = (reassigned.len() <= MAX_NOTIFIED_BY_NAME).then(names);
+            self.changes.notify(StateChange::Assignments(names));
+        }
+    }
+
+    /// Records where sidecars have appeared, changed or gone.
+    pub(super) fn apply_presence_events(
+        &self,
+        presence: &PresenceTracker,
+        events: &[PresenceEvent],
+    ) {
+        use PresenceEvent::{Changed, Gone, Up};
+        self.edit(|PlatformState { inventory, workloads }, _| {
+            let mut addresses = BTreeSet::new();
+            for event in events {
+                let (Up(workload) | Changed(workload) | Gone(workload)) = *event else { continue };
+                let present = presence.get(workload);
+                let claimed = present.iter().flat_map(|present| present.row.addresses());
+                let affected = workloads.set(workload, claimed.collect()).into_iter();
+                let instances = affected.flat_map(|ip| inventory.instances_at(ip));
+                addresses.extend(instances.flat_map(|one| inventory.addresses_of(one)));
+            }
+            InventoryChange { addresses, ..InventoryChange::default() }
         });
     }
-}
 
-/// Changes the platform's state, if there is one, and notifies the sessions.
-fn edit(
-    state: &GatewayState,
-    soft: &mut SoftState,
-    change: impl FnOnce(&mut PlatformState, &SoftState) -> InventoryChange,
-) {
-    let Some(mut platform) = soft.platform.take() else { return };
-    let changed = change(&mut platform, soft);
-    soft.platform = Some(platform);
-    if changed != InventoryChange::default() {
-        state.notify(StateChange::Inventory(Some(Arc::new(changed))));
+    /// Updates the inventory when the mesh gains or loses endpoints or routes, until shutdown.
+    pub(super) async fn follow_offers(self: Arc<Self>, stop: CancellationToken) {
+        let mut changes = self.changes.subscribe();
+        let mut check = tokio::time::interval(CONTROLLER_CHECK_INTERVAL);
+        let mut was_fresh = false;
+        loop {
+            let names = tokio::select! {
+                change = changes.recv() => match change {
+                    Ok(StateChange::Service(name)) => Some(vec![name]),
+                    Ok(StateChange::Catalog) | Err(_) => None,
+                    Ok(_) => continue,
+                },
+                _ = check.tick() => {
+                    let is_fresh = self.read().assignments.is_fresh(Instant::now());
+                    if std::mem::replace(&mut was_fresh, is_fresh) == is_fresh {
+                        continue;
+                    }
+                    None
+                }
+                () = stop.cancelled() => return,
+            };
+            let live = self.workloads.read();
+            self.edit(|PlatformState { inventory, .. }, assignments| {
+                let names = names.unwrap_or_else(|| inventory.service_names());
+                inventory.refresh(&names, self.offers(&live.presence, assignments))
+            });
+        }
     }
-}
 
-fn offers(catalog: &Catalog, soft: &SoftState, name: &ServiceName) -> MeshOffers {
-    let (healthy, total) = soft.presence.counts(name);
-    let mut imports = soft.peers.values().filter_map(|peer| peer.imports.by_name(name));
-    MeshOffers {
-        local: total > 0,
-        // Without the controller, a service may have gained endpoints unnoticed.
-        may_be_served: healthy > 0 || !soft.assignments.is_fresh(Instant::now()),
-        // A service of the same name in another cluster is unrelated until this one has joined.
-        elsewhere: catalog.service(name).is_some()
-            && (imports.any(|import| import.total() > 0)
-                || catalog.routes_of(name).next().is_some()),
+    /// Changes the platform's state, if there is one, and notifies the sessions.
+    fn edit(&self, change: impl FnOnce(&mut PlatformState, &AssignmentTable) -> InventoryChange) {
+        let table = &mut *self.table.lock();
+        let Some(platform) = &mut table.platform else { return };
+        let changed = change(platform, &table.assignments);
+        if changed != InventoryChange::default() {
+            self.changes.notify(StateChange::Inventory(Some(Arc::new(changed))));
+        }
+    }
+
+    /// Looks up what the mesh offers under a name. The result holds the lock of the links.
+    fn offers(
+        &self,
+        presence: &PresenceTracker,
+        assignments: &AssignmentTable,
+    ) -> impl Fn(&ServiceName) -> MeshOffers {
+        let (catalog, peers) = (self.replica.catalog(), self.links.read());
+        move |name| {
+            let (healthy, total) = presence.counts(name);
+            let mut imports = peers.values().filter_map(|peer| peer.imports.by_name(name));
+            MeshOffers {
+                local: total > 0,
+                // Without the controller, a service may have gained endpoints unnoticed.
+                may_be_served: healthy > 0 || !assignments.is_fresh(Instant::now()),
+                // A service of the same name in another cluster is unrelated until this one has
+                // joined.
+                elsewhere: catalog.service(name).is_some()
+                    && (imports.any(|import| import.total() > 0)
+                        || catalog.routes_of(name).next().is_some()),
+            }
+        }
     }
 }

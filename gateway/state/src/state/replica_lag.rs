@@ -14,7 +14,7 @@ pub struct ReplicaLag {
 
 /// Tracks the oldest missing revision and when it was first seen.
 #[derive(Debug, Default)]
-pub struct LagTracker {
+pub(super) struct LagTracker {
     missing: Option<(Revision, Instant)>,
     newest: Revision,
 }
@@ -31,7 +31,7 @@ impl LagTracker {
     }
 
     /// The current lag, if any.
-    pub fn lag(&self, now: Instant, applied: Revision) -> Option<ReplicaLag> {
+    pub(super) fn lag(&self, now: Instant, applied: Revision) -> Option<ReplicaLag> {
         let (missing, since) = self.missing.filter(|(missing, _)| applied < *missing)?;
         let revisions = self.newest.max(missing).0 - applied.0;
         Some(ReplicaLag { revisions, duration: now.saturating_duration_since(since) })

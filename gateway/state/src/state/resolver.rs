@@ -3,14 +3,15 @@
 //! Cache lookups never block. A missing or expired name is resolved in its own task, and the tables
 //! are rebuilt if the result changes. If resolution fails, the last result is kept.
 
-use crate::state::GatewayState;
-use crate::sync::lock;
 use causeway_model::{GatewayFacts, HostPort};
+use causeway_runtime::Tasks;
 use causeway_transport::tunnel::resolve_gateway;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of cached names.
@@ -30,8 +31,13 @@ pub(super) enum GatewayReachability {
 }
 
 /// Cached addresses by name. Clones share the cache.
-#[derive(Clone, Default)]
-pub(super) struct GatewayNameCache(Arc<Mutex<FxHashMap<String, CachedGatewayName>>>);
+#[derive(Clone)]
+pub(super) struct GatewayNameCache {
+    names: Arc<Mutex<FxHashMap<String, CachedGatewayName>>>,
+    tasks: Tasks,
+    /// Signaled when a result changes.
+    changed: Arc<Notify>,
+}
 
 #[derive(Default)]
 struct CachedGatewayName {
@@ -67,58 +73,53 @@ impl CachedGatewayName {
 }
 
 impl GatewayNameCache {
+    pub(super) fn new(tasks: Tasks, changed: Arc<Notify>) -> Self {
+        Self { names: Arc::default(), tasks, changed }
+    }
+
     /// Whether no name has been looked up yet.
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.0).is_empty()
+        self.names.lock().is_empty()
     }
 
     /// The cached socket addresses for `addrs`, in order.
     pub(super) fn lookup_all(
         &self,
-        state: &GatewayState,
+
         addrs: &[HostPort],
         reachability: GatewayReachability,
     ) -> Vec<SocketAddr> {
         let cached = |addr: &HostPort| {
-            addr.socket_addr()
-                .map_or_else(|| self.lookup(state, addr, reachability), |addr| vec![addr])
+            addr.socket_addr().map_or_else(|| self.lookup(addr, reachability), |addr| vec![addr])
         };
         addrs.iter().flat_map(cached).collect()
     }
 
-    fn lookup(
-        &self,
-        state: &GatewayState,
-        addr: &HostPort,
-        reachability: GatewayReachability,
-    ) -> Vec<SocketAddr> {
-        let mut names = lock(&self.0);
+    fn lookup(&self, addr: &HostPort, reachability: GatewayReachability) -> Vec<SocketAddr> {
+        let mut names = self.names.lock();
         if names.len() >= MAX_NAMES && !names.contains_key(&addr.to_string()) {
             return Vec::new();
         }
         let cached = names.entry(addr.to_string()).or_default();
         if cached.take_due(Instant::now(), reachability) {
-            state.tasks.spawn(
-                format!("resolve {addr}"),
-                self.clone().refresh(state.clone(), addr.clone()),
-            );
+            self.tasks.spawn(format!("resolve {addr}"), self.clone().refresh(addr.clone()));
         }
         cached.addrs.clone()
     }
 
-    async fn refresh(self, state: GatewayState, addr: HostPort) {
-        let stop = state.tasks.token();
+    async fn refresh(self, addr: HostPort) {
+        let stop = self.tasks.token();
         let answer = tokio::select! {
             answer = resolve(&addr) => answer,
             () = stop.cancelled() => return,
         };
-        let mut names = lock(&self.0);
+        let mut names = self.names.lock();
         let cached = names.entry(addr.to_string()).or_default();
         let failed_before = std::mem::replace(&mut cached.failed, answer.is_err());
         match answer {
             Ok(found) if cached.addrs != found => {
                 cached.addrs = found;
-                state.tables_work.notify_one();
+                self.changed.notify_one();
             }
             Err(cause) if !failed_before => warn_unresolved(&addr, &cause),
             Ok(_) | Err(_) => {}

@@ -1,12 +1,11 @@
 //! Evicts revoked workloads that have no control connection here. No session would deregister them,
 //! and their probes would keep them alive.
 
-use super::GatewayState;
+use super::LiveWorkloads;
 use causeway_catalog::Catalog;
-use causeway_model::{RevokedSubject, WorkloadId};
+use causeway_model::RevokedSubject;
 use causeway_presence::WorkloadRow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
 
 /// Revocations already processed, with their cutoff times.
 #[derive(Debug, Default)]
@@ -25,37 +24,26 @@ impl SeenRevocations {
         self.0.iter().filter(is_new).map(|(subject, _)| subject.clone()).collect()
     }
 
-    fn has_key(&self, key: &[u8; 32]) -> bool {
-        self.0.contains_key(&RevokedSubject::Key(*key))
-    }
-}
-
-impl GatewayState {
     /// Deregisters newly revoked workloads without a control connection. The others are
     /// deregistered when their session ends.
-    pub(super) fn evict_revoked(&self, catalog: &Catalog, seen: &mut SeenRevocations) {
-        let new = seen.take_new(catalog);
+    pub(super) fn evict(&mut self, catalog: &Catalog, workloads: &LiveWorkloads) {
+        let new = self.take_new(catalog);
         if new.is_empty() {
             return;
         }
         // A workload with any valid key can reconnect.
         let by_keys = |row: &WorkloadRow| {
             let any = row.svid_keys().any(|key| new.contains(&RevokedSubject::Key(*key)));
-            any && row.svid_keys().all(|key| seen.has_key(key))
+            any && row.svid_keys().all(|key| self.has_key(key))
         };
         let refused = |row: &WorkloadRow| {
             by_keys(row) || new.contains(&RevokedSubject::Identity(row.identity.clone()))
         };
-        let mut soft = self.soft();
-        let rows = soft.presence.local_rows().filter(|row| !row.attached && refused(row));
-        let gone: Vec<WorkloadId> = rows.map(|row| row.workload).collect();
-        let now = Instant::now();
-        gone.iter().for_each(|&workload| soft.deregister(now, workload));
-        drop(soft);
-        gone.iter().for_each(|&workload| self.forwarder.remove_workload(workload));
-        if !gone.is_empty() {
-            self.presence_work.notify_one();
-        }
+        workloads.deregister_detached(refused);
+    }
+
+    fn has_key(&self, key: &[u8; 32]) -> bool {
+        self.0.contains_key(&RevokedSubject::Key(*key))
     }
 }
 
@@ -64,7 +52,8 @@ mod tests {
     use super::*;
     use crate::fixture::Fixture;
     use causeway_catalog::{Command, CommandBody, Revoke};
-    use causeway_model::Revision;
+    use causeway_model::{Revision, WorkloadId};
+    use std::time::Instant;
 
     /// Returns the catalog after applying `body` at time `at`.
     fn after(catalog: &Catalog, at: u64, body: impl Into<CommandBody>) -> Catalog {
@@ -80,7 +69,9 @@ mod tests {
         let fixture = Fixture::start().await;
         let state = &fixture.state;
         let identity: causeway_model::SpiffeId =
-            format!("spiffe://{}/ns/shop/sa/a", state.node.cluster().trust_domain).parse().unwrap();
+            format!("spiffe://{}/ns/shop/sa/a", state.replica.node.cluster().trust_domain)
+                .parse()
+                .unwrap();
         let revoke = |subjects: &[RevokedSubject]| Revoke {
             subjects: subjects.iter().cloned().collect(),
             ends_at: 9_000,
@@ -95,7 +86,7 @@ mod tests {
                 workload,
                 identity: identity.clone(),
                 services: Vec::new(),
-                locality: state.node.locality().clone(),
+                locality: state.replica.node.locality().clone(),
                 weight: 1,
                 overlay: Vec::new(),
                 release: "1.0.0".into(),
@@ -104,17 +95,18 @@ mod tests {
                 seq: 0,
                 attached: true,
             };
-            state.attach(row).unwrap();
-            state.soft().presence.handle_detach(Instant::now(), workload);
+            state.workloads.attach(row).unwrap();
+            state.workloads.update_presence(|it| it.handle_detach(Instant::now(), workload));
             workload
         };
         let mut seen = SeenRevocations::default();
         let mut dismiss = |catalog: &Catalog, asked: WorkloadId| {
-            state.soft().presence.handle_seen(Instant::now(), asked);
-            state.evict_revoked(catalog, &mut seen);
-            state.is_alive(asked)
+            state.workloads.update_presence(|it| it.handle_seen(Instant::now(), asked));
+            seen.evict(catalog, &state.workloads);
+            state.workloads.is_alive(asked)
         };
-        let catalog = after(&state.catalog(), 1_000, revoke(std::slice::from_ref(&by_name)));
+        let catalog =
+            after(&state.replica.catalog(), 1_000, revoke(std::slice::from_ref(&by_name)));
         assert!(!dismiss(&catalog, detached(1, [1, 2])));
 
         let again = detached(2, [3, 4]);

@@ -5,28 +5,24 @@
 
 mod recent;
 
-use super::GatewayState;
-use crate::sync::lock;
+use super::ClusterReplica;
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
 use causeway_federation::PeerImports;
 use causeway_model::{NodeId, Revision, ServiceName};
 use causeway_presence::Incarnation;
+use parking_lot::Mutex;
 use recent::{RETENTION, RecentChanges};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::fmt;
 use std::ops::Bound;
 use std::str::FromStr;
-use std::sync::Mutex;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// Capacity of the change log. When a link goes stale all its services change, up to 10,000 by
 /// default.
 const MAX_CHANGES: usize = 32_768;
-
-/// Recent changes to the offers and endpoints of services.
-#[derive(Debug, Default)]
-pub(super) struct ServiceIndex(Mutex<ServiceChangeLog>);
 
 #[derive(Debug, Default)]
 struct ServiceChangeLog {
@@ -53,17 +49,6 @@ impl ServiceChangeLog {
     fn since(&self, seen: u64) -> Option<impl Iterator<Item = &ServiceName>> {
         let skip = usize::try_from(seen.checked_sub(self.evicted)?).ok()?;
         (skip <= self.newest.len()).then(|| self.newest.range(skip..))
-    }
-}
-
-impl ServiceIndex {
-    /// Logs that the offers or endpoints of `names` changed, for watches of the admin API.
-    pub(super) fn record(&self, names: &[ServiceName]) {
-        let (now, mut changes) = (Instant::now(), lock(&self.0));
-        for name in names {
-            changes.recent.record(now, name);
-            changes.record(name.clone());
-        }
     }
 }
 
@@ -170,22 +155,38 @@ pub enum ChangedServices {
     Unknown,
 }
 
-impl GatewayState {
-    /// Up to `limit` local or imported service names in order, starting at `from`. Holds the soft
-    /// state lock, so keep `limit` small.
-    pub fn service_names(&self, from: Bound<&ServiceName>, limit: usize) -> Vec<ServiceName> {
-        let (catalog, soft) = (self.catalog(), self.soft());
-        let peers: Vec<&PeerImports> = soft.peers.values().map(|peer| &peer.imports).collect();
-        names_from(&catalog, &peers, from, limit)
+/// Recent changes to the offers and endpoints of services.
+pub struct ServiceIndex {
+    replica: Arc<ClusterReplica>,
+    log: Mutex<ServiceChangeLog>,
+    incarnation: Incarnation,
+}
+
+impl ServiceIndex {
+    pub(super) fn new(replica: Arc<ClusterReplica>) -> Self {
+        Self {
+            log: Mutex::default(),
+            incarnation: Incarnation(replica.node.incarnation()),
+            replica,
+        }
+    }
+
+    /// Logs that the offers or endpoints of `names` changed, for watches of the admin API.
+    pub(super) fn record(&self, names: &[ServiceName]) {
+        let (now, mut changes) = (Instant::now(), self.log.lock());
+        for name in names {
+            changes.recent.record(now, name);
+            changes.record(name.clone());
+        }
     }
 
     /// A cursor at the current position.
     pub fn watch_cursor(&self) -> WatchCursor {
         // Read first, so that a concurrent change is repeated rather than missed.
-        let changes = lock(&self.index.0).latest();
+        let changes = self.log.lock().latest();
         WatchCursor {
-            revision: self.registry.revision(),
-            node: self.node.id(),
+            revision: self.replica.registry.revision(),
+            node: self.replica.node.id(),
             incarnation: self.incarnation,
             changes,
         }
@@ -193,18 +194,20 @@ impl GatewayState {
 
     /// Returns what changed since `cursor` and advances it.
     pub fn changes_since(&self, watch_cursor: &mut WatchCursor) -> ChangedServices {
-        if (watch_cursor.node, watch_cursor.incarnation) != (self.node.id(), self.incarnation) {
+        if (watch_cursor.node, watch_cursor.incarnation)
+            != (self.replica.node.id(), self.incarnation)
+        {
             *watch_cursor = self.watch_cursor();
             return ChangedServices::Unknown;
         }
         let changed = {
-            let log = lock(&self.index.0);
+            let log = self.log.lock();
             let changed =
                 log.since(watch_cursor.changes).map(|names| names.cloned().collect::<Vec<_>>());
             watch_cursor.changes = log.latest();
             changed
         };
-        match (changed, self.registry.events_since(watch_cursor.revision)) {
+        match (changed, self.replica.registry.events_since(watch_cursor.revision)) {
             (Some(mut names), EventReplay::Deltas(deltas)) => {
                 watch_cursor.revision =
                     deltas.last().map_or(watch_cursor.revision, |(revision, _)| *revision);
@@ -212,7 +215,7 @@ impl GatewayState {
                 if any { ChangedServices::Any(names) } else { ChangedServices::Only(names) }
             }
             _ => {
-                watch_cursor.revision = self.registry.revision();
+                watch_cursor.revision = self.replica.registry.revision();
                 ChangedServices::Unknown
             }
         }
@@ -220,7 +223,7 @@ impl GatewayState {
 
     /// Whether this process has run for a day without seeing the endpoints of `name` change.
     pub fn is_unchanged_for_a_day(&self, name: &ServiceName) -> bool {
-        self.uptime() >= RETENTION && !lock(&self.index.0).recent.contains(Instant::now(), name)
+        self.replica.uptime() >= RETENTION && !self.log.lock().recent.contains(Instant::now(), name)
     }
 }
 

@@ -1,131 +1,117 @@
 //! How a change of a service reaches the sessions with sidecars and linked clusters.
 //!
-//! A change has one of three sources, in the order of this file:
+//! A change has one of three sources:
 //!
-//! 1. Presence: a workload registers, changes its health or goes, here or at a sibling.
+//! 1. `workloads`: a workload registers, changes its health or goes, here or at a sibling.
 //! 2. The catalog: a service or an export changes.
-//! 3. A linked cluster: its offers or endpoints arrive, or go stale.
+//! 3. `links`: the offers or endpoints of a linked cluster arrive, or go stale.
 //!
 //! Each ends in a [`StateChange`] that only names the service. A session that needs it then reads
 //! the current state from `service_views`, so a slow session skips intermediate states.
 
-use super::{GatewayState, LinkedCluster, StateChange, forwarding_tables, platform};
-use crate::sibling_connections::ClusterPeers;
+use super::ClusterReplica;
+use super::service_index::ServiceIndex;
+use crate::RequestError;
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
-use causeway_federation::{ImportChange, RefusedOffer};
-use causeway_model::{ClusterId, Health, Revision, ServiceName, WorkloadId};
-use causeway_presence::{PresenceEvent, RowError, WorkloadRow};
-use std::collections::{BTreeSet, VecDeque};
-use std::time::{Duration, Instant};
+use causeway_inventory::InventoryChange;
+use causeway_model::{ClusterId, Revision, ServiceName, WorkloadId};
+use causeway_runtime::logs;
+use causeway_wire::telemetry::Taps;
+use causeway_wire::telemetry::siblings::RelayedLogFilter;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::broadcast;
 
-/// Maximum number of workloads or events processed per hold of the soft state lock.
-pub(super) const BATCH_SIZE: usize = 4096;
-/// Maximum number of refused offers kept per linked cluster, for display.
-const MAX_REFUSED: usize = 20;
+/// How many changes a session may lag behind before it must resync.
+const CHANGE_BUFFER: usize = 4096;
 
-impl GatewayState {
-    /// Records a new or changed registration.
-    pub fn attach(&self, row: WorkloadRow) -> Result<(), RowError> {
-        self.soft().presence.handle_attach(Instant::now(), row)?;
-        self.presence_work.notify_one();
-        Ok(())
-    }
-
-    /// Records the health that `workload` reported for a service.
-    pub fn set_health(&self, workload: WorkloadId, service: &ServiceName, health: Health) {
-        self.soft().presence.handle_health(Instant::now(), workload, service, health);
-        self.presence_work.notify_one();
-    }
-
-    /// Deregisters a workload that is shutting down.
-    pub fn deregister(&self, workload: WorkloadId) {
-        self.soft().deregister(Instant::now(), workload);
-        self.forwarder.remove_workload(workload);
-        self.presence_work.notify_one();
-    }
+/// A change that sessions may need to send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StateChange {
+    /// The catalog has a new revision.
+    Catalog,
+    /// The offers of a service changed, here or in a linked cluster.
+    Service(ServiceName),
+    /// A workload of this cluster is gone.
+    WorkloadGone(WorkloadId),
+    /// A workload of a linked cluster is gone.
+    PeerWorkloadGone(ClusterId, WorkloadId),
+    /// The services or instances that this gateway's sidecars need from a linked cluster changed.
+    Demand(ClusterId),
+    /// The platform controller changed the assignments of these instances. `None` means all.
+    Assignments(Option<Arc<BTreeSet<String>>>),
+    /// The platform's inventory changed. `None` means that it was replaced.
+    Inventory(Option<Arc<InventoryChange>>),
+    /// The platform's descriptions of exported services changed.
+    Descriptions,
+    /// Taps were started or renewed.
+    Taps(Arc<Taps>),
+    /// Some sidecars should change their log filter.
+    LogFilter(Arc<RelayedLogFilter>),
 }
 
-/// Exchanges presence with siblings and publishes its events, until shutdown.
-pub(super) async fn run_presence(state: GatewayState, peers: ClusterPeers) {
-    let stop = state.tasks.token();
-    while !stop.is_cancelled() {
-        let due = poll_presence(&state, &peers);
-        let wait = due.map_or(Duration::from_millis(250), |due| {
-            due.saturating_duration_since(Instant::now())
-        });
-        tokio::select! {
-            () = state.presence_work.notified() => {}
-            () = tokio::time::sleep(wait.min(Duration::from_millis(250))) => {}
-            () = stop.cancelled() => {}
-        }
-    }
+/// Tells the sessions what has changed.
+pub struct ChangeFeed {
+    replica: Arc<ClusterReplica>,
+    sender: broadcast::Sender<StateChange>,
+    /// Recent changes of services, for watches.
+    pub index: ServiceIndex,
 }
 
-fn poll_presence(state: &GatewayState, peers: &ClusterPeers) -> Option<Instant> {
-    let mut soft = state.soft();
-    soft.presence.handle_timeout(Instant::now());
-    for node in peers.connected() {
-        while peers.has_capacity(node) {
-            let Some(message) = soft.presence.poll_transmit_to(node) else { break };
-            peers.send_presence(node, &message);
+impl ChangeFeed {
+    pub(super) fn new(replica: Arc<ClusterReplica>) -> Self {
+        Self {
+            sender: broadcast::Sender::new(CHANGE_BUFFER),
+            index: ServiceIndex::new(replica.clone()),
+            replica,
         }
     }
-    drop(soft);
-    publish_presence_events(state)
-}
 
-/// Publishes presence events, to the forwarder first. Returns the next presence deadline.
-fn publish_presence_events(state: &GatewayState) -> Option<Instant> {
-    loop {
-        let mut soft = state.soft();
-        let events: Vec<PresenceEvent> =
-            std::iter::from_fn(|| soft.presence.poll_event()).take(BATCH_SIZE).collect();
-        forwarding_tables::apply_presence_events(state, &soft.presence, &events);
-        platform::apply_presence_events(state, &mut soft, &events);
-        let now = Instant::now();
-        for event in &events {
-            if let PresenceEvent::Gone(workload) = event
-                && soft.lost.handle_gone(now, *workload)
-            {
-                state.telemetry.statuses().mark_lost(now, *workload);
-            }
-        }
-        let due = soft.presence.poll_timeout();
-        drop(soft);
-        let last = events.len() < BATCH_SIZE;
-        let mut services = Vec::new();
-        for event in events {
-            match event {
-                PresenceEvent::Up(_) | PresenceEvent::Changed(_) => {}
-                PresenceEvent::Gone(workload) => state.notify(StateChange::WorkloadGone(workload)),
-                PresenceEvent::ServiceChanged(service) => services.push(service),
-            }
-        }
-        if !services.is_empty() {
-            state.notify_services(services);
-        }
-        if last {
-            return due;
+    /// Records and broadcasts that the offers or endpoints of `services` changed.
+    pub fn notify_services(&self, services: impl IntoIterator<Item = ServiceName>) {
+        let names: Vec<ServiceName> = services.into_iter().collect();
+        self.index.record(&names);
+        for name in names {
+            self.notify(StateChange::Service(name));
         }
     }
-}
 
-/// Publishes the catalog events after revision `seen`. Returns the last revision published.
-pub(super) fn publish_catalog_events(
-    state: &GatewayState,
-    catalog: &Catalog,
-    seen: Revision,
-) -> Revision {
-    let replay = state.registry.events_since(seen);
-    let last = match &replay {
-        EventReplay::Snapshot => catalog.revision(),
-        EventReplay::Deltas(events) => events.last().map_or(seen, |(revision, _)| *revision),
-    };
-    for change in changes_from(replay) {
-        state.notify(change);
+    /// Broadcasts `change` to all sessions. A service change must also be in the registry's events
+    /// so that watches see it. Otherwise use `notify_services`.
+    pub fn notify(&self, change: StateChange) {
+        // Fails only if there are no sessions.
+        let _ = self.sender.send(change);
     }
-    last
+
+    /// Subscribes to future changes.
+    pub fn subscribe(&self) -> broadcast::Receiver<StateChange> {
+        self.sender.subscribe()
+    }
+
+    /// Publishes the catalog events after revision `seen`. Returns the last revision published.
+    pub(super) fn publish_catalog_events(&self, catalog: &Catalog, seen: Revision) -> Revision {
+        let replay = self.replica.registry.events_since(seen);
+        let last = match &replay {
+            EventReplay::Snapshot => catalog.revision(),
+            EventReplay::Deltas(events) => events.last().map_or(seen, |(revision, _)| *revision),
+        };
+        for change in changes_from(replay) {
+            self.notify(change);
+        }
+        last
+    }
+
+    /// Changes this gateway's log filter, or those of the named sidecars that are attached to it.
+    pub fn change_log_filter(&self, request: RelayedLogFilter) -> Result<(), RequestError> {
+        if !request.workloads.is_empty() {
+            self.notify(StateChange::LogFilter(Arc::new(request)));
+            return Ok(());
+        }
+        let duration = Duration::from_secs(request.change.seconds.into());
+        logs::override_filter(&request.change.filter, duration)
+            .map_err(|error| RequestError::new("invalid", error.to_string()))
+    }
 }
 
 /// Maps catalog events to session notifications. Most writes affect one service or no session at
@@ -145,87 +131,6 @@ fn changes_from(replay: EventReplay) -> Vec<StateChange> {
         }
     }
     services.into_iter().map(StateChange::Service).collect()
-}
-
-impl GatewayState {
-    /// Updates the state of a linked cluster and notifies sessions of the affected services. `None`
-    /// if it is not linked.
-    pub fn with_peer_mut<T>(
-        &self,
-        cluster: ClusterId,
-        change: impl FnOnce(&mut LinkedCluster) -> (T, ImportChange),
-    ) -> Option<T> {
-        let mut soft = self.soft();
-        let peer = soft.peers.get_mut(&cluster)?;
-        let (result, changed) = change(peer);
-        let services = peer.apply_import_change(changed);
-        drop(soft);
-        self.notify_services(services);
-        Some(result)
-    }
-}
-
-impl LinkedCluster {
-    /// Records refused offers and returns the services whose offers changed: all of them if the
-    /// link became stale or recovered.
-    pub(crate) fn apply_import_change(&mut self, change: ImportChange) -> BTreeSet<ServiceName> {
-        let refused = &mut self.refused;
-        refused.count += change.refused_count;
-        refused.over_cap += change.over_cap;
-        for offer in change.refused {
-            let known = refused.newest.iter().any(|old| *old == offer);
-            if !known {
-                tracing::warn!(
-                    cluster = %self.imports.peer().name, service = %offer.name,
-                    reason = offer.fault.reason(),
-                    "refused an offer from a linked cluster: {}", offer.fault
-                );
-                refused.newest.push_back(offer);
-            }
-            if refused.newest.len() > MAX_REFUSED {
-                refused.newest.pop_front();
-            }
-        }
-        let mut services = change.changed;
-        if change.staleness.is_some() {
-            services.extend(self.imports.retained(None).map(|import| import.name()));
-        }
-        services
-    }
-}
-
-/// Refused offers of a linked cluster.
-#[derive(Debug, Default)]
-pub struct RefusedOffers {
-    /// The most recent 20, oldest first.
-    pub newest: VecDeque<RefusedOffer>,
-    /// Total number refused.
-    pub count: u64,
-    /// Number dropped by the import limit.
-    pub over_cap: u64,
-}
-
-impl GatewayState {
-    /// Records and broadcasts that the offers or endpoints of `services` changed.
-    pub fn notify_services(&self, services: impl IntoIterator<Item = ServiceName>) {
-        let names: Vec<ServiceName> = services.into_iter().collect();
-        self.index.record(&names);
-        for name in names {
-            self.notify(StateChange::Service(name));
-        }
-    }
-
-    /// Broadcasts `change` to all sessions. A service change must also be in the registry's events
-    /// so that watches see it. Otherwise use `notify_services`.
-    pub fn notify(&self, change: StateChange) {
-        // Fails only if there are no sessions.
-        let _ = self.changes.send(change);
-    }
-
-    /// Subscribes to future changes.
-    pub fn subscribe(&self) -> broadcast::Receiver<StateChange> {
-        self.changes.subscribe()
-    }
 }
 
 #[cfg(test)]

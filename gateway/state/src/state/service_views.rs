@@ -2,15 +2,21 @@
 //! summaries and endpoint lists for linked clusters. A view of a large service has a subset of its
 //! endpoints.
 
+mod platform_answers;
 mod platform_rules;
 
-use super::{GatewayState, LinkedCluster, SoftState, offered_ports};
+pub use platform_answers::PlatformView;
+
+use super::links::LinkedClusterMap;
+use super::{ClusterReplica, LinkTable, LiveWorkloads, PlatformMirror, names_from, offered_ports};
 use causeway_catalog::{Catalog, ExportRecord, LinkRecord, MergeRule};
-use causeway_federation::{MergedOffers, PeerOffer, SkippedExport, merge_by_link_order};
-use causeway_model::{
-    ClusterFacts, ClusterId, ClusterName, Health, Locality, ServiceHandle, ServiceName, WorkloadId,
+use causeway_federation::{
+    MergedOffers, PeerImports, PeerOffer, SkippedExport, merge_by_link_order,
 };
-use causeway_presence::WorkloadRow;
+use causeway_model::{
+    ClusterFacts, ClusterName, Health, Locality, ServiceHandle, ServiceName, WorkloadId,
+};
+use causeway_presence::{PresenceTracker, WorkloadRow};
 use causeway_wire::addresses::BalancingRules;
 use causeway_wire::cid::rendezvous;
 use causeway_wire::link::MAX_LINK_ENDPOINTS;
@@ -20,12 +26,10 @@ use platform_rules::PlatformRules;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::Bound;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-/// How long sidecars may take to reconnect after a gateway restart. The rows of a dead gateway are
-/// kept equally long.
-const SIDECAR_RECONNECT_GRACE: Duration = Duration::from_secs(5);
 /// Minimum slots that a locality leaves to farther ones, if they have that many healthy endpoints.
 const MIN_SPILLOVER_SLOTS: usize = 4;
 
@@ -40,29 +44,61 @@ pub struct ViewRequester<'a> {
     pub instance: Option<&'a str>,
 }
 
-impl GatewayState {
+/// What offers are built from, at one moment.
+pub struct OfferSources<'a> {
+    /// The live workloads of this cluster.
+    pub presence: &'a PresenceTracker,
+    /// The linked clusters.
+    pub peers: &'a LinkedClusterMap,
+}
+
+/// Reads services from the components that know about them. It has no state of its own.
+pub struct ServiceViews {
+    pub(super) replica: Arc<ClusterReplica>,
+    pub(super) workloads: Arc<LiveWorkloads>,
+    pub(super) platform: Arc<PlatformMirror>,
+    pub(super) links: Arc<LinkTable>,
+}
+
+impl ServiceViews {
+    /// Up to `limit` local or imported service names in order, starting at `from`. Locks the
+    /// links, so keep `limit` small.
+    pub fn names(&self, from: Bound<&ServiceName>, limit: usize) -> Vec<ServiceName> {
+        let (catalog, links) = (self.replica.catalog(), self.links.read());
+        let peers: Vec<&PeerImports> = links.values().map(|peer| &peer.imports).collect();
+        names_from(&catalog, &peers, from, limit)
+    }
+
     /// The requester for an operator at this gateway.
     pub fn operator_requester(&self) -> ViewRequester<'_> {
-        ViewRequester { locality: self.node.locality(), workload: WorkloadId(0), instance: None }
+        ViewRequester {
+            locality: self.replica.node.locality(),
+            workload: WorkloadId(0),
+            instance: None,
+        }
     }
 
     /// The merged offers of a service from all clusters, as seen by `requester`.
-    pub fn service(&self, name: &ServiceName, requester: ViewRequester<'_>) -> MergedOffers {
-        let catalog = self.catalog();
-        let keys = self.cid_keys(&catalog);
-        self.merged(&catalog, &self.soft(), &keys, name, requester, None)
+    pub fn view(&self, name: &ServiceName, requester: ViewRequester<'_>) -> MergedOffers {
+        let catalog = self.replica.catalog();
+        let keys = self.replica.cid_keys(&catalog);
+        let workloads = self.workloads.read();
+        let sources = OfferSources { presence: &workloads.presence, peers: &self.links.read() };
+        self.merged(&catalog, &sources, &keys, name, requester, None)
     }
 
-    /// Like [`Self::service`], with only what the platform lets a sidecar use.
+    /// Like [`Self::view`], with only what the platform lets a sidecar use.
     pub fn service_for_sidecar(
         &self,
         name: &ServiceName,
         requester: ViewRequester<'_>,
     ) -> (MergedOffers, Option<BalancingRules>) {
-        let catalog = self.catalog();
-        let (keys, soft) = (self.cid_keys(&catalog), self.soft());
-        let mut rules = PlatformRules::new(&soft, name, requester.instance);
-        let mut merged = self.merged(&catalog, &soft, &keys, name, requester, rules.as_mut());
+        let catalog = self.replica.catalog();
+        let keys = self.replica.cid_keys(&catalog);
+        let (workloads, platform) = (self.workloads.read(), self.platform.read());
+        let sources = OfferSources { presence: &workloads.presence, peers: &self.links.read() };
+        let mut rules = PlatformRules::new(&platform, name, requester.instance);
+        let mut merged = self.merged(&catalog, &sources, &keys, name, requester, rules.as_mut());
         let balancing = rules.map(|mut rules| {
             rules.restrict_remote(&mut merged.view);
             rules.balancing
@@ -72,10 +108,11 @@ impl GatewayState {
 
     /// The endpoint of this cluster that serves `name` and has the address `ip`.
     pub fn endpoint_at(&self, name: &ServiceName, ip: IpAddr) -> Option<EndpointView> {
-        let catalog = self.catalog();
-        let keys = self.cid_keys(&catalog);
-        let soft = self.soft();
-        let matching = local_endpoints(&soft, name, |_| 0).into_iter().map(|(_, served)| served);
+        let catalog = self.replica.catalog();
+        let keys = self.replica.cid_keys(&catalog);
+        let workloads = self.workloads.read();
+        let matching =
+            local_endpoints(&workloads.presence, name, |_| 0).into_iter().map(|(_, served)| served);
         let matching = matching.filter(|(_, row)| row.overlay.iter().any(|addr| addr.ip() == ip));
         // A workload that disappeared without deregistering may have had the same address.
         let newest =
@@ -83,19 +120,20 @@ impl GatewayState {
         endpoint_views(&keys, vec![newest]).pop()
     }
 
-    /// Maps the merged view of each of `names` through `read`. Holds the soft state lock, so keep
-    /// the list short.
-    pub fn services<T>(
+    /// Maps the merged view of each of `names` through `read`. Locks the workloads and the links,
+    /// so keep the list short.
+    pub fn map_views<T>(
         &self,
         names: &[ServiceName],
         requester: ViewRequester<'_>,
-        mut read: impl FnMut(&Catalog, &SoftState, MergedOffers) -> T,
+        mut read: impl FnMut(&Catalog, &OfferSources<'_>, MergedOffers) -> T,
     ) -> Vec<T> {
-        let catalog = self.catalog();
-        let keys = self.cid_keys(&catalog);
-        let soft = self.soft();
+        let catalog = self.replica.catalog();
+        let keys = self.replica.cid_keys(&catalog);
+        let workloads = self.workloads.read();
+        let sources = OfferSources { presence: &workloads.presence, peers: &self.links.read() };
         let read = |name| {
-            read(&catalog, &soft, self.merged(&catalog, &soft, &keys, name, requester, None))
+            read(&catalog, &sources, self.merged(&catalog, &sources, &keys, name, requester, None))
         };
         names.iter().map(read).collect()
     }
@@ -103,39 +141,39 @@ impl GatewayState {
     fn merged(
         &self,
         catalog: &Catalog,
-        soft: &SoftState,
+        sources: &OfferSources<'_>,
         keys: &CidKeys,
         name: &ServiceName,
         requester: ViewRequester<'_>,
         rules: Option<&mut PlatformRules<'_>>,
     ) -> MergedOffers {
-        let local = self.local_offer(catalog, soft, keys, name, requester, rules);
+        let local = self.local_offer(catalog, sources.presence, keys, name, requester, rules);
         let shared = catalog.links().filter(|link| !link.paused && !link.peer_paused);
-        let peers = shared.filter_map(|link| peer_offer(soft, link, name, requester));
-        merge_by_link_order(name, self.node.cluster(), local, peers, requester.locality)
+        let peers = shared.filter_map(|link| peer_offer(sources.peers, link, name, requester));
+        merge_by_link_order(name, self.replica.node.cluster(), local, peers, requester.locality)
     }
 
     fn local_offer(
         &self,
         catalog: &Catalog,
-        soft: &SoftState,
+        presence: &PresenceTracker,
         keys: &CidKeys,
         name: &ServiceName,
         requester: ViewRequester<'_>,
         rules: Option<&mut PlatformRules<'_>>,
     ) -> Option<Offer> {
         let service = catalog.service(name)?;
-        let (healthy, total) = soft.presence.counts(name);
+        let (healthy, total) = presence.counts(name);
         let mut candidates =
-            local_endpoints(soft, name, |locality| requester.locality.distance(locality));
+            local_endpoints(presence, name, |locality| requester.locality.distance(locality));
         if let Some(rules) = rules {
             candidates = rules.restrict_local(candidates);
         }
         let selected = subset(candidates, requester.workload.0, MAX_ENDPOINTS);
         Some(Offer {
-            cluster: self.node.cluster().clone(),
+            cluster: self.replica.node.cluster().clone(),
             handle: None,
-            ports: offered_ports::offered_ports(&soft.presence, service),
+            ports: offered_ports::offered_ports(presence, service),
             identities: service.identities.iter().cloned().collect(),
             healthy: count(healthy),
             total: count(total),
@@ -146,13 +184,12 @@ impl GatewayState {
 
     /// Refreshes all exports to `cluster`. Returns those that cannot be exported.
     pub fn refresh_exports(&self, cluster: &ClusterFacts) -> Vec<SkippedExport> {
-        let mut soft = self.soft();
+        let workloads = self.workloads.read();
         // Read under the lock, so that the later of two sessions has the newer catalog.
-        let catalog = self.catalog();
-        let exports = exports(&catalog, &soft, &cluster.name);
-        soft.peers
-            .get_mut(&cluster.id)
-            .map(|peer| peer.exporter.set_exports(exports).skipped)
+        let catalog = self.replica.catalog();
+        let exports = exports(&catalog, &workloads.presence, &cluster.name);
+        self.links
+            .with_peer_mut(cluster.id, |peer| peer.exporter.set_exports(exports).skipped)
             .unwrap_or_default()
     }
 
@@ -162,86 +199,70 @@ impl GatewayState {
         cluster: &ClusterFacts,
         services: &BTreeSet<ServiceName>,
     ) -> Vec<SkippedExport> {
-        let soft = &mut *self.soft();
-        let catalog = self.catalog();
+        let workloads = self.workloads.read();
+        let catalog = self.replica.catalog();
         let shared = catalog.link(&cluster.name).is_some_and(|link| !link.paused);
         let exported = |name: &ServiceName| {
             let export = catalog
                 .export_of(name)
                 .filter(|export| shared && export.to.includes(&cluster.name))?;
-            summary_of(&catalog, soft, export)
+            summary_of(&catalog, &workloads.presence, export)
         };
         let exports: Vec<_> = services.iter().map(|name| (name.clone(), exported(name))).collect();
-        soft.peers
-            .get_mut(&cluster.id)
-            .map(|peer| peer.exporter.update(exports).skipped)
+        self.links
+            .with_peer_mut(cluster.id, |peer| peer.exporter.update(exports).skipped)
             .unwrap_or_default()
-    }
-
-    /// Whether sidecars may still be reconnecting after a restart. Until then, what `cluster`
-    /// already has is more accurate than the local state.
-    pub fn is_awaiting_sidecars(&self, cluster: ClusterId) -> bool {
-        self.uptime() < SIDECAR_RECONNECT_GRACE
-            && self.with_peer(cluster, |peer| peer.linked_at_startup).unwrap_or(false)
     }
 
     /// Endpoints of an exported service for clients in `cluster`. Empty if it is not exported
     /// there.
     pub fn endpoints_for(&self, cluster: &ClusterName, handle: ServiceHandle) -> Vec<EndpointView> {
-        let catalog = self.catalog();
+        let catalog = self.replica.catalog();
         let Some(export) =
             catalog.service_by_handle(handle).filter(|export| export.to.includes(cluster))
         else {
             return Vec::new();
         };
-        let keys = self.cid_keys(&catalog);
+        let keys = self.replica.cid_keys(&catalog);
         // All gateways of a peer get the same subset, and different peers get different ones.
         let seed = cluster
             .as_str()
             .bytes()
             .fold(0, |hash, byte| causeway_wire::cid::mix(hash ^ u64::from(byte)));
         // The peer's sidecars may be in any zone, so distance is ignored.
-        let soft = self.soft();
-        let mut candidates = local_endpoints(&soft, &export.service, |_| 0);
-        if let Some(mut rules) = PlatformRules::new(&soft, &export.service, None) {
+        let (workloads, platform) = (self.workloads.read(), self.platform.read());
+        let mut candidates = local_endpoints(&workloads.presence, &export.service, |_| 0);
+        if let Some(mut rules) = PlatformRules::new(&platform, &export.service, None) {
             candidates = rules.restrict_local(candidates);
         }
         endpoint_views(&keys, subset(candidates, seed, MAX_LINK_ENDPOINTS))
-    }
-
-    /// Reads the state of a linked cluster. `None` if it is not linked.
-    pub fn with_peer<T>(
-        &self,
-        cluster: ClusterId,
-        read: impl FnOnce(&LinkedCluster) -> T,
-    ) -> Option<T> {
-        self.soft().peers.get(&cluster).map(read)
-    }
-
-    /// Number of linked clusters with an export snapshot in flight.
-    pub fn snapshots_in_flight(&self, now: Instant) -> usize {
-        self.soft().peers.values().filter(|peer| peer.imports.is_fetching(now)).count()
     }
 }
 
 /// The exports to `cluster`, by handle.
 fn exports(
     catalog: &Catalog,
-    soft: &SoftState,
+    presence: &PresenceTracker,
     cluster: &ClusterName,
 ) -> BTreeMap<ServiceHandle, ExportSummary> {
     if catalog.link(cluster).is_some_and(|link| link.paused) {
         return BTreeMap::new();
     }
     let exports = catalog.exports_to(cluster);
-    exports.filter_map(|export| Some((export.handle, summary_of(catalog, soft, export)?))).collect()
+    exports
+        .filter_map(|export| Some((export.handle, summary_of(catalog, presence, export)?)))
+        .collect()
 }
 
 /// The summary of an exported service for linked clusters.
-fn summary_of(catalog: &Catalog, soft: &SoftState, export: &ExportRecord) -> Option<ExportSummary> {
+fn summary_of(
+    catalog: &Catalog,
+    presence: &PresenceTracker,
+    export: &ExportRecord,
+) -> Option<ExportSummary> {
     let service = catalog.service(&export.service)?;
     // A service without ports has never been served, so there is nothing to connect to.
-    (!service.ports.is_empty()).then(|| summary(soft, service, export.handle))
+    (!service.ports.is_empty()).then(|| summary(presence, service, export.handle))
 }
 
 fn count(n: usize) -> u32 {
@@ -249,12 +270,12 @@ fn count(n: usize) -> u32 {
 }
 
 fn peer_offer(
-    soft: &SoftState,
+    peers: &LinkedClusterMap,
     link: &LinkRecord,
     name: &ServiceName,
     requester: ViewRequester<'_>,
 ) -> Option<PeerOffer> {
-    let peer = soft.peers.get(&link.peer.id)?;
+    let peer = peers.get(&link.peer.id)?;
     let import = peer.imports.by_name(name)?;
     let stale = peer.imports.stale_for(Instant::now());
     let endpoints = peer.endpoints.get(import.handle()).unwrap_or_default();
@@ -286,7 +307,7 @@ type LocalEndpoint<'a> = (Health, &'a Arc<WorkloadRow>);
 
 /// All endpoints of a service in this cluster.
 fn local_endpoints<'a>(
-    soft: &'a SoftState,
+    presence: &'a PresenceTracker,
     name: &ServiceName,
     distance: impl Fn(&Locality) -> u8,
 ) -> Vec<(EndpointAttributes, LocalEndpoint<'a>)> {
@@ -299,7 +320,7 @@ fn local_endpoints<'a>(
         };
         Some((attributes, (health, row)))
     };
-    soft.presence.endpoints(name).filter_map(served).collect()
+    presence.endpoints(name).filter_map(served).collect()
 }
 
 /// Converts local endpoints to their wire form.
@@ -319,19 +340,19 @@ pub(super) fn endpoint_views(
 }
 
 fn summary(
-    soft: &SoftState,
+    presence: &PresenceTracker,
     service: &causeway_catalog::ServiceRecord,
     handle: ServiceHandle,
 ) -> ExportSummary {
-    let (healthy, total) = soft.presence.counts(&service.name);
+    let (healthy, total) = presence.counts(&service.name);
     let mut localities: BTreeMap<Locality, u32> = BTreeMap::new();
-    for row in soft.presence.endpoints(&service.name) {
+    for row in presence.endpoints(&service.name) {
         *localities.entry(row.locality.clone()).or_default() += 1;
     }
     ExportSummary {
         name: service.name.clone(),
         handle,
-        ports: offered_ports::offered_ports(&soft.presence, service),
+        ports: offered_ports::offered_ports(presence, service),
         identities: service.identities.iter().cloned().collect(),
         healthy: count(healthy),
         total: count(total),

@@ -1,33 +1,36 @@
 //! The reports of this cluster's sidecars: traffic statistics, status and tapped requests.
 //!
 //! A gateway passes the reports of its own sidecars to its siblings (`relay`), so each has those
-//! of the whole cluster, and none is lost with a gateway. `taps` and `log_filters` send requests
+//! of the whole cluster, and none is lost with a gateway. `taps` sends requests
 //! the other way. `link_queries` asks linked clusters, and `exported` answers them.
 
 mod exported;
 pub mod link_queries;
-mod log_filters;
 mod own_load;
 mod relay;
 mod statuses;
 mod taps;
 
+pub use exported::{export_stats, trace_call, trace_linked_call};
 pub use own_load::OwnLoad;
 pub(crate) use own_load::run as measure_load;
 pub(crate) use relay::run as run_relay;
 pub use statuses::{LostSidecar, ReportedStatus, SidecarStatuses};
 pub use taps::TooManyTaps;
 
-use crate::GatewayState;
-use crate::sync::lock;
+use super::{ChangeFeed, ClusterReplica, StateChange};
+use crate::ClusterPeers;
+use crate::dry_runs::DryRunStats;
 use causeway_catalog::Catalog;
-use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
+use causeway_model::{ServiceName, SpiffeId, WorkloadId};
 use causeway_stats::{EdgeKey, FINE_STEP, LoggedEvent, Reporter, TapLog, TrafficStore};
+use causeway_wire::codec::from_slice;
 use causeway_wire::telemetry::details::TrafficDetails;
-use causeway_wire::telemetry::siblings::AttributedReport;
-use causeway_wire::telemetry::{ObservedBy, TrafficCounts, TrafficKey};
+use causeway_wire::telemetry::siblings::{AttributedReport, RelayedDetails, RelayedReports};
+use causeway_wire::telemetry::{ObservedBy, TapFilter, Taps, TrafficCounts, TrafficKey};
 use link_queries::LinkQueries;
-use std::sync::{Arc, Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Number of windows whose sums are cached.
@@ -46,13 +49,16 @@ pub struct EdgeSums {
 
 /// What a gateway keeps for operators. It has its own locks, so queries delay no other work.
 pub struct TelemetryState {
+    replica: Arc<ClusterReplica>,
+    changes: Arc<ChangeFeed>,
+    dry_runs: Mutex<DryRunStats>,
     started: Instant,
     /// The Unix time at `started`.
     origin: Duration,
     store: Mutex<TrafficStore>,
     /// Sums by window and fine interval, since dashboards poll the same ones.
     sums: Mutex<Vec<(WindowAndInterval, Arc<EdgeSums>)>>,
-    statuses: Mutex<SidecarStatuses>,
+    pub(super) statuses: Arc<Mutex<SidecarStatuses>>,
     events: Mutex<TapLog>,
     taps: Mutex<taps::ActiveTaps>,
     relay: relay::RelayQueue,
@@ -63,20 +69,27 @@ pub struct TelemetryState {
 }
 
 impl TelemetryState {
-    pub(crate) fn new(cluster: ClusterId) -> Self {
+    pub(crate) fn new(
+        replica: Arc<ClusterReplica>,
+        changes: Arc<ChangeFeed>,
+        links: LinkQueries,
+    ) -> Self {
         let origin = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
             started: Instant::now(),
             origin,
-            store: Mutex::new(TrafficStore::new(cluster, origin.as_secs())),
+            store: Mutex::new(TrafficStore::new(replica.node.cluster().id, origin.as_secs())),
             sums: Mutex::default(),
-            statuses: Mutex::default(),
+            statuses: Arc::default(),
             events: Mutex::default(),
             taps: Mutex::default(),
             relay: relay::RelayQueue::default(),
             details_relay: relay::RelayQueue::default(),
             load: Mutex::default(),
-            links: LinkQueries::default(),
+            dry_runs: Mutex::new(DryRunStats::new(Instant::now())),
+            replica,
+            changes,
+            links,
         }
     }
 
@@ -92,22 +105,22 @@ impl TelemetryState {
 
     /// This gateway's load in the last few seconds.
     pub fn own_load(&self) -> OwnLoad {
-        *lock(&self.load)
+        *self.load.lock()
     }
 
     /// Locks the time series.
     pub fn store(&self) -> MutexGuard<'_, TrafficStore> {
-        lock(&self.store)
+        self.store.lock()
     }
 
     /// Locks the tapped events.
     pub fn events(&self) -> MutexGuard<'_, TapLog> {
-        lock(&self.events)
+        self.events.lock()
     }
 
     /// The traffic of each edge in the last `seconds`.
     pub fn edges(&self, seconds: u32) -> Arc<EdgeSums> {
-        let (mut cached, now) = (lock(&self.sums), self.now());
+        let (mut cached, now) = (self.sums.lock(), self.now());
         let key = (seconds, now / FINE_STEP);
         if let Some((_, sums)) = cached.iter().find(|(known, _)| *known == key) {
             return Arc::clone(sums);
@@ -128,7 +141,70 @@ impl TelemetryState {
 
     /// Locks the statuses of all sidecars.
     pub fn statuses(&self) -> MutexGuard<'_, SidecarStatuses> {
-        lock(&self.statuses)
+        self.statuses.lock()
+    }
+
+    /// Locks what access policies in dry-run mode would have refused.
+    pub fn dry_runs(&self) -> MutexGuard<'_, DryRunStats> {
+        self.dry_runs.lock()
+    }
+
+    /// Records the report of an attached sidecar. It may only speak as the server of services that
+    /// it may serve, and as a client only for itself.
+    pub fn handle_report(&self, mut received: AttributedReport) {
+        let (catalog, identity) = (self.replica.catalog(), &received.identity);
+        let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
+        received.report.rows.retain(|row| self.may_report(&catalog, identity, &row.key));
+        received.report.events.retain(|event| match event.side {
+            ObservedBy::Client => event.caller.as_ref().is_none_or(|caller| caller == identity),
+            ObservedBy::Server => event.service.as_ref().is_none_or(serves),
+        });
+        self.relay.push(&received);
+        self.add(received);
+    }
+
+    /// The same for the second part of a report.
+    pub fn handle_details(&self, mut received: AttributedReport<TrafficDetails>) {
+        let (catalog, identity) = (self.replica.catalog(), &received.identity);
+        received.report.peers.retain(|row| self.may_report(&catalog, identity, &row.key));
+        received.report.groups.retain(|row| {
+            row.side == ObservedBy::Client || catalog.may_serve(identity, &row.service).is_ok()
+        });
+        self.details_relay.push(&received);
+        self.add_details(&received);
+    }
+
+    fn may_report(&self, catalog: &Catalog, identity: &SpiffeId, key: &TrafficKey) -> bool {
+        let is_cluster =
+            |id| id == self.replica.node.cluster().id || catalog.link_by_id(id).is_some();
+        (key.side == ObservedBy::Client || catalog.may_serve(identity, &key.service).is_ok())
+            && key.peer_cluster.is_none_or(is_cluster)
+    }
+
+    /// Records the reports that a sibling received.
+    pub fn handle_relayed_reports(&self, relayed: &RelayedReports) {
+        let reports = relayed.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
+        reports.for_each(|report| self.add(report));
+    }
+
+    /// The same for their second parts.
+    pub fn handle_relayed_details(&self, relayed: &RelayedDetails) {
+        let reports = relayed.0.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
+        reports.for_each(|details| self.add_details(&details));
+    }
+
+    /// Starts a tap on all sidecars of the cluster, or keeps it active.
+    pub async fn renew_tap(
+        &self,
+        peers: &ClusterPeers,
+        filter: &TapFilter,
+    ) -> Result<(), TooManyTaps> {
+        if self.taps.lock().renew(Instant::now(), filter)? {
+            let taps = Taps { filters: vec![filter.clone()] };
+            self.changes.notify(StateChange::Taps(Arc::new(taps.clone())));
+            self.replica.tell_gateways(peers, taps.into()).await;
+        }
+        Ok(())
     }
 
     /// Frees what is too old.
@@ -136,7 +212,7 @@ impl TelemetryState {
         self.store().expire(self.now());
         self.events().expire(self.now_micros());
         self.statuses().expire(Instant::now());
-        lock(&self.sums).clear();
+        self.sums.lock().clear();
         self.links.expire();
     }
 
@@ -162,50 +238,18 @@ impl TelemetryState {
     }
 }
 
-impl GatewayState {
-    /// Records the report of an attached sidecar. It may only speak as the server of services that
-    /// it may serve, and as a client only for itself.
-    pub fn handle_report(&self, mut received: AttributedReport) {
-        let (catalog, identity) = (self.catalog(), &received.identity);
-        let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
-        received.report.rows.retain(|row| self.may_report(&catalog, identity, &row.key));
-        received.report.events.retain(|event| match event.side {
-            ObservedBy::Client => event.caller.as_ref().is_none_or(|caller| caller == identity),
-            ObservedBy::Server => event.service.as_ref().is_none_or(serves),
-        });
-        self.telemetry.relay.push(&received);
-        self.telemetry.add(received);
-    }
-
-    /// The same for the second part of a report.
-    pub fn handle_details(&self, mut received: AttributedReport<TrafficDetails>) {
-        let (catalog, identity) = (self.catalog(), &received.identity);
-        received.report.peers.retain(|row| self.may_report(&catalog, identity, &row.key));
-        received.report.groups.retain(|row| {
-            row.side == ObservedBy::Client || catalog.may_serve(identity, &row.service).is_ok()
-        });
-        self.telemetry.details_relay.push(&received);
-        self.telemetry.add_details(&received);
-    }
-
-    fn may_report(&self, catalog: &Catalog, identity: &SpiffeId, key: &TrafficKey) -> bool {
-        let is_cluster = |id| id == self.node.cluster().id || catalog.link_by_id(id).is_some();
-        (key.side == ObservedBy::Client || catalog.may_serve(identity, &key.service).is_ok())
-            && key.peer_cluster.is_none_or(is_cluster)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
+    use causeway_model::ClusterId;
     use causeway_wire::telemetry::TrafficRow;
     use causeway_wire::telemetry::{TrafficKey, TrafficReport};
 
     #[tokio::test]
     async fn a_sidecar_cannot_report_for_other_workloads_or_unknown_clusters() {
         let fixture = Fixture::start().await;
-        let (state, own) = (&fixture.state, fixture.state.cluster());
+        let (state, own) = (&fixture.state, fixture.state.replica.cluster());
         let identity = |name| format!("spiffe://{}/ns/shop/sa/{name}", own.trust_domain).parse();
         let row = |side, service: &str, cluster| TrafficRow {
             key: TrafficKey {
@@ -224,7 +268,11 @@ mod tests {
         ];
         let (identity, report) =
             (identity("web").unwrap(), TrafficReport { rows, ..TrafficReport::default() });
-        state.handle_report(AttributedReport { workload: WorkloadId(1), identity, report });
+        state.telemetry.handle_report(AttributedReport {
+            workload: WorkloadId(1),
+            identity,
+            report,
+        });
         let sums = state.telemetry.edges(3600);
         let edges = sums.edges.iter().map(|(key, ..)| (key.caller.path(), key.service.to_string()));
         assert_eq!(edges.collect::<Vec<_>>(), [("/ns/shop/sa/web", "pay.shop".to_owned())]);

@@ -4,15 +4,16 @@
 //! name, and one task proposes them in batches. Starting a large cluster therefore takes a few
 //! commands rather than one per name.
 
-use super::GatewayState;
+use super::{ClusterReplica, LinkTable};
 use crate::request_error::RequestError;
-use crate::sync::lock;
 use causeway_catalog::{AllocateVips, Catalog, CommandOutcome, CommandRefusal, MAX_VIP_BATCH};
 use causeway_model::{Revision, Vip, VipName};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::CancellationToken;
 
 /// Maximum number of pending requests from all sidecars.
 const MAX_WAITING: usize = 8_192;
@@ -59,7 +60,7 @@ struct QueuedVipRequests {
 
 impl VipQueue {
     fn add(&self, name: VipName, waiter: VipWaiter) -> Result<(), RequestError> {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         if waiting.count >= MAX_WAITING {
             let message = format!(
                 "{MAX_WAITING} virtual address requests are waiting for the registry: try again \
@@ -76,7 +77,7 @@ impl VipQueue {
 
     /// Takes all pending requests whose session is still open.
     fn take(&self) -> VipWaitersByName {
-        let mut requests = std::mem::take(&mut *lock(&self.waiting)).by_name;
+        let mut requests = std::mem::take(&mut *self.waiting.lock()).by_name;
         requests.retain(|_, waiters| {
             waiters.retain(|waiter| !waiter.reply.is_closed());
             !waiters.is_empty()
@@ -93,9 +94,20 @@ fn reply(name: &VipName, waiters: Vec<VipWaiter>, vip: &Result<Vip, RequestError
     }
 }
 
-impl GatewayState {
+/// Looks up and allocates virtual addresses.
+pub struct VipAllocator {
+    replica: Arc<ClusterReplica>,
+    links: Arc<LinkTable>,
+    queue: VipQueue,
+}
+
+impl VipAllocator {
+    pub(super) fn new(replica: Arc<ClusterReplica>, links: Arc<LinkTable>) -> Self {
+        Self { queue: VipQueue::default(), replica, links }
+    }
+
     /// The virtual address of `name`, or `None` if one must first be allocated with
-    /// [`GatewayState::allocate_vip`].
+    /// [`Self::allocate_vip`].
     pub fn vip(&self, name: &VipName) -> Result<Option<Vip>, RequestError> {
         let catalog = self.ready_catalog()?;
         match catalog.vip(name) {
@@ -116,31 +128,122 @@ impl GatewayState {
 
     /// Queues an allocation for `name`. The result goes to `waiter`.
     pub fn allocate_vip(&self, name: VipName, waiter: VipWaiter) -> Result<(), RequestError> {
-        self.vips.add(name, waiter)
+        self.queue.add(name, waiter)
     }
 
-    fn ready_catalog(&self) -> Result<std::sync::Arc<Catalog>, RequestError> {
-        let catalog = self.catalog();
+    fn ready_catalog(&self) -> Result<Arc<Catalog>, RequestError> {
+        let catalog = self.replica.catalog();
         if catalog.cluster().is_some() {
             return Ok(catalog);
         }
-        Err(RequestError::not_ready(self.node.id()))
+        Err(RequestError::not_ready(self.replica.node.id()))
     }
 
     /// Whether this or a linked cluster offers the service. A pinned name only matches its cluster.
     fn is_offered(&self, catalog: &Catalog, name: &VipName) -> bool {
         let meant = |cluster| name.cluster.as_ref().is_none_or(|pinned| pinned == cluster);
-        if meant(&self.node.cluster().name) && catalog.service(&name.service).is_some() {
+        if meant(&self.replica.node.cluster().name) && catalog.service(&name.service).is_some() {
             return true;
         }
-        let soft = self.soft();
+        let peers = self.links.read();
         catalog
             .links()
             .filter(|link| !link.paused && !link.peer_paused && meant(&link.peer.name))
             .any(|link| {
-                let peer = soft.peers.get(&link.peer.id);
+                let peer = peers.get(&link.peer.id);
                 peer.is_some_and(|peer| peer.imports.by_name(&name.service).is_some())
             })
+    }
+
+    /// Proposes queued allocations until shutdown.
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        loop {
+            tokio::select! {
+                () = self.queue.work.notified() => {}
+                () = stop.cancelled() => return,
+            }
+            let mut requests = self.queue.take();
+            let catalog = self.replica.catalog();
+            requests = requests
+                .into_iter()
+                .filter_map(|(name, waiters)| match catalog.vip(&name) {
+                    Some(vip) => {
+                        reply(&name, waiters, &Ok(vip));
+                        None
+                    }
+                    None => Some((name, waiters)),
+                })
+                .collect();
+            if let Some(revision) = self.propose(requests).await {
+                let _ = self.replica.registry.wait_applied(revision, APPLY_TIMEOUT).await;
+            }
+        }
+    }
+
+    /// Proposes all `requests` and replies to them. Returns the revision of the last change.
+    async fn propose(&self, mut requests: VipWaitersByName) -> Option<Revision> {
+        let by = format!("gateway {}", self.replica.node.id());
+        let mut last_revision = None;
+        while !requests.is_empty() {
+            let names: Vec<VipName> = requests.keys().take(MAX_VIP_BATCH).cloned().collect();
+            match self.allocate_now(&by, names.clone()).await {
+                Ok((revision, vips)) => {
+                    last_revision = Some(revision);
+                    for (name, vip) in names.iter().zip(vips) {
+                        let waiters = requests.remove(name).unwrap_or_default();
+                        reply(name, waiters, &vip.map_err(RequestError::from));
+                    }
+                }
+                // The remaining batches would fail for the same reason.
+                Err(failed) => {
+                    tracing::warn!(
+                        names = requests.len(),
+                        reason = failed.reason,
+                        "virtual address allocation failed: {}",
+                        failed.message
+                    );
+                    let failed = Err(failed);
+                    requests.into_iter().for_each(|(name, waiters)| reply(&name, waiters, &failed));
+                    return last_revision;
+                }
+            }
+        }
+        last_revision
+    }
+
+    async fn allocate_now(
+        &self,
+        by: &str,
+        names: Vec<VipName>,
+    ) -> Result<VipAllocation, RequestError> {
+        let count = names.len();
+        let proposed = match tokio::time::timeout(
+            ALLOCATE_TIMEOUT,
+            self.replica.propose(by, AllocateVips { names }),
+        )
+        .await
+        {
+            Ok(proposed) => proposed?,
+            Err(_) if self.replica.registry.status().leader.is_none() => {
+                let message = "the registry has no leader: new virtual addresses cannot be \
+                    allocated until a majority of its gateways is back; existing ones keep working";
+                return Err(RequestError::new("no-quorum", message));
+            }
+            Err(_) => {
+                let message = format!(
+                    "the registry did not allocate a virtual address within {ALLOCATE_TIMEOUT:?}: \
+                     try again"
+                );
+                return Err(RequestError::new("timeout", message));
+            }
+        };
+        match proposed.outcome {
+            CommandOutcome::Vips { vips } if vips.len() == count => Ok((proposed.revision, vips)),
+            _ => Err(RequestError::new(
+                "internal",
+                "unexpected response from the registry: try again",
+            )),
+        }
     }
 }
 
@@ -159,97 +262,8 @@ fn not_offered(name: &VipName) -> RequestError {
     RequestError::new("service-unknown", message)
 }
 
-/// Proposes queued allocations until shutdown.
-pub(super) async fn run_allocator(state: GatewayState) {
-    let stop = state.tasks.token();
-    loop {
-        tokio::select! {
-            () = state.vips.work.notified() => {}
-            () = stop.cancelled() => return,
-        }
-        let mut requests = state.vips.take();
-        let catalog = state.catalog();
-        requests = requests
-            .into_iter()
-            .filter_map(|(name, waiters)| match catalog.vip(&name) {
-                Some(vip) => {
-                    reply(&name, waiters, &Ok(vip));
-                    None
-                }
-                None => Some((name, waiters)),
-            })
-            .collect();
-        if let Some(revision) = propose(&state, requests).await {
-            let _ = state.registry.wait_applied(revision, APPLY_TIMEOUT).await;
-        }
-    }
-}
-
-/// Proposes all `requests` and replies to them. Returns the revision of the last change.
-async fn propose(state: &GatewayState, mut requests: VipWaitersByName) -> Option<Revision> {
-    let by = format!("gateway {}", state.node.id());
-    let mut last_revision = None;
-    while !requests.is_empty() {
-        let names: Vec<VipName> = requests.keys().take(MAX_VIP_BATCH).cloned().collect();
-        match allocate_now(state, &by, names.clone()).await {
-            Ok((revision, vips)) => {
-                last_revision = Some(revision);
-                for (name, vip) in names.iter().zip(vips) {
-                    let waiters = requests.remove(name).unwrap_or_default();
-                    reply(name, waiters, &vip.map_err(RequestError::from));
-                }
-            }
-            // The remaining batches would fail for the same reason.
-            Err(failed) => {
-                tracing::warn!(
-                    names = requests.len(),
-                    reason = failed.reason,
-                    "virtual address allocation failed: {}",
-                    failed.message
-                );
-                let failed = Err(failed);
-                requests.into_iter().for_each(|(name, waiters)| reply(&name, waiters, &failed));
-                return last_revision;
-            }
-        }
-    }
-    last_revision
-}
-
 /// The revision, and one result per requested name.
 type VipAllocation = (Revision, Vec<Result<Vip, CommandRefusal>>);
-
-async fn allocate_now(
-    state: &GatewayState,
-    by: &str,
-    names: Vec<VipName>,
-) -> Result<VipAllocation, RequestError> {
-    let count = names.len();
-    let proposed = match tokio::time::timeout(
-        ALLOCATE_TIMEOUT,
-        state.propose(by, AllocateVips { names }),
-    )
-    .await
-    {
-        Ok(proposed) => proposed?,
-        Err(_) if state.registry.status().leader.is_none() => {
-            let message = "the registry has no leader: new virtual addresses cannot be allocated \
-                until a majority of its gateways is back; existing ones keep working";
-            return Err(RequestError::new("no-quorum", message));
-        }
-        Err(_) => {
-            let message = format!(
-                "the registry did not allocate a virtual address within {ALLOCATE_TIMEOUT:?}: try \
-                 again"
-            );
-            return Err(RequestError::new("timeout", message));
-        }
-    };
-    match proposed.outcome {
-        CommandOutcome::Vips { vips } if vips.len() == count => Ok((proposed.revision, vips)),
-        _ => Err(RequestError::new("internal", "unexpected response from the registry: try again")),
-    }
-}
 
 #[cfg(test)]
 mod tests;

@@ -1,11 +1,11 @@
 //! `/v1/access/report`: what dry-run access policies would have refused, aggregated from the
 //! sidecar reports of every gateway in the cluster.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use causeway_api::{AccessReport, DryRunPolicyInfo, DryRunRefusalInfo};
 use causeway_catalog::Catalog;
-use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState};
 use causeway_model::{AccessMode, GatewayFacts, GatewayRole, NodeId};
 use causeway_policy::DryRunCounter;
 use causeway_runtime::clock::unix_now;
@@ -19,28 +19,29 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_REFUSALS: usize = 10_000;
 
 pub(crate) async fn report(
-    State((state, peers)): State<(GatewayState, ClusterPeers)>,
+    State(state): State<GatewayState>,
+    Extension(peers): Extension<ClusterPeers>,
 ) -> Json<AccessReport> {
     let (mut counts, mut unresponsive) = (Vec::new(), Vec::new());
-    for (node, reply) in query_siblings(&state, &peers).await {
+    for (node, reply) in query_siblings(&state.replica, &peers).await {
         match reply {
             Some(reply) => counts.push(reply),
             None => unresponsive.push(node.to_string()),
         }
     }
-    let (now, catalog) = (Instant::now(), state.catalog());
-    let soft = state.soft();
-    counts.push(soft.dry_runs.counts(now));
+    let (now, catalog) = (Instant::now(), state.replica.catalog());
+    let dry_runs = state.telemetry.dry_runs();
+    counts.push(dry_runs.counts(now));
     // Counts are complete only since the last gateway started counting.
     let counting =
         counts.iter().map(|counts| Duration::from_millis(counts.for_ms)).min().unwrap_or_default();
-    let policies = soft.dry_runs.policies(now).map(|(name, service, unchanged)| DryRunPolicyInfo {
+    let policies = dry_runs.policies(now).map(|(name, service, unchanged)| DryRunPolicyInfo {
         policy: name.to_string(),
         service: service.to_string(),
         since: unix_now().saturating_sub(unchanged.min(counting).as_secs()),
     });
     let policies = policies.collect();
-    drop(soft);
+    drop(dry_runs);
     let all = merge_counts(now, counts);
     let refusals = all.refusals(now).map(|refusal| refusal_to_api(&catalog, refusal)).collect();
     Json(AccessReport { policies, refusals, others: all.others(), silent: unresponsive })
@@ -48,13 +49,14 @@ pub(crate) async fn report(
 
 /// Fetches the counts of every other gateway; `None` for one that does not reply.
 async fn query_siblings(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     peers: &ClusterPeers,
 ) -> Vec<(NodeId, Option<DryRunCounts>)> {
-    let mut others: Vec<GatewayFacts> = state.gateways();
+    let mut others: Vec<GatewayFacts> = replica.gateways();
     // Sidecars never attach to forwarders.
-    others
-        .retain(|gateway| gateway.role == GatewayRole::Gateway && gateway.node != state.node.id());
+    others.retain(|gateway| {
+        gateway.role == GatewayRole::Gateway && gateway.node != replica.node.id()
+    });
     join_all(others.into_iter().map(|gateway| async move {
         let reply = peers.request(gateway.node, AskDryRuns {}.into(), PEER_TIMEOUT).await;
         let counts = match reply {
@@ -106,12 +108,12 @@ mod tests {
     use causeway_wire::control::DryRunReport;
 
     async fn propose(fixture: &Fixture, command: impl Into<CommandBody>) {
-        let proposed = fixture.state.propose("test", command).await.unwrap();
-        fixture.state.registry.wait_applied(proposed.revision, SOON).await.unwrap();
+        let proposed = fixture.state.replica.propose("test", command).await.unwrap();
+        fixture.state.replica.registry.wait_applied(proposed.revision, SOON).await.unwrap();
     }
 
     async fn query_siblings(fixture: &Fixture) -> AccessReport {
-        report(State((fixture.state.clone(), fixture.peers.clone()))).await.0
+        report(State(fixture.state.clone()), Extension(fixture.peers.clone())).await.0
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -130,10 +132,15 @@ mod tests {
             ago_ms: 0,
             last: "GET /".to_owned(),
         };
-        let catalog = fixture.state.catalog();
+        let catalog = fixture.state.replica.catalog();
         let reported = DryRunReport { refusals: vec![refusal], others: 1 };
-        fixture.state.soft().dry_runs.handle_report(Instant::now(), &catalog, |_| true, reported);
-        let facts = GatewayFacts { node: NodeId(2), ..fixture.state.gateways().remove(0) };
+        fixture.state.telemetry.dry_runs().handle_report(
+            Instant::now(),
+            &catalog,
+            |_| true,
+            reported,
+        );
+        let facts = GatewayFacts { node: NodeId(2), ..fixture.state.replica.gateways().remove(0) };
         propose(&fixture, AddGateway { facts }).await;
         let found = query_siblings(&fixture).await;
         assert_eq!((found.others, found.silent), (1, vec!["0000000000000002".to_owned()]));

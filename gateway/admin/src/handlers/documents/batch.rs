@@ -2,7 +2,7 @@
 
 use crate::error::ApiError;
 use causeway_catalog::{ChangeAll, ChangeIf, CommandOutcome, MAX_CHANGES};
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::ClusterReplica;
 use causeway_model::Revision;
 use causeway_store::ProposeError;
 
@@ -17,7 +17,7 @@ pub(super) struct BatchOutcome {
 /// Proposes as many leading `changes` as fit in one command, and stores the resulting revision in
 /// `last`.
 pub(super) async fn propose(
-    state: &GatewayState,
+    replica: &ClusterReplica,
     by: &str,
     changes: impl Iterator<Item = &ChangeIf>,
     last: &mut Option<Revision>,
@@ -25,12 +25,12 @@ pub(super) async fn propose(
     let mut changes: Vec<ChangeIf> = changes.take(MAX_CHANGES).cloned().collect();
     loop {
         if let [only] = &changes[..] {
-            let proposed = state.propose(by, only.clone()).await;
+            let proposed = replica.propose(by, only.clone()).await;
             *last = proposed.as_ref().map(|made| made.revision).ok().or(*last);
             let completed = usize::from(proposed.is_ok());
             return BatchOutcome { completed, error: proposed.err().map(ApiError::from) };
         }
-        match state.propose(by, ChangeAll { changes: changes.clone() }).await {
+        match replica.propose(by, ChangeAll { changes: changes.clone() }).await {
             Ok(made) => {
                 *last = Some(made.revision);
                 return batch_outcome(made.outcome);

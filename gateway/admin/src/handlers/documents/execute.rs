@@ -41,7 +41,8 @@ pub(super) async fn execute(
                 }
             }
             StepAction::Change(_) => {
-                batch::propose(state, &by.0, leading_changes(&steps[done..]), &mut last).await
+                batch::propose(&state.replica, &by.0, leading_changes(&steps[done..]), &mut last)
+                    .await
             }
         };
         done += outcome.completed;
@@ -51,7 +52,8 @@ pub(super) async fn execute(
     }
     order.iter().for_each(|&plan| log_applied(&plans[plan], by));
     if let Some(revision) = last
-        && let Err(lagging) = state.registry.wait_applied(revision, REPLICA_WAIT_TIMEOUT).await
+        && let Err(lagging) =
+            state.replica.registry.wait_applied(revision, REPLICA_WAIT_TIMEOUT).await
     {
         // The changes are committed; local reads just see them later.
         tracing::debug!(%lagging, "documents committed but not yet applied by this replica");

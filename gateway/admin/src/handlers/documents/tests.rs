@@ -15,6 +15,7 @@ use causeway_catalog::{ExportTo, MergeRule};
 use causeway_documents::{StepAction, kinds, target_clusters};
 use causeway_model::{ClusterId, StalePolicy};
 use causeway_wire::join_token::{LinkToken, TokenCore};
+use serde_json::{Value, json};
 
 const SECRET: &str = "token";
 
@@ -60,10 +61,10 @@ async fn applied(fixture: &Fixture, documents: &[Value]) -> Vec<AppliedDocument>
 }
 
 async fn validation_errors(fixture: &Fixture, documents: &[Value]) -> Vec<(usize, String, String)> {
-    let before = fixture.state.catalog().revision();
+    let before = fixture.state.replica.catalog().revision();
     let (status, problem) = post(fixture, documents, false).await.unwrap_err();
     assert_eq!((status, problem.reason.as_str()), (400, "invalid-documents"), "{problem:?}");
-    assert_eq!(fixture.state.catalog().revision(), before, "something was changed");
+    assert_eq!(fixture.state.replica.catalog().revision(), before, "something was changed");
     let mistakes = problem.mistakes.into_iter();
     mistakes
         .map(|error| (error.document, error.path, format!("{}: {}", error.reason, error.rule)))

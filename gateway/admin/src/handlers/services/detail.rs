@@ -8,7 +8,7 @@ use causeway_catalog::{Catalog, LinkRecord};
 use causeway_federation::{MergedOffers, OfferConflict};
 use causeway_forwarder::PathStatus;
 use causeway_gateway_links as links;
-use causeway_gateway_state::{GatewayState, SoftState};
+use causeway_gateway_state::{ClusterReplica, GatewayState, OfferSources};
 use causeway_model::{ClusterId, GatewayFacts, Health, HostPort, NodeId, ServiceName, VipName};
 use causeway_presence::WorkloadRow;
 use std::time::Instant;
@@ -19,19 +19,19 @@ const MAX_ENDPOINTS: usize = 1000;
 /// Returns the details of a service, or `None` if no cluster offers it.
 pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<ServiceDetail> {
     let started = Instant::now();
-    let own = state.node.cluster().id;
-    let read = |catalog: &Catalog, soft: &SoftState, merged: MergedOffers| {
+    let own = state.replica.node.cluster().id;
+    let read = |catalog: &Catalog, sources: &OfferSources<'_>, merged: MergedOffers| {
         let shown =
-            service_to_api(&merged.view, &OfferContext::new(own, catalog, soft, &merged.view));
+            service_to_api(&merged.view, &OfferContext::new(own, catalog, sources, &merged.view));
         let left_out: Vec<ExcludedOffer> =
             merged.conflicts.iter().map(|conflict| left_out(catalog, conflict)).collect();
         let endpoints: Vec<EndpointInfo> =
-            soft.presence.endpoints(name).filter_map(|row| local_endpoint(row, name)).collect();
+            sources.presence.endpoints(name).filter_map(|row| local_endpoint(row, name)).collect();
         (catalog.revision(), shown, left_out, endpoints)
     };
     let names = std::slice::from_ref(name);
     let (revision, service, left_out, mut endpoints) =
-        state.services(names, state.operator_requester(), read).pop()?;
+        state.services.map_views(names, state.services.operator_requester(), read).pop()?;
     if service.offers.is_empty() && left_out.is_empty() {
         return None;
     }
@@ -43,8 +43,8 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
         ))
     });
     endpoints.truncate(MAX_ENDPOINTS);
-    let (catalog, paths) = (state.catalog(), state.forwarder.paths());
-    let vips = vips(state, &catalog, name);
+    let (catalog, paths) = (state.replica.catalog(), state.forwarder.paths());
+    let vips = vips(&state.replica, &catalog, name);
     let offers = service.offers.into_iter().map(|mut offer| {
         let link = catalog.links().find(|link| link.peer.name.as_str() == offer.cluster);
         if let Some(link) = link.filter(|_| offer.origin != "local") {
@@ -55,14 +55,18 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
             return OfferDetail { offer, link: Some(link_to_api(state, link)), gateways };
         }
         offer.endpoints = std::mem::take(&mut endpoints);
-        let here = Some(state.node.id());
+        let here = Some(state.replica.node.id());
         let sibling =
             |facts: &GatewayFacts| gateway(facts, &facts.cluster_addrs, None, here, &paths);
-        OfferDetail { offer, link: None, gateways: state.gateways().iter().map(sibling).collect() }
+        OfferDetail {
+            offer,
+            link: None,
+            gateways: state.replica.gateways().iter().map(sibling).collect(),
+        }
     });
     Some(ServiceDetail {
         name: service.name,
-        node: state.node.id().to_string(),
+        node: state.replica.node.id().to_string(),
         revision: revision.0,
         vips,
         offers: offers.collect(),
@@ -72,8 +76,9 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
 }
 
 /// Returns the service's virtual addresses: the unpinned one first, then one per cluster.
-fn vips(state: &GatewayState, catalog: &Catalog, service: &ServiceName) -> Vec<ServiceVip> {
-    let clusters = catalog.links().map(|link| &link.peer.name).chain([&state.node.cluster().name]);
+fn vips(replica: &ClusterReplica, catalog: &Catalog, service: &ServiceName) -> Vec<ServiceVip> {
+    let clusters =
+        catalog.links().map(|link| &link.peer.name).chain([&replica.node.cluster().name]);
     let pinned = clusters
         .map(|cluster| VipName { service: service.clone(), cluster: Some(cluster.clone()) });
     let mut names: Vec<VipName> = pinned.collect();

@@ -4,7 +4,7 @@ use super::filter::ServiceFilter;
 use super::scan::ServiceScan;
 use super::view::services;
 use crate::error::ApiError;
-use crate::extract::{page_limit, parse_optional_field};
+use crate::extract::{in_range, parse_optional_field};
 use axum::http::StatusCode;
 use causeway_api::{
     OfferHealth, ServiceInfo, ServiceOrder, ServicePage, ServiceQuery, ServiceSortKey,
@@ -36,7 +36,7 @@ pub(super) struct PageRequest {
 
 impl PageRequest {
     pub(super) fn from_query(query: &ServiceQuery) -> Result<Self, ApiError> {
-        let limit = page_limit(query.limit, DEFAULT_LIMIT, MAX_LIMIT)?;
+        let limit = in_range("limit", query.limit, DEFAULT_LIMIT, MAX_LIMIT)?;
         let after = parse_optional_field("after", query.after.as_deref())?;
         if after.is_some() && query.sort != ServiceOrder::Name {
             return Err(ApiError::invalid(
@@ -80,7 +80,7 @@ pub(super) async fn page(
     page: PageRequest,
 ) -> Result<ServicePage, ApiError> {
     let started = Instant::now();
-    let revision = state.registry.revision().0;
+    let revision = state.replica.registry.revision().0;
     let mut scanned = 0;
     let mut collector = PageCollector { state, filter: &filter, idle: page.idle, idle_skipped: 0 };
     let found =
@@ -96,7 +96,7 @@ pub(super) async fn page(
             }
         };
     Ok(ServicePage {
-        node: state.node.id().to_string(),
+        node: state.replica.node.id().to_string(),
         revision,
         took_us: u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX),
         looked_at: scanned as u64,
@@ -162,7 +162,11 @@ impl PageCollector<'_> {
             tokio::task::yield_now().await;
         }
         let Some(pattern) = &self.filter.names else { return Vec::new() };
-        let mut services = services(self.state, &scan.next_batch(self.state, pattern, limit));
+        let mut services = services(
+            &self.state.replica,
+            &self.state.services,
+            &scan.next_batch(self.state, pattern, limit),
+        );
         services.retain(|service| self.filter.matches(service));
         if !self.idle {
             let before = services.len();
@@ -175,7 +179,7 @@ impl PageCollector<'_> {
     fn is_idle(&self, service: &ServiceInfo) -> bool {
         let name = || service.name.parse().ok();
         has_no_endpoint(service)
-            && name().is_some_and(|name| self.state.is_unchanged_for_a_day(&name))
+            && name().is_some_and(|name| self.state.changes.index.is_unchanged_for_a_day(&name))
     }
 }
 

@@ -36,7 +36,7 @@ impl ServiceScan {
         limit: usize,
     ) -> Vec<ServiceName> {
         let limit = limit.min(BATCH_SIZE);
-        let mut names = state.service_names(self.from.as_ref(), limit);
+        let mut names = state.services.names(self.from.as_ref(), limit);
         self.done = names.len() < limit;
         if let Some(past) = names.iter().position(|name| pattern.is_past(name)) {
             names.truncate(past);

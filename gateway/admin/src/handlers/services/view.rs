@@ -4,26 +4,30 @@ use causeway_api::{EndpointInfo, OfferInfo, ServiceInfo};
 use causeway_catalog::Catalog;
 use causeway_documents::target_clusters;
 use causeway_federation::MergedOffers;
-use causeway_gateway_state::{GatewayState, SoftState};
+use causeway_gateway_state::{ClusterReplica, GatewayState, OfferSources, ServiceViews};
 use causeway_model::{ClusterId, Health, Locality, ServiceName, WorkloadId};
 use causeway_wire::view::{EndpointView, Offer as Offered, ServiceView};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the service, or `None` if no cluster offers it.
 pub(super) fn service(state: &GatewayState, name: &ServiceName) -> Option<ServiceInfo> {
-    services(state, std::slice::from_ref(name)).pop()
+    services(&state.replica, &state.services, std::slice::from_ref(name)).pop()
 }
 
-/// Returns the named services, omitting those without offers. Holds the soft state lock, so keep
+/// Returns the named services, omitting those without offers. Holds the state's locks, so keep
 /// `names` short.
-pub(super) fn services(state: &GatewayState, names: &[ServiceName]) -> Vec<ServiceInfo> {
-    let own = state.node.cluster().id;
-    let read = |catalog: &Catalog, soft: &SoftState, merged: MergedOffers| {
+pub(super) fn services(
+    replica: &ClusterReplica,
+    services: &ServiceViews,
+    names: &[ServiceName],
+) -> Vec<ServiceInfo> {
+    let own = replica.node.cluster().id;
+    let read = |catalog: &Catalog, sources: &OfferSources<'_>, merged: MergedOffers| {
         let view = merged.view;
         (!view.offers.is_empty())
-            .then(|| service_to_api(&view, &OfferContext::new(own, catalog, soft, &view)))
+            .then(|| service_to_api(&view, &OfferContext::new(own, catalog, sources, &view)))
     };
-    state.services(names, state.operator_requester(), read).into_iter().flatten().collect()
+    services.map_views(names, services.operator_requester(), read).into_iter().flatten().collect()
 }
 
 /// Data needed to convert an offer that the offer itself lacks.
@@ -38,18 +42,19 @@ impl OfferContext {
     pub(super) fn new(
         own: ClusterId,
         catalog: &Catalog,
-        soft: &SoftState,
+        sources: &OfferSources<'_>,
         view: &ServiceView,
     ) -> Self {
         let zones_of = |cluster: ClusterId| -> BTreeSet<String> {
             if cluster == own {
-                return soft
+                return sources
                     .presence
                     .endpoints(&view.name)
                     .map(|row| row.locality.zone.clone())
                     .collect();
             }
-            let import = soft.peers.get(&cluster).and_then(|peer| peer.imports.by_name(&view.name));
+            let import =
+                sources.peers.get(&cluster).and_then(|peer| peer.imports.by_name(&view.name));
             let localities = import.into_iter().flat_map(|import| import.localities());
             localities.map(|(locality, _)| locality.zone).collect()
         };

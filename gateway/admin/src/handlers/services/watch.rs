@@ -21,7 +21,9 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use causeway_api::ServiceEvent;
-use causeway_gateway_state::{ChangedServices, GatewayState, StateChange, WatchCursor};
+use causeway_gateway_state::{
+    ChangedServices, ClusterReplica, GatewayState, StateChange, WatchCursor,
+};
 use causeway_model::ServiceName;
 use futures_util::stream;
 use sent::SentServices;
@@ -62,9 +64,9 @@ fn write_event(lines: &mut Vec<u8>, event: &ServiceEvent) {
 }
 
 /// Hashes the link properties that affect services. Other properties change often and are ignored.
-fn links_fingerprint(state: &GatewayState) -> u64 {
+fn links_fingerprint(replica: &ClusterReplica) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for link in state.catalog().links() {
+    for link in replica.catalog().links() {
         let rules = (&link.merge_namespaces, &link.stale, link.paused, link.peer_paused);
         (&link.peer, link.established.0, format!("{rules:?}")).hash(&mut hasher);
     }
@@ -99,13 +101,13 @@ struct ServiceWatcher {
 impl ServiceWatcher {
     fn new(state: GatewayState, filter: ServiceFilter, resume: Option<WatchCursor>) -> Self {
         // Subscribe before reading the state, so that no change is missed.
-        let changes = state.subscribe();
+        let changes = state.changes.subscribe();
         let draining = Box::pin(state.drain.started());
         let mut watcher = Self {
             changes,
             draining,
-            position: resume.unwrap_or_else(|| state.watch_cursor()),
-            links: links_fingerprint(&state),
+            position: resume.unwrap_or_else(|| state.changes.index.watch_cursor()),
+            links: links_fingerprint(&state.replica),
             needs_rescan: false,
             state,
             filter,
@@ -131,18 +133,21 @@ impl ServiceWatcher {
         self.needs_rescan = false;
         self.synced = false;
         self.start_scan();
-        let (node, revision) = (self.state.node.id().to_string(), self.state.registry.revision().0);
+        let (node, revision) =
+            (self.state.replica.node.id().to_string(), self.state.replica.registry.revision().0);
         self.opening = Some(ServiceEvent::Snapshot { node, revision });
     }
 
     /// Starts with the changes since the current position.
     fn resume(&mut self) {
-        match self.state.changes_since(&mut self.position) {
+        match self.state.changes.index.changes_since(&mut self.position) {
             ChangedServices::Only(names) => {
                 self.mark_dirty(names);
                 if self.opening.is_none() {
-                    let (node, revision) =
-                        (self.state.node.id().to_string(), self.state.registry.revision().0);
+                    let (node, revision) = (
+                        self.state.replica.node.id().to_string(),
+                        self.state.replica.registry.revision().0,
+                    );
                     self.opening = Some(ServiceEvent::Resumed { node, revision });
                 }
             }
@@ -157,10 +162,10 @@ impl ServiceWatcher {
 
     /// Collects the changes since the last call.
     fn collect_changes(&mut self) {
-        match self.state.changes_since(&mut self.position) {
+        match self.state.changes.index.changes_since(&mut self.position) {
             ChangedServices::Only(names) => self.mark_dirty(names),
             ChangedServices::Any(names) => {
-                let links = links_fingerprint(&self.state);
+                let links = links_fingerprint(&self.state.replica);
                 if std::mem::replace(&mut self.links, links) != links {
                     // Let a running scan finish first: links may change faster than a scan
                     // completes.
@@ -275,7 +280,7 @@ impl ServiceWatcher {
     }
 
     fn write_changes(&mut self, names: &[ServiceName], lines: &mut Vec<u8>) {
-        let found = services(&self.state, names);
+        let found = services(&self.state.replica, &self.state.services, names);
         let mut found = found.into_iter().peekable();
         for name in names {
             let text = name.to_string();

@@ -3,8 +3,9 @@
 use crate::traffic::{ClusterDirectory, caller_name, path_to_api};
 use causeway_api::paths::{ClusterPath, PathHop};
 use causeway_gateway_links as links;
-use causeway_gateway_state::GatewayState;
 use causeway_gateway_state::telemetry::link_queries::{LinkConnection, LinkQueryError};
+use causeway_gateway_state::telemetry::trace_call;
+use causeway_gateway_state::{ClusterReplica, GatewayState, SiblingGateways};
 use causeway_identity::not_after;
 use causeway_model::ClusterFacts;
 use causeway_presence::WorkloadRow;
@@ -30,20 +31,24 @@ pub(super) async fn trace(
     };
     let connection = status.and_then(|status| status.paths.iter().find(serves));
     call.endpoint = connection.map(|path| path.endpoint);
-    let mut hops = vec![client(state, caller, status)];
+    let mut hops = vec![client(&state.replica, caller, status)];
     let trace;
-    if cluster.id == state.node.cluster().id {
+    if cluster.id == state.replica.node.cluster().id {
         let is_relayed = connection.is_some_and(|path| !path.is_direct);
-        hops.extend(is_relayed.then(|| local_gateway(state, status)));
-        trace = state.trace_call(&call).map_err(|error| error.message);
+        hops.extend(is_relayed.then(|| local_gateway(&state.replica, &state.siblings, status)));
+        trace =
+            trace_call(&state.telemetry, &state.workloads, &call).map_err(|error| error.message);
         let mut last = server(offer, &trace);
         if !is_relayed {
             (last.rtt_us, last.transport) = (connection.map(|p| p.rtt_us), Some("udp".into()));
         }
         hops.push(last);
     } else {
-        let link = state.link_connection(cluster.id);
-        hops.extend([local_gateway(state, status), linked_gateway(state, cluster, &link)]);
+        let link = state.telemetry.links.link_connection(cluster.id);
+        hops.extend([
+            local_gateway(&state.replica, &state.siblings, status),
+            linked_gateway(state, cluster, &link),
+        ]);
         trace = ask(link, call).await.map_err(|error| error.to_string());
         hops.push(server(offer, &trace));
     }
@@ -56,7 +61,8 @@ pub(super) async fn trace(
         cluster: cluster.name.to_string(),
         works: hops.iter().all(|hop| hop.problem.is_none()),
         verified: trace.is_ok(),
-        connection: connection.map(|path| path_to_api(path, &ClusterDirectory::new(state))),
+        connection: connection
+            .map(|path| path_to_api(path, &ClusterDirectory::new(&state.replica))),
         hops,
     }
 }
@@ -75,11 +81,15 @@ fn transport(over_tcp: bool) -> String {
     if over_tcp { "tcp" } else { "udp" }.to_owned()
 }
 
-fn client(state: &GatewayState, caller: &WorkloadRow, status: Option<&SidecarStatus>) -> PathHop {
+fn client(
+    replica: &ClusterReplica,
+    caller: &WorkloadRow,
+    status: Option<&SidecarStatus>,
+) -> PathHop {
     PathHop {
         kind: "client".into(),
         name: format!("{} ({})", caller_name(&caller.identity), caller.workload),
-        cluster: state.node.cluster().name.to_string(),
+        cluster: replica.node.cluster().name.to_string(),
         identity: Some(caller.identity.to_string()),
         certificate_expires_at: status.map(|status| status.svid_expires_at),
         ..PathHop::default()
@@ -87,16 +97,20 @@ fn client(state: &GatewayState, caller: &WorkloadRow, status: Option<&SidecarSta
 }
 
 /// This gateway, which stands for the one that the caller uses at the moment.
-fn local_gateway(state: &GatewayState, caller: Option<&SidecarStatus>) -> PathHop {
-    let (node, cluster) = (state.node.id(), state.node.cluster());
+fn local_gateway(
+    replica: &ClusterReplica,
+    siblings: &SiblingGateways,
+    caller: Option<&SidecarStatus>,
+) -> PathHop {
+    let (node, cluster) = (replica.node.id(), replica.node.cluster());
     PathHop {
         kind: "gateway".into(),
-        name: state.gateway_name(node).map_or_else(|| node.to_string(), |name| name.to_string()),
+        name: siblings.gateway_name(node).map_or_else(|| node.to_string(), |name| name.to_string()),
         cluster: cluster.name.to_string(),
         rtt_us: caller.and_then(|status| status.gateway_rtt_us),
         transport: caller.map(|status| transport(status.uses_tcp)),
         identity: Some(causeway_model::SpiffeId::gateway(&cluster.trust_domain, node).to_string()),
-        certificate_expires_at: Some(unix_secs(state.node.svid().current().not_after())),
+        certificate_expires_at: Some(unix_secs(replica.node.svid().current().not_after())),
         decision: Some("forwards: the caller is a workload of this cluster".into()),
         ..PathHop::default()
     }
@@ -107,7 +121,7 @@ fn linked_gateway(
     cluster: &ClusterFacts,
     link: &Result<LinkConnection, LinkQueryError>,
 ) -> PathHop {
-    let (catalog, link) = (state.catalog(), link.as_ref().ok());
+    let (catalog, link) = (state.replica.catalog(), link.as_ref().ok());
     let condition = catalog.link_by_id(cluster.id).map(|link| links::link_state(state, link).0);
     let paths = state.forwarder.paths();
     let alive = paths.iter().filter(|p| p.cluster == Some(cluster.id) && p.ports_alive > 0);

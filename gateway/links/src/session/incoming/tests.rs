@@ -4,10 +4,11 @@ use crate::fixture::{cluster_facts as cluster, gateway_facts as gateway};
 use crate::session::service_updates::ServiceUpdates;
 use causeway_catalog::{DefineService, EstablishLink, Export, ExportTo, LinkKey, MergeRule};
 use causeway_identity::ClusterCa;
+use causeway_model::NodeId;
 use causeway_model::{Epoch, ServiceHandle, ServiceName};
 use causeway_transport::{FrameReader, FrameWriter};
 use causeway_wire::alpn;
-use causeway_wire::link::{LinkHello, PairEnd, PairReport, SendSnapshot};
+use causeway_wire::link::{GatewayId, LinkHello, PairReport, SendSnapshot};
 use causeway_wire::view::{BundleView, VersionInfo};
 use std::time::SystemTime;
 use tokio::time::timeout;
@@ -31,13 +32,13 @@ impl Phx {
             key: LinkKey([3; 32]),
             merge_namespaces: MergeRule::All,
         };
-        iad.state.propose("test", command).await.unwrap();
+        iad.state.replica.propose("test", command).await.unwrap();
         let deadline = tokio::time::Instant::now() + SOON;
-        while iad.state.with_peer(told.id, |_| ()).is_none() {
+        while iad.state.links.with_peer(told.id, |_| ()).is_none() {
             assert!(tokio::time::Instant::now() < deadline);
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let catalog = iad.state.catalog();
+        let catalog = iad.state.replica.catalog();
         let peer = LinkedGateway::accepted(catalog.link_by_id(told.id).unwrap(), NodeId(7));
         Self { ca, peer }
     }
@@ -65,12 +66,17 @@ impl Phx {
     }
 
     fn writes(&self, iad: &Fixture) -> usize {
-        iad.state.catalog().audit().filter(|entry| entry.command == "update-link-peer").count()
+        iad.state
+            .replica
+            .catalog()
+            .audit()
+            .filter(|entry| entry.command == "update-link-peer")
+            .count()
     }
 
     /// The peer revision and gateways that the registry stores for this cluster.
     fn known(&self, iad: &Fixture) -> (Revision, Vec<u64>) {
-        let catalog = iad.state.catalog();
+        let catalog = iad.state.replica.catalog();
         let link = catalog.link_by_id(self.peer.cluster.id).unwrap();
         (link.peer_revision, link.gateways.keys().map(|node| node.0).collect())
     }
@@ -206,14 +212,18 @@ async fn a_catalog_change_causes_only_a_partial_scan() {
     let phx = Phx::link(&iad).await;
     let service: ServiceName = "web.shop".parse().unwrap();
     let ports = vec!["80".parse().unwrap()].try_into().unwrap();
-    iad.state.propose("test", DefineService { service: service.clone(), ports }).await.unwrap();
+    iad.state
+        .replica
+        .propose("test", DefineService { service: service.clone(), ports })
+        .await
+        .unwrap();
     let now = Instant::now();
     let mut services = ServiceUpdates::new(&iad.state, &phx.peer, None, false, now);
     while services.next(now).is_some() {}
     assert_eq!(services.scheduled_scans(), (false, false));
     let export = Export { service, handle: ServiceHandle(7), to: ExportTo::All };
-    let proposed = iad.state.propose("test", export).await.unwrap();
-    iad.state.registry.wait_applied(proposed.revision, SOON).await.unwrap();
+    let proposed = iad.state.replica.propose("test", export).await.unwrap();
+    iad.state.replica.registry.wait_applied(proposed.revision, SOON).await.unwrap();
     services.handle_change(now, &causeway_gateway_state::StateChange::Catalog);
     assert_eq!(services.scheduled_scans(), (false, true));
     iad.stop().await;
@@ -243,24 +253,32 @@ async fn a_connection_sends_and_receives_heartbeats() {
         assert_eq!((heartbeat.seq, heartbeat.received), (heard + 1, heard));
         heard = heartbeat.seq;
         let (seq, received) = (heartbeat.seq, heartbeat.seq);
-        let echo = Heartbeat { seq, unix_ms: 1, heard, received, heard_ago_ms: 0, hearing: 0 };
+        let echo = Heartbeat {
+            seq,
+            unix_ms: 1,
+            last_received_seq: heard,
+            received,
+            received_ago_ms: 0,
+            status: 0,
+        };
         writer.send::<LinkMessage>(&echo.into()).await.unwrap();
     }
     let known = || {
         iad.state
+            .links
             .with_peer(phx.peer.cluster.id, |peer| peer.health.pair(Instant::now(), phx.peer.node))
     };
     let pair = known().unwrap().unwrap();
     assert!(pair.rtt.is_some_and(|rtt| rtt < Duration::from_millis(500)), "{pair:?}");
     assert_eq!((pair.loss_in, pair.loss_out), (Some(0), Some(0)));
-    let end = |id: u32| PairEnd { cluster: id.try_into().unwrap(), node: NodeId(1) };
+    let end = |id: u32| GatewayId { cluster: id.try_into().unwrap(), node: NodeId(1) };
     let report = PairReport {
         from: end(1),
         to: end(2),
         unix_ms: 1,
-        heard_ago_ms: 0,
-        said_ago_ms: 0,
-        hearing: 0,
+        received_ago_ms: 0,
+        reported_ago_ms: 0,
+        status: 0,
     };
     let many = PairReports { reports: vec![report; MAX_PAIR_REPORTS + 1] };
     writer.send::<LinkMessage>(&many.into()).await.unwrap();

@@ -145,12 +145,13 @@ async fn rotated_platform_keys_are_fetched() {
     let attestor = serde_json::from_value::<Attestor>(spec).unwrap().into();
     let made = gateway
         .state
+        .replica
         .propose("test", SetAttestor { name: "oke".parse().unwrap(), attestor })
         .await
         .unwrap();
-    gateway.state.registry.wait_applied(made.revision, SOON).await.unwrap();
+    gateway.state.replica.registry.wait_applied(made.revision, SOON).await.unwrap();
 
-    let catalog = gateway.state.catalog();
+    let catalog = gateway.state.replica.catalog();
     let trust = ServerTrust { ca_file: Some(login.ca_file()), setting: "ca" };
     let short = Duration::from_millis(20);
     let pace = JwksRefreshConfig {

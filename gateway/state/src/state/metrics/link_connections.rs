@@ -1,10 +1,10 @@
 //! The open connections to linked gateways, whose path statistics are read at scrape time.
 
-use crate::sync::lock;
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::Connection;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// By linked gateway and connection id.
 #[derive(Clone, Debug, Default)]
@@ -25,18 +25,18 @@ impl LinkConnectionTable {
         connection: &Connection,
     ) -> impl Send + use<> {
         let key = (gateway, connection.stable_id());
-        lock(&self.0).insert(key, connection.clone());
+        self.0.lock().insert(key, connection.clone());
         LinkConnectionEntry { table: self.clone(), key }
     }
 
     /// One connection for each linked gateway.
     pub(super) fn by_gateway(&self) -> BTreeMap<(ClusterId, NodeId), Connection> {
-        lock(&self.0).iter().map(|(key, connection)| (key.0, connection.clone())).collect()
+        self.0.lock().iter().map(|(key, connection)| (key.0, connection.clone())).collect()
     }
 }
 
 impl Drop for LinkConnectionEntry {
     fn drop(&mut self) {
-        lock(&self.table.0).remove(&self.key);
+        self.table.0.lock().remove(&self.key);
     }
 }

@@ -9,21 +9,14 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 type GaugeLabels = Vec<(&'static str, String)>;
 
-impl GatewayState {
-    /// Registers the gauges for this gateway's registry, disk, certificates and paths.
-    pub fn register_status_metrics(&self, registry: &mut Registry) {
-        registry.register_collector(Box::new(GatewayCollector(self.clone())));
-    }
-}
-
-struct GatewayCollector(GatewayState);
+/// Collects the gauges for this gateway's registry, disk, certificates and paths.
+pub struct GatewayCollector(pub GatewayState);
 
 impl fmt::Debug for GatewayCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -75,7 +68,7 @@ impl GaugeSet {
 }
 
 fn identity(state: &GatewayState, gauges: &mut GaugeSet) {
-    let node = &state.node;
+    let node = &state.replica.node;
     let mut labels = gateway_labels(state, node.cluster().id, node.id());
     labels.extend([
         ("name", node.name().map(ToString::to_string).unwrap_or_default()),
@@ -87,13 +80,13 @@ fn identity(state: &GatewayState, gauges: &mut GaugeSet) {
 }
 
 fn registry(state: &GatewayState, gauges: &mut GaugeSet) {
-    let (status, now) = (state.registry.status(), Instant::now());
-    let soft = state.soft();
+    let (status, now) = (state.replica.registry.status(), Instant::now());
+    let statuses = state.siblings.read();
     let responds =
-        |node: &&NodeId| **node == status.node || soft.siblings.dead_for(now, **node).is_none();
+        |node: &&NodeId| **node == status.node || statuses.dead_for(now, **node).is_none();
     let (voters, alive) = (status.voters.len(), status.voters.iter().filter(responds).count());
-    let lag = soft.lag.lag(now, status.applied);
-    drop(soft);
+    drop(statuses);
+    let lag = state.siblings.lag(now, status.applied);
     let has_quorum = alive * 2 > voters;
     // a leader that is cut off keeps its role, but cannot commit anything
     let leader = status.leader.filter(|leader| has_quorum || *leader != status.node);
@@ -112,26 +105,28 @@ fn registry(state: &GatewayState, gauges: &mut GaugeSet) {
 }
 
 fn disk(state: &GatewayState, gauges: &mut GaugeSet) {
-    let status = state.disk.status();
+    let status = state.status.disk.status();
     gauges.set("disk_writable", "Whether the last test write succeeded", status.failure.is_none());
     gauges.set("disk_write_seconds", "Duration of a test write", status.latency.as_secs_f64());
-    if let Ok(space) = DiskSpace::of(state.disk.dir()) {
+    if let Ok(space) = DiskSpace::of(state.status.disk.dir()) {
         gauges.set("disk_free_bytes", "Free space for the data directory", space.free as f64);
         gauges.set("disk_size_bytes", "Size of its file system", space.total as f64);
     }
 }
 
 fn certificates(state: &GatewayState, gauges: &mut GaugeSet) {
-    let (catalog, svid) = (state.catalog(), state.node.svid().current());
+    let (catalog, svid) = (state.replica.catalog(), state.replica.node.svid().current());
     let mut expires = |certificate: &str, cluster: ClusterId, time: Option<SystemTime>| {
         let Some(time) = time else { return };
-        let labels =
-            vec![("certificate", certificate.to_owned()), ("cluster", name_of(state, cluster))];
+        let labels = vec![
+            ("certificate", certificate.to_owned()),
+            ("cluster", state.replica.cluster_name(cluster)),
+        ];
         let help = "When a certificate expires";
         gauges.set_for(&labels, "certificate_expiry_timestamp_seconds", help, unix_seconds(time));
     };
     let end = |der: &Vec<u8>| not_after(&[CertificateDer::from(der.as_slice())]).ok();
-    let own = state.node.cluster().id;
+    let own = state.replica.node.cluster().id;
     expires("gateway", own, Some(svid.not_after()));
     if let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca) {
         expires("root", own, ca.roots.get(ca.active_root).and_then(end));
@@ -148,7 +143,7 @@ fn certificates(state: &GatewayState, gauges: &mut GaugeSet) {
 /// The forwarder's probes. A drained gateway answers them, so it counts as up.
 fn paths(state: &GatewayState, gauges: &mut GaugeSet) {
     for path in state.forwarder.paths() {
-        let cluster = path.cluster.unwrap_or(state.node.cluster().id);
+        let cluster = path.cluster.unwrap_or(state.replica.node.cluster().id);
         let mut labels = gateway_labels(state, cluster, path.node);
         labels.push(("transport", if path.over_tcp { "tcp" } else { "udp" }.to_owned()));
         let up = path.ports_alive + path.ports_draining > 0;
@@ -167,7 +162,8 @@ fn link_pairs(state: &GatewayState, gauges: &mut GaugeSet) {
         gauges.set_for(&labels, "link_pair_mtu_bytes", help, path.current_mtu.into());
         let help = "Congestion window of the control connection to a linked gateway";
         gauges.set_for(&labels, "link_pair_congestion_window_bytes", help, path.cwnd as f64);
-        let age = state.with_peer(cluster, |peer| peer.health.heartbeat_age(Instant::now(), node));
+        let age =
+            state.links.with_peer(cluster, |peer| peer.health.heartbeat_age(Instant::now(), node));
         if let Some(age) = age.flatten() {
             let help = "Time since the last heartbeat from a connected linked gateway";
             gauges.set_for(&labels, "link_pair_heartbeat_age_seconds", help, age.as_secs_f64());
@@ -182,17 +178,7 @@ fn statistics(state: &GatewayState, gauges: &mut GaugeSet) {
 }
 
 fn gateway_labels(state: &GatewayState, cluster: ClusterId, node: NodeId) -> GaugeLabels {
-    vec![("cluster", name_of(state, cluster)), ("gateway", node.to_string())]
-}
-
-fn name_of(state: &GatewayState, cluster: ClusterId) -> String {
-    if cluster == state.node.cluster().id {
-        return state.node.cluster().name.to_string();
-    }
-    let catalog = state.catalog();
-    catalog
-        .link_by_id(cluster)
-        .map_or_else(|| cluster.to_string(), |link| link.peer.name.to_string())
+    vec![("cluster", state.replica.cluster_name(cluster)), ("gateway", node.to_string())]
 }
 
 fn unix_seconds(time: SystemTime) -> f64 {

@@ -4,7 +4,7 @@
 //! do not know them, so they are left out of the client's view instead.
 
 use super::{EndpointAttributes, LocalEndpoint};
-use crate::state::SoftState;
+use crate::state::platform::PlatformTable;
 use causeway_inventory::{
     Inventory, LocalCandidate, NamedInstance, NetworkAccess, select_endpoints,
 };
@@ -29,11 +29,11 @@ pub(super) struct PlatformRules<'a> {
 impl<'a> PlatformRules<'a> {
     /// `None` without a platform.
     pub(super) fn new(
-        soft: &'a SoftState,
+        table: &'a PlatformTable,
         name: &'a ServiceName,
         client: Option<&str>,
     ) -> Option<Self> {
-        let inventory = &soft.platform.as_ref()?.inventory;
+        let inventory = &table.platform.as_ref()?.inventory;
         let client = client.and_then(|client| inventory.instance(client));
         let egress = client.map(|instance| NetworkAccess { inventory, instance });
         let service = inventory.service(name).filter(|_| client.is_some());

@@ -1,6 +1,8 @@
 //! What a linked cluster may learn about the services that are exported to it.
 
-use crate::{GatewayState, RequestError};
+use crate::RequestError;
+use crate::state::telemetry::TelemetryState;
+use crate::state::{ClusterReplica, LiveWorkloads, inbound_policy};
 use causeway_catalog::Catalog;
 use causeway_model::{ClusterFacts, Health, ServiceName};
 use causeway_policy::{AccessRequest, Caller, Claims, InboundDecision, Operation};
@@ -21,97 +23,104 @@ fn is_exported(catalog: &Catalog, service: &ServiceName, to: &ClusterFacts) -> b
         && catalog.export_of(service).is_some_and(|export| export.to.includes(&to.name))
 }
 
-impl GatewayState {
-    /// The totals of the services exported to `asker`, without its own calls. It learns neither
-    /// who else calls them nor any paths.
-    pub fn export_stats(&self, asker: &ClusterFacts, seconds: u32) -> ExportStats {
-        let (sums, catalog) = (self.telemetry.edges(seconds), self.catalog());
-        let mut totals: BTreeMap<&ServiceName, TrafficCounts> = BTreeMap::new();
-        for (key, _, counts) in &sums.edges {
-            if key.cluster == Some(self.node.cluster().id)
-                && key.caller_cluster != asker.id
-                && is_exported(&catalog, &key.service, asker)
-            {
-                totals.entry(&key.service).or_default().add(counts);
-            }
+/// The totals of the services exported to `asker`, without its own calls. It learns neither
+/// who else calls them nor any paths.
+pub fn export_stats(telemetry: &TelemetryState, asker: &ClusterFacts, seconds: u32) -> ExportStats {
+    let (sums, catalog) = (telemetry.edges(seconds), telemetry.replica.catalog());
+    let mut totals: BTreeMap<&ServiceName, TrafficCounts> = BTreeMap::new();
+    for (key, _, counts) in &sums.edges {
+        if key.cluster == Some(telemetry.replica.node.cluster().id)
+            && key.caller_cluster != asker.id
+            && is_exported(&catalog, &key.service, asker)
+        {
+            totals.entry(&key.service).or_default().add(counts);
         }
-        let mut services: Vec<_> = totals.into_iter().map(|(n, c)| (n.clone(), c)).collect();
-        services.sort_by_key(|(_, all)| Reverse(all.requests.saturating_add(all.connections)));
-        services.truncate(MAX_EXPORT_STATS);
-        let mut bytes = 0;
-        services.retain_mut(|service| {
-            service.1.failures.iter_mut().for_each(|failure| failure.example.clear());
-            bytes += causeway_wire::codec::to_vec(service).map_or(0, |encoded| encoded.len());
-            bytes <= MAX_STATS_BYTES
-        });
-        ExportStats { seconds: sums.seconds, services }
     }
+    let mut services: Vec<_> = totals.into_iter().map(|(n, c)| (n.clone(), c)).collect();
+    services.sort_by_key(|(_, all)| Reverse(all.requests.saturating_add(all.connections)));
+    services.truncate(MAX_EXPORT_STATS);
+    let mut bytes = 0;
+    services.retain_mut(|service| {
+        service.1.failures.iter_mut().for_each(|failure| failure.example.clear());
+        bytes += causeway_wire::codec::to_vec(service).map_or(0, |encoded| encoded.len());
+        bytes <= MAX_STATS_BYTES
+    });
+    ExportStats { seconds: sums.seconds, services }
+}
 
-    /// [`Self::trace_call`] for a linked cluster, which may only ask about its own workloads.
-    pub fn trace_linked_call(
-        &self,
-        asker: &ClusterFacts,
-        call: &AskCall,
-    ) -> Result<CallTrace, RequestError> {
-        if call.caller.trust_domain() != &asker.trust_domain {
-            let message = format!("{} is not a workload of cluster {}", call.caller, asker.name);
-            return Err(RequestError::new("wrong-role", message));
-        }
-        if !is_exported(&self.catalog(), &call.service, asker) {
-            let message = format!("{} is not exported to cluster {}", call.service, asker.name);
-            return Err(RequestError::new("not-exported", message));
-        }
-        self.trace_call(call)
+/// [`trace_call`] for a linked cluster, which may only ask about its own workloads.
+pub fn trace_linked_call(
+    telemetry: &TelemetryState,
+    workloads: &LiveWorkloads,
+    asker: &ClusterFacts,
+    call: &AskCall,
+) -> Result<CallTrace, RequestError> {
+    if call.caller.trust_domain() != &asker.trust_domain {
+        let message = format!("{} is not a workload of cluster {}", call.caller, asker.name);
+        return Err(RequestError::new("wrong-role", message));
     }
+    if !is_exported(&telemetry.replica.catalog(), &call.service, asker) {
+        let message = format!("{} is not exported to cluster {}", call.service, asker.name);
+        return Err(RequestError::new("not-exported", message));
+    }
+    trace_call(telemetry, workloads, call)
+}
 
-    /// The decision and the endpoint that `call` would meet in this cluster.
-    pub fn trace_call(&self, call: &AskCall) -> Result<CallTrace, RequestError> {
-        let decision = self.decide(call)?;
-        let text = match (&decision.refused, &decision.access) {
-            (_, Some(verdict)) => verdict.outcome.to_string(),
-            (Some(refused), None) => refused.to_string(),
-            (None, None) => "allowed".to_owned(),
-        };
-        Ok(CallTrace {
-            is_allowed: decision.refused.is_none(),
-            decision: bounded_text(&text),
-            endpoint: self.traced_endpoint(call),
-        })
-    }
+/// The decision and the endpoint that `call` would meet in this cluster.
+pub fn trace_call(
+    telemetry: &TelemetryState,
+    workloads: &LiveWorkloads,
+    call: &AskCall,
+) -> Result<CallTrace, RequestError> {
+    let decision = decide(&telemetry.replica, call)?;
+    let text = match (&decision.refused, &decision.access) {
+        (_, Some(verdict)) => verdict.outcome.to_string(),
+        (Some(refused), None) => refused.to_string(),
+        (None, None) => "allowed".to_owned(),
+    };
+    Ok(CallTrace {
+        is_allowed: decision.refused.is_none(),
+        decision: bounded_text(&text),
+        endpoint: traced_endpoint(telemetry, workloads, call),
+    })
+}
 
-    fn decide(&self, call: &AskCall) -> Result<InboundDecision, RequestError> {
-        let policy = self.inbound_policy(&self.catalog(), &call.service);
-        let (caller, port) = (Caller::new(call.caller.clone()), call.port);
-        let Some((method, path)) = &call.request else {
-            return Ok(policy.authorize(&caller, &call.service, &Operation::Opaque { port }));
-        };
-        let (Ok(method), Ok(uri)) = (method.parse::<Method>(), path.parse::<Uri>()) else {
-            return Err(RequestError::new("invalid", "the method or path is not valid HTTP"));
-        };
-        let (headers, claims) = (HeaderMap::new(), Claims::new());
-        let request = AccessRequest::new(&method, &uri, &headers, &claims);
-        Ok(policy.authorize(&caller, &call.service, &Operation::Request { port, request }))
-    }
+fn decide(replica: &ClusterReplica, call: &AskCall) -> Result<InboundDecision, RequestError> {
+    let policy = inbound_policy(replica.node.cluster(), &replica.catalog(), &call.service);
+    let (caller, port) = (Caller::new(call.caller.clone()), call.port);
+    let Some((method, path)) = &call.request else {
+        return Ok(policy.authorize(&caller, &call.service, &Operation::Opaque { port }));
+    };
+    let (Ok(method), Ok(uri)) = (method.parse::<Method>(), path.parse::<Uri>()) else {
+        return Err(RequestError::new("invalid", "the method or path is not valid HTTP"));
+    };
+    let (headers, claims) = (HeaderMap::new(), Claims::new());
+    let request = AccessRequest::new(&method, &uri, &headers, &claims);
+    Ok(policy.authorize(&caller, &call.service, &Operation::Request { port, request }))
+}
 
-    fn traced_endpoint(&self, call: &AskCall) -> Option<TracedEndpoint> {
-        let is_healthy = |row: &WorkloadRow| {
-            let mut services = row.services.iter();
-            services.any(|served| served.name == call.service && served.health == Health::Healthy)
-        };
-        let row = (self.soft().presence.endpoints(&call.service))
-            .max_by_key(|row| (is_healthy(row), Some(row.workload) == call.endpoint))?
-            .clone();
-        let reported = self.telemetry.status(row.workload);
-        let status = reported.as_ref().map(|reported| &reported.status);
-        Some(TracedEndpoint {
-            workload: row.workload,
-            identity: row.identity.clone(),
-            is_healthy: is_healthy(&row),
-            svid_expires_at: status.map(|status| status.svid_expires_at),
-            gateway_rtt_us: status.and_then(|status| status.gateway_rtt_us),
-            uses_tcp: status.is_some_and(|status| status.uses_tcp),
-        })
-    }
+fn traced_endpoint(
+    telemetry: &TelemetryState,
+    workloads: &LiveWorkloads,
+    call: &AskCall,
+) -> Option<TracedEndpoint> {
+    let is_healthy = |row: &WorkloadRow| {
+        let mut services = row.services.iter();
+        services.any(|served| served.name == call.service && served.health == Health::Healthy)
+    };
+    let row = (workloads.read().presence.endpoints(&call.service))
+        .max_by_key(|row| (is_healthy(row), Some(row.workload) == call.endpoint))?
+        .clone();
+    let reported = telemetry.status(row.workload);
+    let status = reported.as_ref().map(|reported| &reported.status);
+    Some(TracedEndpoint {
+        workload: row.workload,
+        identity: row.identity.clone(),
+        is_healthy: is_healthy(&row),
+        svid_expires_at: status.map(|status| status.svid_expires_at),
+        gateway_rtt_us: status.and_then(|status| status.gateway_rtt_us),
+        uses_tcp: status.is_some_and(|status| status.uses_tcp),
+    })
 }
 
 #[cfg(test)]
@@ -123,7 +132,7 @@ mod tests {
     #[tokio::test]
     async fn a_linked_cluster_can_only_ask_about_its_own_workloads_and_about_exports() {
         let fixture = Fixture::start().await;
-        let own = fixture.state.cluster();
+        let own = fixture.state.replica.cluster();
         let asker = ClusterFacts {
             id: ClusterId::new(own.id.get() % 100 + 1).unwrap(),
             name: "other".parse().unwrap(),
@@ -138,7 +147,9 @@ mod tests {
                 request: None,
                 endpoint: None,
             };
-            fixture.state.trace_linked_call(&asker, &call).unwrap_err().reason
+            trace_linked_call(&fixture.state.telemetry, &fixture.state.workloads, &asker, &call)
+                .unwrap_err()
+                .reason
         };
         assert_eq!(refusal(own.trust_domain.as_str()), "wrong-role");
         assert_eq!(refusal("other.mesh"), "not-exported");

@@ -1,13 +1,14 @@
 //! Asks the gateways of linked clusters about the services that they export.
 
-use crate::GatewayState;
-use crate::sync::lock;
+use causeway_forwarder::Forwarder;
 use causeway_model::{ClusterId, NodeId};
+use causeway_runtime::Tasks;
 use causeway_transport::{Connection, FrameReader, FrameWriter};
 use causeway_wire::telemetry::bounded_text;
 use causeway_wire::telemetry::links::{AskStats, ExportStats, LINK_QUERIES, LinkQuery};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
@@ -63,57 +64,25 @@ struct CachedStats {
 
 /// The open link connections, and recent answers.
 pub struct LinkQueries {
+    forwarder: Forwarder,
+    tasks: Tasks,
+
     /// Held during a throughput measurement.
     pub bench: Semaphore,
     connections: Mutex<Vec<LinkConnection>>,
     stats: Mutex<BTreeMap<(ClusterId, u32), CachedStats>>,
 }
 
-impl Default for LinkQueries {
-    fn default() -> Self {
-        Self { bench: Semaphore::new(1), connections: Mutex::default(), stats: Mutex::default() }
-    }
-}
-
 impl LinkQueries {
-    /// Uses `link` for questions until it is closed.
-    pub fn register(&self, link: LinkConnection) {
-        self.expire();
-        lock(&self.connections).push(link);
+    pub(crate) fn new(forwarder: Forwarder, tasks: Tasks) -> Self {
+        let (connections, stats) = Default::default();
+        Self { forwarder, tasks, bench: Semaphore::new(1), connections, stats }
     }
 
-    pub(super) fn expire(&self) {
-        lock(&self.connections).retain(|link| link.connection.close_reason().is_none());
-        lock(&self.stats).retain(|_, cached| cached.asked.is_some_and(|at| at.elapsed() < MAX_AGE));
-    }
-}
-
-impl LinkConnection {
-    /// Sends `question` on a new stream.
-    pub async fn open(&self, question: &LinkQuery) -> Option<(FrameWriter, FrameReader)> {
-        let (send, receive) = self.connection.open_bi().await.ok()?;
-        let mut writer = FrameWriter::new(send);
-        writer.send(question).await.ok()?;
-        Some((writer, FrameReader::new(receive)))
-    }
-
-    /// Sends `question` and reads the answer.
-    pub async fn ask(&self, question: LinkQuery) -> Result<LinkQuery, LinkQueryError> {
-        let answer = async { self.open(&question).await?.1.next().await.ok()? };
-        match tokio::time::timeout(TIMEOUT, answer).await.ok().flatten() {
-            Some(LinkQuery::Refused(refusal)) => {
-                Err(LinkQueryError::Refused(bounded_text(&refusal.message)))
-            }
-            answer => answer.ok_or(LinkQueryError::Timeout),
-        }
-    }
-}
-
-impl GatewayState {
     /// A connection to a gateway of `cluster` that answers questions, preferably a responsive one.
     pub fn link_connection(&self, cluster: ClusterId) -> Result<LinkConnection, LinkQueryError> {
         let reachable = self.forwarder.reachability();
-        let connections = lock(&self.telemetry.links.connections);
+        let connections = self.connections.lock();
         let open = connections
             .iter()
             .filter(|link| link.cluster == cluster && link.connection.close_reason().is_none());
@@ -148,7 +117,7 @@ impl GatewayState {
         link: LinkConnection,
         seconds: u32,
     ) -> watch::Receiver<Option<(Instant, StatsAnswer)>> {
-        let mut all = lock(&self.telemetry.links.stats);
+        let mut all = self.stats.lock();
         if all.len() >= MAX_CACHED {
             all.pop_first();
         }
@@ -166,5 +135,37 @@ impl GatewayState {
             });
         }
         cached.answer.subscribe()
+    }
+
+    /// Uses `link` for questions until it is closed.
+    pub fn register(&self, link: LinkConnection) {
+        self.expire();
+        self.connections.lock().push(link);
+    }
+
+    pub(super) fn expire(&self) {
+        self.connections.lock().retain(|link| link.connection.close_reason().is_none());
+        self.stats.lock().retain(|_, cached| cached.asked.is_some_and(|at| at.elapsed() < MAX_AGE));
+    }
+}
+
+impl LinkConnection {
+    /// Sends `question` on a new stream.
+    pub async fn open(&self, question: &LinkQuery) -> Option<(FrameWriter, FrameReader)> {
+        let (send, receive) = self.connection.open_bi().await.ok()?;
+        let mut writer = FrameWriter::new(send);
+        writer.send(question).await.ok()?;
+        Some((writer, FrameReader::new(receive)))
+    }
+
+    /// Sends `question` and reads the answer.
+    pub async fn ask(&self, question: LinkQuery) -> Result<LinkQuery, LinkQueryError> {
+        let answer = async { self.open(&question).await?.1.next().await.ok()? };
+        match tokio::time::timeout(TIMEOUT, answer).await.ok().flatten() {
+            Some(LinkQuery::Refused(refusal)) => {
+                Err(LinkQueryError::Refused(bounded_text(&refusal.message)))
+            }
+            answer => answer.ok_or(LinkQueryError::Timeout),
+        }
     }
 }

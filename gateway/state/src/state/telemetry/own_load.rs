@@ -1,9 +1,11 @@
 //! Measures this gateway's packet rate, and how long it waits for a CPU.
 
-use crate::GatewayState;
-use crate::sync::lock;
+use crate::state::telemetry::TelemetryState;
+use causeway_forwarder::Forwarder;
 use causeway_runtime::cpu_wait::CpuWaitMeter;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
 /// The time over which the load is averaged.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -18,9 +20,13 @@ pub struct OwnLoad {
 }
 
 /// Updates the load until the gateway shuts down.
-pub(crate) async fn run(state: GatewayState) {
-    let (stop, mut meter) = (state.tasks.token(), CpuWaitMeter::new());
-    let read = || (Instant::now(), state.forwarder.totals().packets_out);
+pub(crate) async fn run(
+    telemetry: Arc<TelemetryState>,
+    forwarder: Forwarder,
+    stop: CancellationToken,
+) {
+    let mut meter = CpuWaitMeter::new();
+    let read = || (Instant::now(), forwarder.totals().packets_out);
     let (mut since, mut before) = read();
     while stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
         let (now, packets) = read();
@@ -28,7 +34,7 @@ pub(crate) async fn run(state: GatewayState) {
             .checked_div(now.duration_since(since).as_millis());
         let packets_per_second = rate.and_then(|rate| u64::try_from(rate).ok());
         let load = OwnLoad { cpu_wait_percent: meter.percent(), packets_per_second };
-        *lock(&state.telemetry.load) = load;
+        *telemetry.load.lock() = load;
         (since, before) = (now, packets);
     }
 }

@@ -1,9 +1,6 @@
 //! Keeps taps active on the cluster's sidecars while operators poll them.
 
-use crate::sync::lock;
-use crate::{ClusterPeers, GatewayState, StateChange};
-use causeway_wire::telemetry::{MAX_TAPS, TAP_LEASE, TapFilter, Taps};
-use std::sync::Arc;
+use causeway_wire::telemetry::{MAX_TAPS, TAP_LEASE, TapFilter};
 use std::time::{Duration, Instant};
 
 /// How often a polled tap is sent again.
@@ -20,7 +17,7 @@ pub struct TooManyTaps;
 
 impl ActiveTaps {
     /// Returns whether `filter` must be sent now.
-    fn renew(&mut self, now: Instant, filter: &TapFilter) -> Result<bool, TooManyTaps> {
+    pub(super) fn renew(&mut self, now: Instant, filter: &TapFilter) -> Result<bool, TooManyTaps> {
         self.0.retain(|(_, sent)| now < *sent + TAP_LEASE);
         let has_room = self.0.len() < MAX_TAPS;
         match self.0.iter_mut().find(|(active, _)| active == filter) {
@@ -30,22 +27,6 @@ impl ActiveTaps {
             None => return Err(TooManyTaps),
         }
         Ok(true)
-    }
-}
-
-impl GatewayState {
-    /// Starts a tap on all sidecars of the cluster, or keeps it active.
-    pub async fn renew_tap(
-        &self,
-        peers: &ClusterPeers,
-        filter: &TapFilter,
-    ) -> Result<(), TooManyTaps> {
-        if lock(&self.telemetry.taps).renew(Instant::now(), filter)? {
-            let taps = Taps { filters: vec![filter.clone()] };
-            self.notify(StateChange::Taps(Arc::new(taps.clone())));
-            self.tell_gateways(peers, taps.into()).await;
-        }
-        Ok(())
     }
 }
 

@@ -36,7 +36,7 @@ async fn applying_twice_writes_nothing() {
         (&Value::Null, &json!(["lhr", "phx"]))
     );
 
-    let catalog = fixture.state.catalog();
+    let catalog = fixture.state.replica.catalog();
     let phx = catalog.link(&"phx".parse().unwrap()).unwrap();
     assert_eq!((phx.paused, phx.stale), (true, StalePolicy::EjectAfter { seconds: 30 }));
     assert!(matches!(&phx.merge_namespaces, MergeRule::Only(namespaces) if namespaces.len() == 1));
@@ -52,7 +52,7 @@ async fn applying_twice_writes_nothing() {
             .all(|document| document.changes.is_empty() && document.state == ApplyProgress::Done)
     );
     assert_eq!(
-        (fixture.state.catalog().revision(), fixture.state.catalog().audit().len()),
+        (fixture.state.replica.catalog().revision(), fixture.state.replica.catalog().audit().len()),
         (catalog.revision(), audited)
     );
     fixture.stop().await;
@@ -112,7 +112,7 @@ async fn omitted_fields_take_their_defaults() {
         &[json!({ "apiVersion": "causeway/v1", "kind": "Link", "metadata": { "name": "phx" } })],
     )
     .await;
-    let catalog = fixture.state.catalog();
+    let catalog = fixture.state.replica.catalog();
     let phx = catalog.link(&"phx".parse().unwrap()).unwrap();
     assert_eq!((phx.paused, phx.transit, phx.stale), (false, false, StalePolicy::ServeLast));
     let unchanged =
@@ -140,7 +140,7 @@ async fn applying_an_export_replaces_its_target_clusters() {
             done[0].action,
             if handle.is_none() { ApplyAction::Created } else { ApplyAction::Configured }
         );
-        let catalog = fixture.state.catalog();
+        let catalog = fixture.state.replica.catalog();
         let export = catalog.export_of(&name).unwrap();
         assert_eq!(json!(target_clusters(&export.to)), to);
         assert_eq!(
@@ -150,7 +150,7 @@ async fn applying_an_export_replaces_its_target_clusters() {
         );
     }
     applied(&fixture, &[doc("Export", "orders.shop", json!({}))]).await;
-    assert_eq!(fixture.state.catalog().export_of(&name).unwrap().to, ExportTo::All);
+    assert_eq!(fixture.state.replica.catalog().export_of(&name).unwrap().to, ExportTo::All);
     fixture.stop().await;
 }
 
@@ -158,7 +158,7 @@ async fn applying_an_export_replaces_its_target_clusters() {
 async fn a_dry_run_reports_changes_without_applying_them() {
     let fixture = Fixture::start().await;
     declare(&fixture, "orders.shop").await;
-    let before = fixture.state.catalog().revision();
+    let before = fixture.state.replica.catalog().revision();
     let documents = [doc("Export", "orders.shop", json!({ "to": ["phx"] }))];
     let planned = post(&fixture, &documents, true).await.unwrap().documents;
     assert_eq!(
@@ -166,6 +166,6 @@ async fn a_dry_run_reports_changes_without_applying_them() {
         (ApplyAction::Created, ApplyProgress::Planned)
     );
     assert_eq!((&planned[0].before, &planned[0].after), (&None, &Some(json!({ "to": ["phx"] }))));
-    assert_eq!(fixture.state.catalog().revision(), before);
+    assert_eq!(fixture.state.replica.catalog().revision(), before);
     fixture.stop().await;
 }

@@ -7,8 +7,8 @@ fn planned(fixture: &Fixture, documents: &[Value]) -> Vec<DocumentPlan> {
     let body = json!({ "documents": documents }).to_string();
     let batch = parse_apply_request(body.into()).unwrap().batch;
     let context = PlanContext {
-        catalog: fixture.state.catalog(),
-        own: fixture.state.node.cluster().name.clone(),
+        catalog: fixture.state.replica.catalog(),
+        own: fixture.state.replica.node.cluster().name.clone(),
         now: causeway_runtime::clock::unix_now(),
         by: "test".into(),
         batch: batch.keys.clone(),
@@ -34,7 +34,7 @@ async fn a_refusal_reports_which_documents_were_applied() {
         problem.documents.iter().map(|document| document.state).collect();
     assert_eq!(states, [ApplyProgress::Failed, ApplyProgress::NotTried, ApplyProgress::Done]);
     assert!(problem.message.contains("1 of 3"), "{}", problem.message);
-    assert!(fixture.state.catalog().export_of(&"orders.shop".parse().unwrap()).is_some());
+    assert!(fixture.state.replica.catalog().export_of(&"orders.shop".parse().unwrap()).is_some());
     fixture.stop().await;
 }
 
@@ -66,7 +66,7 @@ async fn concurrent_changes_are_not_overwritten() {
     ] {
         let mine = planned(&fixture, std::slice::from_ref(mine));
         applied(&fixture, std::slice::from_ref(theirs)).await;
-        let before = fixture.state.catalog();
+        let before = fixture.state.replica.catalog();
         let refused =
             execute::execute(&fixture.state, &AuditActor("test".into()), mine).await.err().unwrap();
         let (status, problem) = (refused.error.status.as_u16(), refused.error.problem);
@@ -74,7 +74,7 @@ async fn concurrent_changes_are_not_overwritten() {
         for part in [resource, "was changed concurrently", "run this again", "0 of 1"] {
             assert!(problem.message.contains(part), "{part}: {}", problem.message);
         }
-        let now = fixture.state.catalog();
+        let now = fixture.state.replica.catalog();
         assert_eq!(before.links().collect::<Vec<_>>(), now.links().collect::<Vec<_>>());
         assert_eq!(before.exports().collect::<Vec<_>>(), now.exports().collect::<Vec<_>>());
     }
@@ -104,12 +104,12 @@ async fn a_partly_applied_document_lists_its_applied_fields() {
     for part in ["Link phx: ", "already applied from it: spec.stale", "0 of 1"] {
         assert!(problem.message.contains(part), "{part}: {}", problem.message);
     }
-    let (phx, catalog) = ("phx".parse().unwrap(), fixture.state.catalog());
+    let (phx, catalog) = ("phx".parse().unwrap(), fixture.state.replica.catalog());
     assert_eq!(
         (catalog.link(&phx).unwrap().stale, catalog.link(&phx).unwrap().paused),
         (StalePolicy::Fence, false)
     );
     assert_eq!(actions(&applied(&fixture, &[document]).await), [ApplyAction::Configured]);
-    assert!(fixture.state.catalog().link(&phx).unwrap().paused);
+    assert!(fixture.state.replica.catalog().link(&phx).unwrap().paused);
     fixture.stop().await;
 }

@@ -49,7 +49,7 @@ async fn responses_never_contain_the_token() {
 async fn transit_is_turned_on_and_off() {
     let fixture = Fixture::start().await;
     link(&fixture, "phx").await;
-    let transit = || fixture.state.catalog().link(&"phx".parse().unwrap()).unwrap().transit;
+    let transit = || fixture.state.replica.catalog().link(&"phx".parse().unwrap()).unwrap().transit;
     for on in [true, false] {
         let document = [doc("Link", "phx", json!({ "transit": on }))];
         let made = applied(&fixture, &document).await;

@@ -61,7 +61,10 @@ async fn an_access_policy_is_created_updated_shown_and_deleted() {
     .await
     .unwrap_err();
     assert_eq!((gone.status.as_u16(), gone.problem.reason.as_str()), (404, "resource-unknown"));
-    assert_eq!(fixture.state.catalog().audit().last().unwrap().command, "remove-access-policy");
+    assert_eq!(
+        fixture.state.replica.catalog().audit().last().unwrap().command,
+        "remove-access-policy"
+    );
     fixture.stop().await;
 }
 

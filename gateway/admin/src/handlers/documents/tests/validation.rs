@@ -34,13 +34,14 @@ async fn apply_and_check_warn_about_unknown_names() {
     assert!(done.iter().all(|document| document.warnings.is_empty()), "{done:?}");
     assert_eq!(names().await.state, "ok");
     // The revocation of a removed gateway causes no warning.
-    let domain = &fixture.state.node.cluster().trust_domain;
+    let domain = &fixture.state.replica.node.cluster().trust_domain;
     let gone = causeway_model::SpiffeId::gateway(domain, causeway_model::NodeId(9));
     let subjects = [causeway_model::RevokedSubject::Identity(gone)].into();
     let revoke = causeway_catalog::Revoke { subjects, ends_at: u64::MAX };
-    let made = fixture.state.propose("test", revoke).await.unwrap();
+    let made = fixture.state.replica.propose("test", revoke).await.unwrap();
     fixture
         .state
+        .replica
         .registry
         .wait_applied(made.revision, std::time::Duration::from_secs(5))
         .await
@@ -101,6 +102,6 @@ async fn all_errors_are_reported_and_nothing_is_changed() {
         );
     }
     assert_eq!(found.len(), expected.len(), "{found:#?}");
-    assert!(!fixture.state.catalog().link(&"phx".parse().unwrap()).unwrap().paused);
+    assert!(!fixture.state.replica.catalog().link(&"phx".parse().unwrap()).unwrap().paused);
     fixture.stop().await;
 }

@@ -67,9 +67,9 @@ async fn link(state: &GatewayState, peer: &ClusterFacts) {
         key: [3; 32].into(),
         merge_namespaces: MergeRule::All,
     };
-    state.propose("test", link).await.unwrap();
+    state.replica.propose("test", link).await.unwrap();
     let deadline = Instant::now() + crate::fixture::SOON;
-    while state.with_peer(peer.id, |_| ()).is_none() {
+    while state.links.with_peer(peer.id, |_| ()).is_none() {
         assert!(Instant::now() < deadline, "the link does not come up");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -89,7 +89,8 @@ fn import(state: &GatewayState, peer: &ClusterFacts) {
     let all: Vec<ExportSummary> = (0..IMPORTS).map(summary).collect();
     let frames: Vec<&[ExportSummary]> = all.chunks(MAX_EXPORTS_PER_FRAME).collect();
     state
-        .with_peer_mut(peer.id, |known| {
+        .links
+        .update_imports(peer.id, |known| {
             let (now, node) = (Instant::now(), NodeId(7));
             known.imports.handle_open(now, node).unwrap();
             let mut change = causeway_federation::ImportChange::default();
@@ -116,8 +117,9 @@ fn import(state: &GatewayState, peer: &ClusterFacts) {
 fn token(state: &GatewayState, names: Vec<ServiceName>) -> CreateToken {
     let declared =
         names.into_iter().map(|name| ServiceDeclaration { name, ports: PortSet::default() });
-    let identity =
-        format!("spiffe://{}/ns/a/sa/b", state.node.cluster().trust_domain).parse().unwrap();
+    let identity = format!("spiffe://{}/ns/a/sa/b", state.replica.node.cluster().trust_domain)
+        .parse()
+        .unwrap();
     CreateToken {
         id: TokenId(rand::random()),
         verifier: [1; 32].into(),
@@ -128,7 +130,7 @@ fn token(state: &GatewayState, names: Vec<ServiceName>) -> CreateToken {
 }
 
 async fn declare(state: &GatewayState, names: Vec<ServiceName>) {
-    state.propose("test", token(state, names)).await.unwrap();
+    state.replica.propose("test", token(state, names)).await.unwrap();
 }
 
 /// Starts a gateway with all services. Local namespaces sort before, between and after the imported
@@ -206,7 +208,7 @@ async fn a_page_anywhere_looks_at_no_more_than_it_has(gateway: &Fixture, all: &[
 /// Interleaves equal numbers of local and imported services.
 fn names_begin_anywhere_among_own_services_and_imports(gateway: &Fixture, all: &[ServiceName]) {
     let mut all = all.to_vec();
-    let mut catalog = Catalog::clone(&gateway.state.catalog());
+    let mut catalog = Catalog::clone(&gateway.state.replica.catalog());
     let start = catalog.revision().0;
     for (number, names) in all.clone().chunks(LOCAL).enumerate() {
         let own = |name: &ServiceName| {
@@ -225,8 +227,8 @@ fn names_begin_anywhere_among_own_services_and_imports(gateway: &Fixture, all: &
         catalog.services().len(),
         all.len()
     );
-    let soft = gateway.state.soft();
-    let peers: Vec<_> = soft.peers.values().map(|peer| &peer.imports).collect();
+    let linked = gateway.state.links.read();
+    let peers: Vec<_> = linked.values().map(|peer| &peer.imports).collect();
     let mut took = Vec::new();
     for index in (0..all.len()).step_by(all.len() / 20) {
         let begun = Instant::now();
@@ -236,7 +238,7 @@ fn names_begin_anywhere_among_own_services_and_imports(gateway: &Fixture, all: &
         let from = names_from(&catalog, &peers, Bound::Included(&all[index]), 2);
         assert!(from.iter().eq(all[index..].iter().take(2)), "from {}", all[index]);
     }
-    drop(soft);
+    drop(linked);
     let took = median(took);
     println!("100 names of {}: {took:?}", all.len());
     assert!(took < PAGE, "{took:?}");
@@ -260,7 +262,7 @@ async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[
     }
     let local: Vec<ServiceName> = all
         .iter()
-        .filter(|name| gateway.state.catalog().service(name).is_some())
+        .filter(|name| gateway.state.replica.catalog().service(name).is_some())
         .cloned()
         .collect();
     assert_eq!((found.len(), &found), (3 * LOCAL, &local));
@@ -306,7 +308,12 @@ async fn paging_has_no_gaps_or_duplicates_during_concurrent_changes() {
         // Add one service before and one after the cursor, and remove some of the latter again.
         declare(&gateway.state, vec![name("a0", round), name("zz", round)]).await;
         if round % 2 == 1 {
-            gateway.state.propose("test", RemoveService { name: name("zz", round) }).await.unwrap();
+            gateway
+                .state
+                .replica
+                .propose("test", RemoveService { name: name("zz", round) })
+                .await
+                .unwrap();
         }
         round += 1;
     }

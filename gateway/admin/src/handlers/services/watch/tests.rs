@@ -14,14 +14,15 @@ fn name(text: &str) -> ServiceName {
 }
 
 async fn change(gateway: &Fixture, body: impl Into<CommandBody>) {
-    let proposed = gateway.state.propose("test", body).await.unwrap();
-    gateway.state.registry.wait_applied(proposed.revision, SOON).await.unwrap();
+    let proposed = gateway.state.replica.propose("test", body).await.unwrap();
+    gateway.state.replica.registry.wait_applied(proposed.revision, SOON).await.unwrap();
 }
 
 async fn declare(gateway: &Fixture, text: &str) {
-    let identity = format!("spiffe://{}/ns/a/sa/b", gateway.state.node.cluster().trust_domain)
-        .parse()
-        .unwrap();
+    let identity =
+        format!("spiffe://{}/ns/a/sa/b", gateway.state.replica.node.cluster().trust_domain)
+            .parse()
+            .unwrap();
     let services = vec![ServiceDeclaration { name: name(text), ports: PortSet::default() }];
     let token = CreateToken {
         id: TokenId(rand::random()),
@@ -84,7 +85,7 @@ async fn a_watch_resumes_from_its_cursor() {
         "b.shop was sent and did not change"
     );
     declare(&gateway, "d.shop").await;
-    gateway.state.notify_services([name("b.shop")]);
+    gateway.state.changes.notify_services([name("b.shop")]);
     let (events, _) = burst(&mut second).await;
     assert!(events.contains(&"+d.shop".to_owned()), "{events:?}");
 
@@ -98,18 +99,21 @@ async fn a_watch_resumes_from_its_cursor() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_registry_change_is_sent_once_regardless_of_other_watchers() {
     let gateway = Fixture::start().await;
-    let mut changes = gateway.state.subscribe();
-    let mut position = gateway.state.watch_cursor();
+    let mut changes = gateway.state.changes.subscribe();
+    let mut position = gateway.state.changes.index.watch_cursor();
     declare(&gateway, "a.shop").await;
     // By now the gateway's background task has processed the change.
     while timeout(SOON, changes.recv()).await.unwrap().unwrap()
         != StateChange::Service(name("a.shop"))
     {}
     assert_eq!(
-        gateway.state.changes_since(&mut position),
+        gateway.state.changes.index.changes_since(&mut position),
         ChangedServices::Only(vec![name("a.shop")])
     );
-    assert_eq!(gateway.state.changes_since(&mut position), ChangedServices::Only(Vec::new()));
+    assert_eq!(
+        gateway.state.changes.index.changes_since(&mut position),
+        ChangedServices::Only(Vec::new())
+    );
     gateway.stop().await;
 }
 
@@ -137,16 +141,19 @@ async fn a_slow_watcher_has_a_bounded_backlog_without_duplicates() {
     let mut watcher = watch(&gateway, None, None);
     burst(&mut watcher).await;
     for _ in 0..100 {
-        gateway.state.notify_services([name("a.shop")]);
+        gateway.state.changes.notify_services([name("a.shop")]);
     }
     watcher.collect_changes();
     assert_eq!(watcher.dirty.len(), 1);
-    gateway.state.notify_services((0..=MAX_DIRTY).map(|index| name(&format!("s{index}.shop"))));
+    gateway
+        .state
+        .changes
+        .notify_services((0..=MAX_DIRTY).map(|index| name(&format!("s{index}.shop"))));
     watcher.collect_changes();
     assert!(watcher.dirty.is_empty(), "{}", watcher.dirty.len());
     assert_eq!(burst(&mut watcher).await.0, ["snapshot", "+a.shop", "synced"]);
     for _ in 0..4 {
-        gateway.state.notify_services((0..10_000).map(|_| name("a.shop")));
+        gateway.state.changes.notify_services((0..10_000).map(|_| name("a.shop")));
     }
     assert_eq!(
         burst(&mut watcher).await.0,

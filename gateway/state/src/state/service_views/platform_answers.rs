@@ -1,12 +1,13 @@
 //! Answers a sidecar's questions about addresses.
 
-use super::PlatformState;
-use crate::state::service_views::endpoint_views;
-use crate::state::{GatewayState, SoftState};
+use super::{ServiceViews, endpoint_views};
+use crate::state::ClusterReplica;
+use crate::state::assignments::AssignmentTable;
+use crate::state::platform::PlatformState;
 use causeway_catalog::Catalog;
 use causeway_inventory::{AddressOwners, NamedInstance, NetworkAccess};
 use causeway_model::{Health, Locality, Protocol, ServiceName, ServicePort, SpiffeId, Transport};
-use causeway_presence::WorkloadRow;
+use causeway_presence::{PresenceTracker, WorkloadRow};
 use causeway_wire::addresses::{
     AddressAnswer, AddressListing, AddressQuery, AddressSummary, InstanceTarget, Placement,
 };
@@ -17,8 +18,9 @@ use std::time::Instant;
 
 /// The platform as one sidecar sees it.
 pub struct PlatformView<'a> {
-    state: &'a GatewayState,
-    soft: &'a SoftState,
+    replica: &'a ClusterReplica,
+    presence: &'a PresenceTracker,
+    assignments: &'a AssignmentTable,
     platform: &'a PlatformState,
     catalog: Arc<Catalog>,
     /// The sidecar's instance, if the platform knows it.
@@ -27,24 +29,26 @@ pub struct PlatformView<'a> {
 
 impl PlatformView<'_> {
     /// Calls `read` for the sidecar with `identity` that runs as `instance`. Returns `None` if this
-    /// gateway has no inventory. Holds the soft state lock.
+    /// gateway has no inventory. Locks the workloads and the platform.
     pub fn read<T>(
-        state: &GatewayState,
+        views: &ServiceViews,
         instance: &str,
         identity: &SpiffeId,
         read: impl FnOnce(&PlatformView<'_>) -> T,
     ) -> Option<T> {
-        let soft = &*state.soft();
-        let platform = soft.platform.as_ref()?;
+        let (workloads, table) = (views.workloads.read(), views.platform.read());
+        let platform = table.platform.as_ref()?;
         let inventory = &platform.inventory;
         let own = inventory.instance(instance).filter(|own| own.identity == *identity);
         let own = own.map(|instance| NetworkAccess { inventory, instance });
-        Some(read(&PlatformView { state, soft, platform, catalog: state.catalog(), own }))
+        let (replica, catalog) = (&*views.replica, views.replica.catalog());
+        let (presence, assignments) = (&workloads.presence, &table.assignments);
+        Some(read(&PlatformView { replica, presence, assignments, platform, catalog, own }))
     }
 
     /// The platform's revision.
     pub fn revision(&self) -> u64 {
-        self.soft.assignments.revision()
+        self.assignments.revision()
     }
 
     /// Which addresses are in the mesh.
@@ -56,7 +60,7 @@ impl PlatformView<'_> {
     pub fn placement(&self) -> Option<Placement> {
         let own = self.own?;
         let locality = |zone: &str| Locality {
-            region: self.state.node.locality().region.clone(),
+            region: self.replica.node.locality().region.clone(),
             zone: zone.to_owned(),
         };
         Some(Placement {
@@ -80,7 +84,7 @@ impl PlatformView<'_> {
             // Without the controller, a new service could have the address unnoticed.
             AddressQuery::Destination(addr)
                 if self.summary().listing(*addr) == AddressListing::Unassigned
-                    && !self.soft.assignments.is_fresh(Instant::now()) =>
+                    && !self.assignments.is_fresh(Instant::now()) =>
             {
                 None
             }
@@ -109,7 +113,7 @@ impl PlatformView<'_> {
         };
         // A client that dials an instance ignores its readiness.
         let endpoint = row.map(|row| (Health::Healthy, row)).into_iter().collect();
-        let endpoint = endpoint_views(&self.state.cid_keys(&self.catalog), endpoint).pop();
+        let endpoint = endpoint_views(&self.replica.cid_keys(&self.catalog), endpoint).pop();
         AddressAnswer::Instance { target, endpoint }
     }
 
@@ -117,7 +121,7 @@ impl PlatformView<'_> {
     fn sidecar_of(&self, instance: &NamedInstance) -> Option<&Arc<WorkloadRow>> {
         let claims =
             instance.platform.addresses.iter().flat_map(|ip| self.platform.workloads.at(*ip));
-        let rows = claims.filter_map(|workload| Some(self.soft.presence.get(*workload)?.row));
+        let rows = claims.filter_map(|workload| Some(self.presence.get(*workload)?.row));
         rows.filter(|row| row.identity == instance.identity).max_by_key(|row| row.attached)
     }
 
@@ -140,7 +144,7 @@ impl PlatformView<'_> {
         };
         let accepts_any_port = instance.platform.accepts_any_port;
         let is_served = |name| row.is_some_and(|row| row.service(name).is_some());
-        let assigned = self.soft.assignments.last_services(&instance.name).iter();
+        let assigned = self.assignments.last_services(&instance.name).iter();
         let declared = assigned.clone().flat_map(|service| &service.ports).find(leads_there);
         let protocol = declared.map_or(Protocol::Tcp, |declared| declared.port.protocol);
         let usable = assigned.filter(|service| is_served(&service.name) || !accepts_any_port);

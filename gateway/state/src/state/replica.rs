@@ -1,16 +1,82 @@
-//! Reads this cluster's gateways, keys and trust bundles from the catalog.
+//! This gateway's replica of the registry, and the gateways, keys and trust bundles in it.
 
-use super::GatewayState;
-use crate::workload_id;
-use causeway_catalog::Catalog;
+use crate::node::{LocalNode, NodeError};
+use crate::{ClusterPeers, REGISTRY_NOT_RECEIVED, workload_id};
+use causeway_catalog::{Catalog, Command, CommandBody};
+use causeway_identity::ClusterCa;
 use causeway_model::{
-    ClusterFacts, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId, TrustDomain, WorkloadId,
+    ClusterFacts, ClusterId, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId, TrustDomain,
+    WorkloadId,
 };
+use causeway_store::{CommittedChange, ProposeError, Registry};
 use causeway_wire::CidKeys;
+use causeway_wire::peer::PeerMessage;
 use causeway_wire::view::{BundleView, CidSecret, ProbeSecret};
+use futures_util::future::join_all;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-impl GatewayState {
+/// How long a sibling may take to confirm a message.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// This gateway's identity, and its access to the cluster's replicated state.
+pub struct ClusterReplica {
+    /// This gateway's identity and keys.
+    pub node: LocalNode,
+    /// Its member of the Raft group.
+    pub registry: Registry,
+    started: Instant,
+}
+
+impl ClusterReplica {
+    pub(super) fn new(node: LocalNode, registry: Registry) -> Self {
+        Self { started: Instant::now(), node, registry }
+    }
+
+    /// The local replica's catalog.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.registry.catalog()
+    }
+
+    /// How long this process has been running.
+    pub fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Proposes a change to the registry, on behalf of `by`.
+    pub async fn propose(
+        &self,
+        by: &str,
+        body: impl Into<CommandBody>,
+    ) -> Result<CommittedChange, ProposeError> {
+        self.registry.propose(command(by, body)).await
+    }
+
+    /// The cluster's certificate authority, if this gateway can sign.
+    pub fn ca(&self) -> Result<ClusterCa, NodeError> {
+        let catalog = self.catalog();
+        match catalog.cluster() {
+            Some(cluster) => self.node.unseal_ca(&cluster.ca),
+            None => Err(NodeError::Seal {
+                cluster: self.node.cluster().name.to_string(),
+                cause: REGISTRY_NOT_RECEIVED.into(),
+            }),
+        }
+    }
+
+    /// Whether this gateway leads the registry.
+    pub fn is_leader(&self) -> bool {
+        self.registry.status().leader == Some(self.node.id())
+    }
+
+    /// The name of this or a linked cluster, or else its id.
+    pub fn cluster_name(&self, id: ClusterId) -> String {
+        let (catalog, own) = (self.catalog(), self.node.cluster());
+        let known = catalog.link_by_id(id).map(|link| &link.peer).or((id == own.id).then_some(own));
+        known.map_or_else(|| id.to_string(), |cluster| cluster.name.to_string())
+    }
+
     /// This cluster's facts, as stored in `node.json`.
     pub fn cluster(&self) -> ClusterFacts {
         self.node.cluster().clone()
@@ -98,4 +164,26 @@ impl GatewayState {
         let revoked = catalog.revoked().map(|revoked| revoked.revocation.clone()).collect();
         BundleView { trust_domain, roots, revoked }
     }
+
+    /// Whether linked clusters reach this gateway at an address that a sibling has too.
+    pub fn is_load_balanced(&self) -> bool {
+        self.node.facts().shares_link_addr(&self.gateways())
+    }
+
+    /// Sends `message` to each connected sibling that serves sidecars. Returns those that did not
+    /// confirm it, such as older releases.
+    pub async fn tell_gateways(&self, peers: &ClusterPeers, message: PeerMessage) -> Vec<NodeId> {
+        let mut nodes = peers.connected();
+        nodes.retain(|node| self.role_of(*node) == Some(GatewayRole::Gateway));
+        let requests =
+            nodes.iter().map(|node| peers.request(*node, message.clone(), CONFIRM_TIMEOUT));
+        let replies = join_all(requests).await;
+        nodes.into_iter().zip(replies).filter(|(_, reply)| reply.is_err()).map(|r| r.0).collect()
+    }
+}
+
+/// Builds a registry command from `by` with the current time.
+pub fn command(by: &str, body: impl Into<CommandBody>) -> Command {
+    let by = by.chars().take(200).collect();
+    Command { at: causeway_runtime::clock::unix_now(), by, body: body.into() }
 }

@@ -1,0 +1,333 @@
+//! The live workloads of this cluster, and the sidecars that are attached to this gateway.
+
+use super::connection_limits::check_workload;
+use super::demand::RemoteDemand;
+use super::exposed::ExposedServices;
+use super::lost_workloads::LostWorkloads;
+use super::telemetry::SidecarStatuses;
+use super::trust::TrustReports;
+use super::{ChangeFeed, ClusterReplica, ConnectionLimitError, StateChange};
+use crate::ClusterPeers;
+use crate::node::LocalNode;
+use causeway_forwarder::Forwarder;
+use causeway_identity::{PeerTrust, VerifyError};
+use causeway_model::{Health, NodeId, ServiceName, SpiffeId, WorkloadId};
+use causeway_presence::{
+    Incarnation, PresenceConfig, PresenceEvent, PresenceTracker, RowError, WorkloadRow,
+};
+use causeway_wire::control::TrustReport;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// Maximum number of workloads or events processed per hold of the lock.
+const BATCH_SIZE: usize = 4096;
+/// How often to poll the forwarder for workloads that sent probes.
+pub(super) const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What changes together when a sidecar connects or goes.
+pub struct WorkloadTable {
+    /// The live workloads of this cluster.
+    pub presence: PresenceTracker,
+    /// Number of control connections from each sidecar.
+    pub attached: BTreeMap<WorkloadId, usize>,
+    /// Trust reports from the attached sidecars.
+    pub(super) trust_reports: TrustReports,
+    /// Workloads that disappeared without deregistering.
+    pub lost: LostWorkloads,
+    /// Services reachable without passing through their sidecar.
+    pub exposed: ExposedServices,
+}
+
+impl WorkloadTable {
+    fn new(node: &LocalNode) -> Self {
+        let (incarnation, config) = (Incarnation(node.incarnation()), PresenceConfig::default());
+        Self {
+            presence: PresenceTracker::new(node.id(), incarnation, config, Instant::now()),
+            attached: BTreeMap::new(),
+            trust_reports: TrustReports::default(),
+            lost: LostWorkloads::default(),
+            exposed: ExposedServices::default(),
+        }
+    }
+
+    /// Removes `workload` without recording it as lost.
+    fn deregister(&mut self, now: Instant, workload: WorkloadId) {
+        self.lost.deregister(workload);
+        self.presence.handle_deregister(now, workload);
+    }
+}
+
+/// Tracks the workloads of this cluster and publishes their changes.
+pub struct LiveWorkloads {
+    replica: Arc<ClusterReplica>,
+    forwarder: Forwarder,
+    changes: Arc<ChangeFeed>,
+    demand: Arc<RemoteDemand>,
+    statuses: Arc<Mutex<SidecarStatuses>>,
+    table: Mutex<WorkloadTable>,
+    work: Notify,
+}
+
+impl LiveWorkloads {
+    pub(super) fn new(
+        replica: Arc<ClusterReplica>,
+        forwarder: Forwarder,
+        changes: Arc<ChangeFeed>,
+        demand: Arc<RemoteDemand>,
+        statuses: Arc<Mutex<SidecarStatuses>>,
+    ) -> Self {
+        Self {
+            table: Mutex::new(WorkloadTable::new(&replica.node)),
+            work: Notify::new(),
+            replica,
+            forwarder,
+            changes,
+            demand,
+            statuses,
+        }
+    }
+
+    /// Locks the table for reading.
+    pub fn read(&self) -> impl Deref<Target = WorkloadTable> {
+        self.table.lock()
+    }
+
+    /// Passes an event to presence, such as a sibling's message, and publishes the effects.
+    pub fn update_presence<T>(&self, change: impl FnOnce(&mut PresenceTracker) -> T) -> T {
+        let result = change(&mut self.table.lock().presence);
+        self.wake();
+        result
+    }
+
+    /// Signals that presence has messages to send or a new deadline.
+    pub fn wake(&self) {
+        self.work.notify_one();
+    }
+
+    /// Records a new or changed registration.
+    pub fn attach(&self, row: WorkloadRow) -> Result<(), RowError> {
+        self.table.lock().presence.handle_attach(Instant::now(), row)?;
+        self.wake();
+        Ok(())
+    }
+
+    /// Records the health that `workload` reported for a service.
+    pub fn set_health(&self, workload: WorkloadId, service: &ServiceName, health: Health) {
+        self.table.lock().presence.handle_health(Instant::now(), workload, service, health);
+        self.wake();
+    }
+
+    /// Deregisters a workload that is shutting down.
+    pub fn deregister(&self, workload: WorkloadId) {
+        self.table.lock().deregister(Instant::now(), workload);
+        self.forwarder.remove_workload(workload);
+        self.wake();
+    }
+
+    /// Counts a control connection of `workload` until the guard is dropped.
+    pub fn track_attachment(
+        self: &Arc<Self>,
+        identity: &SpiffeId,
+        workload: WorkloadId,
+        peer_trust: Option<PeerTrust>,
+    ) -> Result<AttachmentGuard, ConnectionLimitError> {
+        let mut table = self.table.lock();
+        let open = table.attached.get(&workload).copied().unwrap_or(0);
+        check_workload(identity, workload, open)?;
+        table.attached.insert(workload, open + 1);
+        table.trust_reports.open(workload);
+        table.lost.open(workload, identity);
+        Ok(AttachmentGuard { workloads: self.clone(), workload, peer_trust })
+    }
+
+    /// Records activity on the control connection of `workload`.
+    pub fn mark_seen(&self, workload: WorkloadId) {
+        self.table.lock().presence.handle_seen(Instant::now(), workload);
+    }
+
+    /// Records that `workload` was issued an SVID for `key`.
+    pub fn record_renewal(&self, workload: WorkloadId, key: [u8; 32]) {
+        self.table.lock().presence.handle_renewed(Instant::now(), workload, key);
+        self.wake();
+    }
+
+    /// Whether a workload of this cluster is alive or may still reattach.
+    pub fn is_alive(&self, workload: WorkloadId) -> bool {
+        self.table.lock().presence.is_alive(workload)
+    }
+
+    /// Records a sidecar's trust report.
+    pub fn record_trust_report(&self, workload: WorkloadId, report: TrustReport) {
+        self.table.lock().trust_reports.report(workload, report);
+    }
+
+    /// Whether presence is synced with every responsive gateway of this cluster.
+    pub fn is_presence_synced(&self) -> bool {
+        let synced: BTreeSet<NodeId> = self
+            .table
+            .lock()
+            .presence
+            .peers()
+            .filter(|peer| peer.synced)
+            .map(|peer| peer.node)
+            .collect();
+        let paths = self.forwarder.paths();
+        let mut responsive =
+            paths.iter().filter(|path| path.cluster.is_none() && path.ports_alive > 0);
+        responsive.all(|path| synced.contains(&path.node))
+    }
+
+    /// Records which services of `workload` are reachable without passing through its sidecar.
+    pub fn set_exposed(&self, workload: WorkloadId, services: Vec<ServiceName>) {
+        self.table.lock().exposed.set(workload, services);
+    }
+
+    /// Deregisters the `selected` workloads that have no control connection.
+    pub(super) fn deregister_detached(&self, selected: impl Fn(&WorkloadRow) -> bool) {
+        let mut table = self.table.lock();
+        let rows = table.presence.local_rows().filter(|row| !row.attached && selected(row));
+        let gone: Vec<WorkloadId> = rows.map(|row| row.workload).collect();
+        gone.iter().for_each(|&workload| table.deregister(Instant::now(), workload));
+        drop(table);
+        gone.iter().for_each(|&workload| self.forwarder.remove_workload(workload));
+        self.wake();
+    }
+
+    /// Refreshes workloads from their probes. Uses the arrival time, so that polling does not
+    /// extend a lease.
+    pub(super) fn record_probes(&self) {
+        for seen in self.forwarder.recently_seen(PROBE_POLL_INTERVAL * 2).chunks(BATCH_SIZE) {
+            let mut table = self.table.lock();
+            seen.iter().for_each(|&(workload, at)| table.presence.handle_seen(at, workload));
+        }
+    }
+
+    /// Exchanges presence with siblings and publishes its events, until the future is dropped.
+    /// `apply` sees each batch of events before the sessions do, while the table is locked.
+    pub(super) async fn run(
+        &self,
+        peers: &ClusterPeers,
+        apply: impl Fn(&PresenceTracker, &[PresenceEvent]),
+    ) {
+        loop {
+            self.poll_presence(peers);
+            let due = self.publish_events(&apply);
+            let wait = due.map_or(Duration::from_millis(250), |due| {
+                due.saturating_duration_since(Instant::now())
+            });
+            tokio::select! {
+                () = self.work.notified() => {}
+                () = tokio::time::sleep(wait.min(Duration::from_millis(250))) => {}
+            }
+        }
+    }
+
+    fn poll_presence(&self, peers: &ClusterPeers) {
+        let mut table = self.table.lock();
+        table.presence.handle_timeout(Instant::now());
+        for node in peers.connected() {
+            while peers.has_capacity(node) {
+                let Some(message) = table.presence.poll_transmit_to(node) else { break };
+                peers.send_presence(node, &message);
+            }
+        }
+    }
+
+    /// Publishes presence events, to `apply` first. Returns the next presence deadline.
+    fn publish_events(
+        &self,
+        apply: impl Fn(&PresenceTracker, &[PresenceEvent]),
+    ) -> Option<Instant> {
+        loop {
+            let mut table = self.table.lock();
+            let events: Vec<PresenceEvent> =
+                std::iter::from_fn(|| table.presence.poll_event()).take(BATCH_SIZE).collect();
+            apply(&table.presence, &events);
+            let now = Instant::now();
+            for event in &events {
+                if let PresenceEvent::Gone(workload) = event
+                    && table.lost.handle_gone(now, *workload)
+                {
+                    self.statuses.lock().mark_lost(now, *workload);
+                }
+            }
+            let due = table.presence.poll_timeout();
+            drop(table);
+            let last = events.len() < BATCH_SIZE;
+            let mut services = Vec::new();
+            for event in events {
+                match event {
+                    PresenceEvent::Up(_) | PresenceEvent::Changed(_) => {}
+                    PresenceEvent::Gone(workload) => {
+                        self.changes.notify(StateChange::WorkloadGone(workload))
+                    }
+                    PresenceEvent::ServiceChanged(service) => services.push(service),
+                }
+            }
+            if !services.is_empty() {
+                self.changes.notify_services(services);
+            }
+            if last {
+                return due;
+            }
+        }
+    }
+}
+
+/// Counts a control connection of an attached sidecar until dropped.
+pub struct AttachmentGuard {
+    workloads: Arc<LiveWorkloads>,
+    workload: WorkloadId,
+    /// Trust status of the sidecar's newest known SVID.
+    peer_trust: Option<PeerTrust>,
+}
+
+impl AttachmentGuard {
+    /// Records a newly issued SVID.
+    pub fn record_renewal(&mut self, peer_trust: PeerTrust) {
+        self.peer_trust = Some(peer_trust);
+    }
+
+    /// Whether the sidecar's newest SVID is revoked, so that it cannot reconnect.
+    fn is_revoked(&self) -> bool {
+        let check =
+            |peer_trust: &PeerTrust| self.workloads.replica.node.bundles().check_trust(peer_trust);
+        let revoked = |error| {
+            matches!(error, VerifyError::Revoked { .. } | VerifyError::SignerRevoked { .. })
+        };
+        self.peer_trust.as_ref().and_then(|peer_trust| check(peer_trust).err()).is_some_and(revoked)
+    }
+}
+
+impl Drop for AttachmentGuard {
+    fn drop(&mut self) {
+        let (now, revoked) = (Instant::now(), self.is_revoked());
+        let mut table = self.workloads.table.lock();
+        let Some(count) = table.attached.get_mut(&self.workload) else { return };
+        *count -= 1;
+        if *count > 0 {
+            return;
+        }
+        table.attached.remove(&self.workload);
+        table.trust_reports.close(self.workload);
+        table.exposed.forget(self.workload);
+        if revoked {
+            table.deregister(now, self.workload);
+        } else {
+            table.lost.close(now, self.workload);
+            table.presence.handle_detach(now, self.workload);
+        }
+        // Under the lock, so that it cannot erase the demand of a new connection.
+        self.workloads.demand.remove(self.workload);
+        drop(table);
+        if revoked {
+            self.workloads.forwarder.remove_workload(self.workload);
+        }
+        self.workloads.wake();
+        self.workloads.demand.publish();
+    }
+}
