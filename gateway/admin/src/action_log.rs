@@ -46,7 +46,7 @@ impl ActionLog {
             }
         };
         state.tasks.spawn("audit log", async move {
-            stop.run_until_cancelled(write).await;
+            stop.run_until_cancelled(Box::pin(write)).await;
         });
         Self { queue, last: Arc::default() }
     }

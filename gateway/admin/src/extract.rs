@@ -149,17 +149,14 @@ pub(crate) fn seconds(
     }
 }
 
-/// Validates the `limit` parameter of a list, using `default` if it is absent.
-pub(crate) fn page_limit(
-    given: Option<usize>,
-    default: usize,
-    max: usize,
-) -> Result<usize, ApiError> {
+/// Validates a count from 1 to `max`, using `default` if it is absent.
+pub(crate) fn in_range<N>(field: &str, given: Option<N>, default: N, max: N) -> Result<N, ApiError>
+where
+    N: Copy + Display + PartialOrd + From<u8>,
+{
     match given.unwrap_or(default) {
-        limit if (1..=max).contains(&limit) => Ok(limit),
-        limit => {
-            Err(ApiError::invalid("limit", format!("{limit} is out of range: expected 1 to {max}")))
-        }
+        n if (N::from(1)..=max).contains(&n) => Ok(n),
+        n => Err(ApiError::invalid(field, format!("{n} is out of range: expected 1 to {max}"))),
     }
 }
 

@@ -25,60 +25,89 @@ mod trace_path;
 mod workloads;
 
 use crate::action_log::ActionLog;
-use axum::routing::{delete, get, post, put};
-use axum::{Extension, Router};
+use crate::diagnosis::{self, DiagnosisCache};
+use axum::{Extension, Router, routing};
 use causeway_gateway_state::{ClusterPeers, GatewayState};
+use std::sync::Arc;
+use tokio::sync::Mutex;
 
 /// Returns all routes, without authorization. `peers` is used to query other gateways.
 pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<GatewayState> {
-    let with_peers = (state.clone(), peers);
-    Router::new()
-        .route("/v1/status", get(status::show))
-        .route("/v1/services", get(services::list))
-        .route("/v1/services/{service}", get(services::show))
-        .route("/v1/resolve/{service}", get(services::resolve))
-        .route("/v1/workloads", get(workloads::list))
-        .route("/v1/gateways", get(gateways::list))
-        .route("/v1/gateways/{node}", get(gateways::show).delete(gateways::remove))
-        .route("/v1/gateways/{node}/drain", put(gateways::drain))
-        .route("/v1/advertised", put(gateways::advertise))
-        .route("/v1/tokens", get(tokens::list).post(tokens::create))
-        .route("/v1/tokens/{id}", delete(tokens::revoke))
-        .route("/v1/links", get(links::list))
-        .route("/v1/links/invite", post(links::invite))
-        .route("/v1/links/accept", post(links::accept))
-        .route("/v1/links/{cluster}", get(links::show).delete(links::remove))
-        .route("/v1/links/{cluster}/pause", put(links::pause))
-        .route("/v1/links/{cluster}/policy", put(links::policy))
-        .route("/v1/exports", get(exports::list))
-        .route("/v1/exports/{service}", put(exports::put).delete(exports::delete))
-        .route("/v1/backup", get(backup::download))
-        .route("/v1/ca", get(certificate_authority::show))
-        .route("/v1/ca/rotate", post(certificate_authority::rotate))
-        .route("/v1/ca/activate", post(certificate_authority::activate))
-        .route("/v1/ca/roots/{root}", delete(certificate_authority::drop_root))
-        .route(
-            "/v1/revocations",
-            get(revocations::list).post(revocations::revoke).delete(revocations::reinstate),
-        )
-        .merge(crate::diagnosis::routes(state, with_peers.1.clone()))
-        .route("/v1/stats", get(stats::list))
-        .route("/v1/stats/{service}", get(stats::show))
-        .route("/v1/edges", get(stats::edges))
-        .route("/v1/sidecars", get(stats::sidecars))
-        .route("/v1/tap", get(tap::poll).with_state(with_peers.clone()))
-        .route("/v1/log-level", put(log_level::set).with_state(with_peers.clone()))
-        .route("/v1/trace-path", get(trace_path::trace))
-        .route("/v1/links/{cluster}/bench", post(link_bench::run))
-        .route("/v1/audit", get(audit::list))
-        .route("/v1/credentials", get(credentials::list).post(credentials::create))
-        .route("/v1/credentials/{name}", delete(credentials::revoke))
-        .route("/v1/access/test", post(access::test_access))
-        .route("/v1/access/report", get(access::report).with_state(with_peers))
-        .route("/v1/apply", post(documents::apply))
-        .route("/v1/assignments", put(assignments::store).patch(assignments::store))
-        .route("/v1/descriptions", get(descriptions::show).put(descriptions::replace))
-        .route("/v1/resources/{kind}", get(documents::list))
-        .route("/v1/resources/{kind}/{name}", get(documents::show).delete(documents::remove))
+    route_operations()
+        .layer(Extension(peers))
         .layer(Extension(ActionLog::start(state)))
+        .layer(Extension(Arc::new(Mutex::new(DiagnosisCache::default()))))
+}
+
+/// Builds the router and the API reference from one table. The reference takes the types of
+/// queries, bodies and responses from each handler's signature.
+macro_rules! operations {
+    ($($method:ident $path:literal => $handler:path, $summary:literal;)*) => {
+        fn route_operations() -> Router<GatewayState> {
+            Router::new()$(.route($path, routing::$method($handler)))*
+        }
+
+        #[cfg(test)]
+        fn describe_operations(api: &mut tests::openapi::OpenApiBuilder) {
+            $(api.add(stringify!($method), $path, $summary, $handler);)*
+        }
+    };
+}
+
+operations! {
+    get "/v1/status" => status::show, "Show this gateway and its cluster";
+    get "/v1/services" => services::list, "List or watch services";
+    get "/v1/services/{service}" => services::show, "Show a service in detail";
+    get "/v1/resolve/{service}" => services::resolve, "Find the offers of a service";
+    get "/v1/workloads" => workloads::list, "List live workloads";
+    get "/v1/gateways" => gateways::list, "List gateways";
+    get "/v1/gateways/{node}" => gateways::show, "Show a gateway";
+    delete "/v1/gateways/{node}" => gateways::remove, "Remove a gateway";
+    put "/v1/gateways/{node}/drain" => gateways::drain, "Drain or undrain a gateway";
+    put "/v1/advertised" => gateways::advertise, "Set this gateway's addresses for links";
+    get "/v1/tokens" => tokens::list, "List join tokens and invites";
+    post "/v1/tokens" => tokens::create, "Create a join token";
+    delete "/v1/tokens/{id}" => tokens::revoke, "Revoke a join token or an invite";
+    get "/v1/links" => links::list, "List links";
+    post "/v1/links/invite" => links::invite, "Invite another cluster";
+    post "/v1/links/accept" => links::accept, "Accept an invite";
+    get "/v1/links/{cluster}" => links::show, "Show a link";
+    delete "/v1/links/{cluster}" => links::remove, "Remove a link";
+    put "/v1/links/{cluster}/pause" => links::pause, "Pause or resume a link";
+    put "/v1/links/{cluster}/policy" => links::policy, "Change the policy of a link";
+    post "/v1/links/{cluster}/bench" => link_bench::run, "Measure a link";
+    get "/v1/exports" => exports::list, "List exports";
+    put "/v1/exports/{service}" => exports::put, "Export a service";
+    delete "/v1/exports/{service}" => exports::delete, "Remove an export";
+    get "/v1/backup" => backup::download, "Download a file for `causeway restore`";
+    get "/v1/ca" => certificate_authority::show, "Show the certificate authority";
+    post "/v1/ca/rotate" => certificate_authority::rotate, "Start a root rotation";
+    post "/v1/ca/activate" => certificate_authority::activate, "Activate the announced root now";
+    delete "/v1/ca/roots/{root}" => certificate_authority::drop_root, "Stop trusting a root";
+    get "/v1/revocations" => revocations::list, "List revocations";
+    post "/v1/revocations" => revocations::revoke, "Revoke certificates";
+    delete "/v1/revocations" => revocations::reinstate, "Remove a revocation";
+    get "/v1/check" => diagnosis::check, "Run all checks";
+    get "/v1/diagnose" => diagnosis::diagnose, "Rank the causes of what is broken or slow";
+    get "/v1/stats" => stats::list, "List traffic by service";
+    get "/v1/stats/{service}" => stats::show, "Show the traffic of a service";
+    get "/v1/edges" => stats::edges, "List traffic by caller and service";
+    get "/v1/sidecars" => stats::sidecars, "List the status of sidecars";
+    get "/v1/tap" => tap::poll, "Poll for individual requests";
+    put "/v1/log-level" => log_level::set, "Change a log filter for a while";
+    get "/v1/trace-path" => trace_path::trace, "Trace the path of a call";
+    get "/v1/audit" => audit::list, "List audit entries, newest first";
+    get "/v1/credentials" => credentials::list, "List credentials";
+    post "/v1/credentials" => credentials::create, "Create a credential";
+    delete "/v1/credentials/{name}" => credentials::revoke, "Revoke a credential";
+    post "/v1/access/test" => access::test_access, "Evaluate access policies for a call";
+    get "/v1/access/report" => access::report, "Show what dry-run policies would have refused";
+    post "/v1/apply" => documents::apply, "Apply documents, or plan their changes";
+    put "/v1/assignments" => assignments::store, "Replace the platform's assignments";
+    patch "/v1/assignments" => assignments::store, "Update the platform's assignments";
+    get "/v1/descriptions" => descriptions::show, "List linked clusters' service descriptions";
+    put "/v1/descriptions" => descriptions::replace, "Replace this cluster's service descriptions";
+    get "/v1/resources/{kind}" => documents::list, "List the documents of a kind";
+    get "/v1/resources/{kind}/{name}" => documents::show, "Show a document";
+    delete "/v1/resources/{kind}/{name}" => documents::remove, "Delete a document";
 }

@@ -3,12 +3,13 @@
 //! No I/O: ids, secrets and the time are arguments. The admin API proposes the command, and
 //! `causeway-gateway-sessions` verifies presented tokens.
 
+use crate::error::ApiError;
+use crate::extract::{in_range, parse_field, seconds};
 use causeway_api::{CreateTokenRequest as Request, MAX_TOKEN_USES};
 use causeway_catalog::{CreateToken, ServiceDeclaration, TokenKind, TokenVerifier};
-use causeway_gateway_state::REGISTRY_NOT_RECEIVED;
 use causeway_model::{
-    ClusterFacts, GatewayFacts, GatewayRole, HostPort, Label, NodeId, ParseError, PortSet,
-    ServiceName, ServicePort, SpiffeId, TrustDomain, account,
+    ClusterFacts, GatewayFacts, GatewayRole, HostPort, NodeId, ParseError, PortSet, ServicePort,
+    SpiffeId, TrustDomain, account,
 };
 use causeway_wire::join_token::{JoinScope, JoinToken, MAX_TOKEN, TokenCore};
 
@@ -22,74 +23,6 @@ const MAX_ADDRESSES: usize = 16;
 const DEFAULT_NAMESPACE: &str = "default";
 /// Account of a workload with no services and no explicit account.
 const DEFAULT_ACCOUNT: &str = "client";
-
-/// Why a token could not be created.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TokenRequestError {
-    /// A name, port or list is malformed.
-    #[error("{error}")]
-    Parse {
-        /// The request field.
-        field: &'static str,
-        /// The parse error.
-        error: ParseError,
-    },
-    /// A number is out of range.
-    #[error("{given} is out of range: use 1 to {max}")]
-    OutOfRange {
-        /// The request field.
-        field: &'static str,
-        /// The given value.
-        given: u64,
-        /// The maximum.
-        max: u64,
-    },
-    /// A service is listed twice.
-    #[error("service {0} is listed twice: list it once with all its ports (NAME:PORT,PORT)")]
-    DuplicateService(ServiceName),
-    /// A workload-only field was set for a gateway or forwarder.
-    #[error(
-        "a {role} serves no services and gets its identity from the cluster: omit this, or use \
-         role workload"
-    )]
-    WorkloadOnly {
-        /// The request field.
-        field: &'static str,
-        /// The requested role.
-        role: GatewayRole,
-    },
-    /// The token would contain no address.
-    #[error(
-        "no gateway of this cluster has an address for sidecars and other gateways: start one with \
-         --advertise HOST:PORT, or with a --listen address that is not a wildcard"
-    )]
-    NoAddress,
-    /// The local replica is empty.
-    #[error("{REGISTRY_NOT_RECEIVED}")]
-    NotReady,
-}
-
-impl TokenRequestError {
-    /// The invalid request field, or `None` if the request is not at fault.
-    pub(crate) fn field(&self) -> Option<&'static str> {
-        match self {
-            Self::Parse { field, .. }
-            | Self::OutOfRange { field, .. }
-            | Self::WorkloadOnly { field, .. } => Some(field),
-            Self::DuplicateService(_) => Some("services"),
-            Self::NoAddress | Self::NotReady => None,
-        }
-    }
-
-    /// Stable reason code.
-    pub(crate) fn reason(&self) -> &'static str {
-        match self {
-            Self::NoAddress => "no-address",
-            Self::NotReady => "not-ready",
-            _ => "invalid-request",
-        }
-    }
-}
 
 /// A validated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,61 +41,44 @@ pub(crate) struct TokenSeed {
 }
 
 /// Validates `request` for the cluster of trust domain `own`.
-pub(crate) fn plan(
-    request: &Request,
-    own: &TrustDomain,
-) -> Result<JoinTokenPlan, TokenRequestError> {
+pub(crate) fn plan(request: &Request, own: &TrustDomain) -> Result<JoinTokenPlan, ApiError> {
     let kind = match request.role.as_str() {
         "workload" => workload(request, own)?,
         "gateway" => gateway(request, GatewayRole::Gateway)?,
         "forwarder" => gateway(request, GatewayRole::Forwarder)?,
         other => return Err(invalid_role(other)),
     };
-    let uses = request.uses.unwrap_or(1);
-    check_range("uses", uses.into(), MAX_TOKEN_USES.into())?;
-    let ttl = request.ttl_seconds.unwrap_or(DEFAULT_TTL_SECS);
-    check_range("ttl_seconds", ttl, MAX_TTL_SECS)?;
+    let uses = in_range("uses", request.uses, 1, MAX_TOKEN_USES)?;
+    let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_TTL_SECS, MAX_TTL_SECS)?;
     Ok(JoinTokenPlan { kind, uses, ttl })
 }
 
-fn invalid_role(role: &str) -> TokenRequestError {
+fn invalid_role(role: &str) -> ApiError {
     let error = ParseError::new("role", role, "expected workload, gateway or forwarder");
-    TokenRequestError::Parse { field: "role", error }
+    ApiError::invalid("role", error)
 }
 
-fn check_range(field: &'static str, given: u64, max: u64) -> Result<(), TokenRequestError> {
-    if (1..=max).contains(&given) {
-        Ok(())
-    } else {
-        Err(TokenRequestError::OutOfRange { field, given, max })
-    }
-}
-
-fn workload(request: &Request, own: &TrustDomain) -> Result<TokenKind, TokenRequestError> {
+fn workload(request: &Request, own: &TrustDomain) -> Result<TokenKind, ApiError> {
     let mut services: Vec<ServiceDeclaration> = Vec::new();
     for text in &request.services {
-        let service = parse_declaration(text)
-            .map_err(|error| TokenRequestError::Parse { field: "services", error })?;
+        let service =
+            parse_declaration(text).map_err(|error| ApiError::invalid("services", error))?;
         if services.iter().any(|known| known.name == service.name) {
-            return Err(TokenRequestError::DuplicateService(service.name));
+            let cause = format!(
+                "service {} is listed twice: list it once with all its ports (NAME:PORT,PORT)",
+                service.name
+            );
+            return Err(ApiError::invalid("services", cause));
         }
         services.push(service);
     }
-    let first = services.first().map(|service| &service.name);
-    let namespace = label(
-        "namespace",
-        request.namespace.as_deref(),
-        first.map(ServiceName::namespace),
-        DEFAULT_NAMESPACE,
-    )?;
-    let given = request.account.as_deref().map(account::parse).transpose();
-    let given = given.map_err(|error| TokenRequestError::Parse { field: "account", error })?;
-    let account = label(
-        "account",
-        given.as_ref().map(Label::as_str),
-        first.map(ServiceName::service),
-        DEFAULT_ACCOUNT,
-    )?;
+    let (namespace, account) = match services.first() {
+        Some(first) => (first.name.namespace().as_str(), first.name.service().as_str()),
+        None => (DEFAULT_NAMESPACE, DEFAULT_ACCOUNT),
+    };
+    let namespace = parse_field("namespace", request.namespace.as_deref().unwrap_or(namespace))?;
+    let account = request.account.as_deref().map_or_else(|| account.parse(), account::parse);
+    let account = account.map_err(|error| ApiError::invalid("account", error))?;
     Ok(TokenKind::Workload { identity: SpiffeId::workload(own, &namespace, &account), services })
 }
 
@@ -178,30 +94,20 @@ fn parse_declaration(text: &str) -> Result<ServiceDeclaration, ParseError> {
     })
 }
 
-fn label(
-    field: &'static str,
-    given: Option<&str>,
-    first: Option<&Label>,
-    otherwise: &str,
-) -> Result<Label, TokenRequestError> {
-    match (given, first) {
-        (Some(text), _) => text.parse(),
-        (None, Some(first)) => Ok(first.clone()),
-        (None, None) => otherwise.parse(),
-    }
-    .map_err(|error| TokenRequestError::Parse { field, error })
-}
-
-fn gateway(request: &Request, role: GatewayRole) -> Result<TokenKind, TokenRequestError> {
+fn gateway(request: &Request, role: GatewayRole) -> Result<TokenKind, ApiError> {
     let given = [
         ("services", !request.services.is_empty()),
         ("namespace", request.namespace.is_some()),
         ("account", request.account.is_some()),
     ];
-    match given.into_iter().find(|(_, given)| *given) {
-        Some((field, _)) => Err(TokenRequestError::WorkloadOnly { field, role }),
-        None => Ok(TokenKind::Gateway { role }),
-    }
+    let Some((field, _)) = given.into_iter().find(|(_, given)| *given) else {
+        return Ok(TokenKind::Gateway { role });
+    };
+    let cause = format!(
+        "a {role} serves no services and gets its identity from the cluster: omit this, or use \
+         role workload"
+    );
+    Err(ApiError::invalid(field, cause))
 }
 
 /// The addresses for a token: all of `own`, then those of the other signing gateways, interleaved.
@@ -233,9 +139,12 @@ pub(crate) fn mint(
     root_fingerprint: [u8; 32],
     gateways: Vec<HostPort>,
     seed: &TokenSeed,
-) -> Result<(JoinToken, CreateToken), TokenRequestError> {
+) -> Result<(JoinToken, CreateToken), ApiError> {
     if gateways.is_empty() {
-        return Err(TokenRequestError::NoAddress);
+        let message = "no gateway of this cluster has an address for sidecars and other gateways: \
+            start one with --advertise HOST:PORT, or with a --listen address that is not a \
+            wildcard";
+        return Err(ApiError::from_reason("no-address", message));
     }
     let core = TokenCore {
         id: seed.id,

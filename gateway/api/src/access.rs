@@ -1,11 +1,12 @@
 //! Types for testing access policies and for dry-run reports.
 
 use crate::error::ApiWarning;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Request to evaluate access for a caller.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AccessTestRequest {
     /// The caller: a SPIFFE ID, `NAMESPACE/ACCOUNT` in this cluster, or the IP address of an
@@ -14,12 +15,11 @@ pub struct AccessTestRequest {
     /// `SERVICE.NAMESPACE:PORT`, with `/udp` for a UDP port.
     pub to: String,
     /// The HTTP request to evaluate. Without one, an opaque connection is evaluated.
-    #[serde(default)]
     pub request: Option<HttpTestRequest>,
 }
 
 /// The HTTP request of an access test.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpTestRequest {
     /// Request method.
@@ -47,7 +47,7 @@ impl Default for HttpTestRequest {
 }
 
 /// Result of an access test.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccessTestResponse {
     /// Registry revision used for the evaluation.
     pub revision: u64,
@@ -66,7 +66,7 @@ pub struct AccessTestResponse {
 }
 
 /// An access decision and its cause.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccessTestDecision {
     /// Whether access is allowed.
     pub allowed: bool,
@@ -80,7 +80,7 @@ pub struct AccessTestDecision {
 }
 
 /// A rule of an access policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccessRuleRef {
     /// The policy.
     pub policy: String,
@@ -91,7 +91,7 @@ pub struct AccessRuleRef {
 }
 
 /// What dry-run access policies would have refused.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccessReport {
     /// Dry-run policies, ordered by name.
     pub policies: Vec<DryRunPolicyInfo>,
@@ -104,7 +104,7 @@ pub struct AccessReport {
 }
 
 /// An access policy in dry-run mode.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DryRunPolicyInfo {
     /// Policy name.
     pub policy: String,
@@ -116,7 +116,7 @@ pub struct DryRunPolicyInfo {
 }
 
 /// A caller that dry-run access policies would have refused.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DryRunRefusalInfo {
     /// The service that was called.
     pub service: String,

@@ -1,6 +1,7 @@
 //! Types with which a platform controller assigns services to workloads.
 
 use causeway_model::inventory::InventoryUpdate;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,7 +9,7 @@ use std::net::IpAddr;
 /// Assignments of services to instances. `PUT` replaces all assignments. `PATCH` updates only the
 /// listed instances, and fails with `assignments-unknown` if the gateway has no full set from the
 /// last 30 seconds. An empty `PATCH` within that time keeps the set alive.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AssignmentsRequest {
     /// Platform revision of this data. Sidecars follow the gateway with the newest revision.
@@ -28,7 +29,7 @@ pub struct AssignmentsRequest {
 
 /// A port on which an instance accepts connections for a service, as a proxy for clients without a
 /// sidecar.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListenerAssignment {
     /// The port to listen on.
@@ -40,7 +41,7 @@ pub struct ListenerAssignment {
 }
 
 /// A service assigned to an instance.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceAssignment {
     /// `SERVICE.NAMESPACE`.
@@ -52,7 +53,7 @@ pub struct ServiceAssignment {
 }
 
 /// Maps a service port to the application's port.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PortAssignment {
     /// The port that clients use, such as `80/http`.

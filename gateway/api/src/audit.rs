@@ -1,18 +1,18 @@
 //! Types for the audit log.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Query parameters of `/v1/audit`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 pub struct AuditQuery {
     /// Maximum number of entries. Defaults to 50; at most 1,000.
-    #[serde(default)]
     pub limit: Option<usize>,
 }
 
 /// An applied or refused change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntryInfo {
     /// Registry revision of the entry.
     pub revision: u64,

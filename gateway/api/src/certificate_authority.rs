@@ -1,15 +1,15 @@
 //! Types for the certificate authority and root rotation.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The cluster's certificate authority.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CaInfo {
     /// The trust domain.
     pub trust_domain: String,
     /// Gateway addresses and root fingerprints for `causeway sidecar --pin`. Not a secret. `None`
     /// while no gateway advertises an address.
-    #[serde(default)]
     pub pin: Option<String>,
     /// Trusted roots, the signing root first.
     pub roots: Vec<CaRootInfo>,
@@ -26,7 +26,7 @@ pub struct CaInfo {
 }
 
 /// A root certificate.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CaRootInfo {
     /// SHA-256 fingerprint.
     pub fingerprint: String,
@@ -41,23 +41,20 @@ pub struct CaRootInfo {
 }
 
 /// Request to start a root rotation.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 pub struct RotateRequest {
     /// How long the old root stays trusted after the last connected user has left it, in seconds.
     /// Defaults to 25 hours; at most 90 days.
-    #[serde(default)]
     pub keep_seconds: Option<u64>,
     /// Certificate chain of an operator-provided CA (PEM): signer first, root last.
-    #[serde(default)]
     pub certificates: Option<String>,
     /// The signer's private key (PEM, PKCS#8 or SEC1, not encrypted).
-    #[serde(default)]
     pub key: Option<String>,
 }
 
 /// Response to a started rotation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RotateResponse {
     /// SHA-256 of the announced root.
     pub root: String,

@@ -1,9 +1,10 @@
 //! Results of diagnostic checks, and their constructors.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Result of one diagnostic check.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CheckResult {
     /// What was checked.
     pub name: String,

@@ -1,9 +1,10 @@
 //! Types for admin credentials.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request to create a credential for a person or a program.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateCredentialRequest {
     /// Name of the holder, as shown in the audit log. Must be a DNS label.
@@ -12,12 +13,11 @@ pub struct CreateCredentialRequest {
     /// cluster trusts.
     pub role: String,
     /// Lifetime, in seconds. Defaults to 90 days; at most 366 days.
-    #[serde(default)]
     pub ttl_seconds: Option<u64>,
 }
 
 /// A newly created credential.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CreatedCredential {
     /// Credential ID.
     pub id: String,
@@ -28,7 +28,7 @@ pub struct CreatedCredential {
 }
 
 /// A credential in the registry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CredentialInfo {
     /// Name of the holder. `gateways` is the shared credential that gateways write into their
     /// hosts' contexts.

@@ -1,12 +1,13 @@
 //! Descriptions of exported services that the platforms of linked clusters exchange.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Replaces the local platform's service descriptions. Gateways treat them as opaque and forward
 /// them to the clusters that each service is exported to.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DescriptionsRequest {
     /// Platform revision of this data.

@@ -1,9 +1,10 @@
 //! Types for the ranked causes of what is broken or slow.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What is wrong in this cluster, its links and the services that it uses.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnosis {
     /// The responding gateway's cluster.
     pub cluster: String,
@@ -16,7 +17,7 @@ pub struct Diagnosis {
 }
 
 /// One cause.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DiagnosedCause {
     /// A stable name, such as `dead-gateway` or `failing-service`.
     pub reason: String,
@@ -43,7 +44,7 @@ pub struct DiagnosedCause {
 }
 
 /// Something that would be a cause of its own if no other explained it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CauseSymptom {
     /// As in [`DiagnosedCause`].
     pub reason: String,
@@ -54,7 +55,7 @@ pub struct CauseSymptom {
 }
 
 /// The part of the mesh that has a problem.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct CauseLocation {
     /// `service`, `endpoint`, `sidecar`, `gateway`, `link`, `registry`, `certificate` or `cluster`.
     pub kind: String,
@@ -65,6 +66,5 @@ pub struct CauseLocation {
     /// The service that it belongs to, if any.
     pub service: Option<String>,
     /// Its pod or host, if it has only one and that is known.
-    #[serde(default)]
     pub host: Option<String>,
 }

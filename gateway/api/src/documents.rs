@@ -1,6 +1,7 @@
 //! Types for resources: the desired state of a cluster as declarative documents.
 
 use crate::error::ApiWarning;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -11,10 +12,10 @@ pub const API_VERSION: &str = "causeway/v1";
 pub const MAX_DOCUMENTS: usize = 50_000;
 
 /// A resource with its desired (`spec`) and observed (`status`) state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResourceDocument {
-    /// [`API_VERSION`].
+    /// Always `causeway/v1`.
     pub api_version: String,
     /// The resource kind, such as `Service`, `AccessPolicy`, `Export` or `Link`.
     pub kind: String,
@@ -29,7 +30,7 @@ pub struct ResourceDocument {
 }
 
 /// Metadata of a resource.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResourceMetadata {
     /// Its name, unique within its kind.
@@ -37,11 +38,12 @@ pub struct ResourceMetadata {
 }
 
 /// Request to apply documents. If any is invalid, none is applied.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApplyRequest {
     /// The documents, each a [`ResourceDocument`]. Secrets in a `spec` are never echoed in
     /// responses.
+    #[schemars(with = "Vec<ResourceDocument>")]
     pub documents: Vec<Value>,
     /// Report what would change without changing anything.
     #[serde(default)]
@@ -49,14 +51,14 @@ pub struct ApplyRequest {
 }
 
 /// Results of an apply, in document order.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApplyResponse {
     /// One result per document.
     pub documents: Vec<AppliedDocument>,
 }
 
 /// Result for one document.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppliedDocument {
     /// Its kind.
     pub kind: String,
@@ -83,7 +85,7 @@ pub struct AppliedDocument {
 }
 
 /// The action that a document requires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ApplyAction {
     /// The resource is new.
@@ -95,7 +97,7 @@ pub enum ApplyAction {
 }
 
 /// How far applying a document got.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ApplyProgress {
     /// Dry run: nothing was applied.
@@ -109,7 +111,7 @@ pub enum ApplyProgress {
 }
 
 /// A field that changes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FieldChange {
     /// Location in the document, such as `spec.to`.
     pub path: String,
@@ -120,7 +122,7 @@ pub struct FieldChange {
 }
 
 /// Error body of a failed apply: a [`crate::ApiProblem`] with per-document details.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApplyProblem {
     /// Stable code: `invalid-documents`, or the registry's refusal reason.
     pub reason: String,
@@ -135,7 +137,7 @@ pub struct ApplyProblem {
 }
 
 /// A validation error in a document.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DocumentError {
     /// Zero-based index of the document in the request.
     pub document: usize,
@@ -154,7 +156,7 @@ pub struct DocumentError {
 }
 
 /// Pagination parameters for listing resources.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ResourceQuery {
     /// Page size. Defaults to 1,000; at most 10,000.
@@ -164,7 +166,7 @@ pub struct ResourceQuery {
 }
 
 /// Resources of one kind, ordered by name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ResourcePage {
     /// Registry revision of this page.
     pub revision: u64,
@@ -175,7 +177,7 @@ pub struct ResourcePage {
 }
 
 /// Reference information about a resource kind.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KindInfo {
     /// Name in documents, such as `Export`.
     pub name: String,

@@ -1,9 +1,14 @@
-//! Error and warning bodies.
+//! Bodies for success without data, errors and warnings.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Body of a successful response without data: `{}`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct EmptyResponse {}
+
 /// Body of an error response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiProblem {
     /// Stable, machine-readable error code.
     pub reason: String,
@@ -12,7 +17,7 @@ pub struct ApiProblem {
 }
 
 /// Input that was accepted but is probably a mistake.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiWarning {
     /// Stable code: `name-unknown`, `service-imported` (the service exists only in linked clusters)
     /// or `protocol-differs` (the port is declared with another protocol).
@@ -22,7 +27,6 @@ pub struct ApiWarning {
     /// The name found at that location.
     pub name: String,
     /// The closest existing name.
-    #[serde(default)]
     pub closest: Option<String>,
     /// Message for the operator: the problem and its effect.
     pub message: String,

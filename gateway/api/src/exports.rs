@@ -1,19 +1,35 @@
 //! Types for exporting services to linked clusters.
 
 use crate::error::ApiWarning;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request to export a service.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 pub struct ExportRequest {
     /// Target clusters; `None` means every linked cluster.
-    #[serde(default)]
     pub to: Option<Vec<String>>,
 }
 
+/// Query parameters for listing exports.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ConsistencyQuery {
+    /// Whether the response must reflect all committed changes.
+    pub consistent: bool,
+}
+
+/// Query parameters for removing an export.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UnexportQuery {
+    /// The cluster to withdraw it from. Defaults to all.
+    pub from: Option<String>,
+}
+
 /// An exported service.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ExportInfo {
     /// The service.
     pub service: String,

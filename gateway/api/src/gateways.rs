@@ -1,14 +1,14 @@
 //! Types for listing, draining and advertising gateways.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A gateway of the cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GatewayDetail {
     /// Node ID.
     pub node: String,
     /// Display name; not necessarily unique.
-    #[serde(default)]
     pub name: Option<String>,
     /// `gateway` or `forwarder`.
     pub role: String,
@@ -43,7 +43,7 @@ pub struct GatewayDetail {
 }
 
 /// Overrides the configured advertised addresses of the receiving gateway until it stops.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AdvertiseRequest {
     /// Addresses for gateways of linked clusters, as `HOST:PORT`.
@@ -51,9 +51,16 @@ pub struct AdvertiseRequest {
 }
 
 /// Drains or undrains a gateway.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
     /// `true` to drain, `false` to undrain.
     pub draining: bool,
+}
+
+/// Response to the removal of a gateway.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RemovedGateway {
+    /// Whether it has already left the registry's members.
+    pub left: bool,
 }

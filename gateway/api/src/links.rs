@@ -2,34 +2,32 @@
 
 use crate::error::ApiWarning;
 use causeway_model::StalePolicy;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request to create a link invite.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 pub struct InviteRequest {
     /// The only cluster that may accept.
-    #[serde(default)]
     pub for_cluster: Option<String>,
     /// Lifetime, in seconds. Defaults to 900.
-    #[serde(default)]
     pub ttl_seconds: Option<u64>,
 }
 
 /// Request to accept a link invite.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AcceptInviteRequest {
     /// The invite token.
     pub token: String,
     /// Namespaces in which the peer's services merge with local ones of the same name. Defaults to
     /// all.
-    #[serde(default)]
     pub merge_namespaces: Option<Vec<String>>,
 }
 
 /// A link to another cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LinkInfo {
     /// The linked cluster.
     pub cluster: String,
@@ -86,7 +84,7 @@ pub struct LinkInfo {
 }
 
 /// A path to a linked cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LinkPathInfo {
     /// A description, such as `transit via lhr`.
     pub name: String,
@@ -106,7 +104,7 @@ pub struct LinkPathInfo {
 }
 
 /// Pauses or resumes a link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PauseRequest {
     /// `true` to pause, `false` to resume.
@@ -114,30 +112,26 @@ pub struct PauseRequest {
 }
 
 /// Updates the policy of a link. Omitted fields keep their value.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 pub struct LinkPolicyRequest {
     /// Namespaces in which the peer's services merge with local ones of the same name; `*` means
     /// all.
-    #[serde(default)]
     pub merge_namespaces: Option<Vec<String>>,
     /// How the peer's services are treated while the link is stale.
-    #[serde(default)]
     pub stale: Option<StalePolicy>,
     /// Whether the peer may reach others through this cluster, and this cluster through the peer.
-    #[serde(default)]
     pub transit: Option<bool>,
 }
 
 /// A gateway of a linked cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LinkGatewayInfo {
     /// Node ID.
     pub node: String,
     /// Its address.
     pub addr: String,
     /// `udp`, or `tcp` while only the TCP fallback reaches it. Null while it does not respond.
-    #[serde(default)]
     pub transport: Option<String>,
     /// Whether other gateways have the same address. A load balancer then decides which respond.
     #[serde(default)]

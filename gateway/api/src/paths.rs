@@ -1,9 +1,10 @@
 //! Types for tracing the path of a call and for measuring a link.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Describes a call from a workload of this cluster.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TracePathQuery {
     /// The caller: `ACCOUNT.NAMESPACE`, a service that it serves, its SPIFFE ID or workload ID.
@@ -17,7 +18,7 @@ pub struct TracePathQuery {
 }
 
 /// The hops of a call, from the latest measurements. No request reaches the application.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PathTrace {
     /// The caller's SPIFFE ID.
     pub from: String,
@@ -28,7 +29,7 @@ pub struct PathTrace {
 }
 
 /// The path to a service's endpoints in one cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterPath {
     /// That cluster.
     pub cluster: String,
@@ -44,7 +45,7 @@ pub struct ClusterPath {
 }
 
 /// A process on the path. Unknown values are null.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PathHop {
     /// `client`, `gateway` or `server`.
     pub kind: String,
@@ -69,7 +70,7 @@ pub struct PathHop {
 }
 
 /// Measures a link by sending data to it at full speed.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LinkBenchRequest {
     /// For how long: 1 to 20 s. Defaults to 3.
@@ -77,7 +78,7 @@ pub struct LinkBenchRequest {
 }
 
 /// What one QUIC connection from this gateway to a linked one achieved.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LinkBenchResult {
     /// The linked cluster.
     pub cluster: String,

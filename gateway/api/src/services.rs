@@ -1,12 +1,13 @@
 //! Types for service queries, pages, details and watch events.
 
 use crate::error::ApiWarning;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// Query parameters of `/v1/services`. All offer filters must match the same offer.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceQuery {
     /// `SERVICE.NAMESPACE`, or `SERVICE` in any namespace. `*` is a wildcard in either part:
@@ -48,7 +49,7 @@ pub struct ServiceQuery {
 }
 
 /// Health of an offer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OfferHealth {
     /// At least one endpoint accepts new requests.
@@ -60,7 +61,7 @@ pub enum OfferHealth {
 }
 
 /// Where an offer comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OfferOrigin {
     /// This cluster.
@@ -70,7 +71,7 @@ pub enum OfferOrigin {
 }
 
 /// Sort order of services. Ties are ordered by name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceOrder {
     /// By namespace, then name.
@@ -118,7 +119,7 @@ impl ServiceOrder {
 }
 
 /// A page of services.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ServicePage {
     /// The responding gateway.
     pub node: String,
@@ -149,7 +150,7 @@ fn is_zero(number: &u64) -> bool {
 }
 
 /// A watch event, sent as one JSON object per line.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum ServiceEvent {
     /// Starts a full snapshot that ends at `synced`. Services that are not in it have been removed.
@@ -191,7 +192,7 @@ pub enum ServiceEvent {
 }
 
 /// A service across all clusters.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceInfo {
     /// `SERVICE.NAMESPACE`
     pub name: String,
@@ -213,7 +214,7 @@ impl ServiceInfo {
 }
 
 /// One cluster's offer of a service.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OfferInfo {
     /// The cluster.
     pub cluster: String,
@@ -240,7 +241,7 @@ pub struct OfferInfo {
 }
 
 /// An endpoint.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct EndpointInfo {
     /// Workload ID of the instance.
     pub workload: String,
@@ -255,7 +256,7 @@ pub struct EndpointInfo {
 }
 
 /// Full details of a service, as seen by one gateway.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceDetail {
     /// `SERVICE.NAMESPACE`
     pub name: String,
@@ -274,7 +275,7 @@ pub struct ServiceDetail {
 }
 
 /// The virtual address that applications use for a name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceVip {
     /// `SERVICE.NAMESPACE`, or `SERVICE.NAMESPACE@CLUSTER` when it is pinned to a cluster.
     pub name: String,
@@ -285,7 +286,7 @@ pub struct ServiceVip {
 }
 
 /// An offer and the paths to its cluster.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OfferDetail {
     /// The offer. A local offer lists up to 1,000 endpoints.
     #[serde(flatten)]
@@ -297,7 +298,7 @@ pub struct OfferDetail {
 }
 
 /// The link that an offer was imported over.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceLink {
     /// `up`, `stale` (unresponsive) or `down` (no peer gateway responds).
     pub state: String,
@@ -308,7 +309,7 @@ pub struct ServiceLink {
 }
 
 /// A gateway on the path to a cluster's endpoints.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PathGateway {
     /// Node ID.
     pub node: String,
@@ -321,7 +322,7 @@ pub struct PathGateway {
 }
 
 /// An offer that is excluded from its service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ExcludedOffer {
     /// The offering cluster.
     pub cluster: String,

@@ -1,9 +1,10 @@
 //! Types for the condition of sidecars, and for changing log filters.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The latest status of a sidecar in this cluster. Older releases send none.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SidecarInfo {
     /// Its workload ID.
     pub id: String,
@@ -32,7 +33,7 @@ pub struct SidecarInfo {
 }
 
 /// A connection between two sidecars.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SidecarPathInfo {
     /// The peer's cluster.
     pub cluster: String,
@@ -53,7 +54,7 @@ pub struct SidecarPathInfo {
 }
 
 /// A problem that a sidecar reports.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SidecarProblemInfo {
     /// A stable reason.
     pub reason: String,
@@ -64,7 +65,7 @@ pub struct SidecarProblemInfo {
 }
 
 /// Changes the log filter of some processes in this cluster for a while.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LogLevelRequest {
     /// `gateways`, a gateway's name or node ID, a workload ID, or a service for all its sidecars.
@@ -76,7 +77,7 @@ pub struct LogLevelRequest {
 }
 
 /// The processes that were told to change their log filter.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LogLevelResponse {
     /// Node IDs or workload IDs.
     pub processes: Vec<String>,

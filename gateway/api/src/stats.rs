@@ -1,9 +1,10 @@
 //! Types for traffic statistics. Rates and latencies cover the requested window.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Selects traffic statistics.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StatsQuery {
     /// Length of the window, in seconds: 2 to 3,600. Defaults to 60.
@@ -17,7 +18,7 @@ pub struct StatsQuery {
 }
 
 /// Rates, success and latency of some traffic.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TrafficSummary {
     /// HTTP and gRPC requests.
     pub requests: u64,
@@ -57,14 +58,13 @@ pub struct TrafficSummary {
     #[serde(default)]
     pub overdue_requests: u64,
     /// The age of the oldest waiting request, in milliseconds.
-    #[serde(default)]
     pub oldest_waiting_ms: Option<u64>,
     /// Why requests and connections failed, most frequent first.
     pub failures: Vec<FailureInfo>,
 }
 
 /// One cause of failures.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FailureInfo {
     /// A reason of the access log, `http-STATUS` or `grpc-STATUS`.
     pub reason: String,
@@ -78,7 +78,7 @@ pub struct FailureInfo {
 }
 
 /// The traffic of all known services, including idle ones, ordered by service and cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StatsResponse {
     /// The responding gateway's time, in Unix seconds.
     pub at: u64,
@@ -91,7 +91,7 @@ pub struct StatsResponse {
 }
 
 /// A cluster in [`StatsResponse`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStats {
     /// Its name.
     pub cluster: String,
@@ -106,7 +106,7 @@ pub struct ClusterStats {
 }
 
 /// The traffic of a service in one cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceStats {
     /// The service.
     pub service: String,
@@ -125,7 +125,7 @@ pub struct ServiceStats {
 }
 
 /// The calls from, to and within this cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EdgesResponse {
     /// As in [`StatsResponse`].
     pub window_seconds: u32,
@@ -134,7 +134,7 @@ pub struct EdgesResponse {
 }
 
 /// The calls of one identity to one service.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EdgeStats {
     /// The caller's SPIFFE ID.
     pub caller: String,
@@ -155,7 +155,7 @@ pub struct EdgeStats {
 }
 
 /// Everything about the traffic of one service.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceActivity {
     /// The service.
     pub service: String,
@@ -182,7 +182,7 @@ pub struct ServiceActivity {
 }
 
 /// The requests to a service that have one route rule or path.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RequestGroupStats {
     /// The rule, a pattern such as `GET /orders/{id}`, or `other` for those beyond a limit.
     pub name: String,
@@ -191,7 +191,7 @@ pub struct RequestGroupStats {
 }
 
 /// The traffic of one endpoint: as its sidecar saw it, or for remote ones as local callers did.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EndpointTraffic {
     /// Its workload ID.
     pub id: String,
@@ -206,7 +206,7 @@ pub struct EndpointTraffic {
 }
 
 /// One interval of a time series.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TrafficPoint {
     /// Its start, in Unix seconds.
     pub at: u64,

@@ -1,10 +1,11 @@
 //! Types for the status summary of a gateway.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Summary of a gateway and its cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StatusResponse {
     /// Cluster name.
     pub cluster: String,
@@ -54,7 +55,7 @@ pub struct StatusResponse {
 }
 
 /// Raft state of the registry.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RegistryInfo {
     /// `leader`, `follower`, `learner` or `candidate`.
     pub role: String,
@@ -73,7 +74,7 @@ pub struct RegistryInfo {
 }
 
 /// The forwarder's counters.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PacketTotals {
     /// Packets received.
     pub received: u64,
@@ -84,7 +85,7 @@ pub struct PacketTotals {
 }
 
 /// Summary of a link's state.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LinkSummary {
     /// The linked cluster.
     pub cluster: String,

@@ -1,9 +1,10 @@
 //! Types for watching individual requests.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Starts or renews a tap on this cluster's sidecars, and asks for its events. Poll once a second.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TapQuery {
     /// [`TapPage::next`] of the previous response. Without it, the response has no events.
@@ -25,7 +26,7 @@ pub struct TapQuery {
 }
 
 /// New events of a tap.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TapPage {
     /// Oldest first. A request within this cluster appears once for each side.
     pub events: Vec<TapEventInfo>,
@@ -36,7 +37,7 @@ pub struct TapPage {
 }
 
 /// A finished request or connection.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TapEventInfo {
     /// Its start, in Unix milliseconds.
     pub at_ms: u64,
@@ -75,7 +76,6 @@ pub struct TapEventInfo {
     /// Why it failed.
     pub failure: Option<String>,
     /// Who is responsible for that: `client`, `application`, `policy`, `mesh` or `network`.
-    #[serde(default)]
     pub party: Option<String>,
     /// Its trace ID, in hexadecimal.
     pub trace_id: Option<String>,

@@ -1,13 +1,14 @@
 //! Types for join tokens.
 
 use crate::error::ApiWarning;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of uses of a join token.
 pub const MAX_TOKEN_USES: u32 = 100_000;
 
 /// Request to create a join token.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateTokenRequest {
     /// `workload`, `gateway` or `forwarder`.
@@ -18,21 +19,17 @@ pub struct CreateTokenRequest {
     pub services: Vec<String>,
     /// Namespace of the identity. Defaults to that of the first service, or `default` without
     /// services.
-    #[serde(default)]
     pub namespace: Option<String>,
     /// Service account of the identity. Defaults to the name of the first service.
-    #[serde(default)]
     pub account: Option<String>,
     /// Maximum number of uses.
-    #[serde(default)]
     pub uses: Option<u32>,
     /// Lifetime, in seconds.
-    #[serde(default)]
     pub ttl_seconds: Option<u64>,
 }
 
 /// A newly created token.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CreatedToken {
     /// Token ID.
     pub id: String,
@@ -46,7 +43,7 @@ pub struct CreatedToken {
 }
 
 /// A token in the registry.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TokenInfo {
     /// Token ID.
     pub id: String,

@@ -1,9 +1,10 @@
 //! Types for listing workloads.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A live workload of the cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct WorkloadInfo {
     /// Workload ID of this instance.
     pub id: String,

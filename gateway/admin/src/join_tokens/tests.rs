@@ -68,25 +68,29 @@ fn services_declare_ports() {
 #[test]
 fn a_wrong_request_names_the_field() {
     let base = || workload_request(&["a.b"]);
-    let field = |request: Request| plan(&request, &own()).unwrap_err().field();
+    let field = |request: Request| {
+        let problem = plan(&request, &own()).unwrap_err().problem;
+        assert_eq!(problem.reason, "invalid-request");
+        problem.message.split_once(": ").unwrap().0.to_owned()
+    };
     for services in
         [&["a"][..], &["a.b:"], &["a.b:80/ftp"], &["a.b:80,80"], &["a.b", "a.b:80"], &["a.b:0"]]
     {
-        assert_eq!(field(workload_request(services)), Some("services"), "{services:?}");
+        assert_eq!(field(workload_request(services)), "services", "{services:?}");
     }
-    assert_eq!(field(Request { role: "admin".into(), ..base() }), Some("role"));
-    assert_eq!(field(Request { namespace: Some("A".into()), ..base() }), Some("namespace"));
-    assert_eq!(field(Request { account: Some(String::new()), ..base() }), Some("account"));
+    assert_eq!(field(Request { role: "admin".into(), ..base() }), "role");
+    assert_eq!(field(Request { namespace: Some("A".into()), ..base() }), "namespace");
+    assert_eq!(field(Request { account: Some(String::new()), ..base() }), "account");
     for uses in [0, 100_001] {
-        assert_eq!(field(Request { uses: Some(uses), ..base() }), Some("uses"));
+        assert_eq!(field(Request { uses: Some(uses), ..base() }), "uses");
     }
     for ttl in [0, MAX_TTL_SECS + 1] {
-        assert_eq!(field(Request { ttl_seconds: Some(ttl), ..base() }), Some("ttl_seconds"));
+        assert_eq!(field(Request { ttl_seconds: Some(ttl), ..base() }), "ttl_seconds");
     }
-    assert_eq!(field(Request { role: "gateway".into(), ..base() }), Some("services"));
+    assert_eq!(field(Request { role: "gateway".into(), ..base() }), "services");
     let named =
         Request { role: "forwarder".into(), account: Some("a".into()), ..Request::default() };
-    assert_eq!(field(named), Some("account"));
+    assert_eq!(field(named), "account");
 }
 
 #[test]
@@ -106,7 +110,7 @@ fn the_token_and_the_command_agree() {
     assert_eq!(token.join, JoinScope::Workload(vec!["payments.shop".parse().unwrap()]));
     assert_eq!(command.kind.to_string(), "workload spiffe://iad.mesh/ns/shop/sa/payments");
     assert_eq!(
-        mint(&plan, &facts(), [3; 32], Vec::new(), &fresh).unwrap_err().reason(),
+        mint(&plan, &facts(), [3; 32], Vec::new(), &fresh).unwrap_err().problem.reason,
         "no-address"
     );
 }
