@@ -8,14 +8,19 @@
 //! This crate owns the mesh's UDP sockets and QUIC settings. Certificates belong to
 //! `causeway-identity`, wire formats to `causeway-wire`, and the choice of peer to the caller.
 
+// Other systems only run the client commands, and leave the code for gateways unused.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
+
 mod close_reason;
 mod congestion;
 mod connection;
 pub mod endpoint;
 pub mod error;
 mod flow_control;
+#[cfg(target_os = "linux")]
 pub mod forward;
 pub mod frames;
+#[cfg(target_os = "linux")]
 pub mod gateway;
 mod happy_eyeballs;
 pub mod metrics;

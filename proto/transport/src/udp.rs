@@ -1,6 +1,7 @@
 //! Binds UDP sockets, and converts addresses between plain IPv4 and the mapped form that an IPv6
 //! socket uses for them (RFC 4291 section 2.5.5.2).
 
+#[cfg(target_os = "linux")]
 use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
@@ -24,8 +25,8 @@ pub(crate) enum PortUse {
 
 /// Binds a non-blocking socket to `addr`; `[::]` is dual-stack.
 pub(crate) fn bind(addr: SocketAddr, port_use: PortUse) -> io::Result<Socket> {
-    let socket =
-        Socket::new(Domain::for_address(addr), Type::DGRAM.nonblocking(), Some(Protocol::UDP))?;
+    let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
+    socket.set_nonblocking(true)?;
     if addr.is_ipv6() {
         socket.set_only_v6(!addr.ip().is_unspecified())?;
     }
@@ -43,12 +44,19 @@ pub(crate) fn enlarge_buffers(socket: &Socket) -> io::Result<()> {
 
 /// The largest UDP payload for the first hop from `local` to `to`, if there is a route. Later hops
 /// may allow less.
+#[cfg(target_os = "linux")]
 pub(crate) fn route_datagram_size(local: SocketAddr, to: SocketAddr) -> Option<u16> {
     // connecting a UDP socket sends nothing
     let socket = bind(SocketAddr::new(local.ip(), 0), PortUse::Exclusive).ok()?;
     socket.connect(&to.into()).ok()?;
     let mtu = if local.is_ipv4() { ip_mtu(&socket) } else { ipv6_mtu(&socket) };
     Some(u16::try_from(mtu.ok()?.saturating_sub(IP_AND_UDP_HEADERS)).unwrap_or(u16::MAX))
+}
+
+/// Only Linux reports the MTU of a route.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn route_datagram_size(_local: SocketAddr, _to: SocketAddr) -> Option<u16> {
+    None
 }
 
 /// The source address that the kernel selects for `to`, if there is a route. Nothing is sent.

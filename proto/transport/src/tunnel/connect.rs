@@ -216,6 +216,8 @@ fn require_alpn(protocol: Option<&[u8]>) -> io::Result<()> {
 fn tune(tcp: &TcpStream) {
     let socket = SockRef::from(tcp);
     let _ = socket.set_tcp_nodelay(true);
+    #[cfg(target_os = "linux")]
     let _ = socket.set_tcp_notsent_lowat(MAX_UNSENT);
+    #[cfg(target_os = "linux")]
     let _ = socket.set_tcp_congestion(b"bbr");
 }
