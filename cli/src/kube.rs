@@ -1,17 +1,22 @@
-//! Access to clusters on Kubernetes through `kubectl`, using only the user's kubeconfig.
+//! Access to clusters on Kubernetes, using only the user's kubeconfig.
 //!
 //! Kubernetes RBAC decides which credential Secret the user can read and whether port forwarding is
 //! allowed.
 
+mod client;
 mod credential;
+mod error;
 mod gateway;
+mod kubeconfig;
 mod kubectl;
-mod object;
+pub(crate) mod object;
 mod port_forward;
+mod verifier;
 
-pub(crate) use gateway::{INSTALLATION_SELECTOR, KubectlGatewayPod};
-pub(crate) use kubectl::{Kubectl, KubectlError, KubectlProcess};
-pub(crate) use object::{condition, container_statuses, items, label, text, timestamp};
+pub(crate) use client::{KubeClient, with_client};
+pub(crate) use error::KubeError;
+pub(crate) use gateway::{INSTALLATION_SELECTOR, SelectedGatewayPod};
+pub(crate) use kubectl::Kubectl;
 pub(crate) use port_forward::PortForward;
 
 use anyhow::Result;
@@ -20,7 +25,7 @@ use causeway_api::context::ContextFile;
 /// Flags that select a cluster on Kubernetes.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct KubeClusterArgs {
-    /// The kubeconfig context of a cluster on Kubernetes; uses kubectl to port-forward to a gateway
+    /// The kubeconfig context of a cluster on Kubernetes; forwards a port to a gateway
     #[arg(
         long, value_name = "CONTEXT", conflicts_with_all = ["context", "admin", "credential", "ca"]
     )]
@@ -33,11 +38,16 @@ pub(crate) struct KubeClusterArgs {
 /// Reads a credential and opens a port forward to a gateway in the kubeconfig context.
 pub(crate) fn connect(context: &str, namespace: &str) -> Result<(ContextFile, PortForward)> {
     let kubectl = Kubectl { context, namespace };
-    let gateway = KubectlGatewayPod::find(kubectl)?;
-    // Both steps are slow, so start the port forward before reading the credential.
-    let forwarding = PortForward::start(kubectl, &gateway.name)?;
-    let file = credential::read(kubectl, &gateway.prefix)?;
-    let (forward, port) = forwarding.wait_open(kubectl)?;
-    let file = ContextFile { admin: format!("https://127.0.0.1:{port}"), also: Vec::new(), ..file };
-    Ok((file, forward))
+    with_client(kubectl, async |client| {
+        let gateway = SelectedGatewayPod::find(client).await?;
+        // Both steps are slow, so they run concurrently.
+        let (file, forward) = tokio::join!(
+            credential::read(client, &gateway.prefix),
+            PortForward::open(client, &gateway.name),
+        );
+        let file = file?;
+        let (forward, port) = forward.map_err(|error| gateway::unreachable(kubectl, &error))?;
+        let admin = format!("https://127.0.0.1:{port}");
+        Ok((ContextFile { admin, also: Vec::new(), ..file }, forward))
+    })
 }

@@ -5,7 +5,7 @@ mod namespaces;
 
 use super::documents::{FileArgs, SourceDocument, write_manifests};
 use crate::error::CliError;
-use crate::kube::Kubectl;
+use crate::kube::{Kubectl, with_client};
 use crate::output;
 use anyhow::Result;
 use causeway_inject::{Error, InjectionResult, InjectionSettings, PinSource, inject};
@@ -95,7 +95,7 @@ impl Args {
     /// Builds the injection settings. Flags override the installation's values.
     fn settings(&self) -> Result<InjectionSettings> {
         let mut settings = match self.kubectl() {
-            Some(kubectl) => installation::settings(kubectl)?,
+            Some(kubectl) => with_client(kubectl, installation::settings)?,
             None => InjectionSettings::default(),
         };
         if let Some(image) = &self.image {

@@ -1,68 +1,65 @@
 //! Selects a gateway pod and derives the installation's name prefix from it.
 
+use super::client::KubeClient;
+use super::error::KubeError;
 use super::kubectl::Kubectl;
-use super::object::{container_statuses, items, text};
+use super::object::{container_statuses, name_of};
 use crate::error::CliError;
 use anyhow::Result;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Pod;
 
 /// Selects all pods of an installation.
-pub(crate) const INSTALLATION_SELECTOR: &str = "--selector=app.kubernetes.io/part-of=causeway";
+pub(crate) const INSTALLATION_SELECTOR: &str = "app.kubernetes.io/part-of=causeway";
 /// Selects the gateway pods. Pods from older charts lack the second label and are recognized by
 /// name.
 const GATEWAY_SELECTOR: &str =
-    "--selector=app.kubernetes.io/part-of=causeway,app.kubernetes.io/component=gateway";
+    "app.kubernetes.io/part-of=causeway,app.kubernetes.io/component=gateway";
 
 /// A gateway pod.
 #[derive(Clone, Debug)]
-pub(crate) struct KubectlGatewayPod {
+pub(crate) struct SelectedGatewayPod {
     /// The pod name: `PREFIX-gateway-N`.
     pub(crate) name: String,
     /// Name prefix of all objects in the installation.
     pub(crate) prefix: String,
     /// The pod object from the API server.
-    object: Value,
+    pub(crate) object: Pod,
 }
 
-impl KubectlGatewayPod {
+impl SelectedGatewayPod {
     /// Finds a ready gateway pod, or failing that a running one.
-    pub(crate) fn find(kubectl: Kubectl<'_>) -> Result<Self> {
-        let list = |selector: &str| kubectl.list(&["pods", selector]).objects();
-        let pods = list(GATEWAY_SELECTOR)
-            .and_then(|pods| if pods.is_empty() { list(INSTALLATION_SELECTOR) } else { Ok(pods) });
-        let pods = pods.map_err(|error| kubectl.explain(&error, unreachable_message(kubectl)))?;
-        choose(&pods).ok_or_else(|| no_gateway_error(kubectl, &pods).into())
+    pub(crate) async fn find(client: &KubeClient<'_>) -> Result<Self> {
+        let mut pods = client.own_pods(GATEWAY_SELECTOR).await;
+        if pods.as_ref().is_ok_and(Vec::is_empty) {
+            pods = client.own_pods(INSTALLATION_SELECTOR).await;
+        }
+        let pods = pods.map_err(|error| unreachable(client.kubectl, &error))?;
+        choose(&pods).ok_or_else(|| no_gateway_error(client.kubectl, &pods).into())
     }
 
-    fn from_pod(pod: &Value) -> Option<Self> {
-        let name = text(pod, "/metadata/name");
+    fn from_pod(pod: &Pod) -> Option<Self> {
+        let name = name_of(pod);
         let (set, ordinal) = name.rsplit_once('-')?;
         ordinal.parse::<u32>().ok()?;
         let prefix = set.strip_suffix("-gateway")?.to_owned();
         Some(Self { name: name.to_owned(), prefix, object: pod.clone() })
     }
 
-    /// The arguments of container `name`.
-    pub(crate) fn arguments(&self, name: &str) -> impl Iterator<Item = &str> {
-        let container = items(&self.object, "/spec/containers").find(|one| one["name"] == name);
-        container.into_iter().flat_map(|one| items(one, "/args")).filter_map(Value::as_str)
-    }
-
     /// Preference rank, lower is better. `None` if the gateway is not running.
     fn rank(&self) -> Option<u8> {
-        let status = container_statuses(&self.object).find(|status| status["name"] == "gateway")?;
-        status.pointer("/state/running")?;
-        let is_terminating = !text(&self.object, "/metadata/deletionTimestamp").is_empty();
-        Some(if is_terminating { 2 } else { u8::from(status["ready"] != true) })
+        let status = container_statuses(&self.object).find(|status| status.name == "gateway")?;
+        status.state.as_ref()?.running.as_ref()?;
+        let is_terminating = self.object.metadata.deletion_timestamp.is_some();
+        Some(if is_terminating { 2 } else { u8::from(!status.ready) })
     }
 }
 
 /// Picks the best gateway. With several installations in one namespace, always picks from the
 /// first.
-fn choose(pods: &[Value]) -> Option<KubectlGatewayPod> {
+fn choose(pods: &[Pod]) -> Option<SelectedGatewayPod> {
     let running = pods
         .iter()
-        .filter_map(KubectlGatewayPod::from_pod)
+        .filter_map(SelectedGatewayPod::from_pod)
         .filter_map(|pod| Some((pod.rank()?, pod)));
     let best = running.min_by(|(rank, pod), (other_rank, other)| {
         (&pod.prefix, rank, &pod.name).cmp(&(&other.prefix, other_rank, &other.name))
@@ -70,17 +67,21 @@ fn choose(pods: &[Value]) -> Option<KubectlGatewayPod> {
     best.map(|(_, pod)| pod)
 }
 
-/// Error message for when no gateway can be reached through `kubectl`.
-pub(super) fn unreachable_message(Kubectl { context, namespace }: Kubectl<'_>) -> String {
+/// The error for a request that was needed to reach a gateway.
+pub(super) fn unreachable(kubectl: Kubectl<'_>, error: &KubeError) -> CliError {
+    kubectl.explain(error, unreachable_message(kubectl))
+}
+
+fn unreachable_message(Kubectl { context, namespace }: Kubectl<'_>) -> String {
     format!("cannot reach a gateway in namespace {namespace} of Kubernetes context {context}")
 }
 
-fn no_gateway_error(kubectl: Kubectl<'_>, pods: &[Value]) -> CliError {
+fn no_gateway_error(kubectl: Kubectl<'_>, pods: &[Pod]) -> CliError {
     let failure = CliError::new("kubernetes-unreachable", unreachable_message(kubectl));
-    let Some(pod) = pods.iter().find_map(KubectlGatewayPod::from_pod) else {
+    let Some(pod) = pods.iter().find_map(SelectedGatewayPod::from_pod) else {
         return failure.cause("no gateway pod found").fix(format!(
             "pass --kube-namespace if Causeway is installed in another namespace: kubectl \
-             --context {} get pods --all-namespaces {INSTALLATION_SELECTOR}",
+             --context {} get pods --all-namespaces --selector={INSTALLATION_SELECTOR}",
             kubectl.context
         ));
     };
@@ -92,12 +93,13 @@ fn no_gateway_error(kubectl: Kubectl<'_>, pods: &[Value]) -> CliError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kube::object::{arguments, typed};
     use serde_json::json;
 
     /// A gateway pod from the Helm chart, with only the fields that the tests need.
-    fn pod(name: &str, is_ready: bool) -> Value {
+    fn pod(name: &str, is_ready: bool) -> Pod {
         let running = json!({ "running": { "startedAt": "2026-01-01T00:00:05Z" } });
-        json!({
+        typed(&json!({
             "apiVersion": "v1", "kind": "Pod",
             "metadata": { "name": name, "namespace": "causeway-system" },
             "spec": { "containers": [
@@ -108,10 +110,10 @@ mod tests {
                 { "name": "controller", "ready": true, "state": running },
                 { "name": "gateway", "ready": is_ready, "state": running },
             ] },
-        })
+        }))
     }
 
-    fn chosen(pods: &[Value]) -> Option<(String, String)> {
+    fn chosen(pods: &[Pod]) -> Option<(String, String)> {
         choose(pods).map(|pod| (pod.name, pod.prefix))
     }
 
@@ -136,10 +138,10 @@ mod tests {
     #[test]
     fn terminating_pods_come_last_and_stopped_ones_are_skipped() {
         let mut ending = pod("causeway-gateway-0", true);
-        ending["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:01:00Z");
+        ending.metadata.deletion_timestamp = typed(&json!("2026-01-01T00:01:00Z"));
         let mut waiting = pod("causeway-gateway-1", false);
-        waiting["status"]["containerStatuses"][1]["state"] =
-            json!({ "waiting": { "reason": "PodInitializing" } });
+        waiting.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[1].state =
+            typed(&json!({ "waiting": { "reason": "PodInitializing" } }));
         let (ending, waiting) = ([ending, pod("causeway-gateway-2", false)], [waiting]);
         assert_eq!(chosen(&ending).unwrap().0, "causeway-gateway-2");
         assert_eq!(chosen(&ending[..1]).unwrap().0, "causeway-gateway-0");
@@ -156,10 +158,7 @@ mod tests {
     #[test]
     fn the_arguments_of_a_container_are_found() {
         let gateway = choose(&[pod("causeway-gateway-0", true)]).unwrap();
-        assert_eq!(
-            gateway.arguments("controller").collect::<Vec<_>>(),
-            ["--prefix=causeway", "--agents"]
-        );
-        assert_eq!(gateway.arguments("other").count(), 0);
+        assert_eq!(arguments(&gateway.object, "controller"), ["--prefix=causeway", "--agents"]);
+        assert_eq!(arguments(&gateway.object, "other").len(), 0);
     }
 }

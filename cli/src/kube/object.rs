@@ -1,40 +1,66 @@
-//! Accessors for Kubernetes objects in JSON form.
+//! Accessors for the optional fields of Kubernetes objects. A missing field is empty.
 
-use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use kube::{Resource, ResourceExt};
 
-/// The string at JSON pointer `path`, or `""`.
-pub(crate) fn text<'a>(object: &'a Value, path: &str) -> &'a str {
-    object.pointer(path).and_then(Value::as_str).unwrap_or_default()
+/// The value of a string field.
+pub(crate) fn text(field: &Option<String>) -> &str {
+    field.as_deref().unwrap_or_default()
 }
 
-/// The items of the array at JSON pointer `path`.
-pub(crate) fn items<'a>(
-    object: &'a Value,
-    path: &str,
-) -> impl Iterator<Item = &'a Value> + use<'a> {
-    object.pointer(path).and_then(Value::as_array).into_iter().flatten()
+/// The value of a time field.
+pub(crate) fn timestamp(field: &Option<Time>) -> Option<Timestamp> {
+    field.as_ref().map(|time| time.0)
 }
 
-/// The value of a label, or `""`.
-pub(crate) fn label<'a>(object: &'a Value, name: &str) -> &'a str {
-    object["metadata"]["labels"][name].as_str().unwrap_or_default()
+pub(crate) fn name_of(object: &impl Resource) -> &str {
+    text(&object.meta().name)
+}
+
+pub(crate) fn namespace_of(object: &impl Resource) -> &str {
+    text(&object.meta().namespace)
+}
+
+pub(crate) fn node_of(pod: &Pod) -> &str {
+    pod.spec.as_ref().map_or("", |spec| text(&spec.node_name))
+}
+
+/// The value of a label.
+pub(crate) fn label<'a>(pod: &'a Pod, name: &str) -> &'a str {
+    pod.labels().get(name).map_or("", String::as_str)
+}
+
+/// The arguments of the container `name`.
+pub(crate) fn arguments<'a>(pod: &'a Pod, name: &str) -> Vec<&'a str> {
+    let named = containers(pod).filter(|one| one.name == name);
+    named.flat_map(|one| &one.args).flatten().map(String::as_str).collect()
+}
+
+/// A pod's containers and native sidecars.
+pub(crate) fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    pod.spec.iter().flat_map(|spec| {
+        let init = spec.init_containers.iter().flatten();
+        spec.containers.iter().chain(init.filter(|one| text(&one.restart_policy) == "Always"))
+    })
 }
 
 /// A pod's container statuses, init containers first.
-pub(crate) fn container_statuses(pod: &Value) -> impl Iterator<Item = &Value> {
-    items(pod, "/status/initContainerStatuses").chain(items(pod, "/status/containerStatuses"))
+pub(crate) fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    let status = pod.status.iter();
+    status.flat_map(|of| of.init_container_statuses.iter().chain(&of.container_statuses)).flatten()
 }
 
-/// The status condition of type `kind`.
-pub(crate) fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
-    items(object, "/status/conditions").find(|condition| condition["type"] == kind)
+/// A pod's status conditions.
+pub(crate) fn conditions(pod: &Pod) -> impl Iterator<Item = &PodCondition> {
+    pod.status.iter().flat_map(|status| &status.conditions).flatten()
 }
 
-/// The timestamp at JSON pointer `path`.
-pub(crate) fn timestamp(object: &Value, path: &str) -> Option<OffsetDateTime> {
-    OffsetDateTime::parse(text(object, path), &Rfc3339).ok()
+/// Reads an object from its JSON form.
+#[cfg(test)]
+pub(crate) fn typed<K: serde::de::DeserializeOwned>(object: &serde_json::Value) -> K {
+    K::deserialize(object).unwrap()
 }
 
 #[cfg(test)]
@@ -44,13 +70,10 @@ mod tests {
 
     #[test]
     fn missing_fields_are_empty() {
-        for object in [json!(null), json!({ "metadata": 1, "status": [] }), json!([])] {
-            assert_eq!((text(&object, "/metadata/name"), label(&object, "app")), ("", ""));
-            assert!(
-                container_statuses(&object).next().is_none()
-                    && condition(&object, "Ready").is_none()
-            );
-            assert_eq!(timestamp(&object, "/metadata/creationTimestamp"), None);
+        for pod in [json!({}), json!({ "spec": {}, "status": {} })].iter().map(typed::<Pod>) {
+            assert_eq!([name_of(&pod), label(&pod, "app"), node_of(&pod)], [""; 3]);
+            assert_eq!(container_statuses(&pod).count() + conditions(&pod).count(), 0);
+            assert_eq!(timestamp(&pod.metadata.creation_timestamp), None);
         }
     }
 
@@ -66,14 +89,12 @@ mod tests {
                 "containerStatuses": [{ "name": "app" }],
             },
         });
+        let pod = typed(&pod);
         assert_eq!(label(&pod, "a.b/app"), "web");
-        assert_eq!(condition(&pod, "Ready").unwrap()["status"], "False");
+        assert_eq!(conditions(&pod).next().unwrap().status, "False");
         let names: Vec<&str> =
-            container_statuses(&pod).map(|status| text(status, "/name")).collect();
+            container_statuses(&pod).map(|status| status.name.as_str()).collect();
         assert_eq!(names, ["causeway", "app"]);
-        assert_eq!(
-            timestamp(&pod, "/metadata/creationTimestamp").unwrap().unix_timestamp(),
-            1_767_225_610
-        );
+        assert_eq!(timestamp(&pod.metadata.creation_timestamp).unwrap().as_second(), 1_767_225_610);
     }
 }

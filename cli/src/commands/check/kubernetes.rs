@@ -11,11 +11,14 @@ mod remedy;
 mod sidecars;
 
 use super::finding::CheckBuilder;
-use crate::kube::{INSTALLATION_SELECTOR, Kubectl, KubectlError};
+use crate::kube::{INSTALLATION_SELECTOR, KubeClient, KubeError, Kubectl, with_client};
 use causeway_api::CheckResult;
 use causeway_inject::INJECT;
-use serde_json::Value;
-use time::OffsetDateTime;
+use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
+use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::ListParams;
 
 /// Maximum number of results per check.
 const MAX_RESULTS: usize = 5;
@@ -24,80 +27,70 @@ const MAX_RESULTS: usize = 5;
 pub(super) fn check(context: &str, namespace: &str) -> Vec<CheckResult> {
     let kubectl = Kubectl { context, namespace };
     let own = CheckBuilder::new("pods of Causeway");
-    let own_pods = match kubectl.list(&["pods", INSTALLATION_SELECTOR]).objects() {
-        Ok(pods) => pods,
-        Err(error) => {
-            let what = format!("cannot list the pods in namespace {namespace}");
-            // The other lists would fail as well.
-            return vec![own.failed_with(&kubectl.explain(&error, what).into())];
-        }
-    };
-    let mut checks = vec![installation::check(own, &own_pods, kubectl)];
-    let (objects, failures) = ListedObjects::list(kubectl);
-    checks.extend(placement::check(
-        kubectl,
-        &own_pods,
-        objects.pods.as_deref().unwrap_or_default(),
-    ));
-    checks.extend(profile::check(&own_pods, &objects));
-    if let Some(pods) = &objects.pods {
-        checks.extend(sidecars::check(kubectl, pods, OffsetDateTime::now_utc()));
+    let checks = with_client(kubectl, async |client| {
+        let what = format!("cannot list the pods in namespace {namespace}");
+        // If this fails, the other lists would fail as well.
+        let pods = client.own_pods(INSTALLATION_SELECTOR).await;
+        let pods = pods.map_err(|error| kubectl.explain(&error, what))?;
+        let mut checks = vec![installation::check(own, &pods, kubectl)];
+        checks.extend(check_cluster(client, &pods).await);
+        Ok(checks)
+    });
+    checks.unwrap_or_else(|error| vec![own.failed_with(&error)])
+}
+
+/// The checks that need objects besides the installation's `own` pods.
+async fn check_cluster(client: &KubeClient<'_>, own: &[Pod]) -> Vec<CheckResult> {
+    let (objects, failures) = ListedObjects::list(client).await;
+    let (pods, webhooks) = (objects.pods.as_deref(), objects.webhooks.as_deref());
+    let mut checks = Vec::from_iter(placement::check(client.kubectl, own, pods.unwrap_or(&[])));
+    checks.extend(profile::check(own, &objects));
+    if let Some(pods) = pods {
+        checks.extend(sidecars::check(client, pods, Timestamp::now()).await);
         if let Some(namespaces) = &objects.namespaces {
-            checks.extend(missing_sidecars::check(
-                kubectl,
-                pods,
-                namespaces,
-                objects.webhooks.as_deref(),
-            ));
+            checks.extend(missing_sidecars::check(client, pods, namespaces, webhooks).await);
         }
         if let Some(services) = &objects.services {
             checks.extend(ports::check(services, pods));
         }
     }
-    checks.extend(skipped_checks(kubectl, &failures));
+    checks.extend(skipped_checks(client.kubectl, &failures));
     checks
 }
 
 /// Objects from all namespaces. `None` where listing failed.
 struct ListedObjects {
     /// Pods that have not terminated.
-    pods: Option<Vec<Value>>,
-    services: Option<Vec<Value>>,
+    pods: Option<Vec<Pod>>,
+    services: Option<Vec<Service>>,
     /// Namespaces with injection enabled.
-    namespaces: Option<Vec<Value>>,
+    namespaces: Option<Vec<Namespace>>,
     /// Configurations of the injection webhooks.
-    webhooks: Option<Vec<Value>>,
-    network_policies: Option<Vec<Value>>,
+    webhooks: Option<Vec<MutatingWebhookConfiguration>>,
+    network_policies: Option<Vec<NetworkPolicy>>,
 }
 
 /// A kind that could not be listed, and the error.
-type ListingFailure = (&'static str, KubectlError);
+type ListingFailure = (&'static str, KubeError);
 
 impl ListedObjects {
-    fn list(kubectl: Kubectl<'_>) -> (Self, Vec<ListingFailure>) {
-        const ALL: &str = "--all-namespaces";
-        let enabled = format!("--selector={INJECT}=enabled");
-        let pods = kubectl.list(&[
-            "pods",
-            ALL,
-            "--field-selector=status.phase!=Succeeded,status.phase!=Failed",
-        ]);
-        let services = kubectl.list(&["services", ALL]);
-        // Managed fields record when a namespace was labeled.
-        let namespaces = kubectl.list(&["namespaces", &enabled, "--show-managed-fields"]);
-        let webhooks = kubectl.list(&["mutatingwebhookconfigurations", INSTALLATION_SELECTOR]);
-        let network_policies = kubectl.list(&["networkpolicies.networking.k8s.io", ALL]);
+    async fn list(client: &KubeClient<'_>) -> (Self, Vec<ListingFailure>) {
+        let all = ListParams::default;
+        let (pods, services, namespaces, webhooks, network_policies) = tokio::join!(
+            client.list(None, all().fields("status.phase!=Succeeded,status.phase!=Failed")),
+            client.list(None, all()),
+            client.list(None, all().labels(&format!("{INJECT}=enabled"))),
+            client.list(None, all().labels(INSTALLATION_SELECTOR)),
+            client.list(None, all()),
+        );
         let mut failures = Vec::new();
-        let mut taken = |kind, listed: Result<Vec<Value>, KubectlError>| {
-            listed.map_err(|error| failures.push((kind, error))).ok()
-        };
         let objects = Self {
-            pods: taken("pods", pods.objects()),
-            services: taken("services", services.objects()),
-            namespaces: taken("namespaces", namespaces.objects()),
+            pods: pods.map_err(|error| failures.push(("pods", error))).ok(),
+            services: services.map_err(|error| failures.push(("services", error))).ok(),
+            namespaces: namespaces.map_err(|error| failures.push(("namespaces", error))).ok(),
             // Optional: these only add detail.
-            webhooks: webhooks.objects().ok(),
-            network_policies: network_policies.objects().ok(),
+            webhooks: webhooks.ok(),
+            network_policies: network_policies.ok(),
         };
         (objects, failures)
     }
@@ -137,10 +130,10 @@ mod tests {
         let kubectl = Kubectl { context: "phx", namespace: "causeway-system" };
         let forbidden = |kind: &'static str| {
             let printed = format!(
-                "Error from server (Forbidden): {kind} is forbidden: User \"ana\" cannot list \
+                "{kind} is forbidden: User \"ana\" cannot list \
                  resource \"{kind}\" in API group \"\" at the cluster scope"
             );
-            (kind, KubectlError::Failed(printed))
+            (kind, KubeError::refused("Forbidden", &printed))
         };
         let all = skipped_checks(
             kubectl,
@@ -156,7 +149,8 @@ mod tests {
         let some = skipped_checks(kubectl, &[forbidden("namespaces")]).unwrap();
         assert_eq!(some.seen, "skipped: pods without a sidecar");
         assert!(skipped_checks(kubectl, &[]).is_none());
-        let away = KubectlError::Failed("Unable to connect to the server: i/o timeout".to_owned());
+        let away =
+            KubeError::Unreachable("Unable to connect to the server: i/o timeout".to_owned());
         let failed = skipped_checks(kubectl, &[forbidden("services"), ("pods", away)]).unwrap();
         assert_eq!((failed.state.as_str(), failed.fix.is_some()), ("failed", true));
     }

@@ -1,21 +1,23 @@
 //! Reads an installation's injection settings from its controller's arguments.
 
 use crate::error::CliError;
-use crate::kube::{Kubectl, KubectlGatewayPod, text};
+use crate::kube::object::arguments;
+use crate::kube::{KubeClient, SelectedGatewayPod};
 use anyhow::Result;
 use causeway_inject::{
     AGENT_PORT, CaptureInstaller, GatewayPlatform, InjectionSettings, LayeredConfig, MeshProfile,
     PinSource,
 };
+use k8s_openapi::api::core::v1::ConfigMap;
 
 /// The container in a gateway pod that runs the webhook.
 const CONTROLLER_CONTAINER: &str = "controller";
 
-/// Fetches the settings of the installation in the namespace of `kubectl`.
-pub(super) fn settings(kubectl: Kubectl<'_>) -> Result<InjectionSettings> {
-    let gateway = KubectlGatewayPod::find(kubectl)?;
-    let arguments: Vec<&str> = gateway.arguments(CONTROLLER_CONTAINER).collect();
-    let pin = PinSource::Text(pin(kubectl, &format!("{}-pin", gateway.prefix))?);
+/// Fetches the settings of the installation.
+pub(super) async fn settings(client: &KubeClient<'_>) -> Result<InjectionSettings> {
+    let gateway = SelectedGatewayPod::find(client).await?;
+    let arguments = arguments(&gateway.object, CONTROLLER_CONTAINER);
+    let pin = PinSource::Text(pin(client, &format!("{}-pin", gateway.prefix)).await?);
     Ok(InjectionSettings { pin, ..parse_arguments(&arguments)? })
 }
 
@@ -64,18 +66,14 @@ fn values<'a>(arguments: &'a [&'a str], flag: &'a str) -> impl Iterator<Item = &
 }
 
 /// Reads the pin from ConfigMap `name`.
-fn pin(kubectl: Kubectl<'_>, name: &str) -> Result<String> {
-    let map = kubectl.start(&["get", "configmap", name, "--output=json"]).object();
-    let map = map.map_err(|error| {
-        kubectl
-            .explain(&error, format!("cannot read ConfigMap {name}, which holds the cluster's pin"))
-    })?;
-    match text(&map, "/data/pin") {
-        "" => Err(CliError::new("pin-missing", format!("the ConfigMap {name} has no pin"))
+async fn pin(client: &KubeClient<'_>, name: &str) -> Result<String, CliError> {
+    let what = format!("cannot read ConfigMap {name}, which holds the cluster's pin");
+    let map = client.get::<ConfigMap>(Some(client.kubectl.namespace), name).await;
+    let map = map.map_err(|error| client.kubectl.explain(&error, what))?;
+    map.data.unwrap_or_default().remove("pin").filter(|pin| !pin.is_empty()).ok_or_else(|| {
+        CliError::new("pin-missing", format!("the ConfigMap {name} has no pin"))
             .fix("if Causeway was just installed, wait for the gateways to start")
-            .into()),
-        pin => Ok(pin.to_owned()),
-    }
+    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Determines from a pod's status why a container is not running.
 
-use crate::kube::text;
-use serde_json::Value;
+use crate::kube::object::text;
+use k8s_openapi::api::core::v1::ContainerStatus;
 
 /// A container that should be running but is not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,25 +16,27 @@ pub(super) struct StoppedContainer<'a> {
 
 impl<'a> StoppedContainer<'a> {
     /// Reads a container status. Returns `None` if the container is running, completed or starting.
-    pub(super) fn from_status(status: &'a Value) -> Option<Self> {
-        let waiting = text(status, "/state/waiting/reason");
-        let failed = status.pointer("/state/terminated").filter(|ended| ended["exitCode"] != 0);
-        let (reason, message) = match failed {
-            Some(ended) => (text(ended, "/reason"), text(ended, "/message")),
-            None if matches!(waiting, "" | "PodInitializing" | "ContainerCreating") => return None,
-            // The backoff is not the cause, so use the last termination message.
-            None if waiting == "CrashLoopBackOff" => {
-                (waiting, text(status, "/lastState/terminated/message"))
-            }
-            None => (waiting, text(status, "/state/waiting/message")),
+    pub(super) fn from_status(status: &'a ContainerStatus) -> Option<Self> {
+        let state = status.state.as_ref()?;
+        let last = status.last_state.as_ref().and_then(|state| state.terminated.as_ref());
+        let (reason, message) = match (&state.terminated, &state.waiting) {
+            (Some(ended), _) if ended.exit_code != 0 => (text(&ended.reason), text(&ended.message)),
+            (_, None) => return None,
+            (_, Some(waiting)) => match text(&waiting.reason) {
+                "" | "PodInitializing" | "ContainerCreating" => return None,
+                // The backoff is not the cause, so use the last termination message.
+                reason @ "CrashLoopBackOff" => (reason, last.map_or("", |end| text(&end.message))),
+                reason => (reason, text(&waiting.message)),
+            },
         };
-        Some(Self { name: text(status, "/name"), reason, message: message.trim() })
+        Some(Self { name: &status.name, reason, message: message.trim() })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kube::object::typed;
     use serde_json::json;
 
     #[test]
@@ -66,7 +68,8 @@ mod tests {
                 None,
             ),
         ] {
-            let stopped = StoppedContainer::from_status(&status);
+            let parsed = typed(&status);
+            let stopped = StoppedContainer::from_status(&parsed);
             assert_eq!(
                 stopped.map(|stopped| (stopped.reason, stopped.message)),
                 expected,

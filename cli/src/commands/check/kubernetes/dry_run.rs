@@ -1,8 +1,10 @@
 //! Tests sidecar injection by creating a pod with a server-side dry run.
 
-use crate::kube::{Kubectl, KubectlError, KubectlProcess, label};
+use crate::kube::object::label;
+use crate::kube::{KubeClient, KubeError};
 use causeway_inject::SIDECAR;
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
 
 /// The result of the dry run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,33 +21,26 @@ pub(super) enum InjectionDryRun {
     Inconclusive(String),
 }
 
-/// Starts a dry run with a copy of `pod`.
-pub(super) fn start(kubectl: Kubectl<'_>, pod: &Value) -> KubectlProcess {
-    // Leave validation to the API server: kubectl would download every schema.
-    let arguments =
-        ["create", "--dry-run=server", "--validate=false", "--output=json", "--filename=-"];
-    kubectl.start_with_input(&arguments, &replacement_pod(pod).to_string())
+/// Makes a dry run with a copy of `pod`.
+pub(super) async fn run(client: &KubeClient<'_>, namespace: &str, pod: &Pod) -> InjectionDryRun {
+    InjectionDryRun::from_result(client.dry_run(namespace, &replacement_pod(pod)).await)
 }
 
 /// Builds a replacement for `pod` that passes the same admission policies.
-fn replacement_pod(pod: &Value) -> Value {
-    let mut metadata = json!({ "generateName": "causeway-check-" });
-    for key in ["labels", "annotations"] {
-        if pod["metadata"][key].is_object() {
-            metadata[key] = pod["metadata"][key].clone();
-        }
-    }
-    let mut spec = pod["spec"].clone();
-    if let Some(spec) = spec.as_object_mut() {
+fn replacement_pod(pod: &Pod) -> Pod {
+    let mut copy = Pod { spec: pod.spec.clone(), ..Pod::default() };
+    copy.metadata.generate_name = Some("causeway-check-".to_owned());
+    copy.metadata.labels = pod.metadata.labels.clone();
+    copy.metadata.annotations = pod.metadata.annotations.clone();
+    if let Some(spec) = &mut copy.spec {
         // These are only set after a pod is created.
-        spec.remove("nodeName");
-        spec.remove("ephemeralContainers");
+        (spec.node_name, spec.ephemeral_containers) = (None, None);
     }
-    json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec })
+    copy
 }
 
 /// A pod that every Pod Security level and most quotas allow.
-pub(super) fn minimal_pod() -> Value {
+pub(super) fn minimal_pod() -> Pod {
     let resources = json!({ "cpu": "10m", "memory": "16Mi" });
     let container = json!({
         "name": "app",
@@ -56,26 +51,27 @@ pub(super) fn minimal_pod() -> Value {
         },
     });
     let security = json!({ "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } });
-    json!({ "metadata": {}, "spec": { "containers": [container], "securityContext": security } })
+    let spec = json!({ "containers": [container], "securityContext": security });
+    Pod { spec: serde_json::from_value(spec).ok(), ..Pod::default() }
 }
 
 impl InjectionDryRun {
-    /// Interprets the output of the dry run.
-    pub(super) fn from_result(created: Result<Value, KubectlError>) -> Self {
+    /// Interprets the response to the dry run.
+    fn from_result(created: Result<Pod, KubeError>) -> Self {
         let error = match created {
             Ok(pod) if label(&pod, SIDECAR).is_empty() => return Self::NotInjected,
             Ok(_) => return Self::Injected,
             Err(error) => error,
         };
-        let stderr = error.to_string();
+        let text = error.to_string();
         if error.is_forbidden() {
             return Self::Inconclusive(
                 "you do not have permission to create pods there".to_owned(),
             );
         }
         // Only Causeway's webhooks have this name suffix.
-        let Some((_, ours)) = stderr.split_once(".inject.causeway.mesh\"") else {
-            return Self::Inconclusive(stderr);
+        let Some((_, ours)) = text.split_once(".inject.causeway.mesh\"") else {
+            return Self::Inconclusive(text);
         };
         match ours.strip_prefix(" denied the request: ") {
             Some(message) => Self::Refused(message.to_owned()),
@@ -87,10 +83,13 @@ impl InjectionDryRun {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kube::object::typed;
+    use serde_json::Value;
 
     #[test]
     fn the_response_shows_whether_the_webhook_works() {
-        let pod = |labels: Value| json!({ "kind": "Pod", "metadata": { "labels": labels } });
+        let pod =
+            |labels: Value| typed(&json!({ "kind": "Pod", "metadata": { "labels": labels } }));
         assert_eq!(
             InjectionDryRun::from_result(Ok(pod(json!({ "app": "web", SIDECAR: "true" })))),
             InjectionDryRun::Injected
@@ -99,18 +98,20 @@ mod tests {
             InjectionDryRun::from_result(Ok(pod(json!({ "app": "web" })))),
             InjectionDryRun::NotInjected
         );
-        let failed = |stderr: &str| {
-            InjectionDryRun::from_result(Err(KubectlError::Failed(stderr.to_owned())))
+        let failed = |reason: &str, text: &str| {
+            InjectionDryRun::from_result(Err(KubeError::refused(reason, text)))
         };
         let refused = failed(
-            "Error from server (BadRequest): error when creating \"STDIN\": admission webhook \
+            "BadRequest",
+            "admission webhook \
              \"namespace.inject.causeway.mesh\" denied the request: this pod cannot get a sidecar: \
              container app runs as user 1337",
         );
         let message = "this pod cannot get a sidecar: container app runs as user 1337";
         assert_eq!(refused, InjectionDryRun::Refused(message.to_owned()));
         let unanswered = failed(
-            "Error from server (InternalError): error when creating \"STDIN\": Internal error \
+            "InternalError",
+            "Internal error \
              occurred: failed calling webhook \"pod.inject.causeway.mesh\": failed to call \
              webhook: Post \
              \"https://causeway-controller.causeway-system.svc:443/inject?timeout=5s\": context \
@@ -118,12 +119,13 @@ mod tests {
         );
         assert!(matches!(
             unanswered,
-            InjectionDryRun::WebhookUnreachable(stderr) if stderr.starts_with(
+            InjectionDryRun::WebhookUnreachable(text) if text.starts_with(
                 "failed to call webhook: Post"
             )
         ));
         let forbidden = failed(
-            "Error from server (Forbidden): error when creating \"STDIN\": pods is forbidden: User \
+            "Forbidden",
+            "pods is forbidden: User \
              \"ana\" cannot create resource \"pods\" in API group \"\" in the namespace \"shop\"",
         );
         assert_eq!(
@@ -134,7 +136,7 @@ mod tests {
         );
         let quota =
             "pods \"causeway-check-x\" is forbidden: exceeded quota: small, requested: pods=1";
-        assert_eq!(failed(quota), InjectionDryRun::Inconclusive(quota.to_owned()));
+        assert_eq!(failed("Forbidden", quota), InjectionDryRun::Inconclusive(quota.to_owned()));
     }
 
     #[test]
@@ -155,7 +157,7 @@ mod tests {
             "metadata": { "generateName": "causeway-check-", "labels": { "app": "web" } },
             "spec": { "serviceAccountName": "web", "containers": [{ "name": "app" }] },
         });
-        assert_eq!(replacement_pod(&pod), expected);
-        assert_eq!(replacement_pod(&minimal_pod())["spec"], minimal_pod()["spec"]);
+        assert_eq!(json!(replacement_pod(&typed(&pod))), expected);
+        assert_eq!(replacement_pod(&minimal_pod()).spec, Some(minimal_pod().spec.unwrap()));
     }
 }

@@ -2,12 +2,13 @@
 
 use super::super::finding::CheckBuilder;
 use super::container::StoppedContainer;
-use crate::kube::{Kubectl, condition, container_statuses, items, text};
+use crate::kube::Kubectl;
+use crate::kube::object::{conditions, container_statuses, name_of};
 use causeway_api::CheckResult;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Pod;
 
 /// Checks the `pods` in the namespace of `kubectl`.
-pub(super) fn check(finding: CheckBuilder, pods: &[Value], kubectl: Kubectl<'_>) -> CheckResult {
+pub(super) fn check(finding: CheckBuilder, pods: &[Pod], kubectl: Kubectl<'_>) -> CheckResult {
     if pods.is_empty() {
         return finding.failed(
             format!("none found in namespace {}", kubectl.namespace),
@@ -16,20 +17,19 @@ pub(super) fn check(finding: CheckBuilder, pods: &[Value], kubectl: Kubectl<'_>)
         );
     }
     let is_ready =
-        |pod: &&Value| condition(pod, "Ready").is_some_and(|ready| ready["status"] == "True");
+        |pod: &&Pod| conditions(pod).any(|one| one.type_ == "Ready" && one.status == "True");
     let Some(pod) = pods.iter().find(|pod| !is_ready(pod)) else {
         return finding.ok(format!("all {} are ready", pods.len()));
     };
-    let name = text(pod, "/metadata/name");
+    let name = name_of(pod);
     let seen = format!(
         "{} of {} are ready; {name} is not",
         pods.iter().filter(is_ready).count(),
         pods.len()
     );
     let Some(stopped) = container_statuses(pod).find_map(StoppedContainer::from_status) else {
-        let mut conditions = items(pod, "/status/conditions");
-        let unmet = conditions.find(|one| one["status"] == "False" && one["message"].is_string());
-        let cause = unmet.map_or("the pod is starting", |unmet| text(unmet, "/message"));
+        let mut unmet = conditions(pod).filter(|one| one.status == "False");
+        let cause = unmet.find_map(|one| one.message.as_deref()).unwrap_or("the pod is starting");
         return finding.failed(seen, cause, format!("{kubectl} describe pod {name}"));
     };
     let StoppedContainer { name: container, reason, message } = stopped;
@@ -47,10 +47,11 @@ pub(super) fn check(finding: CheckBuilder, pods: &[Value], kubectl: Kubectl<'_>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::kube::object::typed;
+    use serde_json::{Value, json};
 
-    fn pod(ready: &str, container: &Value) -> Value {
-        json!({
+    fn pod(ready: &str, container: &Value) -> Pod {
+        typed(&json!({
             "metadata": { "name": "causeway-gateway-0", "namespace": "causeway-system" },
             "status": {
                 "phase": "Running",
@@ -61,10 +62,10 @@ mod tests {
                 ],
                 "containerStatuses": [container],
             },
-        })
+        }))
     }
 
-    fn judged(pods: &[Value]) -> CheckResult {
+    fn judged(pods: &[Pod]) -> CheckResult {
         check(
             CheckBuilder::new("x"),
             pods,

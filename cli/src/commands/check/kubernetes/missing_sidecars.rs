@@ -6,13 +6,17 @@ mod owner;
 use super::super::finding::{CheckBuilder, abbreviate_list};
 use super::MAX_RESULTS;
 use super::dry_run::{self, InjectionDryRun};
-use crate::kube::{Kubectl, KubectlProcess, items, label, text, timestamp};
+use crate::kube::object::{label, name_of, namespace_of, timestamp};
+use crate::kube::{KubeClient, Kubectl};
 use causeway_api::CheckResult;
 use causeway_inject::{INJECT, INJECTS_SINCE, SIDECAR};
+use futures_util::future::join_all;
+use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration as WebhookSet;
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
 use owner::recreate_hint;
-use serde_json::Value;
 use std::collections::BTreeMap;
-use time::OffsetDateTime;
 
 /// The webhook skips this namespace as well as the installation's own.
 const SYSTEM_NAMESPACE: &str = "kube-system";
@@ -23,33 +27,30 @@ struct UninjectedPods<'a> {
     /// They request injection with an annotation, which the webhook ignores.
     is_annotated: bool,
     /// When injection was enabled, if known.
-    since: Option<OffsetDateTime>,
-    pods: Vec<&'a Value>,
+    since: Option<Timestamp>,
+    pods: Vec<&'a Pod>,
 }
 
 /// Checks the non-terminated `pods` and tests the webhook. `enabled` lists the labeled namespaces,
 /// and `webhooks` the injection webhook configurations if the user can read them.
-pub(super) fn check(
-    kubectl: Kubectl<'_>,
-    pods: &[Value],
-    enabled: &[Value],
-    webhooks: Option<&[Value]>,
+pub(super) async fn check(
+    client: &KubeClient<'_>,
+    pods: &[Pod],
+    enabled: &[Namespace],
+    webhooks: Option<&[WebhookSet]>,
 ) -> Vec<CheckResult> {
     let finding = CheckBuilder::new("pods without a sidecar");
-    let all = find(kubectl.namespace, pods, enabled, webhooks.unwrap_or_default());
+    let all = find(client.kubectl.namespace, pods, enabled, webhooks.unwrap_or_default());
     if all.is_empty() {
         let count = pods.iter().filter(|pod| label(pod, SIDECAR) == "true").count();
         let none = finding.ok(format!("none; {count} pods have one"));
-        return std::iter::once(none).chain(check_webhook(kubectl, enabled, webhooks)).collect();
+        return [none].into_iter().chain(check_webhook(client, enabled, webhooks).await).collect();
     }
     // Dry runs are slow, so start them concurrently.
-    let dry_runs: Vec<Option<KubectlProcess>> =
-        all.iter().take(MAX_RESULTS).map(|missing| missing.start_dry_run(kubectl)).collect();
-    let results = all.iter().zip(dry_runs).map(|(missing, process)| {
-        let dry_run = process.map(|process| InjectionDryRun::from_result(process.object()));
-        missing.evaluate(finding, dry_run, webhooks, kubectl)
+    let results = all.iter().take(MAX_RESULTS).map(|missing| async move {
+        missing.evaluate(finding, missing.dry_run(client).await, webhooks, client.kubectl)
     });
-    let mut checks: Vec<CheckResult> = results.collect();
+    let mut checks = join_all(results).await;
     let more = all.len().saturating_sub(MAX_RESULTS);
     if let Some(last) = checks.last_mut().filter(|_| more > 0) {
         last.seen += &format!("; and in {more} more namespaces");
@@ -59,26 +60,26 @@ pub(super) fn check(
 
 fn find<'a>(
     own: &str,
-    pods: &'a [Value],
-    enabled: &'a [Value],
-    webhooks: &[Value],
+    pods: &'a [Pod],
+    enabled: &'a [Namespace],
+    webhooks: &[WebhookSet],
 ) -> Vec<UninjectedPods<'a>> {
-    let enabled: BTreeMap<&str, Option<OffsetDateTime>> =
-        enabled.iter().map(|one| (text(one, "/metadata/name"), labeled_at(one))).collect();
+    let enabled: BTreeMap<&str, Option<Timestamp>> =
+        enabled.iter().map(|one| (name_of(one), labeled_at(one))).collect();
     let webhook = webhooks.iter().filter_map(injecting_since).max();
-    let mut missing: BTreeMap<(&str, bool), Vec<&Value>> = BTreeMap::new();
+    let mut missing: BTreeMap<(&str, bool), Vec<&Pod>> = BTreeMap::new();
     for pod in pods {
-        let namespace = text(pod, "/metadata/namespace");
-        let annotation = pod["metadata"]["annotations"][INJECT].as_str().unwrap_or_default();
+        let namespace = namespace_of(pod);
+        let annotation = pod.annotations().get(INJECT).map_or("", String::as_str);
         let is_labelled = match label(pod, INJECT) {
             "enabled" => true,
             "disabled" => continue,
             _ => enabled.contains_key(namespace),
         };
         let is_wanted = (is_labelled || annotation == "enabled") && annotation != "disabled";
-        let can_have_one =
-            pod["spec"]["hostNetwork"] != true && ![own, SYSTEM_NAMESPACE].contains(&namespace);
-        let is_terminating = !text(pod, "/metadata/deletionTimestamp").is_empty();
+        let uses_host = pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true));
+        let can_have_one = !uses_host && ![own, SYSTEM_NAMESPACE].contains(&namespace);
+        let is_terminating = pod.metadata.deletion_timestamp.is_some();
         if is_wanted && can_have_one && !is_terminating && label(pod, SIDECAR).is_empty() {
             missing.entry((namespace, !is_labelled)).or_default().push(pod);
         }
@@ -91,80 +92,68 @@ fn find<'a>(
 }
 
 /// When a namespace was labeled, according to its managed fields.
-fn labeled_at(namespace: &Value) -> Option<OffsetDateTime> {
+fn labeled_at(namespace: &Namespace) -> Option<Timestamp> {
     let label = format!("f:{INJECT}");
-    let set = |entry: &&Value| entry["fieldsV1"]["f:metadata"]["f:labels"][&label].is_object();
-    items(namespace, "/metadata/managedFields")
-        .filter(set)
-        .filter_map(|entry| timestamp(entry, "/time"))
-        .max()
+    let times = namespace.managed_fields().iter().filter_map(|entry| {
+        entry.fields_v1.as_ref()?.0["f:metadata"]["f:labels"].get(&label)?;
+        timestamp(&entry.time)
+    });
+    times.max()
 }
 
 /// When a webhook started injecting, according to its configuration.
-fn injecting_since(webhook: &Value) -> Option<OffsetDateTime> {
-    let noted = webhook["metadata"]["annotations"].get(INJECTS_SINCE);
-    noted
-        .and_then(|since| timestamp(since, ""))
-        .or_else(|| timestamp(webhook, "/metadata/creationTimestamp"))
+fn injecting_since(webhook: &WebhookSet) -> Option<Timestamp> {
+    let noted = webhook.annotations().get(INJECTS_SINCE).and_then(|since| since.parse().ok());
+    noted.or(timestamp(&webhook.metadata.creation_timestamp))
 }
 
 impl UninjectedPods<'_> {
-    /// Starts a dry run to test whether a replacement for one of these pods would get a sidecar.
-    fn start_dry_run(&self, kubectl: Kubectl<'_>) -> Option<KubectlProcess> {
+    /// Tests whether a replacement for one of these pods would get a sidecar.
+    async fn dry_run(&self, client: &KubeClient<'_>) -> Option<InjectionDryRun> {
         let pod = self.pods.first().filter(|_| !self.is_annotated)?;
-        Some(dry_run::start(kubectl.in_namespace(self.namespace), pod))
+        Some(dry_run::run(client, self.namespace, pod).await)
     }
 
     fn evaluate(
         &self,
         finding: CheckBuilder,
         dry_run: Option<InjectionDryRun>,
-        webhooks: Option<&[Value]>,
+        webhooks: Option<&[WebhookSet]>,
         kubectl: Kubectl<'_>,
     ) -> CheckResult {
-        let names: Vec<&str> = self.pods.iter().map(|pod| text(pod, "/metadata/name")).collect();
+        let names: Vec<&str> = self.pods.iter().map(|pod| name_of(*pod)).collect();
         let seen = format!("{} in namespace {}", abbreviate_list(&names), self.namespace);
         let recreate = recreate_hint(kubectl.in_namespace(self.namespace), &self.pods);
-        let (is_broken, cause, fix) = match dry_run {
-            None => (
-                false,
-                format!(
-                    "they have {INJECT}=enabled as an annotation, but the webhook only reads \
-                     labels"
-                ),
-                format!("set it as a label in the workload's pod template: {INJECT}: enabled"),
-            ),
-            Some(InjectionDryRun::Injected) => (false, self.likely_cause().to_owned(), recreate),
-            Some(InjectionDryRun::Inconclusive(why)) => (
-                false,
-                format!(
-                    "{}; cannot test whether new pods get a sidecar: {why}",
-                    self.likely_cause()
-                ),
-                recreate,
-            ),
-            Some(InjectionDryRun::Refused(message)) => {
-                let cause = format!("replacement pods would be refused: {message}");
-                (true, cause, format!("fix that first; then {recreate}"))
+        let (cause, fix) = match dry_run {
+            None => {
+                let cause = format!(
+                    "they have {INJECT}=enabled as an annotation, but the webhook only reads labels"
+                );
+                let fix =
+                    format!("set it as a label in the workload's pod template: {INJECT}: enabled");
+                return finding.warning(seen, cause, fix);
+            }
+            Some(InjectionDryRun::Injected) => {
+                return finding.warning(seen, self.likely_cause(), recreate);
+            }
+            Some(InjectionDryRun::Inconclusive(why)) => {
+                let cause = self.likely_cause();
+                let cause = format!("{cause}; cannot test whether new pods get a sidecar: {why}");
+                return finding.warning(seen, cause, recreate);
+            }
+            Some(InjectionDryRun::Refused(why)) => {
+                (format!("replacement pods would be refused: {why}"), "fix that first".to_owned())
             }
             Some(InjectionDryRun::NotInjected) => {
                 let (cause, fix) = diagnose_webhook(webhooks, kubectl);
-                (
-                    true,
-                    format!("new pods there get no sidecar either: {cause}"),
-                    format!("{fix}; then {recreate}"),
-                )
+                (format!("new pods there get no sidecar either: {cause}"), fix)
             }
-            Some(InjectionDryRun::WebhookUnreachable(message)) => {
-                let fix = diagnose_webhook(webhooks, kubectl).1;
-                (
-                    true,
-                    format!("no pod can be created there: {message}"),
-                    format!("{fix}; then {recreate}"),
-                )
+            Some(InjectionDryRun::WebhookUnreachable(why)) => {
+                let (_, fix) = diagnose_webhook(webhooks, kubectl);
+                (format!("no pod can be created there: {why}"), fix)
             }
         };
-        if is_broken { finding.failed(seen, cause, fix) } else { finding.warning(seen, cause, fix) }
+        finding.failed(seen, cause, format!("{fix}; then {recreate}"))
     }
 
     /// Explains why these pods have no sidecar even though new ones get one.
@@ -173,8 +162,8 @@ impl UninjectedPods<'_> {
             return "they were created before the namespace was labeled, or while the webhook was \
                 unavailable";
         };
-        let is_older = |pod: &&Value| {
-            timestamp(pod, "/metadata/creationTimestamp").is_some_and(|created| created < since)
+        let is_older = |pod: &&Pod| {
+            timestamp(&pod.metadata.creation_timestamp).is_some_and(|created| created < since)
         };
         if self.pods.iter().all(is_older) {
             "they were created before the namespace was labeled or the webhook was installed"
@@ -185,21 +174,21 @@ impl UninjectedPods<'_> {
 }
 
 /// Returns the likely cause and fix for new pods not getting a sidecar.
-fn diagnose_webhook(webhooks: Option<&[Value]>, kubectl: Kubectl<'_>) -> (String, String) {
-    let is_own = |webhook: &&Value| {
-        let mut services =
-            items(webhook, "/webhooks").map(|one| text(one, "/clientConfig/service/namespace"));
-        services.any(|namespace| namespace == kubectl.namespace)
+fn diagnose_webhook(webhooks: Option<&[WebhookSet]>, kubectl: Kubectl<'_>) -> (String, String) {
+    let is_own = |set: &&WebhookSet| {
+        let mut services = set.webhooks.iter().flatten().flat_map(|one| &one.client_config.service);
+        services.any(|service| service.namespace == kubectl.namespace)
     };
     let own = webhooks.map(|webhooks| webhooks.iter().find(is_own));
     if own == Some(None) {
         let cause = "the MutatingWebhookConfiguration is missing".to_owned();
         return (cause, "reinstall the chart with `helm upgrade`".to_owned());
     }
-    let has_root = |one: &Value| !text(one, "/clientConfig/caBundle").is_empty();
-    if let Some(Some(own)) = own
-        && !items(own, "/webhooks").all(has_root)
-    {
+    let lacks_root = |one: &WebhookSet| {
+        let mut roots = one.webhooks.iter().flatten().map(|one| &one.client_config.ca_bundle);
+        roots.any(|root| root.as_ref().is_none_or(|root| root.0.is_empty()))
+    };
+    if own.flatten().is_some_and(lacks_root) {
         let cause = "the controller has not written its certificate to the webhook configuration"
             .to_owned();
         return (cause, format!("check the logs of the controller container: {kubectl} get pods"));
@@ -212,18 +201,16 @@ fn diagnose_webhook(webhooks: Option<&[Value]>, kubectl: Kubectl<'_>) -> (String
 }
 
 /// Tests the webhook with a minimal pod when no existing pod is missing a sidecar.
-fn check_webhook(
-    kubectl: Kubectl<'_>,
-    enabled: &[Value],
-    webhooks: Option<&[Value]>,
+async fn check_webhook(
+    client: &KubeClient<'_>,
+    enabled: &[Namespace],
+    webhooks: Option<&[WebhookSet]>,
 ) -> Option<CheckResult> {
-    let finding = CheckBuilder::new("webhook");
-    let mut names = enabled.iter().map(|one| text(one, "/metadata/name"));
+    let (finding, kubectl) = (CheckBuilder::new("webhook"), client.kubectl);
+    let mut names = enabled.iter().map(name_of);
     let namespace = names.find(|name| ![kubectl.namespace, SYSTEM_NAMESPACE].contains(name))?;
     let seen = format!("a new pod in namespace {namespace} would get no sidecar");
-    match InjectionDryRun::from_result(
-        dry_run::start(kubectl.in_namespace(namespace), &dry_run::minimal_pod()).object(),
-    ) {
+    match dry_run::run(client, namespace, &dry_run::minimal_pod()).await {
         InjectionDryRun::Injected => {
             Some(finding.ok(format!("a new pod in namespace {namespace} gets a sidecar")))
         }

@@ -1,19 +1,20 @@
 //! Checks that the failure of one node leaves a majority of the gateways.
 
 use super::super::finding::CheckBuilder;
-use crate::kube::{Kubectl, label, text};
+use crate::kube::Kubectl;
+use crate::kube::object::{label, name_of, node_of};
 use causeway_api::CheckResult;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
 
 /// Checks the gateways among the installation's `own` pods. Nodes are known from those and from
 /// `all` pods, because few users may list nodes. `None` with one gateway or one node.
-pub(super) fn check(kubectl: Kubectl<'_>, own: &[Value], all: &[Value]) -> Option<CheckResult> {
+pub(super) fn check(kubectl: Kubectl<'_>, own: &[Pod], all: &[Pod]) -> Option<CheckResult> {
     let finding = CheckBuilder::new("gateway placement");
     let mut nodes: BTreeMap<&str, Vec<&str>> =
-        own.iter().chain(all).map(|pod| (text(pod, "/spec/nodeName"), Vec::new())).collect();
+        own.iter().chain(all).map(|pod| (node_of(pod), Vec::new())).collect();
     for pod in own.iter().filter(|pod| label(pod, "app.kubernetes.io/component") == "gateway") {
-        nodes.entry(text(pod, "/spec/nodeName")).or_default().push(text(pod, "/metadata/name"));
+        nodes.entry(node_of(pod)).or_default().push(name_of(pod));
     }
     let total: usize = nodes.values().map(Vec::len).sum();
     nodes.remove("");
@@ -37,13 +38,14 @@ pub(super) fn check(kubectl: Kubectl<'_>, own: &[Value], all: &[Value]) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kube::object::typed;
     use serde_json::json;
 
     #[test]
     fn a_majority_on_one_of_several_nodes_is_a_warning() {
         let on = |node: &str| {
             let labels = json!({ "app.kubernetes.io/component": "gateway" });
-            json!({ "metadata": { "labels": labels }, "spec": { "nodeName": node } })
+            typed(&json!({ "metadata": { "labels": labels }, "spec": { "nodeName": node } }))
         };
         let kubectl = Kubectl { context: "phx", namespace: "causeway-system" };
         for (gateways, other, expected) in [

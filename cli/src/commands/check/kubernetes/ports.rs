@@ -1,10 +1,12 @@
 //! Checks that Services target ports that their meshed pods declare.
 
 use super::super::finding::{CheckBuilder, abbreviate_list};
-use crate::kube::{items, label, text};
+use crate::kube::object::{containers, label, name_of, namespace_of, text};
 use causeway_api::CheckResult;
 use causeway_inject::SIDECAR;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod, Service, ServicePort};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kube::ResourceExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How a Service's target port fails to match.
@@ -27,17 +29,8 @@ struct PortMismatch {
     declared: BTreeSet<String>,
 }
 
-/// A port that a container declares.
-struct DeclaredPort<'a> {
-    name: &'a str,
-    protocol: &'a str,
-    number: Option<u64>,
-    /// Whether it belongs to the sidecar container.
-    is_sidecar: bool,
-}
-
 /// Checks the Services that select any of `pods`.
-pub(super) fn check(services: &[Value], pods: &[Value]) -> Vec<CheckResult> {
+pub(super) fn check(services: &[Service], pods: &[Pod]) -> Vec<CheckResult> {
     let finding = CheckBuilder::new("ports of Services");
     let found = mismatches(services, pods);
     let of = |kind: PortMismatchKind| {
@@ -65,112 +58,73 @@ pub(super) fn check(services: &[Value], pods: &[Value]) -> Vec<CheckResult> {
     if checks.is_empty() { vec![finding.ok("all target ports match their pods")] } else { checks }
 }
 
-fn mismatches(services: &[Value], pods: &[Value]) -> Vec<PortMismatch> {
-    let mut by_namespace: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
+fn mismatches(services: &[Service], pods: &[Pod]) -> Vec<PortMismatch> {
+    let mut by_namespace: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
     for pod in pods.iter().filter(|pod| label(pod, SIDECAR) == "true") {
-        by_namespace.entry(text(pod, "/metadata/namespace")).or_default().push(pod);
+        by_namespace.entry(namespace_of(pod)).or_default().push(pod);
     }
     let mut found = Vec::new();
-    // Clients of a headless Service connect to pod addresses on any port they choose.
-    for service in services.iter().filter(|service| text(service, "/spec/clusterIP") != "None") {
-        let namespace = text(service, "/metadata/namespace");
-        let candidates = by_namespace.get(namespace).map(Vec::as_slice).unwrap_or_default();
-        let selected: Vec<Vec<DeclaredPort<'_>>> = candidates
-            .iter()
-            .filter(|pod| selects(service, pod))
-            .map(|pod| declared(pod))
-            .collect();
-        let name = format!("{} in namespace {namespace}", text(service, "/metadata/name"));
-        found.extend(
-            items(service, "/spec/ports")
-                .filter_map(|port| PortMismatch::find(&name, port, &selected)),
-        );
+    for service in services {
+        // Clients of a headless Service connect to pod addresses on any port they choose.
+        let spec = service.spec.as_ref().filter(|spec| text(&spec.cluster_ip) != "None");
+        let (Some(spec), namespace) = (spec, namespace_of(service)) else { continue };
+        let mut pods = by_namespace.get(namespace).cloned().unwrap_or_default();
+        pods.retain(|pod| spec.selector.as_ref().is_some_and(|selector| selects(selector, pod)));
+        let name = format!("{} in namespace {namespace}", name_of(service));
+        let ports = spec.ports.iter().flatten();
+        found.extend(ports.filter_map(|port| PortMismatch::find(&name, port, &pods)));
     }
     found
 }
 
 impl PortMismatch {
     /// Compares a port of `service` with the ports that each of its pods declares.
-    fn find(service: &str, port: &Value, pods: &[Vec<DeclaredPort<'_>>]) -> Option<Self> {
-        let (protocol, target) = (protocol(port), port.get("targetPort").unwrap_or(&port["port"]));
-        let is_target = |one: &DeclaredPort<'_>| match target {
-            Value::String(name) => one.name == name,
-            number => one.number == number.as_u64(),
+    fn find(service: &str, port: &ServicePort, pods: &[&Pod]) -> Option<Self> {
+        let (kind, target) = match port.target_port.clone().unwrap_or(IntOrString::Int(port.port)) {
+            IntOrString::String(name) => (PortMismatchKind::Unknown, name),
+            IntOrString::Int(number) => (PortMismatchKind::Undeclared, number.to_string()),
         };
-        if pods.is_empty()
-            || pods.iter().flatten().any(|one| one.protocol == protocol && is_target(one))
-        {
-            return None;
-        }
-        let kind = if target.is_string() {
-            PortMismatchKind::Unknown
-        } else {
-            PortMismatchKind::Undeclared
+        let name_or_number = |one: &ContainerPort| match kind {
+            PortMismatchKind::Unknown => one.name.clone(),
+            PortMismatchKind::Undeclared => Some(one.container_port.to_string()),
         };
-        let declares_nothing =
-            |pod: &Vec<DeclaredPort<'_>>| application_ports(pod, protocol).next().is_none();
-        if kind == PortMismatchKind::Undeclared && pods.iter().any(declares_nothing) {
-            return None;
+        let declared_by = |container: &Container| -> Vec<String> {
+            let ports = container.ports.iter().flatten();
+            let ports = ports.filter(|one| protocol(&one.protocol) == protocol(&port.protocol));
+            ports.filter_map(name_or_number).collect()
+        };
+        let mut declared = BTreeSet::new();
+        for pod in pods {
+            // The sidecar's ports can be targeted, but say nothing about the application.
+            let application = containers(pod).filter(|one| one.name != "causeway");
+            let ports: Vec<String> = application.flat_map(declared_by).collect();
+            let may_have_any = kind == PortMismatchKind::Undeclared && ports.is_empty();
+            if may_have_any || containers(pod).any(|one| declared_by(one).contains(&target)) {
+                return None;
+            }
+            declared.extend(ports);
         }
-        let declared = pods.iter().flat_map(|pod| application_ports(pod, protocol)).filter_map(
-            |one| match kind {
-                PortMismatchKind::Unknown => {
-                    Some(one.name.to_owned()).filter(|name| !name.is_empty())
-                }
-                PortMismatchKind::Undeclared => one.number.map(|number| number.to_string()),
-            },
-        );
-        let (service, declared) = (service.to_owned(), declared.collect());
-        let target = target.as_str().map_or_else(|| target.to_string(), str::to_owned);
-        Some(Self { kind, service, target, declared })
+        (!pods.is_empty()).then(|| Self { kind, service: service.to_owned(), target, declared })
     }
 }
 
-/// A pod's declared ports, excluding the sidecar's.
-fn application_ports<'p>(
-    pod: &'p [DeclaredPort<'p>],
-    protocol: &'p str,
-) -> impl Iterator<Item = &'p DeclaredPort<'p>> {
-    pod.iter().filter(move |one| one.protocol == protocol && !one.is_sidecar)
+/// Whether a Service's selector matches a pod in its namespace.
+fn selects(selector: &BTreeMap<String, String>, pod: &Pod) -> bool {
+    !selector.is_empty() && selector.iter().all(|(key, value)| pod.labels().get(key) == Some(value))
 }
 
-/// Whether a Service selects a pod in its namespace.
-fn selects(service: &Value, pod: &Value) -> bool {
-    let selector = service.pointer("/spec/selector").and_then(Value::as_object);
-    selector.is_some_and(|selector| {
-        !selector.is_empty()
-            && selector.iter().all(|(name, value)| &pod["metadata"]["labels"][name] == value)
-    })
-}
-
-/// The ports of a pod's containers and native sidecars, which Services can target by name.
-fn declared(pod: &Value) -> Vec<DeclaredPort<'_>> {
-    let native_sidecars =
-        items(pod, "/spec/initContainers").filter(|one| one["restartPolicy"] == "Always");
-    let containers = items(pod, "/spec/containers").chain(native_sidecars);
-    let ports = containers.flat_map(|container| {
-        let is_sidecar = container["name"] == "causeway";
-        items(container, "/ports").map(move |port| DeclaredPort {
-            name: text(port, "/name"),
-            protocol: protocol(port),
-            number: port["containerPort"].as_u64(),
-            is_sidecar,
-        })
-    });
-    ports.collect()
-}
-
-fn protocol(port: &Value) -> &str {
-    port["protocol"].as_str().unwrap_or("TCP")
+fn protocol(field: &Option<String>) -> &str {
+    field.as_deref().unwrap_or("TCP")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::kube::object::typed;
+    use serde_json::{Value, json};
 
-    fn pod(ports: &Value) -> Value {
-        json!({
+    fn pod(ports: &Value) -> Pod {
+        typed(&json!({
             "metadata": {
                 "name": "orders-0", "namespace": "shop",
                 "labels": { "app": "orders", SIDECAR: "true" },
@@ -182,14 +136,14 @@ mod tests {
                 }],
                 "containers": [{ "name": "app", "ports": ports }],
             },
-        })
+        }))
     }
 
-    fn service(port: &Value, cluster_ip: &str) -> Value {
-        json!({
+    fn service(port: &Value, cluster_ip: &str) -> Service {
+        typed(&json!({
             "metadata": { "name": "orders", "namespace": "shop" },
             "spec": { "clusterIP": cluster_ip, "selector": { "app": "orders" }, "ports": [port] },
-        })
+        }))
     }
 
     fn states(port: &Value, ports: &Value) -> Vec<String> {
@@ -230,9 +184,9 @@ mod tests {
         let wrong = json!({ "port": 80, "targetPort": "web" });
         let headless = service(&wrong, "None");
         let mut without_selector = service(&wrong, "10.96.0.8");
-        without_selector["spec"]["selector"] = json!(null);
+        without_selector.spec.as_mut().unwrap().selector = None;
         let mut elsewhere = service(&wrong, "10.96.0.9");
-        elsewhere["metadata"]["namespace"] = "bank".into();
+        elsewhere.metadata.namespace = Some("bank".into());
         let checks = check(&[headless, without_selector, elsewhere], &[pod(&json!(null))]);
         assert_eq!((checks.len(), checks[0].state.as_str()), (1, "ok"));
     }

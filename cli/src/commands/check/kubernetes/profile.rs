@@ -3,10 +3,11 @@
 use super::super::finding::{CheckBuilder, abbreviate_list};
 use super::ListedObjects;
 use crate::commands::inject::installation::parse_arguments;
-use crate::kube::{items, label, text};
+use crate::kube::object::{arguments, label, name_of, namespace_of, text};
 use causeway_api::CheckResult;
 use causeway_inject::{GatewayPlatform, LayeredConfig, MeshProfile, SIDECAR, ServiceManifest};
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 const ENABLE: &str = "see who would be refused with `causeway policy report`, then run `helm \
@@ -14,7 +15,7 @@ const ENABLE: &str = "see who would be refused with `causeway policy report`, th
     override it, and recreate the pods";
 
 /// Checks the installation with the pods `own`, unless its chart has no profiles.
-pub(super) fn check(own: &[Value], objects: &ListedObjects) -> Vec<CheckResult> {
+pub(super) fn check(own: &[Pod], objects: &ListedObjects) -> Vec<CheckResult> {
     let finding = CheckBuilder::new("production profile");
     let mut controllers = own.iter().map(|pod| arguments(pod, "controller"));
     let controller = controllers.find(|arguments| !arguments.is_empty()).unwrap_or_default();
@@ -23,7 +24,7 @@ pub(super) fn check(own: &[Value], objects: &ListedObjects) -> Vec<CheckResult> 
         Ok(_) => return Vec::new(),
         Err(error) => return vec![finding.failed_with(&error)],
     };
-    let pods: Vec<&Value> =
+    let pods: Vec<&Pod> =
         objects.pods.iter().flatten().filter(|pod| label(pod, SIDECAR) == "true").collect();
     let mut missing = missing_settings(|key| mesh.text(key));
     let mut details = vec![older_pods(&mesh, &pods), shared_ports(objects, &pods)];
@@ -31,8 +32,8 @@ pub(super) fn check(own: &[Value], objects: &ListedObjects) -> Vec<CheckResult> 
         missing.push("networkPolicy.mode=enforce".to_owned());
         details.push(network_policies(objects, &pods));
     }
-    let fails_open = |one| items(one, "/webhooks").all(|hook| hook["failurePolicy"] == "Ignore");
-    if objects.webhooks.iter().flatten().any(fails_open) {
+    let mut webhooks = objects.webhooks.iter().flatten().map(|one| one.webhooks.iter().flatten());
+    if webhooks.any(|mut hooks| hooks.all(|hook| text(&hook.failure_policy) == "Ignore")) {
         missing.push("injector.failurePolicy=Fail".to_owned());
     }
     let summary = if missing.is_empty() {
@@ -56,7 +57,7 @@ fn missing_settings<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Vec<String> 
 }
 
 /// Finds the pods that lack a setting of the mesh. An annotation can change one, but not remove it.
-fn older_pods(mesh: &LayeredConfig, pods: &[&Value]) -> Option<CheckResult> {
+fn older_pods(mesh: &LayeredConfig, pods: &[&Pod]) -> Option<CheckResult> {
     let keys = MeshProfile::Production.inbound().iter().map(|(key, _)| format!("inbound.{key}"));
     let keys: Vec<String> = keys.filter(|key| mesh.text(key).is_some()).collect();
     let older = pods.iter().filter(|pod| keys.iter().any(|key| setting(pod, key).is_none()));
@@ -68,17 +69,19 @@ fn older_pods(mesh: &LayeredConfig, pods: &[&Value]) -> Option<CheckResult> {
 }
 
 /// Finds the Services that lead to the same port of a pod that applies only one Service's policies.
-fn shared_ports(objects: &ListedObjects, pods: &[&Value]) -> Option<CheckResult> {
+fn shared_ports(objects: &ListedObjects, pods: &[&Pod]) -> Option<CheckResult> {
     let mut services = BTreeMap::<_, Vec<_>>::new();
     for service in objects.services.iter().flatten() {
-        let parsed = ServiceManifest::read(service, "").map(|parsed| (name(service), parsed));
-        services.entry(namespace(service)).or_default().extend(parsed);
+        let parsed =
+            ServiceManifest::read(&json!(service), "").map(|parsed| (name(service), parsed));
+        services.entry(namespace_of(service)).or_default().extend(parsed);
     }
     let mut groups = BTreeSet::new();
     for pod in pods.iter().filter(|pod| setting(pod, "inbound.shared-ports") != Some("enforce")) {
+        let (manifest, namespace) = (json!(pod), namespace_of(*pod));
         let mut by_port = BTreeMap::<u16, BTreeSet<&str>>::new();
-        for (name, service) in services.get(namespace(pod)).into_iter().flatten() {
-            for port in service.tcp_targets(pod, namespace(pod)).into_values() {
+        for (name, service) in services.get(namespace).into_iter().flatten() {
+            for port in service.tcp_targets(&manifest, namespace).into_values() {
                 by_port.entry(port).or_default().insert(name);
             }
         }
@@ -93,10 +96,10 @@ fn shared_ports(objects: &ListedObjects, pods: &[&Value]) -> Option<CheckResult>
 }
 
 /// Finds the NetworkPolicies in namespaces with sidecars.
-fn network_policies(objects: &ListedObjects, pods: &[&Value]) -> Option<CheckResult> {
-    let meshed: BTreeSet<&str> = pods.iter().copied().map(namespace).collect();
+fn network_policies(objects: &ListedObjects, pods: &[&Pod]) -> Option<CheckResult> {
+    let meshed: BTreeSet<&str> = pods.iter().copied().map(namespace_of).collect();
     let policies = objects.network_policies.iter().flatten();
-    let policies = policies.filter(|policy| meshed.contains(namespace(policy)));
+    let policies = policies.filter(|policy| meshed.contains(namespace_of(*policy)));
     Some(CheckBuilder::new("NetworkPolicies").warning(
         format!("not applied to calls through the mesh: {}", listed(policies.map(name))?),
         "the network plugin sees only the mesh's own ports, and networkPolicy.mode is dry-run",
@@ -104,24 +107,14 @@ fn network_policies(objects: &ListedObjects, pods: &[&Value]) -> Option<CheckRes
     ))
 }
 
-fn arguments<'a>(pod: &'a Value, container: &str) -> Vec<&'a str> {
-    let all = items(pod, "/spec/initContainers").chain(items(pod, "/spec/containers"));
-    let named = all.filter(|one| one["name"] == container);
-    named.flat_map(|one| items(one, "/args")).filter_map(Value::as_str).collect()
-}
-
 /// The value of a flag of the pod's sidecar.
-fn setting<'a>(pod: &'a Value, key: &str) -> Option<&'a str> {
+fn setting<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
     let flag = format!("--{key}=");
     arguments(pod, "causeway").into_iter().find_map(|argument| argument.strip_prefix(&flag))
 }
 
-fn namespace(object: &Value) -> &str {
-    text(object, "/metadata/namespace")
-}
-
-fn name(object: &Value) -> String {
-    format!("{}.{}", text(object, "/metadata/name"), namespace(object))
+fn name(object: &impl kube::Resource) -> String {
+    format!("{}.{}", name_of(object), namespace_of(object))
 }
 
 /// The first few `names`, if there are any.
@@ -132,7 +125,7 @@ fn listed(names: impl Iterator<Item = String>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::kube::object::typed;
 
     const DEFAULT: &[&str] = &["--profile=default"];
     const PRODUCTION: &[&str] = &["--profile=production", "--network-policies=enforce"];
@@ -145,19 +138,20 @@ mod tests {
         causeway_inject::inject_pod(&mut pod, "shop", &settings).unwrap().unwrap();
         let service = |name, port: u16| {
             let spec = json!({ "selector": { "app": "db" }, "ports": [{ "port": port }] });
-            json!({ "apiVersion": "v1", "kind": "Service", "metadata": named(name), "spec": spec })
+            typed(&json!({ "metadata": named(name), "spec": spec }))
         };
         let elsewhere = json!({ "metadata": { "name": "closed", "namespace": "unmeshed" } });
         let objects = ListedObjects {
-            pods: Some(vec![pod]),
+            pods: Some(vec![typed(&pod)]),
             services: Some(vec![service("db", 80), service("peers", 80), service("metrics", 90)]),
             namespaces: None,
             webhooks: None,
-            network_policies: Some(vec![json!({ "metadata": named("closed") }), elsewhere]),
+            network_policies: typed(&json!([{ "metadata": named("closed") }, elsewhere])),
         };
         let own =
             json!({ "spec": { "containers": [{ "name": "controller", "args": controller }] } });
-        let found = check(&[own], &objects).into_iter().filter(|found| found.state == "warning");
+        let found =
+            check(&[typed(&own)], &objects).into_iter().filter(|found| found.state == "warning");
         found.map(|found| found.seen).collect()
     }
 

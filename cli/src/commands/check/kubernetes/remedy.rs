@@ -2,14 +2,15 @@
 //!
 //! The sidecar may be of an older release, so keep a phrase when its message is reworded.
 
-use crate::kube::{Kubectl, text};
+use crate::kube::Kubectl;
+use crate::kube::object::{name_of, namespace_of, node_of};
 use causeway_inject::AGENT_PORT;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Pod;
 
 /// Returns the fix for a sidecar that exited or is not ready because of `cause`. `kubectl` is bound
 /// to the installation's namespace.
-pub(super) fn remedy(cause: &str, pod: &Value, container: &str, kubectl: Kubectl<'_>) -> String {
-    let node = text(pod, "/spec/nodeName");
+pub(super) fn remedy(cause: &str, pod: &Pod, container: &str, kubectl: Kubectl<'_>) -> String {
+    let node = node_of(pod);
     if let Some(module) = missing_module(cause) {
         return format!(
             "as root on node {node}: modprobe {module} && echo {module} \
@@ -36,8 +37,8 @@ pub(super) fn remedy(cause: &str, pod: &Value, container: &str, kubectl: Kubectl
              pods: check the CNI, NetworkPolicies, and firewalls between nodes"
         );
     }
-    let pod_kubectl = kubectl.in_namespace(text(pod, "/metadata/namespace"));
-    format!("{pod_kubectl} logs {} -c {container}", text(pod, "/metadata/name"))
+    let pod_kubectl = kubectl.in_namespace(namespace_of(pod));
+    format!("{pod_kubectl} logs {} -c {container}", name_of(pod))
 }
 
 /// Extracts the name of a missing kernel module from a sidecar's error.
@@ -54,6 +55,7 @@ fn missing_module(cause: &str) -> Option<&str> {
 mod tests {
     use super::*;
     use crate::commands::sidecar::node_agent::waiting_note;
+    use crate::kube::object::typed;
     use causeway_capture::CaptureError;
     use causeway_control::BootstrapError;
     use causeway_identity::VerifyError;
@@ -65,7 +67,12 @@ mod tests {
         let pod = json!({
             "metadata": { "name": "web-0", "namespace": "shop" }, "spec": { "nodeName": "n1" }
         });
-        remedy(cause, &pod, "causeway", Kubectl { context: "phx", namespace: "causeway-system" })
+        remedy(
+            cause,
+            &typed(&pod),
+            "causeway",
+            Kubectl { context: "phx", namespace: "causeway-system" },
+        )
     }
 
     #[test]
@@ -81,7 +88,7 @@ mod tests {
         assert!(fix_for(&end).contains("modprobe nf_tables"));
     }
 
-    /// `cli/tests/kubernetes.rs` covers the log of a sidecar whose gateway does not respond.
+    /// `cli/tests/kubernetes` covers the log of a sidecar whose gateway does not respond.
     #[test]
     fn the_current_messages_are_recognized() {
         let skew = BootstrapError::ClockSkew { peer: "10.0.0.7:7443".into(), ours: 620, theirs: 0 };

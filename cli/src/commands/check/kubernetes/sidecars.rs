@@ -5,26 +5,30 @@ use super::super::finding::{CheckBuilder, abbreviate_list};
 use super::MAX_RESULTS;
 use super::container::StoppedContainer;
 use super::remedy::remedy;
-use crate::kube::{Kubectl, KubectlProcess, condition, container_statuses, label, text, timestamp};
+use crate::kube::object::{
+    conditions, container_statuses, label, name_of, namespace_of, node_of, timestamp,
+};
+use crate::kube::{KubeClient, Kubectl};
 use crate::output;
 use causeway_api::CheckResult;
 use causeway_inject::SIDECAR;
-use serde_json::Value;
+use futures_util::future::join_all;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
-use time::{Duration, OffsetDateTime};
 
 /// The sidecar container, and the init container that installs capture rules when there is no node
 /// agent.
 const CONTAINERS: [&str; 2] = ["causeway", "causeway-init"];
 /// How long a sidecar may run without becoming ready.
-const READY_TIMEOUT: Duration = Duration::seconds(30);
+const READY_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
 /// A sidecar that is stopped or not ready.
 struct FailingSidecar<'a> {
-    pod: &'a Value,
+    pod: &'a Pod,
     container: &'a str,
     /// How long it has been running without being ready. `None` if it is not running.
-    unready: Option<Duration>,
+    unready: Option<SignedDuration>,
     /// The cause, if the pod status has one.
     message: Option<&'a str>,
 }
@@ -40,24 +44,21 @@ struct FailingSidecarGroup<'a> {
 }
 
 /// Checks the sidecars of the non-terminated `pods` at time `now`.
-pub(super) fn check(kubectl: Kubectl<'_>, pods: &[Value], now: OffsetDateTime) -> Vec<CheckResult> {
+pub(super) async fn check(
+    client: &KubeClient<'_>,
+    pods: &[Pod],
+    now: Timestamp,
+) -> Vec<CheckResult> {
     let finding = CheckBuilder::new("sidecars");
     let groups = groups(pods, now);
     if groups.is_empty() {
         return vec![finding.ok("none is failing to start or become ready")];
     }
     // Fetching logs is slow, so do it concurrently.
-    let logs: Vec<Option<KubectlProcess>> =
-        groups.iter().take(MAX_RESULTS).map(|group| group.sample.fetch_log(kubectl)).collect();
-    let results = groups.iter().zip(logs).map(|(group, log)| {
-        let log_cause = log.map(|log| match log.text() {
-            Ok(log) => last_error(&log).to_owned(),
-            Err(error) => format!("cannot read its log: {error}"),
-        });
-        let cause = log_cause.as_deref().or(group.sample.message).filter(|cause| !cause.is_empty());
-        evaluate(finding, group, cause.unwrap_or("its log is empty"), kubectl)
+    let results = groups.iter().take(MAX_RESULTS).map(|group| async move {
+        evaluate(finding, group, &group.sample.cause(client).await, client.kubectl)
     });
-    let mut checks: Vec<CheckResult> = results.collect();
+    let mut checks = join_all(results).await;
     let more: usize = groups.iter().skip(MAX_RESULTS).map(|group| group.names.len()).sum();
     if let Some(last) = checks.last_mut().filter(|_| more > 0) {
         last.seen += &format!("; and {more} more are failing");
@@ -66,16 +67,15 @@ pub(super) fn check(kubectl: Kubectl<'_>, pods: &[Value], now: OffsetDateTime) -
 }
 
 impl<'a> FailingSidecar<'a> {
-    fn from_pod(pod: &'a Value, now: OffsetDateTime) -> Option<Self> {
-        let mut own =
-            container_statuses(pod).filter(|status| CONTAINERS.contains(&text(status, "/name")));
+    fn from_pod(pod: &'a Pod, now: Timestamp) -> Option<Self> {
+        let mut own = container_statuses(pod).filter(|status| CONTAINERS.contains(&&*status.name));
         own.find_map(|status| {
-            let container = text(status, "/name");
+            let container = &status.name;
             if let Some(stopped) = StoppedContainer::from_status(status) {
                 let message = Some(stopped.message).filter(|message| !message.is_empty());
                 return Some(Self { pod, container, unready: None, message });
             }
-            let unready = now - unready_since(pod, status, now)?;
+            let unready = now.duration_since(unready_since(pod, status, now)?);
             (unready > READY_TIMEOUT).then_some(Self {
                 pod,
                 container,
@@ -85,40 +85,40 @@ impl<'a> FailingSidecar<'a> {
         })
     }
 
-    /// Starts fetching the log, unless the pod status already has the cause.
-    fn fetch_log(&self, kubectl: Kubectl<'_>) -> Option<KubectlProcess> {
-        let pod_kubectl = kubectl.in_namespace(text(self.pod, "/metadata/namespace"));
-        let name = text(self.pod, "/metadata/name");
-        let arguments = ["logs", name, "--container", self.container, "--tail=30"];
-        self.message.is_none().then(|| pod_kubectl.start(&arguments))
+    /// Reads the cause from the log, unless the pod status already has it.
+    async fn cause(&self, client: &KubeClient<'_>) -> String {
+        if let Some(message) = self.message {
+            return message.to_owned();
+        }
+        match client.log_tail(self.pod, self.container).await.as_deref().map(last_error) {
+            Ok("") => "its log is empty".to_owned(),
+            Ok(cause) => cause.to_owned(),
+            Err(error) => format!("cannot read its log: {error}"),
+        }
     }
 
     fn name(&self) -> String {
-        format!(
-            "{} in namespace {}",
-            text(self.pod, "/metadata/name"),
-            text(self.pod, "/metadata/namespace")
-        )
+        format!("{} in namespace {}", name_of(self.pod), namespace_of(self.pod))
     }
 }
 
 /// When a running container last became unready. Node clocks may be wrong, so future times are
 /// ignored and the pod's creation time is the lower bound.
-fn unready_since(pod: &Value, status: &Value, now: OffsetDateTime) -> Option<OffsetDateTime> {
-    status.pointer("/state/running").filter(|_| status["ready"] != true)?;
-    let changed =
-        condition(pod, "ContainersReady").and_then(|one| timestamp(one, "/lastTransitionTime"));
-    let created = timestamp(pod, "/metadata/creationTimestamp");
-    let times = [created, timestamp(status, "/state/running/startedAt"), changed];
+fn unready_since(pod: &Pod, status: &ContainerStatus, now: Timestamp) -> Option<Timestamp> {
+    let running = status.state.as_ref()?.running.as_ref().filter(|_| !status.ready)?;
+    let ready = conditions(pod).find(|one| one.type_ == "ContainersReady");
+    let changed = ready.and_then(|one| timestamp(&one.last_transition_time));
+    let created = timestamp(&pod.metadata.creation_timestamp);
+    let times = [created, timestamp(&running.started_at), changed];
     times.into_iter().flatten().filter(|time| *time <= now).max()
 }
 
 /// Groups the failing sidecars, whole nodes first.
-fn groups(pods: &[Value], now: OffsetDateTime) -> Vec<FailingSidecarGroup<'_>> {
+fn groups(pods: &[Pod], now: Timestamp) -> Vec<FailingSidecarGroup<'_>> {
     let mut nodes: BTreeMap<&str, (usize, Vec<FailingSidecar<'_>>)> = BTreeMap::new();
-    let is_ending = |pod: &Value| !text(pod, "/metadata/deletionTimestamp").is_empty();
+    let is_ending = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
     for pod in pods.iter().filter(|pod| label(pod, SIDECAR) == "true" && !is_ending(pod)) {
-        let (count, broken) = nodes.entry(text(pod, "/spec/nodeName")).or_default();
+        let (count, broken) = nodes.entry(node_of(pod)).or_default();
         *count += 1;
         broken.extend(FailingSidecar::from_pod(pod, now));
     }
@@ -153,7 +153,7 @@ fn evaluate(
     kubectl: Kubectl<'_>,
 ) -> CheckResult {
     let FailingSidecarGroup { node, sample, names } = group;
-    let seconds = sample.unready.map(|unready| unready.whole_seconds().unsigned_abs());
+    let seconds = sample.unready.map(|unready| unready.as_secs().unsigned_abs());
     let (count, names) = (names.len(), abbreviate_list(names));
     let seen = match (node, seconds.map(output::duration)) {
         (Some(node), Some(time)) => {
@@ -190,21 +190,22 @@ fn warning(line: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::kube::object::typed;
+    use serde_json::{Value, json};
 
     const STARTED: &str = "2026-01-01T00:00:10Z";
 
-    fn now() -> OffsetDateTime {
-        timestamp(&json!("2026-01-01T00:05:10Z"), "").unwrap()
+    fn now() -> Timestamp {
+        "2026-01-01T00:05:10Z".parse().unwrap()
     }
 
     /// A pod whose sidecar container has the given status.
-    fn pod(name: &str, node: &str, sidecar: &Value) -> Value {
+    fn pod(name: &str, node: &str, sidecar: &Value) -> Pod {
         let mut status =
             json!({ "name": "causeway", "ready": false, "restartCount": 0, "started": true });
         status.as_object_mut().unwrap().extend(sidecar.as_object().unwrap().clone());
         let changed = "2026-01-01T00:00:01Z";
-        json!({
+        typed(&json!({
             "metadata": {
                 "name": name, "namespace": "shop", "creationTimestamp": "2026-01-01T00:00:00Z",
                 "labels": { "app": "web", SIDECAR: "true" },
@@ -221,10 +222,10 @@ mod tests {
                     "state": { "waiting": { "reason": "PodInitializing" } },
                 }],
             },
-        })
+        }))
     }
 
-    fn seen(pods: &[Value]) -> Vec<String> {
+    fn seen(pods: &[Pod]) -> Vec<String> {
         let kubectl = Kubectl { context: "phx", namespace: "causeway-system" };
         groups(pods, now())
             .iter()
@@ -274,7 +275,7 @@ mod tests {
             Some("error: the clocks differ by 620 s")
         );
         let mut ending = pod("a", "n1", &pulling);
-        ending["metadata"]["deletionTimestamp"] = json!(STARTED);
+        ending.metadata.deletion_timestamp = typed(&json!(STARTED));
         assert!(groups(&[ending], now()).is_empty());
     }
 

@@ -144,10 +144,11 @@ fn a_broken_port_forward_is_replaced_and_the_browser_gets_a_private_file() {
     });
     let context = std::fs::read(mesh.path("contexts/iad.toml")).unwrap();
     let data = json!({ "context": data_encoding::BASE64.encode(&context) });
-    let secrets = json!({ "items": [{ "metadata": { "name": "cw-admin" }, "data": data }] });
+    let secrets = json!({ "metadata": { "name": "cw-admin" }, "data": data });
     let status =
         json!({ "containerStatuses": [{ "name": "gateway", "state": { "running": {} } }] });
-    let pods = json!({ "items": [{ "metadata": { "name": "cw-gateway-0" }, "status": status }] });
+    let pods = json!([{ "metadata": { "name": "cw-gateway-0" }, "status": status }]);
+    let pods = json!({ "apiVersion": "v1", "kind": "PodList", "items": pods });
     let kubectl = format!(
         "case \"$*\" in *port-forward*) cat forward;; *secrets*) echo '{secrets}';; \
          *) echo '{pods}';; esac"
@@ -160,7 +161,9 @@ fn a_broken_port_forward_is_replaced_and_the_browser_gets_a_private_file() {
         std::fs::write(mesh.path("forward"), line).unwrap();
     };
     select(0);
-    let line = "PATH=$PWD:$PATH BROWSER=browser exec causeway dashboard --kube-context prod";
+    // Without a kubeconfig, the command leaves everything to kubectl.
+    let line = "PATH=$PWD:$PATH BROWSER=browser KUBECONFIG=none \
+        exec causeway dashboard --kube-context prod";
     let mut dashboard = Process::shell(mesh.dir(), "dashboard", line);
     let visitor = DashboardVisitor::sign_in(&dashboard);
     visitor.assert_served_by(&nodes[0]);

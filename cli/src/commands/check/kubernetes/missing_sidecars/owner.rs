@@ -1,8 +1,10 @@
 //! Determines how to recreate a pod from its owner.
 
 use super::super::super::finding::abbreviate_list;
-use crate::kube::{Kubectl, items, label, text};
-use serde_json::Value;
+use crate::kube::Kubectl;
+use crate::kube::object::{label, name_of};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
 use std::collections::BTreeSet;
 
 /// Maximum number of workloads named in the restart command.
@@ -18,13 +20,12 @@ enum PodOwnerKind {
 }
 
 impl PodOwnerKind {
-    fn of(pod: &Value) -> Self {
-        let owner =
-            items(pod, "/metadata/ownerReferences").find(|owner| owner["controller"] == true);
+    fn of(pod: &Pod) -> Self {
+        let owner = pod.owner_references().iter().find(|owner| owner.controller == Some(true));
         let Some(owner) = owner else {
-            return Self::Manual(format!("pod/{}", text(pod, "/metadata/name")));
+            return Self::Manual(format!("pod/{}", name_of(pod)));
         };
-        let (kind, name) = (text(owner, "/kind"), text(owner, "/name"));
+        let (kind, name) = (owner.kind.as_str(), &owner.name);
         match kind {
             "StatefulSet" | "DaemonSet" => {
                 Self::Restartable(format!("{}/{name}", kind.to_lowercase()))
@@ -34,7 +35,7 @@ impl PodOwnerKind {
                 let hash = format!("-{}", label(pod, "pod-template-hash"));
                 match name.strip_suffix(&hash) {
                     Some(deployment) => Self::Restartable(format!("deployment/{deployment}")),
-                    None => Self::Manual(format!("pod/{}", text(pod, "/metadata/name"))),
+                    None => Self::Manual(format!("pod/{}", name_of(pod))),
                 }
             }
             _ => Self::Manual(format!("{}/{name}", kind.to_lowercase())),
@@ -43,7 +44,7 @@ impl PodOwnerKind {
 }
 
 /// Returns instructions for recreating these pods. `kubectl` is bound to their namespace.
-pub(super) fn recreate_hint(kubectl: Kubectl<'_>, pods: &[&Value]) -> String {
+pub(super) fn recreate_hint(kubectl: Kubectl<'_>, pods: &[&Pod]) -> String {
     let (mut restarted, mut manual) = (BTreeSet::new(), BTreeSet::new());
     for pod in pods {
         match PodOwnerKind::of(pod) {
@@ -72,9 +73,10 @@ pub(super) fn recreate_hint(kubectl: Kubectl<'_>, pods: &[&Value]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::kube::object::typed;
+    use serde_json::{Value, json};
 
-    fn pod(name: &str, owner: &[&str]) -> Value {
+    fn pod(name: &str, owner: &[&str]) -> Pod {
         let references: Vec<Value> = owner
             .chunks(2)
             .map(|owner| {
@@ -83,12 +85,12 @@ mod tests {
                 })
             })
             .collect();
-        json!({ "metadata": {
+        typed(&json!({ "metadata": {
             "name": name, "labels": { "pod-template-hash": "7d4b9" }, "ownerReferences": references,
-        } })
+        } }))
     }
 
-    fn remade(pods: &[Value]) -> String {
+    fn remade(pods: &[Pod]) -> String {
         recreate_hint(
             Kubectl { context: "phx", namespace: "shop" },
             &pods.iter().collect::<Vec<_>>(),
@@ -116,7 +118,7 @@ mod tests {
 
     #[test]
     fn many_workloads_are_restarted_by_their_kinds() {
-        let many: Vec<Value> =
+        let many: Vec<Pod> =
             (0..6).map(|n| pod("x", &["StatefulSet", &format!("db{n}")])).collect();
         assert_eq!(remade(&many), "kubectl --context phx -n shop rollout restart statefulset");
     }

@@ -1,47 +1,48 @@
 use super::*;
-use serde_json::json;
+use crate::kube::object::typed;
+use serde_json::{Value, json};
 
 const KUBECTL: Kubectl<'static> = Kubectl { context: "phx", namespace: "causeway-system" };
 
-fn pod(namespace: &str, name: &str, labels: &Value) -> Value {
-    json!({
+fn pod(namespace: &str, name: &str, labels: &Value) -> Pod {
+    typed(&json!({
         "metadata": {
             "namespace": namespace, "name": name, "labels": labels,
             "creationTimestamp": "2026-01-01T00:00:10Z",
         },
         "spec": {}, "status": { "phase": "Running" },
-    })
+    }))
 }
 
 /// A namespace after `kubectl label` has enabled injection.
-fn namespace(name: &str, labelled: &str) -> Value {
+fn namespace(name: &str, labelled: &str) -> Namespace {
     let field = format!("f:{INJECT}");
-    json!({ "metadata": { "name": name, "labels": { INJECT: "enabled" }, "managedFields": [
+    typed(&json!({ "metadata": { "name": name, "labels": { INJECT: "enabled" }, "managedFields": [
         { "manager": "kubectl-create", "operation": "Update", "time": "2025-01-01T00:00:00Z",
         "fieldsV1": {
             "f:metadata": { "f:labels": { ".": {}, "f:kubernetes.io/metadata.name": {} } } } },
         { "manager": "kubectl-label", "operation": "Update", "time": labelled, "fieldsV1": {
             "f:metadata": { "f:labels": { field: {} } } } },
-    ] } })
+    ] } }))
 }
 
-fn webhook(root: Option<&str>) -> Value {
+fn webhook(root: Option<&str>) -> WebhookSet {
     let service =
         json!({ "name": "causeway-controller", "namespace": "causeway-system", "port": 443 });
     let mut client = json!({ "service": service });
     if let Some(root) = root {
         client["caBundle"] = root.into();
     }
-    json!({
+    typed(&json!({
         "metadata": {
             "name": "causeway-causeway-system", "creationTimestamp": "2025-01-01T00:00:00Z",
             "annotations": { INJECTS_SINCE: "2025-01-01T00:01:00.5Z" },
         },
         "webhooks": [{ "name": "namespace.inject.causeway.mesh", "clientConfig": client }],
-    })
+    }))
 }
 
-fn judged(pods: &[Value], labelled: &str, trial: InjectionDryRun) -> CheckResult {
+fn judged(pods: &[Pod], labelled: &str, trial: InjectionDryRun) -> CheckResult {
     let (enabled, webhooks) = ([namespace("shop", labelled)], [webhook(Some("LS0t"))]);
     let missing = find(KUBECTL.namespace, pods, &enabled, &webhooks);
     missing[0].evaluate(CheckBuilder::new("x"), Some(trial), Some(&webhooks), KUBECTL)
@@ -50,11 +51,11 @@ fn judged(pods: &[Value], labelled: &str, trial: InjectionDryRun) -> CheckResult
 #[test]
 fn pods_that_should_have_a_sidecar_are_found() {
     let mut host = pod("shop", "host", &json!({}));
-    host["spec"]["hostNetwork"] = true.into();
+    host.spec = typed(&json!({ "hostNetwork": true }));
     let mut annotated = pod("other", "annotated", &json!({}));
-    annotated["metadata"]["annotations"] = json!({ INJECT: "enabled" });
+    annotated.metadata.annotations = typed(&json!({ INJECT: "enabled" }));
     let mut ending = pod("shop", "ending", &json!({}));
-    ending["metadata"]["deletionTimestamp"] = "2026-01-01T00:01:00Z".into();
+    ending.metadata.deletion_timestamp = typed(&json!("2026-01-01T00:01:00Z"));
     let pods = [
         pod("shop", "a", &json!({ SIDECAR: "true" })),
         pod("shop", "b", &json!({ INJECT: "disabled" })),
@@ -69,7 +70,7 @@ fn pods_that_should_have_a_sidecar_are_found() {
     let enabled = [namespace("shop", "2026-01-01T00:00:00Z")];
     let found = find(KUBECTL.namespace, &pods, &enabled, &[]);
     let names = |missing: &UninjectedPods<'_>| {
-        let names: Vec<&str> = missing.pods.iter().map(|pod| text(pod, "/metadata/name")).collect();
+        let names: Vec<&str> = missing.pods.iter().map(|pod| name_of(*pod)).collect();
         format!("{} {} {}", missing.namespace, names.join(","), missing.is_annotated)
     };
     let found: Vec<String> = found.iter().map(names).collect();
@@ -114,7 +115,7 @@ fn a_broken_webhook_is_reported_before_suggesting_a_restart() {
 
 #[test]
 fn the_webhook_configuration_explains_why_it_is_skipped() {
-    let cause = |webhooks: Option<&[Value]>| diagnose_webhook(webhooks, KUBECTL).0;
+    let cause = |webhooks: Option<&[WebhookSet]>| diagnose_webhook(webhooks, KUBECTL).0;
     assert!(cause(Some(&[])).starts_with("the MutatingWebhookConfiguration is missing"));
     assert!(cause(Some(&[webhook(None)])).contains("certificate"));
     for unclear in [None, Some(&[webhook(Some("LS0t"))][..])] {

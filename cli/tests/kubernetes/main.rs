@@ -1,14 +1,18 @@
-//! Tests `--kube-context` with a mock `kubectl`.
+//! Tests `--kube-context` with a mock API server.
 
 #![expect(clippy::unwrap_used, reason = "a failed unwrap shows where the test stopped")]
 
+mod access;
+mod api_server;
+
+use api_server::MockApiServer;
 use serde_json::{Value, json};
-use std::fmt::Write as _;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+const OWN_PODS: &str = "/namespaces/causeway-system/pods?";
 const GATEWAYS: &str = "app.kubernetes.io/component=gateway";
 
 /// The binary under test: `$CAUSEWAY_BIN`, else the one that was built with this test.
@@ -17,23 +21,9 @@ fn binary() -> Command {
     Command::new(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_causeway").into()))
 }
 
-/// Runs the binary. For each pair in `answers`, the mock `kubectl` prints the value if its command
-/// line contains the string.
+/// Runs the binary, without `kubectl`, against an API server with these `answers`.
 fn causeway(args: &[&str], answers: &[(&str, Value)]) -> Output {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("answers");
-    let mut lines = String::new();
-    for (part, answer) in answers {
-        writeln!(lines, "{part}\t{answer}").unwrap();
-    }
-    std::fs::write(&file, lines).unwrap();
-    binary()
-        .args(args)
-        .env_clear()
-        .env("PATH", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bin:/usr/bin:/bin"))
-        .env("ANSWERS", file)
-        .output()
-        .unwrap()
+    MockApiServer::start(answers).command().args(args).output().unwrap()
 }
 
 fn list(items: &[Value]) -> Value {
@@ -80,8 +70,8 @@ fn inject_uses_the_settings_of_the_installation() {
     let shop = json!({ "metadata": { "annotations": { "causeway.mesh/config": "weight = 7" } } });
     let answers = [
         (GATEWAYS, list(&[gateway()])),
-        ("get configmap mesh-causeway-pin", pin),
-        ("namespace/shop", shop),
+        ("configmaps/mesh-causeway-pin", pin),
+        ("namespaces/shop", shop),
     ];
     let args = ["inject", "--kube-context", "phx", "-f", workload.to_str().unwrap()];
     let output = causeway(&args, &answers);
@@ -94,8 +84,7 @@ fn inject_uses_the_settings_of_the_installation() {
 
 #[test]
 fn check_warns_if_it_cannot_list_all_namespaces() {
-    let answers = [("app.kubernetes.io/part-of=causeway", list(&[gateway()]))];
-    // The webhook configuration has the same label but is cluster-scoped.
+    let answers = [(OWN_PODS, list(&[gateway()]))];
     assert_eq!(findings(&answers), ["ok pods of Causeway", "warning all namespaces"]);
 }
 
@@ -112,11 +101,11 @@ fn check_distinguishes_a_broken_webhook_from_older_pods() {
     injected["metadata"]["labels"] = json!({ "causeway.mesh/sidecar": "true" });
     for (created, expected) in [(pod.clone(), "failed"), (injected, "warning")] {
         let answers = [
-            ("--namespace shop create --dry-run=server", created),
-            ("get pods --all-namespaces", list(std::slice::from_ref(&pod))),
-            ("get services --all-namespaces", list(&[])),
-            ("get namespaces", list(&[json!({ "metadata": { "name": "shop" } })])),
-            ("get pods", list(&[gateway()])),
+            ("POST /api/v1/namespaces/shop/pods?&dryRun=All", created),
+            ("/v1/pods?", list(std::slice::from_ref(&pod))),
+            ("/v1/services?", list(&[])),
+            ("/v1/namespaces?", list(&[json!({ "metadata": { "name": "shop" } })])),
+            (OWN_PODS, list(&[gateway()])),
         ];
         let expected = format!("{expected} pods without a sidecar");
         let all = ["ok pods of Causeway", "ok sidecars", &expected, "ok ports of Services"];
@@ -174,11 +163,11 @@ fn check_suggests_allowing_udp_if_a_sidecar_reaches_no_gateway() {
         },
     });
     let answers = [
-        ("logs ", json!(warning_without_a_gateway())),
-        ("get pods --all-namespaces", list(&[pod])),
-        ("get services --all-namespaces", list(&[])),
-        ("get namespaces", list(&[])),
-        ("get pods", list(&[gateway()])),
+        ("/pods/web-0/log?", json!(warning_without_a_gateway())),
+        ("/v1/pods?", list(&[pod])),
+        ("/v1/services?", list(&[])),
+        ("/v1/namespaces?", list(&[])),
+        (OWN_PODS, list(&[gateway()])),
     ];
     let output = causeway(&["check", "--kube-context", "phx", "-o", "json"], &answers);
     assert!(stdout(&output).contains("allow UDP in both directions"), "{}", stdout(&output));
