@@ -109,7 +109,13 @@ impl AdminClient {
     /// Sends a request and returns the response with its body unread. Fails over only if a gateway
     /// is unreachable, so a request is never executed twice.
     pub(crate) fn send_raw(&self, request: &AdminRequest) -> Result<Response<Body>> {
-        self.with_failover(|| self.send_to_current(request))
+        let response = self.exchange(request)?;
+        match response.status() {
+            status if status.is_success() => Ok(response),
+            status => {
+                Err(self.status_error(status, &read_body(response).unwrap_or_default()).into())
+            }
+        }
     }
 
     /// Sends a request whose error responses carry a body `E` with more detail than a
@@ -118,34 +124,24 @@ impl AdminClient {
         &self,
         request: &AdminRequest,
     ) -> Result<Result<T, E>> {
-        let mut response = self.with_failover(|| self.exchange(request))?;
+        let response = self.exchange(request)?;
         let status = response.status();
         if status.is_success() {
             return self.read(response).map(Ok);
         }
-        let error_body = response
-            .body_mut()
-            .with_config()
-            .limit(MAX_RESPONSE_BYTES)
-            .read_json::<serde_json::Value>()
-            .ok();
+        let body = read_body(response).unwrap_or_default();
         let access = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-        match error_body.clone().filter(|_| !access).map(serde_json::from_value) {
-            Some(Ok(error_body)) => Ok(Err(error_body)),
-            _ => Err(self
-                .status_error(
-                    status,
-                    error_body.and_then(|error_body| serde_json::from_value(error_body).ok()),
-                )
-                .into()),
+        match serde_json::from_slice(&body) {
+            Ok(error_body) if !access => Ok(Err(error_body)),
+            _ => Err(self.status_error(status, &body).into()),
         }
     }
 
-    /// Runs `attempt` against each gateway in turn until one is reachable.
-    fn with_failover<R>(&self, attempt: impl Fn() -> Result<R, CliError>) -> Result<R> {
+    /// Tries each gateway in turn, and returns the first response, whatever its status.
+    fn exchange(&self, request: &AdminRequest) -> Result<Response<Body>> {
         let mut first: Option<CliError> = None;
         for _ in &self.addresses {
-            let failure = match attempt() {
+            let failure = match self.exchange_with(self.address(), request) {
                 Ok(response) => return Ok(response),
                 Err(failure) if UNREACHABLE_REASONS.contains(&failure.reason.as_str()) => failure,
                 Err(failure) => return Err(failure.into()),
@@ -160,20 +156,6 @@ impl AdminClient {
             .into())
     }
 
-    fn send_to_current(&self, request: &AdminRequest) -> Result<Response<Body>, CliError> {
-        let response = self.exchange(request)?;
-        if response.status().is_success() {
-            Ok(response)
-        } else {
-            Err(self.error_from_response(response))
-        }
-    }
-
-    /// Sends the request to the current gateway and returns the response, whatever its status.
-    fn exchange(&self, request: &AdminRequest) -> Result<Response<Body>, CliError> {
-        self.exchange_with(self.address(), request)
-    }
-
     fn exchange_with(
         &self,
         address: &str,
@@ -186,9 +168,8 @@ impl AdminClient {
     }
 
     /// Parses a response body and prints any warnings in it to standard error.
-    pub(crate) fn read<T: DeserializeOwned>(&self, mut response: Response<Body>) -> Result<T> {
-        let read = response.body_mut().with_config().limit(MAX_RESPONSE_BYTES).read_to_vec();
-        let parsed = read.and_then(|body| {
+    pub(crate) fn read<T: DeserializeOwned>(&self, response: Response<Body>) -> Result<T> {
+        let parsed = read_body(response).and_then(|body| {
             let parsed = serde_json::from_slice(&body)?;
             warnings::show(&body);
             Ok(parsed)
@@ -196,16 +177,10 @@ impl AdminClient {
         Ok(parsed.map_err(|error| explain(self.address(), &self.access.origin, &error))?)
     }
 
-    /// Converts an error response into a [`CliError`].
-    fn error_from_response(&self, mut response: Response<Body>) -> CliError {
-        let error_body = response.body_mut().with_config().limit(1 << 20).read_json::<ApiProblem>();
-        self.status_error(response.status(), error_body.ok())
-    }
-
     /// Builds the error for a response with this status and body.
-    fn status_error(&self, status: StatusCode, error_body: Option<ApiProblem>) -> CliError {
+    fn status_error(&self, status: StatusCode, body: &[u8]) -> CliError {
         let admin = self.address();
-        let failure = match error_body {
+        let failure = match serde_json::from_slice::<ApiProblem>(body).ok() {
             Some(problem) => CliError::new(problem.reason, problem.message),
             None => CliError::new("not_a_gateway", format!("{admin} returned HTTP {status}"))
                 .cause(
@@ -219,7 +194,8 @@ impl AdminClient {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => failure
                 .cause(format!("the credential of {} was not accepted", self.access.origin))
                 .fix("use the context written by this gateway's cluster: --context NAME"),
-            StatusCode::NOT_FOUND if is_unknown_path(&failure) => failure
+            // The route itself is unknown, rather than the requested resource.
+            StatusCode::NOT_FOUND if failure.reason == "not_a_gateway" => failure
                 .fix("compare the releases shown by `causeway --version` and `causeway status`"),
             StatusCode::NOT_FOUND if failure.reason == "no-such-path" => failure
                 .cause("the gateway's release is older than this command")
@@ -229,9 +205,8 @@ impl AdminClient {
     }
 }
 
-/// Whether a 404 refers to the route itself rather than the requested resource.
-fn is_unknown_path(failure: &CliError) -> bool {
-    failure.reason == "not_a_gateway"
+fn read_body(mut response: Response<Body>) -> Result<Vec<u8>, ureq::Error> {
+    response.body_mut().with_config().limit(MAX_RESPONSE_BYTES).read_to_vec()
 }
 
 fn agent(access: &AdminContext) -> Result<Agent> {

@@ -15,6 +15,7 @@ pub(crate) mod diff;
 pub(crate) mod edges;
 pub(crate) mod explain;
 pub(crate) mod export;
+#[cfg(target_os = "linux")]
 pub(crate) mod gateway;
 pub(crate) mod gateways;
 pub(crate) mod get;
@@ -25,8 +26,11 @@ pub(crate) mod log_level;
 pub(crate) mod man;
 pub(crate) mod policy;
 pub(crate) mod resolve;
+#[cfg(target_os = "linux")]
+pub(crate) mod restore;
 pub(crate) mod revoke;
 pub(crate) mod services;
+#[cfg(target_os = "linux")]
 pub(crate) mod sidecar;
 pub(crate) mod stat;
 pub(crate) mod status;
@@ -38,17 +42,22 @@ pub(crate) mod trace_path;
 pub(crate) mod workloads;
 
 mod documents;
-mod listing;
+#[cfg(not(target_os = "linux"))]
+pub(crate) mod linux_only;
+#[cfg(target_os = "linux")]
 mod process_config;
+mod query;
 mod spec;
-mod stop_request;
 mod traffic;
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) use {linux_only as gateway, linux_only as restore, linux_only as sidecar};
 
 use causeway_runtime::ConfigDuration;
 use clap::error::ErrorKind;
 
 /// A usage error for flag combinations that clap cannot check.
-fn usage_error(message: impl std::fmt::Display) -> anyhow::Error {
+pub(crate) fn usage_error(message: impl std::fmt::Display) -> anyhow::Error {
     clap::Command::new("causeway").error(ErrorKind::ArgumentConflict, message).into()
 }
 

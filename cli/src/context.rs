@@ -36,30 +36,6 @@ pub(crate) struct ClusterArgs {
     kube: KubeClusterArgs,
 }
 
-/// Selects a second cluster, such as the peer of a new link.
-pub(crate) enum ClusterSelector<'a> {
-    /// By Causeway context name.
-    Context(&'a str),
-    /// By kubeconfig context.
-    Kube {
-        /// The kubeconfig context.
-        context: &'a str,
-        /// The namespace of the gateways.
-        namespace: &'a str,
-    },
-}
-
-impl ClusterSelector<'_> {
-    pub(crate) fn resolve(&self) -> Result<AdminContext> {
-        match self {
-            Self::Context(name) => {
-                load_named_context(&context_dir(|name| std::env::var_os(name))?, name)
-            }
-            Self::Kube { context, namespace } => connect_through_kubectl(context, namespace),
-        }
-    }
-}
-
 /// A resolved context: everything needed to reach a cluster's admin API.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminContext {
@@ -88,7 +64,7 @@ impl ClusterArgs {
         variable: impl Fn(&str) -> Option<OsString>,
     ) -> Result<AdminContext> {
         if let Some(context) = &self.kube.kube_context {
-            return connect_through_kubectl(context, &self.kube.kube_namespace);
+            return connect_through_kubernetes(context, &self.kube.kube_namespace);
         }
         if let Some(path) = &self.credential {
             return self.resolve_credential_file(path);
@@ -142,7 +118,8 @@ impl ClusterArgs {
     }
 }
 
-fn connect_through_kubectl(context: &str, namespace: &str) -> Result<AdminContext> {
+/// Reaches the installation in `namespace` of a kubeconfig context.
+pub(crate) fn connect_through_kubernetes(context: &str, namespace: &str) -> Result<AdminContext> {
     let (file, forward) = kube::connect(context, namespace)?;
     let origin = format!("Kubernetes context {context}");
     Ok(AdminContext { origin, path: PathBuf::new(), file, forward: Some(Arc::new(forward)) })
@@ -169,7 +146,7 @@ fn parse_admin_url(text: &str) -> Result<String> {
     Ok(url.trim_end_matches('/').to_owned())
 }
 
-fn load_named_context(dir: &Path, name: &str) -> Result<AdminContext> {
+pub(crate) fn load_named_context(dir: &Path, name: &str) -> Result<AdminContext> {
     let path = context_path(dir, name)?;
     match ContextFile::read(&path) {
         Ok(file) => {

@@ -25,16 +25,16 @@ mod tour;
 mod traffic;
 mod wait;
 
-use crate::error::CliError;
+use crate::commands::usage_error;
+use crate::error::{CliError, linux_only};
 use crate::output::{self, OutputFormat};
+use crate::stop_request::StopSignals;
 use crate::value_parsers::integer_in;
 use anyhow::{Context, Result};
-use clap::error::ErrorKind;
 use mesh::DemoMesh;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use topology::DemoPlan;
 
 /// File descriptors needed by the tour's load, with headroom.
@@ -112,13 +112,16 @@ impl Args {
 /// Runs the demo until it is interrupted or the tour finishes.
 pub(crate) fn run(args: Args) -> Result<ExitCode> {
     let Args { check, gateways, keep, guardian, .. } = args;
+    if !cfg!(target_os = "linux") {
+        return Err(linux_only("the demo"));
+    }
     if guardian {
         reaper::run(std::io::stdin());
         return Ok(ExitCode::SUCCESS);
     }
     if check && gateways < 2 {
         let why = "--check kills a gateway in each cluster: use --gateways 2 or more";
-        return Err(clap::Command::new("causeway").error(ErrorKind::ArgumentConflict, why).into());
+        return Err(usage_error(why));
     }
     if check {
         ensure_open_file_limit()?;
@@ -155,7 +158,7 @@ fn ensure_open_file_limit() -> Result<()> {
 
 /// Starts the mesh, runs the session, and always stops the mesh afterwards.
 async fn demo(dir: &Path, args: Args) -> Result<ExitCode> {
-    let mut signals = DemoSignals::new()?;
+    let mut signals = StopSignals::new()?;
     let plan = DemoPlan {
         cluster_count: args.clusters,
         gateways_per_cluster: args.gateways,
@@ -212,15 +215,11 @@ async fn run_until_stopped(mesh: &mut DemoMesh, args: Args) -> Result<ExitCode> 
         mesh.services.start_fault();
     }
     let _traffic = traffic::start(mesh.plan.calls());
-    match args.format {
-        OutputFormat::Table => output::print(&format!(
-            "\n{}\n\n{}\n\nPress Ctrl-C to stop the demo.",
-            instructions::process_table(mesh),
-            instructions::suggested_commands(mesh)
-        ))?,
-        OutputFormat::Json => output::print_json_line(&description::describe(mesh))?,
-        OutputFormat::Yaml => output::print_yaml_document(&description::describe(mesh))?,
-    }
+    args.format.stream(&description::describe(mesh), || {
+        let processes = instructions::process_table(mesh);
+        let commands = instructions::suggested_commands(mesh);
+        format!("\n{processes}\n\n{commands}\n\nPress Ctrl-C to stop the demo.")
+    })?;
     report_exits(mesh, args).await
 }
 
@@ -233,31 +232,5 @@ async fn report_exits(mesh: &mut DemoMesh, args: Args) -> Result<ExitCode> {
             }
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
-/// Signals that stop the demo.
-struct DemoSignals {
-    interrupt: Signal,
-    terminate: Signal,
-    hangup: Signal,
-}
-
-impl DemoSignals {
-    fn new() -> Result<Self> {
-        let handler = |kind| signal(kind).context("cannot install signal handlers");
-        Ok(Self {
-            interrupt: handler(SignalKind::interrupt())?,
-            terminate: handler(SignalKind::terminate())?,
-            hangup: handler(SignalKind::hangup())?,
-        })
-    }
-
-    async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.interrupt.recv() => "SIGINT",
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.hangup.recv() => "SIGHUP",
-        }
     }
 }

@@ -50,3 +50,11 @@ pub(crate) fn is_temporary(error: &anyhow::Error) -> bool {
     let reason = error.downcast_ref::<CliError>().map(|failure| failure.reason.as_str());
     reason.is_none_or(|reason| !PERMANENT_REASONS.contains(&reason))
 }
+
+/// The error for `what` on a system other than Linux.
+pub(crate) fn linux_only(what: &str) -> anyhow::Error {
+    CliError::new("linux-only", format!("{what} only runs on Linux"))
+        .cause(format!("the build for {} has no gateway and no sidecar", std::env::consts::OS))
+        .fix("run it on a Linux host, or in the container image")
+        .into()
+}

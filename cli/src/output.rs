@@ -34,6 +34,21 @@ pub(crate) enum OutputFormat {
     Yaml,
 }
 
+impl OutputFormat {
+    /// Prints `value` as one item of a stream. `text` renders the table format.
+    pub(crate) fn stream(
+        self,
+        value: &impl Serialize,
+        text: impl FnOnce() -> String,
+    ) -> Result<()> {
+        match self {
+            Self::Table => print(&text()),
+            Self::Json => print_json_line(value),
+            Self::Yaml => print_yaml_document(value),
+        }
+    }
+}
+
 /// The `--output` flag.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(crate) struct OutputArgs {

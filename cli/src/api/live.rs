@@ -4,9 +4,10 @@ use super::{AdminClient, AdminRequest, MAX_RESPONSE_BYTES, explain};
 use crate::context::ClusterArgs;
 use crate::error::CliError;
 use anyhow::Result;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use ureq::http::Response;
 
@@ -30,7 +31,7 @@ impl LiveClient {
 
     /// The client in use.
     pub(crate) fn current(&self) -> Arc<AdminClient> {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.client.lock().clone()
     }
 
     /// Returns the parsed body of a successful response.
@@ -47,7 +48,7 @@ impl LiveClient {
         if head.status.is_success() {
             return Ok(body);
         }
-        Err(self.current().status_error(head.status, serde_json::from_slice(&body).ok()).into())
+        Err(self.current().status_error(head.status, &body).into())
     }
 
     /// Returns the first complete response of any gateway, whatever its status.
@@ -63,7 +64,7 @@ impl LiveClient {
 
     /// Opens a new port forward, unless another thread has already replaced `broken`.
     fn replace(&self, broken: &Arc<AdminClient>) -> Result<Arc<AdminClient>> {
-        let mut client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut client = self.client.lock();
         if Arc::ptr_eq(&client, broken) {
             *client = Arc::new(AdminClient::for_target(&self.target)?);
         }

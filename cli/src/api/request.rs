@@ -2,36 +2,29 @@
 
 use super::REQUEST_TIMEOUT;
 use anyhow::{Context, Result};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
-use std::fmt::Write;
 use std::time::Duration;
-use ureq::http::Response;
-use ureq::typestate::{WithBody, WithoutBody};
-use ureq::{Agent, Body, Error, RequestBuilder};
+use ureq::http::{Method, Request, Response};
+use ureq::{Agent, AsSendBody, Body, Error};
 
+/// All but the unreserved characters (RFC 3986 section 2.3).
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// Read timeout for a watch. The gateway sends an empty line every 10 s.
 const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An admin API request with its timeout.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminRequest {
-    method: AdminMethod,
+    method: Method,
     path: String,
     headers: Vec<(&'static str, String)>,
     body: Vec<u8>,
     timeout: Option<Duration>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AdminMethod {
-    Get,
-    Post,
-    Put,
-    Delete,
-}
-
 impl AdminRequest {
-    fn new(method: AdminMethod, path: &str) -> Self {
+    fn new(method: Method, path: &str) -> Self {
         Self {
             method,
             path: path.to_owned(),
@@ -41,43 +34,41 @@ impl AdminRequest {
         }
     }
 
-    fn with_body(method: AdminMethod, path: &str, body: &impl Serialize) -> Result<Self> {
+    fn with_body(method: Method, path: &str, body: &impl Serialize) -> Result<Self> {
         let body = serde_json::to_vec(body).context("cannot serialize the request as JSON")?;
         Ok(Self { body, ..Self::new(method, path) })
     }
 
     /// Creates a `GET` request.
     pub(crate) fn get(path: &str) -> Self {
-        Self::new(AdminMethod::Get, path)
+        Self::new(Method::GET, path)
     }
 
     /// Creates a `DELETE` request.
     pub(crate) fn delete(path: &str) -> Self {
-        Self::new(AdminMethod::Delete, path)
+        Self::new(Method::DELETE, path)
     }
 
     /// Creates a `POST` request with a JSON body.
     pub(crate) fn post(path: &str, body: &impl Serialize) -> Result<Self> {
-        Self::with_body(AdminMethod::Post, path, body)
+        Self::with_body(Method::POST, path, body)
     }
 
     /// Creates a `PUT` request with a JSON body.
     pub(crate) fn put(path: &str, body: &impl Serialize) -> Result<Self> {
-        Self::with_body(AdminMethod::Put, path, body)
+        Self::with_body(Method::PUT, path, body)
     }
 
     /// Adds a query parameter unless `value` is `None`.
     pub(crate) fn query(mut self, name: &str, value: Option<&str>) -> Self {
         if let Some(value) = value {
             self.path.push(if self.path.contains('?') { '&' } else { '?' });
-            self.path.push_str(name);
-            self.path.push('=');
-            percent_encode(value, &mut self.path);
+            self.path += &format!("{name}={}", utf8_percent_encode(value, ENCODED));
         }
         self
     }
 
-    /// Adds a header to a request without a body.
+    /// Adds a header.
     pub(crate) fn header(mut self, name: &'static str, value: &str) -> Self {
         self.headers.push((name, value.to_owned()));
         self
@@ -106,53 +97,26 @@ impl AdminRequest {
         url: &str,
         bearer: &str,
     ) -> Result<Response<Body>, Error> {
-        match self.method {
-            AdminMethod::Get => self.prepare(agent.get(url), bearer).call(),
-            AdminMethod::Delete => self.prepare(agent.delete(url), bearer).call(),
-            AdminMethod::Post => self.send_body(agent.post(url), bearer),
-            AdminMethod::Put => self.send_body(agent.put(url), bearer),
-        }
-    }
-
-    fn send_body(
-        &self,
-        builder: RequestBuilder<WithBody>,
-        bearer: &str,
-    ) -> Result<Response<Body>, Error> {
-        let builder =
-            builder.header("authorization", bearer).header("content-type", "application/json");
-        builder.config().timeout_global(self.timeout).build().send(&self.body)
-    }
-
-    fn prepare(
-        &self,
-        mut builder: RequestBuilder<WithoutBody>,
-        bearer: &str,
-    ) -> RequestBuilder<WithoutBody> {
+        let mut request = Request::builder().method(&self.method).uri(url);
         for (name, value) in &self.headers {
-            builder = builder.header(*name, value);
+            request = request.header(*name, value);
         }
-        let config = builder.header("authorization", bearer).config().timeout_global(self.timeout);
-        match self.timeout {
-            Some(_) => config.build(),
-            // A streaming response must still start in time and keep sending.
-            None => config
-                .timeout_recv_response(Some(REQUEST_TIMEOUT))
-                .timeout_per_read(Some(WATCH_IDLE_TIMEOUT))
-                .build(),
+        let request = request.header("authorization", bearer);
+        match self.body.as_slice() {
+            [] => self.run(agent, request.body(())?),
+            json => self.run(agent, request.header("content-type", "application/json").body(json)?),
         }
     }
-}
 
-/// Appends `text`, percent-encoding all but unreserved characters (RFC 3986 section 2.3).
-fn percent_encode(text: &str, into: &mut String) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            into.push(char::from(byte));
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(into, "%{byte:02X}");
+    fn run(&self, agent: &Agent, http: Request<impl AsSendBody>) -> Result<Response<Body>, Error> {
+        let mut config = agent.configure_request(http).timeout_global(self.timeout);
+        if self.timeout.is_none() {
+            // A streaming response must still start in time and keep sending.
+            config = config
+                .timeout_recv_response(Some(REQUEST_TIMEOUT))
+                .timeout_per_read(Some(WATCH_IDLE_TIMEOUT));
         }
+        agent.run(config.build())
     }
 }
 

@@ -310,6 +310,6 @@ impl Drop for Server {
 fn a_route_that_the_gateway_lacks_asks_for_an_upgrade() {
     let problem = ApiProblem { reason: "no-such-path".into(), message: "no GET /v1/stats".into() };
     let api = api_at("https://127.0.0.1:1", "s3cret", &pem(&ca("iad.mesh", SystemTime::now())));
-    let failure = api.status_error(StatusCode::NOT_FOUND, Some(problem));
+    let failure = api.status_error(StatusCode::NOT_FOUND, &serde_json::to_vec(&problem).unwrap());
     assert!(failure.fixes[0].starts_with("upgrade the gateway"), "{failure:?}");
 }

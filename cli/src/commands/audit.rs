@@ -1,8 +1,7 @@
 //! `causeway audit`: who changed what.
 
-use crate::api::{AdminClient, AdminRequest};
-use crate::context::ClusterArgs;
-use crate::output::{OutputArgs, TextTable, instant};
+use super::query::QueryArgs;
+use crate::output::{TextTable, instant};
 use crate::value_parsers::integer_in;
 use anyhow::Result;
 use causeway_api::AuditEntryInfo;
@@ -19,16 +18,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = integer_in::<u16>(1..=1000))]
     limit: u16,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        let request = AdminRequest::get("/v1/audit").query("limit", Some(&self.limit.to_string()));
-        let entries: Vec<AuditEntryInfo> = AdminClient::for_target(&self.target)?.send(&request)?;
-        self.output.show(&entries, |entries| table(entries))
+        self.query.show(&format!("/v1/audit?limit={}", self.limit), table)
     }
 }
 

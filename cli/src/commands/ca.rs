@@ -1,9 +1,10 @@
 //! `causeway ca`: the cluster's certificate authority.
 
+use super::query::QueryArgs;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::error::CliError;
-use crate::output::{self, OutputArgs, TextTable, instant, yes_no};
+use crate::output::{self, TextTable, instant, yes_no};
 use anyhow::{Context, Result};
 use causeway_api::{CaInfo, RotateRequest, RotateResponse};
 use causeway_runtime::ConfigDuration;
@@ -52,19 +53,17 @@ pub(crate) struct CaShowArgs {
     #[arg(long)]
     pem: bool,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl CaShowArgs {
     fn run(&self) -> Result<()> {
-        let ca: CaInfo = AdminClient::for_target(&self.target)?.get("/v1/ca")?;
+        let ca: CaInfo = self.query.api()?.get("/v1/ca")?;
         if self.pem {
             let pem: String = ca.roots.iter().map(|root| root.pem.as_str()).collect();
             return output::print(pem.trim_end());
         }
-        self.output.show(&ca, details)
+        self.query.output.show(&ca, details)
     }
 }
 
@@ -110,16 +109,10 @@ pub(crate) struct CaPinArgs {
 impl CaPinArgs {
     fn run(&self) -> Result<()> {
         let ca: CaInfo = AdminClient::for_target(&self.target)?.get("/v1/ca")?;
-        let none =
-            || {
-                CliError::new(
-                "no-address",
-                "no gateway of this cluster advertises an address for sidecars".to_owned(),
-            )
-            .fix("start one with --advertise HOST:PORT, or with a --listen address that is not a \
-                wildcard")
-            };
-        output::print(&ca.pin.ok_or_else(none)?)
+        let what = "no gateway of this cluster advertises an address for sidecars";
+        let fix = "start one with --advertise HOST:PORT, or with a --listen address that is not a \
+            wildcard";
+        output::print(&ca.pin.ok_or_else(|| CliError::new("no-address", what).fix(fix))?)
     }
 }
 

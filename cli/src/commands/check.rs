@@ -9,9 +9,10 @@ mod link_addresses;
 mod local;
 mod udp;
 
+use super::query::QueryArgs;
 use crate::api::AdminClient;
-use crate::context::{AdminContext, ClusterArgs};
-use crate::output::{self, OutputArgs, TextTable};
+use crate::context::AdminContext;
+use crate::output::{self, TextTable};
 use anyhow::Result;
 use causeway_api::CheckResult;
 use finding::CheckBuilder;
@@ -41,18 +42,19 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR", conflicts_with_all = ["context", "admin", "credential", "ca"])]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<ExitCode> {
         let checks = match &self.data_dir {
+            #[cfg(not(target_os = "linux"))]
+            Some(_) => return Err(crate::error::linux_only("--data-dir")),
+            #[cfg(target_os = "linux")]
             Some(dir) => causeway_gateway::inspect(dir),
             None => crate::output::with_progress("running the checks", || self.run_checks())?,
         };
-        self.output.show(&checks, |checks| table(checks))?;
+        self.query.output.show(&checks, |checks| table(checks))?;
         let failed = checks.iter().filter(|check| check.state == "failed").count();
         if failed == 0 {
             return Ok(ExitCode::SUCCESS);
@@ -63,8 +65,8 @@ impl Args {
 
     /// Runs all checks for the selected cluster.
     fn run_checks(&self) -> Result<Vec<CheckResult>> {
-        let access = || self.target.resolve(|name| std::env::var_os(name));
-        let Some((context, namespace)) = self.target.kubernetes() else {
+        let access = || self.query.target.resolve(|name| std::env::var_os(name));
+        let Some((context, namespace)) = self.query.target.kubernetes() else {
             return Ok(run_checks(access()?));
         };
         std::thread::scope(|scope| {
@@ -88,6 +90,7 @@ fn run_checks(access: AdminContext) -> Vec<CheckResult> {
     let mut checks = Vec::new();
     if !is_forwarded {
         checks.push(local::check_context(&access));
+        #[cfg(target_os = "linux")]
         checks.extend(local::check_buffers());
     }
     let api = match AdminClient::new(access) {

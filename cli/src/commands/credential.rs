@@ -1,6 +1,6 @@
 //! `causeway credential`: manages admin API credentials and their roles.
 
-use super::listing::ListingArgs;
+use super::query::QueryArgs;
 use super::whole_seconds;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
@@ -22,7 +22,7 @@ pub(crate) enum Command {
     Create(CredentialCreateArgs),
     /// List the credentials of this cluster, without their secrets
     #[command(after_help = LIST_HELP)]
-    List(ListingArgs),
+    List(QueryArgs),
     /// Revoke a credential
     Revoke(CredentialRevokeArgs),
 }
@@ -31,9 +31,7 @@ impl Command {
     pub(crate) fn run(&self) -> Result<()> {
         match self {
             Self::Create(args) => args.run(),
-            Self::List(listing) => {
-                listing.show("/v1/credentials", |all| table(all, SystemTime::now()))
-            }
+            Self::List(query) => query.show("/v1/credentials", |all| table(all, SystemTime::now())),
             Self::Revoke(args) => args.run(),
         }
     }

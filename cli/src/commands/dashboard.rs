@@ -5,11 +5,11 @@ mod browser;
 mod guard;
 mod proxy;
 
-use super::stop_request::stop_signal;
+use super::query::QueryArgs;
 use crate::api::{AdminRequest, LiveClient};
-use crate::context::ClusterArgs;
 use crate::error::CliError;
-use crate::output::{self, OutputArgs, OutputFormat, with_progress};
+use crate::output::{self, with_progress};
+use crate::stop_request::StopSignals;
 use crate::value_parsers::integer_in;
 use anyhow::Result;
 use guard::DashboardGuard;
@@ -36,15 +36,13 @@ pub(crate) struct Args {
     #[arg(long)]
     no_open: bool,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
         let api = with_progress("connecting to the gateway", || {
-            let api = LiveClient::for_target(&self.target)?;
+            let api = LiveClient::for_target(&self.query.target)?;
             // Report a wrong credential or an older gateway here, and not in the browser.
             api.get_bytes(&AdminRequest::get("/v1/stats?window=2")).map(|_| api)
         })?;
@@ -62,20 +60,16 @@ impl Args {
                     .cause(error.to_string())
                     .fix("pass another --port, or omit it to select a free one")
             })?;
-        let (address, stop) = (listener.local_addr()?, stop_signal()?);
+        let (address, mut stop) = (listener.local_addr()?, StopSignals::new()?);
         let guard = DashboardGuard::new(address.port());
         let url = format!("http://{address}/?token={}", guard.token());
-        match self.output.format {
-            OutputFormat::Table => output::print(&url)?,
-            OutputFormat::Json => output::print_json_line(&json!({ "url": url }))?,
-            OutputFormat::Yaml => output::print_yaml_document(&json!({ "url": url }))?,
-        }
+        self.query.output.format.stream(&json!({ "url": url }), || url.clone())?;
         let origin = api.current().access().origin.clone();
         output::note(&format!("# serving the dashboard of {origin}; press Ctrl-C to stop"));
         let _page = if self.no_open { None } else { browser::open(&url) };
         tokio::select! {
             result = axum::serve(listener, proxy::router(api, guard)) => Ok(result?),
-            () = stop => Ok(()),
+            _ = stop.next() => Ok(()),
         }
     }
 }

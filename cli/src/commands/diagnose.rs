@@ -1,10 +1,8 @@
 //! `causeway diagnose`: ranked causes of what is broken or slow, with remedies.
 
+use super::query::QueryArgs;
 use crate::api::{AdminRequest, LiveClient};
-use crate::context::ClusterArgs;
-use crate::output::{
-    OutputArgs, Palette, Tone, duration, instant, labeled, printable, with_progress,
-};
+use crate::output::{Palette, Tone, duration, instant, labeled, printable, with_progress};
 use anyhow::Result;
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause, Diagnosis};
 use causeway_api::text::{join_limited, pluralize};
@@ -26,17 +24,15 @@ const AFTER_HELP: &str = "Examines this cluster, its links and the services that
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<ExitCode> {
         let diagnosis: Diagnosis = with_progress("examining the cluster", || {
-            LiveClient::for_target(&self.target)?.get(&AdminRequest::get("/v1/diagnose"))
+            LiveClient::for_target(&self.query.target)?.get(&AdminRequest::get("/v1/diagnose"))
         })?;
-        self.output.show(&diagnosis, |diagnosis| report(diagnosis, Palette::for_stdout()))?;
+        self.query.output.show(&diagnosis, |diagnosis| report(diagnosis, Palette::for_stdout()))?;
         let has_critical = diagnosis.causes.iter().any(is_critical);
         Ok(if has_critical { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }

@@ -1,9 +1,9 @@
 //! `causeway edges`: who calls whom.
 
+use super::query::QueryArgs;
 use super::traffic::{self, TrafficFilter, tables};
 use crate::api::LiveClient;
-use crate::context::ClusterArgs;
-use crate::output::{self, OutputArgs, OutputFormat, Palette, with_progress};
+use crate::output::{self, OutputFormat, Palette, with_progress};
 use anyhow::Result;
 use causeway_api::stats::EdgesResponse;
 use causeway_model::ServiceName;
@@ -25,24 +25,23 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = traffic::window)]
     window: u32,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        let api = LiveClient::for_target(&self.target)?;
+        let api = LiveClient::for_target(&self.query.target)?;
         let service = self.service.as_ref().map(ToString::to_string);
         let request = self.filter.request("/v1/edges", self.window);
         let request = request.query("service", service.as_deref());
         let found: EdgesResponse = with_progress("collecting statistics", || api.get(&request))?;
-        self.output
+        self.query
+            .output
             .show(&found, |found| tables::edges(&found.edges).paint(Palette::for_stdout()))?;
         if found.edges.is_empty() {
             self.filter.warn_of_unknown_namespace(&api);
         }
-        if self.output.format == OutputFormat::Table {
+        if self.query.output.format == OutputFormat::Table {
             let what = if found.edges.is_empty() { "no calls in" } else { "over" };
             output::note(&format!("# {what} {}", tables::window(found.window_seconds)));
         }

@@ -1,9 +1,9 @@
 //! `causeway export`, `unexport` and `exports`: manage which services linked clusters can use.
 
-use super::listing::ListingArgs;
+use super::query::QueryArgs;
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
-use crate::output::{self, OutputArgs, TextTable, list};
+use crate::output::{self, TextTable, list};
 use anyhow::Result;
 use causeway_api::{ExportInfo as Exported, ExportRequest};
 use causeway_model::{ClusterName, ServiceName};
@@ -23,9 +23,7 @@ pub(crate) struct ExportArgs {
     #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
     to: Vec<ClusterName>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl ExportArgs {
@@ -33,8 +31,8 @@ impl ExportArgs {
         let to: Vec<_> = self.to.iter().map(ToString::to_string).collect();
         let body = ExportRequest { to: (!to.is_empty()).then_some(to) };
         let request = AdminRequest::put(&format!("/v1/exports/{}", self.service), &body)?;
-        let export: Exported = AdminClient::for_target(&self.target)?.send(&request)?;
-        self.output.show(&export, |export| table(std::slice::from_ref(export)))?;
+        let export: Exported = self.query.api()?.send(&request)?;
+        self.query.output.show(&export, |export| table(std::slice::from_ref(export)))?;
         if !export.not_linked.is_empty() {
             output::note(&format!(
                 "# not linked yet: {}; see `causeway link`",
@@ -82,12 +80,12 @@ const EXPORTS_HELP: &str = "* means every linked cluster. NOT-LINKED lists clust
 #[command(after_help = EXPORTS_HELP)]
 pub(crate) struct ExportListArgs {
     #[command(flatten)]
-    listing: ListingArgs,
+    query: QueryArgs,
 }
 
 impl ExportListArgs {
     pub(crate) fn run(&self) -> Result<()> {
-        self.listing.show("/v1/exports", table)
+        self.query.show("/v1/exports", table)
     }
 }
 

@@ -3,12 +3,12 @@
 mod bench;
 mod create;
 
-use super::listing::ListingArgs;
+use super::query::QueryArgs;
 use super::whole_seconds;
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
 use crate::error::CliError;
-use crate::output::{self, OutputArgs, TextTable, instant, list, relative, rtt, seconds, yes_no};
+use crate::output::{self, TextTable, instant, list, relative, rtt, seconds, yes_no};
 use crate::value_parsers::Switch;
 use anyhow::{Context, Result};
 use causeway_api::text::pluralize;
@@ -40,19 +40,22 @@ pub(crate) enum Command {
     Accept(LinkAcceptArgs),
     /// List the linked clusters
     #[command(after_help = LIST_HELP)]
-    List(ListingArgs),
+    List(QueryArgs),
     /// Show a link: gateways, paths, refused offers, root certificates
     Show(LinkShowArgs),
     /// Measure the throughput, RTT and loss of a link
     Bench(bench::LinkBenchArgs),
     /// Temporarily stop sharing services over a link; established connections continue
-    Pause(LinkPauseArgs),
+    #[command(after_help = PAUSE_HELP)]
+    Pause(LinkArgs),
     /// Resume sharing services over a paused link
-    Resume(LinkResumeArgs),
+    #[command(after_help = RESUME_HELP)]
+    Resume(LinkArgs),
     /// Change how the services of a linked cluster are used
     Set(LinkSetArgs),
     /// Remove a link immediately: the other cluster is no longer trusted and its traffic is dropped
-    Remove(LinkRemoveArgs),
+    #[command(after_help = REMOVE_HELP)]
+    Remove(LinkArgs),
 }
 
 impl Command {
@@ -61,13 +64,13 @@ impl Command {
             Self::Create(args) => args.run(),
             Self::Invite(args) => args.run(),
             Self::Accept(args) => args.run(),
-            Self::List(listing) => listing.show("/v1/links", table),
+            Self::List(query) => query.show("/v1/links", table),
             Self::Show(args) => args.run(),
             Self::Bench(args) => args.run(),
-            Self::Pause(args) => set_paused(&args.target, &args.cluster, true),
-            Self::Resume(args) => set_paused(&args.target, &args.cluster, false),
+            Self::Pause(args) => args.set_paused(true),
+            Self::Resume(args) => args.set_paused(false),
             Self::Set(args) => args.run(),
-            Self::Remove(args) => args.run(),
+            Self::Remove(args) => args.remove(),
         }
     }
 }
@@ -126,9 +129,7 @@ pub(crate) struct LinkAcceptArgs {
     #[arg(long = "merge-namespace", value_name = "NAMESPACE")]
     merge_namespaces: Vec<Label>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl LinkAcceptArgs {
@@ -145,12 +146,12 @@ impl LinkAcceptArgs {
             merge_namespaces: (!namespaces.is_empty()).then_some(namespaces),
         };
         let request = AdminRequest::post("/v1/links/accept", &body)?.timeout(ACCEPT_TIMEOUT);
-        let api = AdminClient::for_target(&self.target)?;
+        let api = self.query.api()?;
         let sent = api.send(&request);
         let created: LinkInfo =
             sent.with_context(|| format!("cannot link to {}", parsed.core.cluster))?;
         let link = wait_until_up(&api, created);
-        self.output.show(&link, details)?;
+        self.query.output.show(&link, details)?;
         output::note(&if link.state == STATE_UP {
             format!(
                 "# linked to {}; export a service to it with `causeway export SERVICE`",
@@ -248,16 +249,12 @@ pub(crate) struct LinkShowArgs {
     #[arg(value_name = "CLUSTER")]
     cluster: ClusterName,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl LinkShowArgs {
     fn run(&self) -> Result<()> {
-        let link: LinkInfo =
-            AdminClient::for_target(&self.target)?.get(&format!("/v1/links/{}", self.cluster))?;
-        self.output.show(&link, details)
+        self.query.show(&format!("/v1/links/{}", self.cluster), details)
     }
 }
 
@@ -342,23 +339,17 @@ const PAUSE_HELP: &str = "While either side has paused the link, neither offers 
     other, so new connections go to other clusters that offer the service. Control connections and \
     established application connections stay open.\n\nExamples:\n  causeway link pause phx";
 
-#[derive(Debug, clap::Args)]
-#[command(after_help = PAUSE_HELP)]
-pub(crate) struct LinkPauseArgs {
-    /// The linked cluster
-    #[arg(value_name = "CLUSTER")]
-    cluster: ClusterName,
-    #[command(flatten)]
-    target: ClusterArgs,
-}
-
 const RESUME_HELP: &str = "\
 Examples:
   causeway link resume phx";
 
+const REMOVE_HELP: &str = "Connections to that cluster are closed and its services are removed \
+    immediately. The other cluster is notified and removes the link as well. If it is unreachable, \
+    it shows the link as down until the link is removed there. There is no confirmation prompt.\n\n\
+    Examples:\n  causeway link remove phx";
+
 #[derive(Debug, clap::Args)]
-#[command(after_help = RESUME_HELP)]
-pub(crate) struct LinkResumeArgs {
+pub(crate) struct LinkArgs {
     /// The linked cluster
     #[arg(value_name = "CLUSTER")]
     cluster: ClusterName,
@@ -366,17 +357,19 @@ pub(crate) struct LinkResumeArgs {
     target: ClusterArgs,
 }
 
-fn set_paused(target: &ClusterArgs, cluster: &ClusterName, paused: bool) -> Result<()> {
-    let request = AdminRequest::put(
-        &format!("/v1/links/{cluster}/pause"),
-        &causeway_api::PauseRequest { paused },
-    )?;
-    let link: LinkInfo = AdminClient::for_target(target)?.send(&request)?;
-    output::print(&format!(
-        "the link to {} is {}",
-        link.cluster,
-        if paused { "paused" } else { "resumed" }
-    ))
+impl LinkArgs {
+    fn set_paused(&self, paused: bool) -> Result<()> {
+        let path = format!("/v1/links/{}/pause", self.cluster);
+        let request = AdminRequest::put(&path, &causeway_api::PauseRequest { paused })?;
+        let link: LinkInfo = AdminClient::for_target(&self.target)?.send(&request)?;
+        let state = if paused { "paused" } else { "resumed" };
+        output::print(&format!("the link to {} is {state}", link.cluster))
+    }
+
+    fn remove(&self) -> Result<()> {
+        AdminClient::for_target(&self.target)?.delete(&format!("/v1/links/{}", self.cluster))?;
+        output::print(&format!("the link to {} is removed", self.cluster))
+    }
 }
 
 const SET_HELP: &str = "--stale sets how the cluster's services are used while the link is \
@@ -408,9 +401,7 @@ pub(crate) struct LinkSetArgs {
     #[arg(long, value_enum, value_name = "ON|OFF")]
     transit: Option<Switch>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -426,9 +417,8 @@ enum StalePolicyArg {
 impl LinkSetArgs {
     fn run(&self) -> Result<()> {
         let path = format!("/v1/links/{}/policy", self.cluster);
-        let link: LinkInfo = AdminClient::for_target(&self.target)?
-            .send(&AdminRequest::put(&path, &self.policy()?)?)?;
-        self.output.show(&link, details)
+        let link: LinkInfo = self.query.api()?.send(&AdminRequest::put(&path, &self.policy()?)?)?;
+        self.query.output.show(&link, details)
     }
 
     fn policy(&self) -> Result<LinkPolicyRequest> {
@@ -456,28 +446,6 @@ impl LinkSetArgs {
             ));
         }
         Ok(LinkPolicyRequest { merge_namespaces, stale, transit })
-    }
-}
-
-const REMOVE_HELP: &str = "Connections to that cluster are closed and its services are removed \
-    immediately. The other cluster is notified and removes the link as well. If it is unreachable, \
-    it shows the link as down until the link is removed there. There is no confirmation prompt.\n\n\
-    Examples:\n  causeway link remove phx";
-
-#[derive(Debug, clap::Args)]
-#[command(after_help = REMOVE_HELP)]
-pub(crate) struct LinkRemoveArgs {
-    /// The linked cluster
-    #[arg(value_name = "CLUSTER")]
-    cluster: ClusterName,
-    #[command(flatten)]
-    target: ClusterArgs,
-}
-
-impl LinkRemoveArgs {
-    fn run(&self) -> Result<()> {
-        AdminClient::for_target(&self.target)?.delete(&format!("/v1/links/{}", self.cluster))?;
-        output::print(&format!("the link to {} is removed", self.cluster))
     }
 }
 

@@ -1,9 +1,9 @@
 //! `causeway log-level`: changes the log filter of running processes for a while.
 
+use super::query::QueryArgs;
 use super::traffic::seconds_in;
-use crate::api::{AdminClient, AdminRequest};
-use crate::context::ClusterArgs;
-use crate::output::{self, OutputArgs, duration, printable, with_progress};
+use crate::api::AdminRequest;
+use crate::output::{self, duration, printable, with_progress};
 use anyhow::Result;
 use causeway_api::sidecars::{LogLevelRequest, LogLevelResponse};
 use causeway_api::text::join_limited;
@@ -36,9 +36,7 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with_all = ["filter", "duration"])]
     reset: bool,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 fn filter(text: &str) -> Result<String, LogError> {
@@ -53,10 +51,9 @@ impl Args {
             seconds: Some(self.duration),
         };
         let request = AdminRequest::put("/v1/log-level", &body)?;
-        let told: LogLevelResponse = with_progress("changing the log filter", || {
-            AdminClient::for_target(&self.target)?.send(&request)
-        })?;
-        self.output.show(&told, |told| printable(&self.describe(told)))?;
+        let told: LogLevelResponse =
+            with_progress("changing the log filter", || self.query.api()?.send(&request))?;
+        self.query.output.show(&told, |told| printable(&self.describe(told)))?;
         told.skipped.iter().for_each(|skipped| output::warn(&format!("not changed: {skipped}")));
         let is_complete = told.skipped.is_empty() && !told.processes.is_empty();
         Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -2,10 +2,9 @@
 
 mod report;
 
+use super::query::QueryArgs;
 use super::usage_error;
-use crate::api::AdminClient;
-use crate::context::ClusterArgs;
-use crate::output::{OutputArgs, TextTable};
+use crate::output::TextTable;
 use anyhow::Result;
 use causeway_api::{AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest};
 use std::collections::BTreeMap;
@@ -68,20 +67,18 @@ pub(crate) struct PolicyTestArgs {
     #[arg(long = "claim", value_name = "NAME=VALUE")]
     claims: Vec<String>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl PolicyTestArgs {
     fn run(&self) -> Result<ExitCode> {
         let response: AccessTestResponse =
-            AdminClient::for_target(&self.target)?.post("/v1/access/test", &self.query()?)?;
-        self.output.show(&response, table)?;
+            self.query.api()?.post("/v1/access/test", &self.request()?)?;
+        self.query.output.show(&response, table)?;
         Ok(if response.ruling.allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    fn query(&self) -> Result<AccessTestRequest> {
+    fn request(&self) -> Result<AccessTestRequest> {
         let defaults = HttpTestRequest::default();
         let request = HttpTestRequest {
             method: self.method.clone().unwrap_or(defaults.method),
@@ -148,7 +145,7 @@ mod tests {
 
     fn query(flags: &str) -> Result<AccessTestRequest> {
         let line = format!("x --from shop/web --to pay.shop:80 {flags}");
-        TestCli::try_parse_from(line.split_whitespace()).unwrap().test.query()
+        TestCli::try_parse_from(line.split_whitespace()).unwrap().test.request()
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! `causeway resolve`: lists the endpoints of a service.
 
-use crate::api::AdminClient;
-use crate::context::ClusterArgs;
-use crate::output::{OutputArgs, TextTable, seconds};
+use super::query::QueryArgs;
+use crate::output::{TextTable, seconds};
 use anyhow::Result;
 use causeway_api::ServiceInfo;
 use causeway_model::ServiceName;
@@ -19,16 +18,12 @@ pub(crate) struct Args {
     #[arg(value_name = "SERVICE.NAMESPACE")]
     name: ServiceName,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        let service: ServiceInfo =
-            AdminClient::for_target(&self.target)?.get(&format!("/v1/resolve/{}", self.name))?;
-        self.output.show(&service, table)
+        self.query.show(&format!("/v1/resolve/{}", self.name), table)
     }
 }
 

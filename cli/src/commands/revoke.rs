@@ -1,9 +1,9 @@
 //! `causeway revoke`, `reinstate` and `revocations`: manage certificate revocations.
 
-use super::listing::ListingArgs;
+use super::query::QueryArgs;
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
-use crate::output::{self, OutputArgs, TextTable, instant};
+use crate::output::{self, TextTable, instant};
 use anyhow::Result;
 use causeway_api::{self as api, RevocationInfo};
 
@@ -32,9 +32,7 @@ pub(crate) struct RevokeArgs {
     #[arg(long, value_name = "KEY", group = "whom")]
     key: Option<String>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl RevokeArgs {
@@ -44,12 +42,12 @@ impl RevokeArgs {
             workload: self.workload.clone(),
             key: self.key.clone(),
         };
-        let revoked: Vec<RevocationInfo> =
-            AdminClient::for_target(&self.target)?.post("/v1/revocations", &body)?;
+        let revoked: Vec<RevocationInfo> = self.query.api()?.post("/v1/revocations", &body)?;
         let line = |revoked: &RevocationInfo| {
             format!("revoked: {}, issued until {}", revoked.subject, instant(revoked.issued_before))
         };
-        self.output
+        self.query
+            .output
             .show(&revoked, |revoked| revoked.iter().map(line).collect::<Vec<_>>().join("\n"))
     }
 }
@@ -81,12 +79,12 @@ impl ReinstateArgs {
         Examples:\n  causeway revocations\n  causeway revocations -o json")]
 pub(crate) struct RevocationListArgs {
     #[command(flatten)]
-    listing: ListingArgs,
+    query: QueryArgs,
 }
 
 impl RevocationListArgs {
     pub(crate) fn run(&self) -> Result<()> {
-        self.listing.show("/v1/revocations", table)
+        self.query.show("/v1/revocations", table)
     }
 }
 

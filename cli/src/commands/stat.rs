@@ -1,10 +1,10 @@
 //! `causeway stat`: rate, success and latency of each service, or the details of one.
 
+use super::query::QueryArgs;
 use super::traffic::cells::{TrafficState, per_second};
 use super::traffic::{self, TrafficFilter, TrafficOrder, tables};
 use crate::api::{AdminRequest, LiveClient};
-use crate::context::ClusterArgs;
-use crate::output::{self, OutputArgs, OutputFormat, Palette, TextTable, optional, with_progress};
+use crate::output::{self, OutputFormat, Palette, TextTable, optional, with_progress};
 use anyhow::Result;
 use causeway_api::stats::{EndpointTraffic, ServiceActivity, ServiceStats, StatsResponse};
 use causeway_model::ServiceName;
@@ -36,14 +36,12 @@ pub(crate) struct Args {
     #[arg(long, value_enum, value_name = "KEY", default_value_t)]
     sort: TrafficOrder,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        let api = LiveClient::for_target(&self.target)?;
+        let api = LiveClient::for_target(&self.query.target)?;
         match &self.service {
             Some(service) => self.show_one(&api, service),
             None => self.show_all(&api),
@@ -56,7 +54,7 @@ impl Args {
             with_progress("collecting statistics", || api.get(&request))?;
         self.sort.sort(&mut stats.services);
         let palette = Palette::for_stdout();
-        self.output.show(&stats, |stats| tables::services(&stats.services).paint(palette))?;
+        self.query.output.show(&stats, |stats| tables::services(&stats.services).paint(palette))?;
         tables::warnings(&stats).for_each(|warning| output::warn(&warning));
         if stats.services.is_empty() {
             self.filter.warn_of_unknown_namespace(api);
@@ -71,13 +69,13 @@ impl Args {
         let mut activity: ServiceActivity =
             with_progress("collecting statistics", || api.get(&request))?;
         self.sort.sort(&mut activity.clusters);
-        self.output.show(&activity, |activity| details(activity, Palette::for_stdout()))?;
+        self.query.output.show(&activity, |activity| details(activity, Palette::for_stdout()))?;
         self.note_window(activity.window_seconds);
         Ok(())
     }
 
     fn note_window(&self, seconds: u32) {
-        if self.output.format == OutputFormat::Table {
+        if self.query.output.format == OutputFormat::Table {
             output::note(&format!("# over {}", tables::window(seconds)));
         }
     }

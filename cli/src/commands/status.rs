@@ -1,8 +1,7 @@
 //! `causeway status`: a summary of a gateway and its cluster.
 
-use crate::api::AdminClient;
-use crate::context::ClusterArgs;
-use crate::output::{OutputArgs, TextTable, list, relative, seconds, yes_no};
+use super::query::QueryArgs;
+use crate::output::{TextTable, list, relative, seconds, yes_no};
 use anyhow::Result;
 use causeway_api::{LinkSummary, PacketTotals, StatusResponse};
 use std::time::SystemTime;
@@ -14,15 +13,12 @@ const AFTER_HELP: &str = "To diagnose problems, use `causeway check`.\n\nExample
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        let status: StatusResponse = AdminClient::for_target(&self.target)?.get("/v1/status")?;
-        self.output.show(&status, |status| table(status, SystemTime::now()))
+        self.query.show("/v1/status", |status| table(status, SystemTime::now()))
     }
 }
 

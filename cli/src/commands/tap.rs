@@ -2,11 +2,11 @@
 
 mod printer;
 
-use super::stop_request::StopRequest;
+use super::query::QueryArgs;
 use crate::api::{AdminRequest, LiveClient, POLL_TIMEOUT};
-use crate::context::ClusterArgs;
 use crate::error::is_temporary;
-use crate::output::{self, OutputArgs, with_progress};
+use crate::output::{self, with_progress};
+use crate::stop_request::StopRequest;
 use crate::value_parsers::integer_in;
 use anyhow::Result;
 use causeway_api::tap::TapPage;
@@ -59,9 +59,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION")]
     duration: Option<ConfigDuration>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 fn path_prefix(text: &str) -> Result<String, &'static str> {
@@ -79,10 +77,10 @@ fn status(text: &str) -> Result<String, &'static str> {
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        let api = LiveClient::for_target(&self.target)?;
+        let api = LiveClient::for_target(&self.query.target)?;
         let mut tap = with_progress("starting the tap", || TapCursor::open(&api, self.request()))?;
         let (stop, start) = (StopRequest::on_signals()?, Instant::now());
-        let mut printer = TapPrinter::new(self.output.format);
+        let mut printer = TapPrinter::new(self.query.output.format);
         let mut remaining = self.count.unwrap_or(usize::MAX);
         output::note("# waiting for requests; press Ctrl-C to stop");
         while remaining > 0

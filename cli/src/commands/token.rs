@@ -1,12 +1,12 @@
 //! `causeway token`: manages join tokens for workloads and gateways.
 
-use super::listing::ListingArgs;
+use super::query::QueryArgs;
 use super::spec::{ServiceArg, TokenIdArg, merge};
 use super::usage_error;
 use super::whole_seconds;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
-use crate::output::{self, OutputArgs, TextTable, list, relative};
+use crate::output::{self, TextTable, list, relative};
 use crate::value_parsers::{integer_in, value_name};
 use anyhow::Result;
 use causeway_api::text::pluralize;
@@ -23,7 +23,7 @@ pub(crate) enum Command {
     Create(TokenCreateArgs),
     /// List the tokens of this cluster, without their secrets
     #[command(after_help = LIST_HELP)]
-    List(ListingArgs),
+    List(QueryArgs),
     /// Revoke a token; processes that already joined with it are not affected
     Revoke(TokenRevokeArgs),
 }
@@ -32,7 +32,7 @@ impl Command {
     pub(crate) fn run(&self) -> Result<()> {
         match self {
             Self::Create(args) => args.run(),
-            Self::List(listing) => listing.show("/v1/tokens", |all| table(all, SystemTime::now())),
+            Self::List(query) => query.show("/v1/tokens", |all| table(all, SystemTime::now())),
             Self::Revoke(args) => args.run(),
         }
     }
@@ -85,9 +85,7 @@ pub(crate) struct TokenCreateArgs {
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     ttl: ConfigDuration,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl TokenCreateArgs {
@@ -112,8 +110,7 @@ impl TokenCreateArgs {
 
     fn run(&self) -> Result<()> {
         let body = self.body()?;
-        let created: CreatedToken =
-            AdminClient::for_target(&self.target)?.post("/v1/tokens", &body)?;
+        let created: CreatedToken = self.query.api()?.post("/v1/tokens", &body)?;
         let until = relative(created.expires_at, SystemTime::now());
         let uses = pluralize(self.uses, "use");
         output::note(&format!("# {} token {}, {uses}, valid until {until}", body.role, created.id));
@@ -127,7 +124,7 @@ impl TokenCreateArgs {
                 "# pass it to `causeway gateway --role forwarder --join-file FILE`"
             }
         });
-        self.output.show(&created, |created| created.token.clone())
+        self.query.output.show(&created, |created| created.token.clone())
     }
 }
 

@@ -2,12 +2,12 @@
 
 mod screen;
 
-use super::stop_request::StopRequest;
+use super::query::QueryArgs;
 use super::traffic::{self, TrafficFilter, TrafficOrder, seconds_in, tables};
 use crate::api::{LiveClient, POLL_TIMEOUT};
-use crate::context::ClusterArgs;
 use crate::error::is_temporary;
-use crate::output::{self, OutputArgs, OutputFormat, Palette, Tone, instant, printable};
+use crate::output::{self, OutputFormat, Palette, Tone, instant, printable};
+use crate::stop_request::StopRequest;
 use crate::value_parsers::integer_in;
 use anyhow::{Error, Result};
 use causeway_api::stats::StatsResponse;
@@ -38,20 +38,18 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", value_parser = integer_in::<u32>(1..=u32::MAX))]
     count: Option<u32>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        let api = LiveClient::for_target(&self.target)?;
+        let api = LiveClient::for_target(&self.query.target)?;
         let mut stats = output::with_progress("collecting statistics", || self.fetch(&api))?;
         if stats.services.is_empty() {
             self.filter.warn_of_unknown_namespace(&api);
         }
         let stop = StopRequest::on_signals()?;
-        let wants_screen = self.output.format == OutputFormat::Table && self.count.is_none();
+        let wants_screen = self.query.output.format == OutputFormat::Table && self.count.is_none();
         let screen = if wants_screen { FullScreen::open(&stop)? } else { None };
         let (mut failure, mut shown) = (None, 0_u32);
         loop {
@@ -83,13 +81,7 @@ impl Args {
     }
 
     fn print(&self, stats: &StatsResponse) -> Result<()> {
-        match self.output.format {
-            OutputFormat::Json => output::print_json_line(stats),
-            OutputFormat::Yaml => output::print_yaml_document(stats),
-            OutputFormat::Table => {
-                output::print(&format!("{}\n\n", frame(stats, None, usize::MAX)))
-            }
-        }
+        self.query.output.format.stream(stats, || format!("{}\n\n", frame(stats, None, usize::MAX)))
     }
 }
 

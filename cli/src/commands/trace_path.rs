@@ -1,8 +1,8 @@
 //! `causeway trace-path`: the hops of a call, with time, MTU, certificate and policy decision.
 
+use super::query::QueryArgs;
 use crate::api::{AdminRequest, LiveClient};
-use crate::context::ClusterArgs;
-use crate::output::{self, OutputArgs, Palette, TextTable, Tone, optional, printable, rtt};
+use crate::output::{self, Palette, TextTable, Tone, optional, printable, rtt};
 use anyhow::Result;
 use causeway_api::paths::{ClusterPath, PathHop, PathTrace};
 use std::process::ExitCode;
@@ -30,9 +30,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
@@ -43,9 +41,9 @@ impl Args {
             .query("method", self.method.as_deref().map(str::to_ascii_uppercase).as_deref())
             .query("path", self.path.as_deref());
         let trace: PathTrace = output::with_progress("tracing the path", || {
-            LiveClient::for_target(&self.target)?.get(&request)
+            LiveClient::for_target(&self.query.target)?.get(&request)
         })?;
-        self.output.show(&trace, |trace| report(trace, Palette::for_stdout()))?;
+        self.query.output.show(&trace, |trace| report(trace, Palette::for_stdout()))?;
         let works = trace.paths.iter().any(|path| path.works);
         Ok(if works { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

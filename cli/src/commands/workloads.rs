@@ -1,6 +1,6 @@
 //! `causeway workloads`: lists the workloads attached to this cluster.
 
-use super::listing::ListingArgs;
+use super::query::QueryArgs;
 use crate::output::{TextTable, list};
 use anyhow::Result;
 use causeway_api::WorkloadInfo;
@@ -14,12 +14,12 @@ const AFTER_HELP: &str = "A workload is one running instance of an application, 
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
     #[command(flatten)]
-    listing: ListingArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
-        self.listing.show("/v1/workloads", table)
+        self.query.show("/v1/workloads", table)
     }
 }
 

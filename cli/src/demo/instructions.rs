@@ -51,13 +51,18 @@ pub(super) fn suggested_commands(mesh: &DemoMesh) -> String {
 
 fn observation_commands() -> String {
     let fault = format!("curl -X PUT {}", fault_url());
-    let mut table = TextTable::without_header();
-    for (command, why) in [
+    commented([
         ("causeway stat --context iad", "rate, success and latency of each service"),
         (&fault, "make payments.shop fail 1 request in 10; DELETE repairs it"),
         ("causeway diagnose --context iad", "what is broken, who is affected and what to do"),
         ("causeway dashboard --context iad", "all of it in a browser"),
-    ] {
+    ])
+}
+
+/// Aligns commands and their comments.
+fn commented<const N: usize>(commands: [(&str, &str); N]) -> String {
+    let mut table = TextTable::without_header();
+    for (command, why) in commands {
         table.row([&format!("  {command}"), &format!("# {why}")]);
     }
     table.to_string()
@@ -72,23 +77,13 @@ fn format_suggestions(exe_dir: &str, contexts: &str, victim: Option<(DemoGateway
         ),
         None => ("causeway check --context iad".to_owned(), "diagnose problems".to_owned()),
     };
-    let suggestions = [
-        (curl, "iad calls payments.shop, which runs in phx".to_owned()),
-        (
-            "causeway services --context iad".to_owned(),
-            "services available to iad, and where they run".to_owned(),
-        ),
-        ("causeway link list --context iad".to_owned(), "the link to phx".to_owned()),
-        (fourth, why),
-        (
-            "causeway status --context iad".to_owned(),
-            "summary of the gateway and its cluster".to_owned(),
-        ),
-    ];
-    let mut table = TextTable::without_header();
-    for (command, why) in suggestions {
-        table.row([&format!("  {command}"), &format!("# {why}")]);
-    }
+    let table = commented([
+        (&curl, "iad calls payments.shop, which runs in phx"),
+        ("causeway services --context iad", "services available to iad, and where they run"),
+        ("causeway link list --context iad", "the link to phx"),
+        (&fourth, &why),
+        ("causeway status --context iad", "summary of the gateway and its cluster"),
+    ]);
     format!(
         "Try, in another terminal:\n  export PATH=\"{exe_dir}:$PATH\" \
          CAUSEWAY_CONTEXT_DIR={contexts}\n{table}"

@@ -10,13 +10,11 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::process::{Child, Command, Stdio};
 
 /// The demo's handle to the reaper process.
 #[derive(Debug)]
 pub(super) struct ProcessReaper {
-    input: Mutex<Option<ChildStdin>>,
     process: Child,
 }
 
@@ -30,9 +28,9 @@ impl ProcessReaper {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         // Use a separate process group so that Ctrl-C does not reach the reaper.
-        let mut process =
+        let process =
             command.process_group(0).spawn().context("cannot start the demo's cleanup process")?;
-        Ok(Self { input: Mutex::new(process.stdin.take()), process })
+        Ok(Self { process })
     }
 
     /// Registers a process to be killed when the demo exits.
@@ -46,8 +44,7 @@ impl ProcessReaper {
     }
 
     fn send(&self, line: std::fmt::Arguments<'_>) {
-        let mut input = self.input.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(input) = input.as_mut() {
+        if let Some(mut input) = self.process.stdin.as_ref() {
             // Without a reaper the demo still stops its processes on a normal exit.
             let _ = input.write_all(line.to_string().as_bytes());
         }
@@ -56,7 +53,7 @@ impl ProcessReaper {
 
 impl Drop for ProcessReaper {
     fn drop(&mut self) {
-        self.input.lock().unwrap_or_else(PoisonError::into_inner).take();
+        // This closes its standard input first.
         let _ = self.process.wait();
     }
 }

@@ -164,12 +164,8 @@ impl DemoSidecar {
         let serve = self.app.service_specs().map(|port| format!("{port}={upstream}"));
         args.extend(serve.iter().flat_map(|serve| strings(&["--serve", serve])));
         args.extend(strings(&["--telemetry", &telemetry, "--drain", "2s"]));
-        if let Some([http_addr, load]) = self.listen() {
-            args.extend(strings(&[
-                "--listen",
-                &format!("{http_addr}={remote_service}:{SERVICE_PORT}"),
-            ]));
-            args.extend(strings(&["--listen", &format!("{load}={remote_service}:{LOAD_PORT}")]));
+        for (addr, port) in self.listen().into_iter().flatten().zip([SERVICE_PORT, LOAD_PORT]) {
+            args.extend(strings(&["--listen", &format!("{addr}={remote_service}:{port}")]));
         }
         args
     }

@@ -7,7 +7,7 @@ use crate::api::AdminClient;
 use anyhow::{Context, Result};
 use causeway_api::{CheckResult, GatewayDetail, StatusResponse};
 use causeway_model::NodeId;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 
 /// The probe result for one advertised link address.
 struct LinkAddressProbe {
@@ -42,26 +42,21 @@ fn probe(
         let node = gateway.node.parse::<NodeId>();
         let node = node.with_context(|| format!("invalid gateway node id {:?}", gateway.node))?;
         for addr in &gateway.link_addrs {
-            let resolved: Vec<SocketAddr> = match addr.to_socket_addrs() {
-                Ok(resolved) => resolved.collect(),
-                Err(error) => {
-                    advertised.push((gateway, addr, 0, Some(error.to_string())));
-                    continue;
-                }
-            };
-            advertised.push((gateway, addr, resolved.len(), None));
-            targets.extend(resolved.into_iter().map(|addr| (dialer.with_node(node), addr)));
+            let resolved = addr.to_socket_addrs().map(Vec::from_iter);
+            targets.extend(resolved.iter().flatten().map(|addr| (dialer.with_node(node), *addr)));
+            advertised.push((gateway, addr, resolved));
         }
     }
     let mut probes = probe_all(&targets)?.into_iter();
-    let of = |(gateway, addr, count, error): (&GatewayDetail, &String, usize, Option<String>)| {
-        LinkAddressProbe {
-            gateway: gateway.name.clone().unwrap_or_else(|| gateway.node.clone()),
-            addr: addr.clone(),
-            failure: error.or_else(|| failure_cause(probes.by_ref().take(count))),
-        }
-    };
-    Ok(advertised.into_iter().map(of).collect())
+    let results = advertised.into_iter().map(|(gateway, addr, resolved)| LinkAddressProbe {
+        gateway: gateway.name.clone().unwrap_or_else(|| gateway.node.clone()),
+        addr: addr.clone(),
+        failure: match resolved {
+            Ok(resolved) => failure_cause(probes.by_ref().take(resolved.len())),
+            Err(error) => Some(error.to_string()),
+        },
+    });
+    Ok(results.collect())
 }
 
 /// Why all resolved addresses of one name failed, or `None` if any succeeded.

@@ -1,10 +1,10 @@
 //! `causeway link bench`: measures the throughput of a link.
 
-use crate::api::{AdminClient, AdminRequest};
+use crate::api::AdminRequest;
+use crate::commands::query::QueryArgs;
 use crate::commands::traffic::cells::{latency, scaled};
 use crate::commands::traffic::seconds_in;
-use crate::context::ClusterArgs;
-use crate::output::{OutputArgs, TextTable, with_progress};
+use crate::output::{TextTable, with_progress};
 use anyhow::Result;
 use causeway_api::paths::{LinkBenchRequest, LinkBenchResult};
 use causeway_model::ClusterName;
@@ -29,9 +29,7 @@ pub(crate) struct LinkBenchArgs {
     #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = seconds_in(1..=20))]
     duration: u32,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl LinkBenchArgs {
@@ -41,8 +39,8 @@ impl LinkBenchArgs {
             .timeout(Duration::from_secs(self.duration.into()) + EXTRA_TIME);
         let activity = format!("sending to {} for {}s", self.cluster, self.duration);
         let result: LinkBenchResult =
-            with_progress(&activity, || AdminClient::for_target(&self.target)?.send(&request))?;
-        self.output.show(&result, table)
+            with_progress(&activity, || self.query.api()?.send(&request))?;
+        self.query.output.show(&result, table)
     }
 }
 

@@ -3,9 +3,11 @@
 
 use super::{ACCEPT_TIMEOUT, STATE_UP, details, wait_until_up};
 use crate::api::{AdminClient, AdminRequest};
-use crate::context::{ClusterArgs, ClusterSelector};
-use crate::output::{self, OutputArgs};
+use crate::commands::query::QueryArgs;
+use crate::context::{connect_through_kubernetes, load_named_context};
+use crate::output;
 use anyhow::{Context, Result};
+use causeway_api::context::context_dir;
 use causeway_api::{AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, StatusResponse};
 
 /// Lifetime of the invitation, which is used immediately.
@@ -34,21 +36,17 @@ pub(crate) struct LinkCreateArgs {
     )]
     peer_kube_namespace: String,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl LinkCreateArgs {
     pub(super) fn run(&self) -> Result<()> {
-        let peer = match (&self.peer_context, &self.peer_kube_context) {
-            (_, Some(context)) => {
-                ClusterSelector::Kube { context, namespace: &self.peer_kube_namespace }
-            }
-            (context, None) => ClusterSelector::Context(context.as_deref().unwrap_or_default()),
-        };
-        let (api, peer) =
-            (AdminClient::for_target(&self.target)?, AdminClient::new(peer.resolve()?)?);
+        let api = self.query.api()?;
+        let name = self.peer_context.as_deref().unwrap_or_default();
+        let peer = AdminClient::new(match &self.peer_kube_context {
+            Some(context) => connect_through_kubernetes(context, &self.peer_kube_namespace)?,
+            None => load_named_context(&context_dir(|name| std::env::var_os(name))?, name)?,
+        })?;
         let own: StatusResponse = api.get("/v1/status")?;
         let invite =
             InviteRequest { for_cluster: Some(own.cluster), ttl_seconds: Some(INVITE_TTL_SECONDS) };
@@ -58,7 +56,7 @@ impl LinkCreateArgs {
             .send(&AdminRequest::post("/v1/links/accept", &accept)?.timeout(ACCEPT_TIMEOUT))
             .context("the other cluster issued an invitation, but accepting it failed")?;
         let link = wait_until_up(&api, created);
-        self.output.show(&link, details)?;
+        self.query.output.show(&link, details)?;
         let what = if link.state == STATE_UP {
             "is up"
         } else {

@@ -1,8 +1,7 @@
 //! `causeway policy report`: lists clients that dry-run policies would have refused.
 
-use crate::api::AdminClient;
-use crate::context::ClusterArgs;
-use crate::output::{self, OutputArgs, TextTable, instant, list};
+use crate::commands::query::QueryArgs;
+use crate::output::{self, TextTable, instant, list};
 use anyhow::Result;
 use causeway_api::{AccessReport, DryRunRefusalInfo};
 
@@ -22,16 +21,13 @@ const AFTER_HELP: &str = "Every 5 s, sidecars report to their gateways which cli
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct PolicyReportArgs {
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl PolicyReportArgs {
     pub(super) fn run(&self) -> Result<()> {
-        let report: AccessReport =
-            AdminClient::for_target(&self.target)?.get("/v1/access/report")?;
-        self.output.show(&report, table)?;
+        let report: AccessReport = self.query.api()?.get("/v1/access/report")?;
+        self.query.output.show(&report, table)?;
         notes(&report).iter().for_each(|line| output::note(line));
         Ok(())
     }

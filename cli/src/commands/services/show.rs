@@ -1,8 +1,7 @@
 //! `causeway services show`: prints one service in detail.
 
-use crate::api::AdminClient;
-use crate::context::ClusterArgs;
-use crate::output::{OutputArgs, TextTable, instant, list, rtt, seconds, yes_no};
+use crate::commands::query::QueryArgs;
+use crate::output::{TextTable, instant, list, rtt, seconds, yes_no};
 use anyhow::Result;
 use causeway_api::{OfferDetail, ServiceDetail};
 use causeway_model::ServiceName;
@@ -21,16 +20,12 @@ pub(crate) struct Args {
     #[arg(value_name = "SERVICE.NAMESPACE")]
     name: ServiceName,
     #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    target: ClusterArgs,
+    query: QueryArgs,
 }
 
 impl Args {
     pub(super) fn run(&self) -> Result<()> {
-        let detail: ServiceDetail =
-            AdminClient::for_target(&self.target)?.get(&format!("/v1/services/{}", self.name))?;
-        self.output.show(&detail, text)
+        self.query.show(&format!("/v1/services/{}", self.name), text)
     }
 }
 

@@ -5,8 +5,8 @@ mod printer;
 mod tracker;
 
 use crate::api::{AdminClient, AdminRequest, WatchStream, watch_ended};
-use crate::error::CliError;
-use crate::output::{self, ListFormat, OutputClosed};
+use crate::error::{CliError, is_temporary};
+use crate::output::{self, ListFormat};
 use anyhow::{Error, Result};
 use causeway_api::ServiceEvent;
 use printer::WatchPrinter;
@@ -15,8 +15,6 @@ use tracker::WatchTracker;
 
 /// Initial and maximum reconnect delay. The delay doubles after each attempt.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
-/// Error reasons that a retry or another gateway cannot fix.
-const PERMANENT_REASONS: [&str; 3] = ["unauthorized", "invalid-request", "no-such-path"];
 
 /// Prints events until standard output closes, or until reconnecting fails and no event has arrived
 /// for `timeout`.
@@ -85,7 +83,7 @@ fn reconnect(
                 output::note(&format!("# the watch resumed at {}", api.address()));
                 return Ok(watch);
             }
-            Err(error) if is_permanent(&error) => return Err(error),
+            Err(error) if !is_temporary(&error) => return Err(error),
             Err(error) => last = error,
         }
     }
@@ -101,11 +99,6 @@ fn reason(error: &Error) -> String {
         Some(failure) => failure.causes.first().unwrap_or(&failure.message).clone(),
         None => error.to_string(),
     }
-}
-
-fn is_permanent(error: &Error) -> bool {
-    let reason = error.downcast_ref::<CliError>().map(|failure| failure.reason.as_str());
-    error.is::<OutputClosed>() || reason.is_some_and(|reason| PERMANENT_REASONS.contains(&reason))
 }
 
 /// Reconnect backoff, reset by each received event.
@@ -149,10 +142,10 @@ mod tests {
 
     #[test]
     fn a_permanent_refusal_ends_the_watch() {
-        assert!(is_permanent(&CliError::new("unauthorized", "no").into()));
+        assert!(!is_temporary(&CliError::new("unauthorized", "no").into()));
         assert!(
-            !is_permanent(&CliError::new("behind", "wait").into())
-                && !is_permanent(&watch_ended("cut").into())
+            is_temporary(&CliError::new("behind", "wait").into())
+                && is_temporary(&watch_ended("cut").into())
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Takes over the terminal window, and restores it afterwards.
 
-use crate::commands::stop_request::StopRequest;
 use crate::output::is_capable_terminal;
+use crate::stop_request::StopRequest;
 use anyhow::{Context, Result};
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 use std::io::{Read, Write, stdin, stdout};

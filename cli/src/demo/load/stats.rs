@@ -1,7 +1,7 @@
 //! Counters shared by the request loops.
 
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Number of distinct errors kept for the report.
@@ -28,7 +28,7 @@ impl DemoRequestStats {
     /// Records a failed request.
     pub(super) fn failed(&self, error: String) {
         self.failed.fetch_add(1, Ordering::Relaxed);
-        let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut errors = self.errors.lock();
         if errors.len() < MAX_ERROR_SAMPLES && !errors.contains(&error) {
             errors.push(error);
         }
@@ -61,7 +61,7 @@ impl DemoRequestStats {
 
     /// The first few distinct errors.
     pub(crate) fn errors(&self) -> String {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner).join("; ")
+        self.errors.lock().join("; ")
     }
 }
 
