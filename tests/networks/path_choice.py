@@ -123,11 +123,13 @@ def zones() -> None:
         began = time.monotonic()
         cluster.processes[3].kill()
         download.stream.observe(3)
+        # the transfer continues, so the metric lies between two readings of the counters
+        least = sum(site.counters()[:2])
         metric = cluster.metric("overlay_cross_zone_bytes_total", APPLICATION) - before
-        detours, pause = sum(site.counters()[:2]), download.stream.longest_pause(began)
+        most, pause = sum(site.counters()[:2]), download.stream.longest_pause(began)
         print(f"{site.name}: {share:.1%} in the zone; pause of {pause:.2f} s without that gateway")
         expect(share >= 0.95, "that is too little")
-        expect(0.8 < metric / detours < 1.1, f"the metric has {metric:.0f} of {detours} bytes")
+        expect(0.9 * least < metric < 1.1 * most, f"counted {metric:.0f} of {least}-{most} bytes")
 
 
 SCENARIOS: dict[str, Callable[[], None]] = {

@@ -87,6 +87,7 @@ impl Inner {
             }
             let (destination, ecn) = (hop.addr, kept.ecn);
             let copy = Transmit { destination, ecn, contents, segment_size: None, src_ip: None };
+            self.count_cross_zone(hop, contents.len());
             let is_sent = match &hop.tunnel {
                 Some(tunnel) => tunnel.send(contents, size),
                 None => self.send_batch(&copy, destination, size).unwrap_or(false),

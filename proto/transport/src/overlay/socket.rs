@@ -194,7 +194,7 @@ impl Inner {
     }
 
     #[inline]
-    fn count_cross_zone(&self, hop: &NextHop, bytes: usize) {
+    pub(super) fn count_cross_zone(&self, hop: &NextHop, bytes: usize) {
         if hop.is_far.load(Ordering::Relaxed) {
             self.metrics.cross_zone_bytes.inc_by(bytes as u64);
         }
