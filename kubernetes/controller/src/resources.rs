@@ -11,6 +11,7 @@ mod apply;
 mod conditions;
 mod gateway_api;
 mod grants;
+mod object_status;
 mod ownership;
 mod proxy_admission;
 mod references;
@@ -449,7 +450,9 @@ impl ResourceReconciler {
             return Ok(true);
         }
         let now = Timestamp::now().round(Unit::Second)?.to_string();
-        let (spec, before) = (&object.data["spec"], &object.data["status"]);
+        let spec = &object.data["spec"];
+        // A new object has no status, and the CRDs' schemas allow no malformed one.
+        let before = serde_json::from_value(object.data["status"].clone()).unwrap_or_default();
         let Some(status) =
             status(source.form, spec, before, outcome, object.metadata.generation, &now)
         else {

@@ -1,14 +1,12 @@
 //! Builds an object's status conditions as its API defines them.
 
 use super::gateway_api::is_parent;
+use super::object_status::{CONTROLLER_NAME, ObjectStatus, RouteParentStatus, StatusCondition};
 use super::references::UnresolvedRefs;
 use super::translate::ObjectRejection;
 use crate::kinds::SourceForm;
 use causeway_api::ApiWarning;
-use serde_json::{Value, json};
-
-/// The `controllerName` in the status of Gateway API routes.
-const CONTROLLER_NAME: &str = "causeway.mesh/controller";
+use serde_json::Value;
 
 /// The result of applying an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,73 +36,42 @@ impl ObjectOutcome {
     }
 }
 
-/// A status condition.
-struct StatusCondition {
-    name: &'static str,
-    is_true: bool,
-    reason: String,
-    message: String,
-}
-
-impl StatusCondition {
-    fn met(name: &'static str, reason: &str) -> Self {
-        Self { name, is_true: true, reason: reason.to_owned(), message: String::new() }
-    }
-
-    fn unmet(name: &'static str, reason: &str, message: &str) -> Self {
-        Self { name, is_true: false, reason: camel_case(reason), message: message.to_owned() }
-    }
-}
-
-/// Converts a reason to condition style: `name-unknown` becomes `NameUnknown`.
-fn camel_case(reason: &str) -> String {
-    let mut camel_case = String::new();
-    for word in reason.split('-') {
-        let mut letters = word.chars();
-        camel_case.extend(letters.next().map(|first| first.to_ascii_uppercase()));
-        camel_case.push_str(letters.as_str());
-    }
-    camel_case
-}
-
 /// The new status for `outcome`; `None` if the current status `before` is up to date.
-pub(crate) fn status(
+pub(super) fn status(
     form: SourceForm,
     spec: &Value,
-    before: &Value,
+    before: ObjectStatus,
     outcome: &ObjectOutcome,
     generation: Option<i64>,
     now: &str,
-) -> Option<Value> {
+) -> Option<ObjectStatus> {
     if form != SourceForm::GatewayRoute {
-        let merged = merged(&before["conditions"], &conditions(form, outcome), generation, now);
-        return merged.map(|conditions| json!({ "conditions": conditions }));
+        let wanted = conditions(form, outcome);
+        let conditions = Some(merged(before.conditions.clone(), wanted, generation, now));
+        return (conditions != before.conditions)
+            .then_some(ObjectStatus { conditions, parents: None });
     }
     // Each controller writes its own status entry for each parent.
-    let known = before["parents"].as_array().cloned().unwrap_or_default();
-    let (own, mut parents): (Vec<Value>, Vec<Value>) =
-        known.into_iter().partition(|parent| parent["controllerName"] == CONTROLLER_NAME);
-    let mut is_new = false;
-    let refs =
-        spec["parentRefs"].as_array().into_iter().flatten().filter(|parent| is_parent(parent));
-    let mut count = 0;
-    for parent in refs {
-        let wanted = conditions_at_parent(outcome, count);
-        count += 1;
-        let known = own.iter().find(|known| known["parentRef"] == *parent);
-        let conditions = known.map_or(&Value::Null, |known| &known["conditions"]);
-        let conditions = match merged(conditions, &wanted, generation, now) {
-            Some(conditions) => {
-                is_new = true;
-                conditions
-            }
-            None => conditions.clone(),
-        };
-        parents.push(json!({
-            "parentRef": parent, "controllerName": CONTROLLER_NAME, "conditions": conditions
-        }));
-    }
-    (is_new || count != own.len()).then(|| json!({ "parents": parents }))
+    let known = before.parents.into_iter().flatten();
+    let (own, others): (Vec<_>, Vec<_>) =
+        known.partition(|parent| parent.controller_name == CONTROLLER_NAME);
+    let entry = |(index, parent): (usize, &Value)| {
+        let known = own.iter().find(|known| known.parent_ref == *parent);
+        let known = known.cloned().unwrap_or_default();
+        let wanted = conditions_at_parent(outcome, index);
+        RouteParentStatus {
+            parent_ref: parent.clone(),
+            controller_name: CONTROLLER_NAME.to_owned(),
+            conditions: Some(merged(known.conditions, wanted, generation, now)),
+            unknown: known.unknown,
+        }
+    };
+    let refs = spec["parentRefs"].as_array().into_iter().flatten();
+    let wanted: Vec<_> = refs.filter(|parent| is_parent(parent)).enumerate().map(entry).collect();
+    // The order does not count, because other controllers may sort the entries.
+    let is_current = wanted.len() == own.len() && wanted.iter().all(|entry| own.contains(entry));
+    (!is_current)
+        .then(|| ObjectStatus { conditions: None, parents: Some([others, wanted].concat()) })
 }
 
 fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition> {
@@ -187,39 +154,46 @@ fn conditions_at_parent(outcome: &ObjectOutcome, index: usize) -> Vec<StatusCond
     vec![accepted, resolved]
 }
 
-/// Merges `wanted` into the `known` conditions; `None` if nothing changes.
+/// Merges `wanted` into the `known` conditions.
 fn merged(
-    known: &Value,
-    wanted: &[StatusCondition],
+    known: Option<Vec<StatusCondition>>,
+    wanted: Vec<StatusCondition>,
     generation: Option<i64>,
     now: &str,
-) -> Option<Value> {
-    let known = known.as_array().map_or(&[][..], Vec::as_slice);
-    let mut merged: Vec<Value> = known
-        .iter()
-        .filter(|known| wanted.iter().all(|wanted| known["type"] != wanted.name))
-        .cloned()
-        .collect();
-    let mut is_new = false;
-    for StatusCondition { name, is_true, reason, message } in wanted {
-        let status = if *is_true { "True" } else { "False" };
-        let before = known.iter().find(|known| known["type"] == *name);
-        let since = before.filter(|before| before["status"] == status);
-        let since = since.and_then(|before| before["lastTransitionTime"].as_str()).unwrap_or(now);
-        let condition = json!({
-            "type": name, "status": status, "reason": reason, "message": message,
-            "lastTransitionTime": since,
-            "observedGeneration": generation,
-        });
-        is_new |= before != Some(&condition);
-        merged.push(condition);
+) -> Vec<StatusCondition> {
+    let mut merged = known.unwrap_or_default();
+    for mut condition in wanted {
+        let before = merged.iter_mut().find(|known| known.name == condition.name);
+        let unchanged = before.as_ref().filter(|before| before.status == condition.status);
+        let since = unchanged.and_then(|before| before.last_transition_time.as_deref());
+        condition.last_transition_time = Some(since.unwrap_or(now).to_owned());
+        condition.observed_generation = generation;
+        match before {
+            Some(before) => *before = condition,
+            None => merged.push(condition),
+        }
     }
-    is_new.then(|| merged.into())
+    merged
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
+
+    /// [`super::status`] in the form that the API server stores.
+    fn status(
+        form: SourceForm,
+        spec: &Value,
+        before: &Value,
+        outcome: &ObjectOutcome,
+        generation: Option<i64>,
+        now: &str,
+    ) -> Option<Value> {
+        let before: Option<_> = serde_json::from_value(before.clone()).unwrap();
+        super::status(form, spec, before.unwrap_or_default(), outcome, generation, now)
+            .map(|status| json!(status))
+    }
 
     fn find<'a>(status: &'a Value, name: &str) -> &'a Value {
         status["conditions"]
@@ -260,7 +234,8 @@ mod tests {
             json!({ "group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "public" });
         let spec = json!({ "parentRefs": [gateway, service] });
         let other = json!({
-            "parentRef": gateway, "controllerName": "example.com/other", "conditions": []
+            "parentRef": gateway, "controllerName": "example.com/other", "conditions": [],
+            "laterField": 1
         });
         let before = json!({ "parents": [other] });
         let first = status(

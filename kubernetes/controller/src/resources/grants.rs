@@ -10,7 +10,7 @@ use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::runtime::watcher::Error;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client};
-use serde_json::Value;
+use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// A backend as a grant identifies it.
@@ -21,12 +21,28 @@ pub(super) struct GrantTarget<'a> {
     pub(super) name: &'a str,
 }
 
+#[derive(Default, Deserialize)]
+struct GrantSpec {
+    from: Vec<GrantEntry>,
+    to: Vec<GrantEntry>,
+}
+
+#[derive(Deserialize)]
+struct GrantEntry {
+    group: String,
+    kind: String,
+    /// Only in `from`.
+    namespace: Option<String>,
+    /// Only in `to`. Without it, all objects of the kind are meant.
+    name: Option<String>,
+}
+
 /// The grants of the Kubernetes cluster.
 #[derive(Default)]
 pub(super) struct ReferenceGrants {
     policy: GrantPolicy,
     /// The `spec` of each grant.
-    specs: BTreeMap<ObjectKey, Value>,
+    specs: BTreeMap<ObjectKey, GrantSpec>,
     list: ListTracker,
 }
 
@@ -48,9 +64,9 @@ impl ReferenceGrants {
 
     pub(super) fn update(&mut self, event: WatchResult<DynamicObject>) {
         match event {
-            Ok(event) => {
-                self.list.update(&mut self.specs, event, |grant| grant.data["spec"].clone())
-            }
+            Ok(event) => self.list.update(&mut self.specs, event, |grant| {
+                GrantSpec::deserialize(&grant.data["spec"]).unwrap_or_default()
+            }),
             // Without the CRD there are no grants.
             Err(Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
                 self.specs.clear();
@@ -70,18 +86,16 @@ impl ReferenceGrants {
         if self.policy == GrantPolicy::Ignore || to.namespace == namespace {
             return Some(true);
         }
-        let is_route = |entry: &Value| {
-            let is_kind = entry["group"] == route.group && entry["kind"] == route.kind;
-            is_kind && entry["namespace"] == namespace
+        let is_route = |entry: &GrantEntry| {
+            let is_kind = entry.group == route.group && entry.kind == route.kind;
+            is_kind && entry.namespace.as_deref() == Some(namespace)
         };
-        let is_backend = |entry: &Value| {
-            let is_kind = entry["group"] == to.group && entry["kind"] == to.kind;
-            is_kind && entry.get("name").is_none_or(|name| name == to.name)
+        let is_backend = |entry: &GrantEntry| {
+            let is_kind = entry.group == to.group && entry.kind == to.kind;
+            is_kind && entry.name.as_ref().is_none_or(|name| name == to.name)
         };
-        let allows = |spec: &Value| {
-            let entries = |field: &str| spec[field].as_array().into_iter().flatten();
-            entries("from").any(is_route) && entries("to").any(is_backend)
-        };
+        let allows =
+            |spec: &GrantSpec| spec.from.iter().any(is_route) && spec.to.iter().any(is_backend);
         let from_namespace = self.specs.range(ObjectKey::new(to.namespace, "")..);
         let mut grants = from_namespace.take_while(|(key, _)| *key.namespace == *to.namespace);
         self.list.is_complete.then(|| grants.any(|(_, spec)| allows(spec)))
