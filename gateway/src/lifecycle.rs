@@ -399,7 +399,7 @@ async fn record_name(state: GatewayState) {
             tokio::time::sleep(NAME_RETRY_INTERVAL).await;
         }
     };
-    state.tasks.token().run_until_cancelled(record).await;
+    state.tasks.token().run_until_cancelled(Box::pin(record)).await;
 }
 
 /// Stops the process if the registry fails (full disk, corruption), so that it never serves wrong
