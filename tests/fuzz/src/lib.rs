@@ -4,6 +4,15 @@ use causeway_wire::codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
+use std::sync::LazyLock;
+use tokio::runtime::{Builder, Runtime};
+
+/// Runs `future` on the calling thread.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    static RUNTIME: LazyLock<Runtime> =
+        LazyLock::new(|| Builder::new_current_thread().enable_all().build().unwrap());
+    RUNTIME.block_on(future)
+}
 
 /// Splits an input into parts, each with a 2-byte length prefix in network byte order. A truncated
 /// part ends the input.
