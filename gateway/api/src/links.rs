@@ -95,7 +95,7 @@ pub struct LinkPathInfo {
     pub state: String,
     /// Whether it leads to a network of `prefer-network`.
     pub preferred: bool,
-    /// Round-trip time, in microseconds. This and the following are null if it is unavailable.
+    /// Round-trip time, in microseconds. All measurements are null if the path is unavailable.
     pub rtt_us: Option<u32>,
     /// Outbound packet loss, in percent.
     pub loss: Option<u8>,
@@ -142,8 +142,8 @@ pub struct LinkGatewayInfo {
     pub rtt_us: Option<u32>,
     /// Whether a control connection to it is open.
     pub control: bool,
-    /// Heartbeat round-trip time on the control connection, in microseconds. This and the following
-    /// fields describe the path from the responding gateway, and are null until a control
+    /// Heartbeat round-trip time on the control connection, in microseconds. This, the losses and
+    /// `verdict` describe the path from the responding gateway, and are null until a control
     /// connection has existed.
     pub rtt_control_us: Option<u32>,
     /// Inbound heartbeat loss over the last 20 s, in percent.

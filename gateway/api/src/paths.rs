@@ -90,7 +90,7 @@ pub struct LinkBenchResult {
     pub seconds: f64,
     /// Bytes that arrived.
     pub bytes: u64,
-    /// The rate at which they arrived in the second half.
+    /// The rate at which data arrived in the second half.
     pub bits_per_second: f64,
     /// The RTT before, in microseconds.
     pub idle_rtt_us: u64,

@@ -81,7 +81,7 @@ pub struct LogLevelRequest {
 pub struct LogLevelResponse {
     /// Node IDs or workload IDs.
     pub processes: Vec<String>,
-    /// Those that could not be told, each with the reason.
+    /// Processes that could not be told, each with the reason.
     pub skipped: Vec<String>,
     /// The time after which the configured filter applies again, in seconds.
     pub seconds: u32,

@@ -22,11 +22,11 @@ pub struct StatsQuery {
 pub struct TrafficSummary {
     /// HTTP and gRPC requests.
     pub requests: u64,
-    /// Those whose caller got an error or no complete response.
+    /// Requests whose caller got an error or no complete response.
     pub failed_requests: u64,
     /// TCP connections and UDP flows that carry no HTTP.
     pub connections: u64,
-    /// Those that were refused, reset or left unanswered. They count when they end.
+    /// Connections that were refused, reset or left unanswered. They count when they end.
     pub failed_connections: u64,
     /// Attempts after the first.
     pub retries: u64,
@@ -40,11 +40,11 @@ pub struct TrafficSummary {
     pub success_ratio: Option<f64>,
     /// Median time until the response head, in milliseconds. Null without requests.
     pub p50_ms: Option<f64>,
-    /// Its 95th percentile.
+    /// The 95th percentile of the time until the response head.
     pub p95_ms: Option<f64>,
-    /// Its 99th percentile.
+    /// The 99th percentile of the time until the response head.
     pub p99_ms: Option<f64>,
-    /// Its maximum.
+    /// The longest time until a response head.
     pub max_ms: Option<f64>,
     /// Requests that took at least 500 ms and five times the median.
     pub slow_requests: u64,
@@ -54,7 +54,7 @@ pub struct TrafficSummary {
     /// Requests that are waiting for their response now. They are in no other count yet.
     #[serde(default)]
     pub waiting_requests: u64,
-    /// Those that have waited 5 s, and twice as long as any earlier request for the same path.
+    /// Requests that have waited 5 s, and twice as long as any earlier one for the same path.
     #[serde(default)]
     pub overdue_requests: u64,
     /// The age of the oldest waiting request, in milliseconds.
@@ -138,9 +138,9 @@ pub struct EdgesResponse {
 pub struct EdgeStats {
     /// The caller's SPIFFE ID.
     pub caller: String,
-    /// The same as `ACCOUNT.NAMESPACE`.
+    /// The caller as `ACCOUNT.NAMESPACE`.
     pub caller_name: String,
-    /// Its cluster.
+    /// The caller's cluster.
     pub caller_cluster: String,
     /// The services that the caller is known to serve there.
     pub caller_services: Vec<String>,
@@ -177,7 +177,7 @@ pub struct ServiceActivity {
     pub paths: Vec<RequestGroupStats>,
     /// The sum of `callers` for each minute of the last hour, oldest first.
     pub history: Vec<TrafficPoint>,
-    /// The same for every two seconds of the last minute.
+    /// The sum of `callers` for every two seconds of the last minute.
     pub recent: Vec<TrafficPoint>,
 }
 

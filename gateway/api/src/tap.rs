@@ -45,13 +45,13 @@ pub struct TapEventInfo {
     pub observed_by: String,
     /// The caller's SPIFFE ID.
     pub caller: Option<String>,
-    /// The same as `ACCOUNT.NAMESPACE`.
+    /// The caller as `ACCOUNT.NAMESPACE`.
     pub caller_name: Option<String>,
-    /// Its cluster.
+    /// The caller's cluster.
     pub caller_cluster: Option<String>,
     /// The called service.
     pub service: Option<String>,
-    /// Its port.
+    /// The service's port.
     pub port: u16,
     /// The endpoint's cluster.
     pub cluster: Option<String>,
@@ -75,7 +75,7 @@ pub struct TapEventInfo {
     pub bytes_to_client: u64,
     /// Why it failed.
     pub failure: Option<String>,
-    /// Who is responsible for that: `client`, `application`, `policy`, `mesh` or `network`.
+    /// Who is responsible for a failure: `client`, `application`, `policy`, `mesh` or `network`.
     pub party: Option<String>,
     /// Its trace ID, in hexadecimal.
     pub trace_id: Option<String>,
