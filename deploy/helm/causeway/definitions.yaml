@@ -77,6 +77,7 @@ spec:
                   - issuer
                   type: object
                 maxItems: 8
+                minItems: 0
                 type: array
               mode:
                 description: >-
@@ -97,7 +98,9 @@ spec:
                       - deny
                       type: string
                     from:
-                      description: Callers; any one must match. If omitted, all workloads of the mesh match.
+                      description: >-
+                        Callers; any one must match. If omitted, all workloads of the mesh match.
+                        Unauthenticated callers are only allowed by their network.
                       items:
                         properties:
                           cidr:
@@ -166,6 +169,7 @@ spec:
                       minItems: 1
                       type: array
                     when:
+                      description: Additional conditions; all must match.
                       properties:
                         claims:
                           additionalProperties:
@@ -177,7 +181,7 @@ spec:
                           description: >-
                             Required claims of an end-user token from an issuer in jwt. Each claim must
                             have one of the listed values; * matches any value. For a nested claim, write
-                            realm_access[roles].
+                            `realm_access[roles]`.
                           type: object
                         headers:
                           additionalProperties:
@@ -195,6 +199,7 @@ spec:
                   - action
                   type: object
                 maxItems: 64
+                minItems: 0
                 type: array
               service:
                 description: >-
@@ -307,8 +312,10 @@ spec:
                       items:
                         properties:
                           namespace:
+                            description: The caller's namespace.
                             type: string
                           serviceAccount:
+                            description: The caller's service account. Defaults to any in the namespace.
                             type: string
                         required:
                         - namespace
@@ -317,8 +324,10 @@ spec:
                       minItems: 0
                       type: array
                     name:
+                      description: The service.
                       type: string
                     port:
+                      description: Restricts the route to one port. Defaults to all ports.
                       maximum: 65535
                       minimum: 1
                       type: integer
@@ -344,6 +353,9 @@ spec:
                       items:
                         properties:
                           cluster:
+                            description: >-
+                              Restricts endpoints to this cluster. Defaults to the nearest cluster that has
+                              endpoints.
                             type: string
                           filters:
                             description: >-
@@ -359,8 +371,10 @@ spec:
                                       items:
                                         properties:
                                           name:
+                                            description: Its name.
                                             type: string
                                           value:
+                                            description: Its value.
                                             type: string
                                         required:
                                         - name
@@ -381,8 +395,10 @@ spec:
                                       items:
                                         properties:
                                           name:
+                                            description: Its name.
                                             type: string
                                           value:
+                                            description: Its value.
                                             type: string
                                         required:
                                         - name
@@ -398,17 +414,23 @@ spec:
                                     mirrors.
                                   properties:
                                     backendRef:
+                                      description: The mirror backend. Its weight is ignored.
                                       properties:
                                         cluster:
+                                          description: >-
+                                            Restricts endpoints to this cluster. Defaults to the nearest cluster that has
+                                            endpoints.
                                           type: string
                                         name:
+                                          description: The service.
                                           type: string
                                         port:
+                                          description: The port. Defaults to the port that the client requested.
                                           maximum: 65535
                                           minimum: 1
                                           type: integer
                                         weight:
-                                          description: Defaults to 1.
+                                          description: The weight, relative to the other backends. Defaults to 1.
                                           maximum: 1000000
                                           minimum: 0
                                           type: integer
@@ -416,7 +438,7 @@ spec:
                                       - name
                                       type: object
                                     percent:
-                                      description: Defaults to 100.
+                                      description: The percentage of requests to mirror. Defaults to 100.
                                       maximum: 100
                                       minimum: 0
                                       type: number
@@ -431,8 +453,10 @@ spec:
                                       items:
                                         properties:
                                           name:
+                                            description: Its name.
                                             type: string
                                           value:
+                                            description: Its value.
                                             type: string
                                         required:
                                         - name
@@ -453,8 +477,10 @@ spec:
                                       items:
                                         properties:
                                           name:
+                                            description: Its name.
                                             type: string
                                           value:
+                                            description: Its value.
                                             type: string
                                         required:
                                         - name
@@ -476,14 +502,19 @@ spec:
                                   description: Rewrites the host or path sent to the server.
                                   properties:
                                     hostname:
+                                      description: The new host.
                                       type: string
                                     path:
+                                      description: The path rewrite.
                                       properties:
                                         replaceFullPath:
+                                          description: Replaces the whole path.
                                           type: string
                                         replacePrefixMatch:
+                                          description: Replaces the matched prefix.
                                           type: string
                                         type:
+                                          description: The type, matching the field that is set. Optional.
                                           enum:
                                           - ReplaceFullPath
                                           - ReplacePrefixMatch
@@ -495,13 +526,15 @@ spec:
                             minItems: 0
                             type: array
                           name:
+                            description: The service.
                             type: string
                           port:
+                            description: The port. Defaults to the port that the client requested.
                             maximum: 65535
                             minimum: 1
                             type: integer
                           weight:
-                            description: Defaults to 1.
+                            description: The weight, relative to the other backends. Defaults to 1.
                             maximum: 1000000
                             minimum: 0
                             type: integer
@@ -591,7 +624,7 @@ spec:
                                 minItems: 0
                                 type: array
                               allowOrigins:
-                                description: "Allowed origins: https://shop.example, https://*.shop.example or *."
+                                description: "Allowed origins: `https://shop.example`, `https://*.shop.example` or *."
                                 items:
                                   type: string
                                 maxItems: 64
@@ -605,7 +638,7 @@ spec:
                                 minItems: 0
                                 type: array
                               maxAge:
-                                description: How long browsers may cache a preflight response. Defaults to 5.
+                                description: How long browsers may cache a preflight response, in seconds. Defaults to 5.
                                 maximum: 2147483647
                                 minimum: 1
                                 type: integer
@@ -614,27 +647,30 @@ spec:
                             description: Injects faults, for testing.
                             properties:
                               abort:
-                                description: Fails requests with an error response.
+                                description: Fails requests with an error.
                                 properties:
                                   grpcStatus:
+                                    description: The gRPC status, as an alternative to the HTTP status.
                                     type: string
                                   percent:
-                                    description: Defaults to 100.
+                                    description: The percentage of requests to fail. Defaults to 100.
                                     maximum: 100
                                     minimum: 0
                                     type: number
                                   statusCode:
+                                    description: The HTTP status.
                                     maximum: 599
                                     minimum: 400
                                     type: integer
                                 type: object
                               delay:
-                                description: Delays requests.
+                                description: Delays requests before forwarding them.
                                 properties:
                                   duration:
+                                    description: The delay.
                                     type: string
                                   percent:
-                                    description: Defaults to 100.
+                                    description: The percentage of requests to delay. Defaults to 100.
                                     maximum: 100
                                     minimum: 0
                                     type: number
@@ -642,18 +678,21 @@ spec:
                                 - duration
                                 type: object
                               headers:
-                                description: Only requests with all of these headers are affected.
+                                description: Restricts faults to requests that match all of these headers.
                                 items:
                                   properties:
                                     name:
+                                      description: The name.
                                       type: string
                                     type:
+                                      description: How the value is compared. Defaults to "Exact".
                                       enum:
                                       - Exact
                                       - RegularExpression
                                       - Present
                                       type: string
                                     value:
+                                      description: The value or regular expression. Omit it for the type Present.
                                       type: string
                                   required:
                                   - name
@@ -670,8 +709,10 @@ spec:
                                 items:
                                   properties:
                                     name:
+                                      description: Its name.
                                       type: string
                                     value:
+                                      description: Its value.
                                       type: string
                                   required:
                                   - name
@@ -692,8 +733,10 @@ spec:
                                 items:
                                   properties:
                                     name:
+                                      description: Its name.
                                       type: string
                                     value:
+                                      description: Its value.
                                       type: string
                                   required:
                                   - name
@@ -709,17 +752,23 @@ spec:
                               mirrors.
                             properties:
                               backendRef:
+                                description: The mirror backend. Its weight is ignored.
                                 properties:
                                   cluster:
+                                    description: >-
+                                      Restricts endpoints to this cluster. Defaults to the nearest cluster that has
+                                      endpoints.
                                     type: string
                                   name:
+                                    description: The service.
                                     type: string
                                   port:
+                                    description: The port. Defaults to the port that the client requested.
                                     maximum: 65535
                                     minimum: 1
                                     type: integer
                                   weight:
-                                    description: Defaults to 1.
+                                    description: The weight, relative to the other backends. Defaults to 1.
                                     maximum: 1000000
                                     minimum: 0
                                     type: integer
@@ -727,7 +776,7 @@ spec:
                                 - name
                                 type: object
                               percent:
-                                description: Defaults to 100.
+                                description: The percentage of requests to mirror. Defaults to 100.
                                 maximum: 100
                                 minimum: 0
                                 type: number
@@ -738,24 +787,31 @@ spec:
                             description: Responds with a redirect. Omitted parts are taken from the request.
                             properties:
                               hostname:
+                                description: The new host.
                                 type: string
                               path:
+                                description: The path rewrite.
                                 properties:
                                   replaceFullPath:
+                                    description: Replaces the whole path.
                                     type: string
                                   replacePrefixMatch:
+                                    description: Replaces the matched prefix.
                                     type: string
                                   type:
+                                    description: The type, matching the field that is set. Optional.
                                     enum:
                                     - ReplaceFullPath
                                     - ReplacePrefixMatch
                                     type: string
                                 type: object
                               port:
+                                description: The new port. If only the scheme is set, its default port is used.
                                 maximum: 65535
                                 minimum: 1
                                 type: integer
                               scheme:
+                                description: The new scheme.
                                 enum:
                                 - http
                                 - https
@@ -768,6 +824,8 @@ spec:
                                 - 303
                                 - 307
                                 - 308
+                                maximum: 65535
+                                minimum: 0
                                 type: integer
                             type: object
                           responseHeaderModifier:
@@ -778,8 +836,10 @@ spec:
                                 items:
                                   properties:
                                     name:
+                                      description: Its name.
                                       type: string
                                     value:
+                                      description: Its value.
                                       type: string
                                   required:
                                   - name
@@ -800,8 +860,10 @@ spec:
                                 items:
                                   properties:
                                     name:
+                                      description: Its name.
                                       type: string
                                     value:
+                                      description: Its value.
                                       type: string
                                   required:
                                   - name
@@ -826,14 +888,19 @@ spec:
                             description: Rewrites the host or path sent to the server.
                             properties:
                               hostname:
+                                description: The new host.
                                 type: string
                               path:
+                                description: The path rewrite.
                                 properties:
                                   replaceFullPath:
+                                    description: Replaces the whole path.
                                     type: string
                                   replacePrefixMatch:
+                                    description: Replaces the matched prefix.
                                     type: string
                                   type:
+                                    description: The type, matching the field that is set. Optional.
                                     enum:
                                     - ReplaceFullPath
                                     - ReplacePrefixMatch
@@ -889,14 +956,17 @@ spec:
                             items:
                               properties:
                                 name:
+                                  description: The name.
                                   type: string
                                 type:
+                                  description: How the value is compared. Defaults to "Exact".
                                   enum:
                                   - Exact
                                   - RegularExpression
                                   - Present
                                   type: string
                                 value:
+                                  description: The value or regular expression. Omit it for the type Present.
                                   type: string
                               required:
                               - name
@@ -905,16 +975,22 @@ spec:
                             minItems: 0
                             type: array
                           method:
+                            description: The HTTP or gRPC method.
                             x-kubernetes-preserve-unknown-fields: true
                           path:
+                            description: The path.
                             properties:
                               type:
+                                description: >-
+                                  How the path is compared. A prefix matches whole segments. Defaults to
+                                  "PathPrefix".
                                 enum:
-                                - PathPrefix
                                 - Exact
+                                - PathPrefix
                                 - RegularExpression
                                 type: string
                               value:
+                                description: The path, prefix or regular expression. Defaults to "/".
                                 type: string
                             type: object
                           queryParams:
@@ -922,14 +998,17 @@ spec:
                             items:
                               properties:
                                 name:
+                                  description: The name.
                                   type: string
                                 type:
+                                  description: How the value is compared. Defaults to "Exact".
                                   enum:
                                   - Exact
                                   - RegularExpression
                                   - Present
                                   type: string
                                 value:
+                                  description: The value or regular expression. Omit it for the type Present.
                                   type: string
                               required:
                               - name
@@ -942,7 +1021,7 @@ spec:
                       minItems: 0
                       type: array
                     name:
-                      description: The rule's name in logs.
+                      description: The rule's name in logs and metrics, unique in the route.
                       type: string
                     rateLimit:
                       description: Request rate limit. Excess requests get 429.
@@ -1007,7 +1086,9 @@ spec:
                           minItems: 0
                           type: array
                         grpcCodes:
-                          description: gRPC statuses that trigger a retry, for example unavailable.
+                          description: >-
+                            gRPC statuses that trigger a retry if the response contains only the status,
+                            for example unavailable.
                           items:
                             type: string
                           maxItems: 16
@@ -1023,7 +1104,7 @@ spec:
                           type: string
                         "on":
                           description: >-
-                            Failures that trigger a retry. Defaults to
+                            Failures that trigger a retry. Others are returned to the caller. Defaults to
                             ["connect-failure","refused","reset-before-response"].
                           items:
                             enum:
@@ -1154,9 +1235,9 @@ spec:
           spec:
             properties:
               to:
-                description: |-
-                  The clusters to offer the service to, which need not be linked yet; ["*"] means all current
-                  and future linked clusters. Defaults to ["*"].
+                description: >-
+                  The clusters to offer the service to, which need not be linked yet; ["*"] means
+                  all current and future linked clusters. Defaults to ["*"].
                 items:
                   type: string
                 maxItems: 1000
@@ -1263,23 +1344,20 @@ spec:
                 - secretName
                 type: object
               mergeNamespaces:
-                description: |-
-                  Namespaces in which the peer's services merge with local ones of the same name; "*" means
-                  all, [] means none. Defaults to "*".
+                description: >-
+                  Namespaces in which the peer's services merge with local ones of the same name;
+                  "*" means all, [] means none. Defaults to "*".
                 x-kubernetes-preserve-unknown-fields: true
               paused:
                 description: Whether the link is paused. A paused link shares no services. Defaults to false.
                 type: boolean
               stale:
-                description: |-
-                  How the peer's services are treated while the link is stale: used only if no other cluster
-                  offers them (serve-last), the same until a timeout and then not used (ejectAfter), or not
-                  used at all (fence). Defaults to "serve-last".
+                description: "How the peer's services are treated while the link is stale: used only if no other cluster offers them (serve-last), the same until a timeout and then not used (ejectAfter), or not used at all (fence). Defaults to \"serve-last\"."
                 x-kubernetes-preserve-unknown-fields: true
               transit:
-                description: |-
-                  Whether the peer may reach other clusters through this one, and this cluster through the
-                  peer. Must be enabled at both ends of the link. Defaults to false.
+                description: >-
+                  Whether the peer may reach other clusters through this one, and this cluster
+                  through the peer. Must be enabled at both ends of the link. Defaults to false.
                 type: boolean
             type: object
           status:
@@ -1410,6 +1488,7 @@ spec:
                       items:
                         type: string
                       maxItems: 64
+                      minItems: 0
                       type: array
                     subscription:
                       description: "azure: the subscription ID. Required."
@@ -1444,7 +1523,7 @@ spec:
                 description: Azure, using the managed identity tokens of virtual machines.
                 properties:
                   audience:
-                    description: "The token audience: the URI of an application in the tenant, as passed to sidecars with --join-with azure:AUDIENCE. Defaults to \"api://causeway\"."
+                    description: "The token audience. Kubernetes: as set in the pods' projected volumes; use a different one for each mesh cluster that trusts the same issuer. Clouds: as passed to sidecars with --join-with PLATFORM:AUDIENCE; for azure, the URI of an application in the tenant. Defaults to \"api://causeway\"."
                     type: string
                   certificateAuthority:
                     description: >-
@@ -1452,7 +1531,7 @@ spec:
                       the gateway hosts.
                     type: string
                   issuer:
-                    description: "The tenant's issuer: https://sts.windows.net/TENANT/, where TENANT is the tenant ID."
+                    description: "The exact issuer. Kubernetes: as shown by kubectl get --raw /.well-known/openid-configuration. azure: `https://sts.windows.net/TENANT/`, where TENANT is the tenant ID."
                     type: string
                   jwks:
                     description: >-
@@ -1461,8 +1540,8 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   jwksUri:
                     description: >-
-                      URL of the published keys, for example https://HOST/openid/v1/jwks. If this and
-                      jwks are omitted, the URL is discovered from the issuer.
+                      URL of the published keys, for example `https://HOST/openid/v1/jwks`. If this
+                      and jwks are omitted, the URL is discovered from the issuer.
                     type: string
                 required:
                 - issuer
@@ -1471,9 +1550,7 @@ spec:
                 description: Google Cloud, using instance identity tokens.
                 properties:
                   audience:
-                    description: >-
-                      The token audience, as passed to sidecars with --join-with gcp:AUDIENCE.
-                      Defaults to "causeway".
+                    description: "The token audience. Kubernetes: as set in the pods' projected volumes; use a different one for each mesh cluster that trusts the same issuer. Clouds: as passed to sidecars with --join-with PLATFORM:AUDIENCE; for azure, the URI of an application in the tenant. Defaults to \"causeway\"."
                     type: string
                   certificateAuthority:
                     description: >-
@@ -1481,9 +1558,7 @@ spec:
                       the gateway hosts.
                     type: string
                   issuer:
-                    description: >-
-                      The issuer of instance identity tokens. Defaults to
-                      "https://accounts.google.com".
+                    description: "The exact issuer. Kubernetes: as shown by kubectl get --raw /.well-known/openid-configuration. azure: `https://sts.windows.net/TENANT/`, where TENANT is the tenant ID. Defaults to \"https://accounts.google.com\"."
                     type: string
                   jwks:
                     description: >-
@@ -1492,17 +1567,15 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   jwksUri:
                     description: >-
-                      URL of the published keys, for example https://HOST/openid/v1/jwks. If this and
-                      jwks are omitted, the URL is discovered from the issuer.
+                      URL of the published keys, for example `https://HOST/openid/v1/jwks`. If this
+                      and jwks are omitted, the URL is discovered from the issuer.
                     type: string
                 type: object
               kubernetes:
                 description: A Kubernetes cluster, whose service account tokens are verified with its keys.
                 properties:
                   audience:
-                    description: >-
-                      The token audience, as set in the pods' projected volumes. Use a different one
-                      for each mesh cluster that trusts the same issuer. Defaults to "causeway".
+                    description: "The token audience. Kubernetes: as set in the pods' projected volumes; use a different one for each mesh cluster that trusts the same issuer. Clouds: as passed to sidecars with --join-with PLATFORM:AUDIENCE; for azure, the URI of an application in the tenant. Defaults to \"causeway\"."
                     type: string
                   certificateAuthority:
                     description: >-
@@ -1510,9 +1583,7 @@ spec:
                       the gateway hosts.
                     type: string
                   issuer:
-                    description: >-
-                      The exact issuer, as shown by kubectl get --raw
-                      /.well-known/openid-configuration.
+                    description: "The exact issuer. Kubernetes: as shown by kubectl get --raw /.well-known/openid-configuration. azure: `https://sts.windows.net/TENANT/`, where TENANT is the tenant ID."
                     type: string
                   jwks:
                     description: >-
@@ -1521,8 +1592,8 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   jwksUri:
                     description: >-
-                      URL of the published keys, for example https://HOST/openid/v1/jwks. If this and
-                      jwks are omitted, the URL is discovered from the issuer.
+                      URL of the published keys, for example `https://HOST/openid/v1/jwks`. If this
+                      and jwks are omitted, the URL is discovered from the issuer.
                     type: string
                 required:
                 - issuer
@@ -1533,7 +1604,7 @@ spec:
                   certificateAuthority:
                     description: >-
                       The regions' root certificates, in PEM, from
-                      https://auth.REGION.oraclecloud.com/v1/instancePrincipalRootCACertificates.
+                      `https://auth.REGION.oraclecloud.com/v1/instancePrincipalRootCACertificates`.
                     type: string
                 required:
                 - certificateAuthority
