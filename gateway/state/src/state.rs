@@ -36,6 +36,7 @@ mod service_index;
 mod service_updates;
 mod service_views;
 mod siblings;
+mod sidecar_statuses;
 pub mod telemetry;
 mod trust;
 mod vips;

@@ -8,14 +8,13 @@ mod exported;
 pub mod link_queries;
 mod own_load;
 mod relay;
-mod statuses;
 mod taps;
 
+pub use super::sidecar_statuses::{LostSidecar, ReportedStatus, SidecarStatuses};
 pub use exported::{export_stats, trace_call, trace_linked_call};
 pub use own_load::OwnLoad;
 pub(crate) use own_load::run as measure_load;
 pub(crate) use relay::run as run_relay;
-pub use statuses::{LostSidecar, ReportedStatus, SidecarStatuses};
 pub use taps::TooManyTaps;
 
 use super::{ChangeFeed, ClusterReplica, StateChange};

@@ -4,7 +4,7 @@ use super::connection_limits::check_workload;
 use super::demand::RemoteDemand;
 use super::exposed::ExposedServices;
 use super::lost_workloads::LostWorkloads;
-use super::telemetry::SidecarStatuses;
+use super::sidecar_statuses::SidecarStatuses;
 use super::trust::TrustReports;
 use super::{ChangeFeed, ClusterReplica, ConnectionLimitError, StateChange};
 use crate::ClusterPeers;
