@@ -4,10 +4,9 @@
 //! include every accepted attempt, also of hedges and mirrors.
 
 use crate::histogram::{BucketCounts, CONNECT_SECONDS, DURATION_SECONDS};
+use crate::open::CallerTraffic;
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord, micros};
 use causeway_model::{ServiceName, SpiffeId};
-use causeway_wire::telemetry::ObservedBy;
-use prometheus_client::metrics::counter::Counter;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -17,21 +16,6 @@ use std::time::Duration;
 /// Maximum number of entries with their own labels, for requests and for connections each. Further
 /// ones count as `other`.
 pub(crate) const MAX_LABELED_CALLERS: usize = 512;
-
-/// One caller's traffic to one service. Its calls add their bytes without the sink's lock.
-#[derive(Debug)]
-pub struct CallerTraffic {
-    /// Application bytes sent to the mesh.
-    pub to_mesh: Counter,
-    /// Application bytes received from the mesh.
-    pub from_mesh: Counter,
-    pub(crate) side: ObservedBy,
-    pub(crate) has_requests: bool,
-    /// `None` for `other`.
-    pub(crate) names: Option<(SpiffeId, ServiceName)>,
-    /// Its position in the table.
-    at: usize,
-}
 
 /// The counters of one caller and service.
 #[derive(Clone, Debug)]

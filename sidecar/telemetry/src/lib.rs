@@ -26,10 +26,9 @@ mod tests;
 mod transfers;
 mod waiting;
 
-pub use callers::CallerTraffic;
 pub use failure_reason::FailureReason;
 pub use naming::MetricsNaming;
-pub use open::OpenTraffic;
+pub use open::{CallerTraffic, OpenTraffic};
 pub use record::{MissingResponse, TrafficKind, TrafficParties, TrafficRecord};
 pub use response_times::DEFAULT_PATIENCE;
 pub use sink::TrafficSink;

@@ -1,6 +1,9 @@
 //! Counts the bytes of open connections and streams without taking the sink's lock.
 
+use causeway_model::{ServiceName, SpiffeId};
+use causeway_wire::telemetry::ObservedBy;
 use parking_lot::{Mutex, MutexGuard};
+use prometheus_client::metrics::counter::Counter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -40,6 +43,21 @@ impl LiveCounts {
             }
         }
     }
+}
+
+/// One caller's traffic to one service. Its calls add their bytes without the sink's lock.
+#[derive(Debug)]
+pub struct CallerTraffic {
+    /// Application bytes sent to the mesh.
+    pub to_mesh: Counter,
+    /// Application bytes received from the mesh.
+    pub from_mesh: Counter,
+    pub(crate) side: ObservedBy,
+    pub(crate) has_requests: bool,
+    /// `None` for `other`.
+    pub(crate) names: Option<(SpiffeId, ServiceName)>,
+    /// Its position in the table.
+    pub(crate) at: usize,
 }
 
 /// Tells the reporting task that there is something to report, once per report.

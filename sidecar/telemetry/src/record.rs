@@ -1,7 +1,7 @@
 //! The record of one request or connection.
 
-use crate::callers::CallerTraffic;
 use crate::failure_reason::FailureReason;
+use crate::open::CallerTraffic;
 use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, WorkloadId};
 use causeway_wire::data::WorkloadDescription;
 use causeway_wire::telemetry::ObservedBy;

@@ -1,11 +1,10 @@
 //! The handle through which the data path adds records and the control client takes reports.
 
-use crate::callers::CallerTraffic;
 use crate::exposition::{CallerCollector, IstioCollector, TrafficCollector};
 use crate::failure_reason::FailureReason;
 use crate::groups::GroupTable;
 use crate::naming::MetricsNaming;
-use crate::open::{OpenTraffic, ReportSignal};
+use crate::open::{CallerTraffic, OpenTraffic, ReportSignal};
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord};
 use crate::status::DataPathStatus;
 use crate::tables::{ObservingWorkload, SharedTables, TrafficTables};

@@ -2,8 +2,8 @@
 
 use super::labels::{direction, text_or};
 use super::{encode_histograms, encode_values};
-use crate::callers::CallerTraffic;
 use crate::histogram::{CONNECT_SECONDS, DURATION_SECONDS};
+use crate::open::CallerTraffic;
 use crate::pairs::OTHER;
 use crate::tables::SharedTables;
 use prometheus_client::collector::Collector;
