@@ -295,7 +295,7 @@ pub(crate) async fn accept_loop(
                         tracing::warn!(?listen, %service, %error, "cannot accept a connection")
                     }
                     None => tracing::warn!(
-                        listen = ?listen.ok(), %error,
+                        target: "causeway_sidecar::captured", listen = ?listen.ok(), %error,
                         "cannot accept a connection"
                     ),
                 }
