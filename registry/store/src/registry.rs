@@ -98,6 +98,8 @@ struct Inner {
     membership_lock: tokio::sync::Mutex<()>,
     /// Shared by changes in flight, and held exclusively during a leadership transfer.
     write_gate: tokio::sync::RwLock<()>,
+    /// The number of reasons not to start an election during a leadership transfer.
+    transfer_guards: Mutex<usize>,
     /// The last leader seen, and when.
     leader_last_seen: Mutex<Option<(NodeId, Instant)>>,
     closing: Arc<AtomicBool>,
@@ -157,6 +159,7 @@ impl Registry {
                 incoming: tokio::sync::Mutex::default(),
                 membership_lock: tokio::sync::Mutex::default(),
                 write_gate: tokio::sync::RwLock::default(),
+                transfer_guards: Mutex::default(),
                 leader_last_seen: Mutex::new(None),
                 closing,
                 disk_mismatch: watch::Sender::new(None),

@@ -72,6 +72,7 @@ impl Registry {
                 check_sender(from, leader)?;
                 self.check_disk(disk)?;
                 self.check_is_leader(from)?;
+                self.pause_elections(from);
                 let (me, last) = (self.inner.node.0, last.map(Into::into));
                 let request = TransferLeaderRequest::new(leader.into(), me, last);
                 let started = raft.handle_transfer_leader(request).await;
@@ -113,6 +114,17 @@ impl Registry {
         // a deposed leader does not count as seen
         if !matches!(appended, AppendOutcome::HigherVote(_)) {
             self.record_leader_seen(from);
+            // a leader of release 0.1 that gave up the only vote expects to be replaced
+            if self
+                .metrics()
+                .committed_membership_config
+                .membership()
+                .voter_ids()
+                .eq([self.inner.node.0])
+                && self.is_sole_voter()
+            {
+                self.inner.raft.trigger().elect(false).await.map_err(|_| self.stopped_error())?;
+            }
         }
         Ok(AppendReply { disk: self.inner.disk.id(), appended })
     }
@@ -125,6 +137,9 @@ impl Registry {
     ) -> Result<RaftVoteReply, RaftCallError> {
         check_sender(from, vote_request.ballot)?;
         self.check_disk(vote_request.disk)?;
+        if let Some(leader) = transfer_from {
+            self.pause_elections(NodeId(leader.node));
+        }
         let request = VoteRequest {
             vote: vote_request.ballot.into(),
             last_log_id: vote_request.last.map(Into::into),

@@ -13,23 +13,40 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// Timeout for a leadership transfer, in addition to the lease.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(650);
 
-/// Keeps this node from campaigning against its successor until dropped.
-struct TransferGuard<'a>(&'a Registry);
+/// Keeps this node's election timer from interrupting a transfer, until all guards are dropped.
+struct TransferGuard(Registry);
 
-impl<'a> TransferGuard<'a> {
-    fn new(registry: &'a Registry) -> Self {
+impl TransferGuard {
+    fn new(registry: &Registry) -> Self {
+        let mut guards = registry.inner.transfer_guards.lock();
+        *guards += 1;
         registry.inner.raft.runtime_config().elect(false);
-        Self(registry)
+        Self(registry.clone())
     }
 }
 
-impl Drop for TransferGuard<'_> {
+impl Drop for TransferGuard {
     fn drop(&mut self) {
-        self.0.inner.raft.runtime_config().elect(true);
+        let mut guards = self.0.inner.transfer_guards.lock();
+        *guards -= 1;
+        self.0.inner.raft.runtime_config().elect(*guards == 0);
     }
 }
 
 impl Registry {
+    /// Gives the successor of `leader` time to win. Storing the votes can take longer than an
+    /// election timeout on a busy host, and another election would discard them.
+    pub(super) fn pause_elections(&self, leader: NodeId) {
+        if self.metrics().current_leader != Some(leader.0) {
+            return;
+        }
+        let (guard, until) = (TransferGuard::new(self), Instant::now() + TRANSFER_TIMEOUT);
+        tokio::spawn(async move {
+            let _ = timeout_at(until, guard.0.wait_for_other_leader(leader)).await;
+            drop(guard);
+        });
+    }
+
     /// Transfers leadership to another voter within a second by default. Does nothing unless this
     /// node is the leader. Concurrent changes wait for the new leader.
     ///
@@ -52,7 +69,10 @@ impl Registry {
     ) -> Result<(), ProposeError> {
         let deadline =
             deadline.min(Instant::now() + self.inner.timing.election_max + TRANSFER_TIMEOUT);
-        let successor = self.wait_for_successor(to).await?;
+        let successor = match self.wait_for_successor(to).await {
+            Err(_) if !self.is_leader() => return Ok(()),
+            successor => successor?,
+        };
         timeout_at(deadline, self.hand_over(successor)).await.map_err(|_| {
             ProposeError::timeout(format!(
                 "gateway {successor} did not take over leadership in time"
