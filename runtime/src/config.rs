@@ -30,6 +30,7 @@
 mod duration;
 mod errors;
 mod flags;
+mod macros;
 mod reader;
 mod secret;
 mod section;
