@@ -28,7 +28,7 @@ mod wait;
 use crate::commands::usage_error;
 use crate::error::{CliError, linux_only};
 use crate::output::{self, OutputFormat};
-use crate::stop_request::StopSignals;
+use crate::stop_request::CommandSignals;
 use crate::value_parsers::integer_in;
 use anyhow::{Context, Result};
 use mesh::DemoMesh;
@@ -158,7 +158,7 @@ fn ensure_open_file_limit() -> Result<()> {
 
 /// Starts the mesh, runs the session, and always stops the mesh afterwards.
 async fn demo(dir: &Path, args: Args) -> Result<ExitCode> {
-    let mut signals = StopSignals::new()?;
+    let mut signals = CommandSignals::new()?;
     let plan = DemoPlan {
         cluster_count: args.clusters,
         gateways_per_cluster: args.gateways,

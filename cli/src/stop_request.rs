@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Signals that stop a command. Must be created within a Tokio runtime.
-pub(crate) struct StopSignals {
+pub(crate) struct CommandSignals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
 }
 
-impl StopSignals {
+impl CommandSignals {
     pub(crate) fn new() -> Result<Self> {
         let handler = |kind| signal(kind).context("cannot install signal handlers");
         Ok(Self {
@@ -31,7 +31,7 @@ impl StopSignals {
     }
 }
 
-/// [`StopSignals`] for blocking code.
+/// [`CommandSignals`] for blocking code.
 #[derive(Debug)]
 pub(crate) struct StopRequest {
     pub(crate) sender: SyncSender<()>,
@@ -41,7 +41,7 @@ pub(crate) struct StopRequest {
 impl StopRequest {
     pub(crate) fn on_signals() -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut signals = runtime.block_on(async { StopSignals::new() })?;
+        let mut signals = runtime.block_on(async { CommandSignals::new() })?;
         let (sender, receiver) = sync_channel(1);
         let on_signal = sender.clone();
         std::thread::Builder::new().name("signals".into()).spawn(move || {

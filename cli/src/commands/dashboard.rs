@@ -9,7 +9,7 @@ use super::query::QueryArgs;
 use crate::api::{AdminRequest, LiveClient};
 use crate::error::CliError;
 use crate::output::{self, with_progress};
-use crate::stop_request::StopSignals;
+use crate::stop_request::CommandSignals;
 use crate::value_parsers::integer_in;
 use anyhow::Result;
 use guard::DashboardGuard;
@@ -60,7 +60,7 @@ impl Args {
                     .cause(error.to_string())
                     .fix("pass another --port, or omit it to select a free one")
             })?;
-        let (address, mut stop) = (listener.local_addr()?, StopSignals::new()?);
+        let (address, mut stop) = (listener.local_addr()?, CommandSignals::new()?);
         let guard = DashboardGuard::new(address.port());
         let url = format!("http://{address}/?token={}", guard.token());
         self.query.output.format.stream(&json!({ "url": url }), || url.clone())?;

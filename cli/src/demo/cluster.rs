@@ -9,10 +9,12 @@ const LOAD_LISTEN_PORT: u16 = 8081;
 
 /// One of the clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-#[display("{}", self.name())]
 pub(super) enum DemoCluster {
+    #[display("iad")]
     Iad,
+    #[display("phx")]
     Phx,
+    #[display("fra")]
     Fra,
 }
 

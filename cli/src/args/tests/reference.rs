@@ -68,6 +68,8 @@ fn describe(command: &Command, shared: &[&Arg]) -> Vec<String> {
         parts.push("Takes the flags for [cluster selection](#cluster-selection).".to_owned());
     }
     let footer = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    // An empty line does not end an indented block.
+    let footer = footer.replace("\n\n  ", "\n  \n  ");
     parts.extend(footer.split_terminator("\n\n").map(|text| match text.split_once("\n  ") {
         Some((title, block)) => {
             format!("{}\n\n```text\n{}\n```", markdown(title), block.replace("\n  ", "\n"))
