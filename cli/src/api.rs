@@ -225,7 +225,12 @@ fn agent(access: &AdminContext) -> Result<Agent> {
         // Connect directly: a web proxy cannot reach the gateway.
         .proxy(None)
         .user_agent(concat!("causeway/", env!("CARGO_PKG_VERSION")))
-        .timeout_connect(Some(CONNECT_TIMEOUT))
+        // A port forward first connects to the API server and the pod.
+        .timeout_connect(Some(if access.is_forwarded() {
+            REQUEST_TIMEOUT
+        } else {
+            CONNECT_TIMEOUT
+        }))
         .timeout_global(Some(REQUEST_TIMEOUT))
         .build();
     Ok(config.new_agent())

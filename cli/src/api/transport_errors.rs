@@ -70,7 +70,7 @@ fn explain_io(url: &str, error: &io::Error) -> CliError {
 fn explain_timeout(url: &str, which: Timeout) -> CliError {
     match which {
         Timeout::Connect | Timeout::Resolve => {
-            unreachable("connect_timeout", url, "connect timed out after 3 s")
+            unreachable("connect_timeout", url, "connect timed out")
                 .fix("check for a firewall in between: the admin port is TCP, usually 7444")
                 .fix(RUNNING_HINT)
         }
