@@ -100,6 +100,8 @@ impl Registry {
     /// [`Registry::set_voters`] completes the change, the old voters are still needed for a quorum,
     /// although the status shows the new ones.
     pub fn next_voters(&self, unready: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
+        // a change in progress would look interrupted, and its old voters would be restored
+        let _no_change = self.inner.membership_lock.try_lock().ok()?;
         let mut candidates = self.candidates();
         for candidate in &mut candidates {
             candidate.unready = unready.contains(&candidate.node);
