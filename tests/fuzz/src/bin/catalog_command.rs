@@ -11,7 +11,8 @@ use std::sync::LazyLock;
 
 /// A catalog with an initialized cluster, because most commands need one.
 static INITIALISED: LazyLock<Catalog> = LazyLock::new(|| {
-    let golden = include_str!("../../../registry/store/tests/golden/v1/command.init-cluster.hex");
+    let golden =
+        include_str!("../../../../registry/store/tests/golden/v1/command.init-cluster.hex");
     let bytes = HEXLOWER.decode(golden.replace('\n', "").as_bytes()).expect("a golden file");
     let mut catalog = Catalog::new();
     let init: Command = codec::from_slice(&bytes).expect("a golden file");
