@@ -93,3 +93,22 @@ async fn a_change_whose_leader_died_half_way_is_completed_by_the_next_one() {
     assert_eq!(port(group.node(2)), Some(7));
     group.stop(&[2, 3]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_in_progress_is_not_taken_for_an_interrupted_one() {
+    let group = Voters::alone(3).await;
+    let registry = group.node(1);
+    let reconcile = async {
+        loop {
+            if registry.is_changing_voters() {
+                assert_eq!(registry.next_voters(&ids(&[])), None);
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        changed = registry.set_voters(ids(&[1, 2, 3])) => changed.unwrap(),
+        () = reconcile => {}
+    }
+}
