@@ -81,6 +81,9 @@ fn send_snapshot(leader: &Release, joining: &Release) {
     first.process.kill();
     let (ip, seal_key) = (first.ip, first.data_dir.join("seal.key"));
     let restored = iad.restore_at(ip, &backup, &seal_key).node();
+    wait_until(SOON, "the restored gateway has recorded its address", || {
+        mesh.run(&["token", "create", "--context", "iad"]).code == Some(0)
+    });
 
     iad.set_binary(&joining.binary);
     iad.add_at(loopback(), &[]);
