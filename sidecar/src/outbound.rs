@@ -294,10 +294,7 @@ pub(crate) async fn accept_loop(
                     Some(service) => {
                         tracing::warn!(?listen, %service, %error, "cannot accept a connection")
                     }
-                    None => tracing::warn!(
-                        target: "causeway_sidecar::captured", listen = ?listen.ok(), %error,
-                        "cannot accept a connection"
-                    ),
+                    None => intercept::log_accept_error(listen.ok(), &error),
                 }
                 if timeout(ACCEPT_BACKOFF, &mut draining).await.is_ok() {
                     return Ok(());

@@ -224,6 +224,11 @@ impl VipRouteLookup for MeshHandle {
     }
 }
 
+/// Logs a failed accept on a listener of captured connections.
+pub(super) fn log_accept_error(listen: Option<SocketAddr>, error: &io::Error) {
+    tracing::warn!(?listen, %error, "cannot accept a connection");
+}
+
 /// Resolves a virtual address to a route.
 async fn route(
     names: &NameTable,
