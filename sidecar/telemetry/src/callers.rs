@@ -1,15 +1,13 @@
-//! The bounded table behind the metrics by caller and service.
+//! The pair table's totals by caller and service.
 //!
-//! Its totals cannot be summed from the pairs: they never expire, have a limit of their own, and
+//! They cannot be summed from the detailed pairs: they never expire, have a limit of their own, and
 //! include every accepted attempt, also of hedges and mirrors.
 
 use crate::histogram::{BucketCounts, CONNECT_SECONDS, DURATION_SECONDS};
 use crate::open::CallerTraffic;
-use crate::record::{TrafficKind, TrafficParties, TrafficRecord, micros};
-use causeway_model::{ServiceName, SpiffeId};
-use rustc_hash::{FxBuildHasher, FxHashMap};
+use crate::pair_slots::{BorrowedPair, LabeledPair, PairEntry, PairPosition};
+use crate::record::{TrafficKind, TrafficParties, micros};
 use std::collections::BTreeMap;
-use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +18,7 @@ pub(crate) const MAX_LABELED_CALLERS: usize = 512;
 /// The counters of one caller and service.
 #[derive(Clone, Debug)]
 pub(crate) struct CallerCounts {
+    pub(crate) key: LabeledPair,
     pub(crate) traffic: Arc<CallerTraffic>,
     pub(crate) begun: u64,
     pub(crate) connect_time: BucketCounts,
@@ -28,68 +27,40 @@ pub(crate) struct CallerCounts {
     pub(crate) outcomes: BTreeMap<&'static str, u64>,
 }
 
-/// The counters of all callers.
-#[derive(Debug, Default)]
-pub(crate) struct CallerTable {
-    pub(crate) entries: Vec<CallerCounts>,
-    /// Positions by the hash of their names, so that a lookup needs no owned key.
-    positions: FxHashMap<u64, Vec<usize>>,
-    /// The number of labeled entries for connections and for requests.
-    labeled: [usize; 2],
+impl PairEntry for CallerCounts {
+    const LIMIT: usize = MAX_LABELED_CALLERS;
+
+    fn new(key: LabeledPair, position: PairPosition) -> Self {
+        let (to_mesh, from_mesh, connect_time, duration, outcomes) = Default::default();
+        let has_requests = key.has_requests();
+        let traffic = Arc::new(CallerTraffic { to_mesh, from_mesh, has_requests, position });
+        Self { key, traffic, begun: 0, connect_time, duration, outcomes }
+    }
+
+    fn key(&self) -> &LabeledPair {
+        &self.key
+    }
 }
 
-impl CallerTable {
-    /// Counts a call, with its connect time if it was accepted.
-    pub(crate) fn begin(
-        &mut self,
-        parties: &TrafficParties<'_>,
-        connect_time: Option<Duration>,
-    ) -> Arc<CallerTraffic> {
-        let at = self.position(parties, parties.caller.zip(parties.known_service()));
-        let entry = &mut self.entries[at];
-        entry.begun += 1;
+impl CallerCounts {
+    pub(crate) fn begin(&mut self, connect_time: Option<Duration>) -> Arc<CallerTraffic> {
+        self.begun += 1;
         if let Some(time) = connect_time {
-            entry.connect_time.record(&CONNECT_SECONDS, micros(time));
+            self.connect_time.record(&CONNECT_SECONDS, micros(time));
         }
-        Arc::clone(&entry.traffic)
+        Arc::clone(&self.traffic)
     }
 
-    /// Counts the end of a call.
-    pub(crate) fn record(&mut self, record: &TrafficRecord<'_>) {
-        if let Some((traffic, reason)) = record.begun
-            && let Some(entry) = self.entries.get_mut(traffic.at)
-        {
-            entry.duration.record(&DURATION_SECONDS, micros(record.duration));
-            *entry.outcomes.entry(reason).or_default() += 1;
-        }
+    pub(crate) fn end(&mut self, reason: &'static str, duration: Duration) {
+        self.duration.record(&DURATION_SECONDS, micros(duration));
+        *self.outcomes.entry(reason).or_default() += 1;
     }
+}
 
-    fn position(
-        &mut self,
-        parties: &TrafficParties<'_>,
-        names: Option<(&SpiffeId, &ServiceName)>,
-    ) -> usize {
-        let (side, has_requests) = (parties.side, parties.kind != TrafficKind::Connection);
-        let is_match = |at: &&usize| {
-            let known = &self.entries[**at].traffic;
-            (known.side, known.has_requests) == (side, has_requests)
-                && known.names.as_ref().map(|(caller, service)| (caller, service)) == names
-        };
-        let hash = FxBuildHasher.hash_one(names);
-        if let Some(at) = self.positions.get(&hash).into_iter().flatten().find(is_match) {
-            return *at;
-        }
-        match (names, &mut self.labeled[usize::from(has_requests)]) {
-            (Some(_), &mut MAX_LABELED_CALLERS) => return self.position(parties, None),
-            (Some(_), labeled) => *labeled += 1,
-            (None, _) => {}
-        }
-        let names = names.map(|(caller, service)| (caller.clone(), service.clone()));
-        let (to_mesh, from_mesh, connect_time, duration, outcomes) = Default::default();
-        let at = self.entries.len();
-        let traffic = Arc::new(CallerTraffic { to_mesh, from_mesh, side, has_requests, names, at });
-        self.entries.push(CallerCounts { traffic, begun: 0, connect_time, duration, outcomes });
-        self.positions.entry(hash).or_default().push(at);
-        at
-    }
+/// The key of the totals for `parties`. Its peer is the caller on both sides, and its protocol only
+/// tells requests from connections.
+pub(crate) fn caller_key<'a>(parties: &TrafficParties<'a>) -> BorrowedPair<'a> {
+    let protocol = if parties.kind == TrafficKind::Connection { "tcp" } else { "http" };
+    let (service, peer) = (parties.known_service(), parties.caller);
+    BorrowedPair { service, peer, ..BorrowedPair::unnamed(parties.side, protocol) }
 }

@@ -12,6 +12,7 @@ mod groups;
 mod histogram;
 mod naming;
 mod open;
+mod pair_slots;
 mod pairs;
 mod path_pattern;
 mod record;

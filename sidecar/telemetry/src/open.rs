@@ -1,7 +1,6 @@
 //! Counts the bytes of open connections and streams without taking the sink's lock.
 
-use causeway_model::{ServiceName, SpiffeId};
-use causeway_wire::telemetry::ObservedBy;
+use crate::pair_slots::PairPosition;
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use std::collections::BTreeMap;
@@ -52,12 +51,8 @@ pub struct CallerTraffic {
     pub to_mesh: Counter,
     /// Application bytes received from the mesh.
     pub from_mesh: Counter,
-    pub(crate) side: ObservedBy,
     pub(crate) has_requests: bool,
-    /// `None` for `other`.
-    pub(crate) names: Option<(SpiffeId, ServiceName)>,
-    /// Its position in the table.
-    pub(crate) at: usize,
+    pub(crate) position: PairPosition,
 }
 
 /// Tells the reporting task that there is something to report, once per report.

@@ -1,14 +1,13 @@
-//! The bounded table behind the metrics by source and destination.
+//! The bounded table behind all metrics by source and destination.
 
+use crate::callers::{CallerCounts, caller_key};
 use crate::failure_reason::FailureReason;
 use crate::histogram::{BucketCounts, ISTIO_BYTES, ISTIO_MILLISECONDS, RESPONSE_SECONDS};
-use crate::open::LiveCounts;
+use crate::open::{CallerTraffic, LiveCounts};
+use crate::pair_slots::{BorrowedPair, LabeledPair, PairEntry, PairPosition, PairSlots};
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord, micros};
-use causeway_model::{Locality, ServiceName, SpiffeId};
-use causeway_wire::telemetry::ObservedBy;
-use rustc_hash::{FxBuildHasher, FxHashMap};
+use causeway_model::Locality;
 use std::collections::BTreeMap;
-use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -26,68 +25,15 @@ pub(crate) const OTHER: &str = "other";
 /// The label value for something that this sidecar does not know.
 pub(crate) const UNKNOWN: &str = "unknown";
 
-/// What the labels of a pair derive from. Different keys have different labels.
-#[derive(Clone, Debug)]
-pub(crate) struct LabeledPair {
-    pub(crate) side: ObservedBy,
-    pub(crate) protocol: &'static str,
-    pub(crate) service: Option<ServiceName>,
-    pub(crate) peer: Option<SpiffeId>,
-    pub(crate) peer_locality: Option<Locality>,
-    /// What the peer says about itself; empty if unknown.
-    pub(crate) peer_owner: String,
-    pub(crate) peer_version: String,
-    /// Whether it stands for all pairs beyond the limit.
-    pub(crate) is_overflow: bool,
-}
-
-impl LabeledPair {
-    fn of(parties: &TrafficParties<'_>) -> Self {
-        Self {
-            service: parties.known_service().cloned(),
-            peer: parties.peer_identity().cloned(),
-            peer_locality: label_locality(parties).cloned(),
-            peer_owner: parties.peer_owner_and_version().0.to_owned(),
-            peer_version: parties.peer_owner_and_version().1.to_owned(),
-            is_overflow: false,
-            ..Self::overflow(parties)
-        }
-    }
-
-    fn overflow(parties: &TrafficParties<'_>) -> Self {
-        let (side, protocol) = (parties.side, parties.protocol_name());
-        let (service, peer, peer_locality, peer_owner, peer_version) = Default::default();
-        Self {
-            side,
-            protocol,
-            service,
-            peer,
-            peer_locality,
-            peer_owner,
-            peer_version,
-            is_overflow: true,
-        }
-    }
-
-    fn hash_of(parties: &TrafficParties<'_>) -> u64 {
-        let (service, peer) = (parties.known_service(), parties.peer_identity());
-        let (side, protocol) = (parties.side, parties.protocol_name());
-        let owner = parties.peer_owner_and_version();
-        FxBuildHasher.hash_one((side, protocol, service, peer, owner, label_locality(parties)))
-    }
-
-    fn includes(&self, parties: &TrafficParties<'_>) -> bool {
-        (self.side == parties.side && self.protocol == parties.protocol_name())
-            && (self.is_overflow
-                || self.service.as_ref() == parties.known_service()
-                    && self.peer.as_ref() == parties.peer_identity()
-                    && (&*self.peer_owner, &*self.peer_version) == parties.peer_owner_and_version()
-                    && self.peer_locality.as_ref() == label_locality(parties))
-    }
-
-    /// Whether it counts requests rather than connections.
-    pub(crate) fn has_requests(&self) -> bool {
-        matches!(self.protocol, "http" | "grpc")
+/// The key with all labels of `parties`.
+fn detailed_key<'a>(parties: &TrafficParties<'a>) -> BorrowedPair<'a> {
+    BorrowedPair {
+        side: parties.side,
+        protocol: parties.protocol_name(),
+        service: parties.known_service(),
+        peer: parties.peer_identity(),
+        peer_locality: label_locality(parties),
+        peer_owner_and_version: parties.peer_owner_and_version(),
     }
 }
 
@@ -138,12 +84,20 @@ pub(crate) struct PairCounts {
     idle_since: Option<Instant>,
 }
 
-impl PairCounts {
-    fn new(key: LabeledPair) -> Box<Self> {
+impl PairEntry for PairCounts {
+    const LIMIT: usize = MAX_LABELED_PAIRS;
+
+    fn new(key: LabeledPair, _: PairPosition) -> Self {
         let (outcomes, broken, response_time, live) = Default::default();
-        Box::new(Self { key, outcomes, broken, retries: 0, response_time, live, idle_since: None })
+        Self { key, outcomes, broken, retries: 0, response_time, live, idle_since: None }
     }
 
+    fn key(&self) -> &LabeledPair {
+        &self.key
+    }
+}
+
+impl PairCounts {
     /// Counts `outcome`. `used` is the number of outcomes in the table.
     fn count(&mut self, mut outcome: TrafficOutcome, used: &mut usize) -> &mut OutcomeCounts {
         let position = |outcome| self.outcomes.iter().position(|known| known.outcome == outcome);
@@ -174,48 +128,40 @@ impl PairCounts {
 /// The counters of all pairs.
 #[derive(Debug, Default)]
 pub(crate) struct PairTable {
-    pairs: PairSlots,
+    pairs: PairSlots<PairCounts>,
+    /// The totals by caller, of connections and of requests.
+    callers: [PairSlots<CallerCounts>; 2],
     outcomes: usize,
     /// Whether requests are also counted in [`IstioHistograms`].
     pub(crate) has_istio_histograms: bool,
 }
 
-#[derive(Debug, Default)]
-struct PairSlots {
-    /// By the hash of their key, so that a lookup needs no owned key.
-    labeled: FxHashMap<u64, Box<PairCounts>>,
-    /// One for each side and protocol.
-    overflow: Vec<PairCounts>,
-    overflowed: u64,
-}
-
-impl PairSlots {
-    fn get(&mut self, parties: &TrafficParties<'_>) -> &mut PairCounts {
-        let hash = LabeledPair::hash_of(parties);
-        let pair = if self.labeled.len() < MAX_LABELED_PAIRS {
-            let new = || PairCounts::new(LabeledPair::of(parties));
-            Some(self.labeled.entry(hash).or_insert_with(new))
-        } else {
-            self.labeled.get_mut(&hash)
-        };
-        if let Some(pair) = pair.filter(|pair| pair.key.includes(parties)) {
-            pair.idle_since = None;
-            return pair;
-        }
-        self.overflowed += 1;
-        let at = self.overflow.iter().position(|pair| pair.key.includes(parties));
-        let at = at.unwrap_or_else(|| {
-            self.overflow.push(*PairCounts::new(LabeledPair::overflow(parties)));
-            self.overflow.len() - 1
-        });
-        &mut self.overflow[at]
-    }
-}
-
 impl PairTable {
+    /// Counts a call in its caller's totals, with its connect time if it was accepted.
+    pub(crate) fn begin(
+        &mut self,
+        parties: &TrafficParties<'_>,
+        connect_time: Option<Duration>,
+    ) -> Arc<CallerTraffic> {
+        let slots = &mut self.callers[usize::from(parties.kind != TrafficKind::Connection)];
+        let key = caller_key(parties);
+        let is_named = key.peer.is_some() && key.service.is_some();
+        let totals = if is_named { slots.get(key) } else { slots.other(key) };
+        totals.begin(connect_time)
+    }
+
+    /// Counts the end of a call in the totals in which it began.
+    pub(crate) fn end(&mut self, record: &TrafficRecord<'_>) {
+        let Some((begun, reason)) = record.begun else { return };
+        if let Some(totals) = self.callers[usize::from(begun.has_requests)].at(begun.position) {
+            totals.end(reason, record.duration);
+        }
+    }
+
     /// Counts an accepted connection, and returns the counters for its bytes.
     pub(crate) fn open(&mut self, parties: &TrafficParties<'_>) -> Arc<LiveCounts> {
-        let pair = self.pairs.get(parties);
+        let pair = self.pairs.get(detailed_key(parties));
+        pair.idle_since = None;
         if parties.kind == TrafficKind::Connection {
             pair.count(TrafficOutcome::default(), &mut self.outcomes);
         }
@@ -224,7 +170,9 @@ impl PairTable {
 
     /// Counts what [`Self::open`] has not.
     pub(crate) fn record(&mut self, record: &TrafficRecord<'_>, failure: Option<FailureReason>) {
-        let pair = self.pairs.get(&record.parties);
+        self.end(record);
+        let pair = self.pairs.get(detailed_key(&record.parties));
+        pair.idle_since = None;
         pair.retries += record.retries();
         pair.live.add_bytes(record.uncounted_bytes());
         let outcome = TrafficOutcome { failure, ..TrafficOutcome::default() };
@@ -282,7 +230,11 @@ impl PairTable {
 
     /// A copy of all pairs, to encode without the lock.
     pub(crate) fn snapshot(&self) -> Vec<PairCounts> {
-        let labeled = self.pairs.labeled.values().map(Box::as_ref);
-        labeled.chain(&self.pairs.overflow).cloned().collect()
+        self.pairs.snapshot()
+    }
+
+    /// The same for the totals by caller, of either requests or connections.
+    pub(crate) fn caller_snapshot(&self, has_requests: bool) -> Vec<CallerCounts> {
+        self.callers[usize::from(has_requests)].snapshot()
     }
 }

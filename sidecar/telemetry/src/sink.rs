@@ -64,7 +64,7 @@ impl TrafficSink {
         parties: &TrafficParties<'_>,
         connect_time: Option<Duration>,
     ) -> Arc<CallerTraffic> {
-        self.0.tables.lock().callers.begin(parties, connect_time)
+        self.0.tables.lock().pairs.begin(parties, connect_time)
     }
 
     /// Counts an accepted connection, or starts counting the bytes of a long request. Its record
@@ -94,7 +94,7 @@ impl TrafficSink {
 
     /// Counts a finished request or connection, and returns why it failed, if it did.
     pub fn record(&self, record: &TrafficRecord<'_>) -> Option<FailureReason> {
-        let TrafficTables { local, pairs, callers, transfers, rows, groups, taps, .. } =
+        let TrafficTables { local, pairs, transfers, rows, groups, taps, .. } =
             &mut *self.0.tables.lock();
         let failure = self.record_in_groups(groups, record);
         let without_paths;
@@ -105,7 +105,6 @@ impl TrafficSink {
             record
         };
         pairs.record(record, failure);
-        callers.record(record);
         rows.record(record, failure);
         if let Some(local) = local {
             let bytes = record.uncounted_bytes();
@@ -120,7 +119,7 @@ impl TrafficSink {
 
     /// Like [`Self::record`], for a mirrored request. It only counts by caller and service.
     pub fn record_mirror(&self, record: &TrafficRecord<'_>) -> Option<FailureReason> {
-        self.0.tables.lock().callers.record(record);
+        self.0.tables.lock().pairs.end(record);
         record.failure()
     }
 

@@ -1,6 +1,5 @@
 //! Everything that a record updates, under one lock.
 
-use crate::callers::CallerTable;
 use crate::groups::GroupTable;
 use crate::pairs::PairTable;
 use crate::rows::RowTable;
@@ -31,7 +30,6 @@ pub(crate) struct TrafficTables {
     /// Set once the sidecar has joined, which is before it carries traffic.
     pub(crate) local: Option<Arc<ObservingWorkload>>,
     pub(crate) pairs: PairTable,
-    pub(crate) callers: CallerTable,
     pub(crate) transfers: TransferTable,
     pub(crate) rows: RowTable,
     pub(crate) groups: GroupTable,

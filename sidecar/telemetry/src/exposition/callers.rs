@@ -3,7 +3,7 @@
 use super::labels::{direction, text_or};
 use super::{encode_histograms, encode_values};
 use crate::histogram::{CONNECT_SECONDS, DURATION_SECONDS};
-use crate::open::CallerTraffic;
+use crate::pair_slots::LabeledPair;
 use crate::pairs::OTHER;
 use crate::tables::SharedTables;
 use prometheus_client::collector::Collector;
@@ -20,9 +20,9 @@ pub(crate) struct CallerCollector {
 
 impl Collector for CallerCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (mut entries, encoder) = (self.tables.lock().callers.entries.clone(), &mut encoder);
-        entries.retain(|entry| entry.traffic.has_requests == self.has_requests);
-        let labels: Vec<_> = entries.iter().map(|entry| labels(&entry.traffic)).collect();
+        let entries = self.tables.lock().pairs.caller_snapshot(self.has_requests);
+        let encoder = &mut encoder;
+        let labels: Vec<_> = entries.iter().map(|entry| labels(&entry.key)).collect();
         let all = || labels.iter().map(|labels| labels.as_slice()).zip(&entries);
         let (name, what) = if self.has_requests {
             ("begun", "HTTP requests")
@@ -52,11 +52,10 @@ impl Collector for CallerCollector {
     }
 }
 
-fn labels(traffic: &CallerTraffic) -> [(&'static str, String); 3] {
-    let (caller, service) = traffic.names.clone().unzip();
+fn labels(key: &LabeledPair) -> [(&'static str, String); 3] {
     [
-        direction(traffic.side),
-        ("source", text_or(caller, OTHER)),
-        ("destination", text_or(service, OTHER)),
+        direction(key.side),
+        ("source", text_or(key.peer.as_ref(), OTHER)),
+        ("destination", text_or(key.service.as_ref(), OTHER)),
     ]
 }

@@ -1,6 +1,7 @@
 //! The label values that describe the two ends of a pair.
 
-use crate::pairs::{LabeledPair, OTHER, UNKNOWN};
+use crate::pair_slots::LabeledPair;
+use crate::pairs::{OTHER, UNKNOWN};
 use crate::tables::ObservingWorkload;
 use causeway_model::{Locality, SpiffeId, SpiffeRole};
 use causeway_wire::telemetry::ObservedBy;

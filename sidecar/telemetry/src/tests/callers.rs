@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::callers::MAX_LABELED_CALLERS;
+use crate::pairs::{IDLE_PAIR_EXPIRY, MAX_LABELED_PAIRS};
 use prometheus_client::metrics::histogram::exponential_buckets;
 use std::sync::Arc;
+use std::time::Instant;
 
 const LABELS: &str =
     r#"direction="outbound",source="spiffe://iad.mesh/ns/front/sa/web",destination="pay.shop""#;
@@ -71,4 +73,38 @@ fn the_number_of_callers_is_bounded() {
     // requests have their own limit
     sink.begin(&call.request().parties, None);
     assert_eq!(values(&metrics, "causeway_sidecar_service_request_begun_total", LABELS), [1.0]);
+}
+
+#[test]
+fn totals_by_caller_outlast_the_limit_and_the_expiry_of_pairs() {
+    let (sink, metrics) = sidecar(MetricsNaming::Causeway);
+    for number in 0..=MAX_LABELED_PAIRS {
+        let call = ExampleCall::to(&format!("s{number}.shop"));
+        let traffic = sink.begin(&call.request().parties, None);
+        sink.record(&TrafficRecord { begun: Some((&traffic, "done")), ..call.request() });
+    }
+    let start = Instant::now();
+    sink.take_report(start);
+    sink.take_report(start + IDLE_PAIR_EXPIRY);
+    assert_eq!(values(&metrics, "causeway_traffic_pairs", ""), [0.0]);
+    assert_eq!(values(&metrics, "causeway_traffic_overflow_total", ""), [1.0]);
+    let ends = values(&metrics, "causeway_sidecar_service_request_outcomes_total", ".shop");
+    assert_eq!(ends, [1.0; MAX_LABELED_PAIRS + 1]);
+}
+
+#[test]
+fn a_call_ends_in_the_totals_in_which_it_began() {
+    let ((sink, metrics), call) = (sidecar(MetricsNaming::Causeway), ExampleCall::new());
+    let parties = call.request().parties;
+    for parties in [
+        parties,
+        TrafficParties { protocol: Protocol::Grpc, server: None, peer_locality: None, ..parties },
+        TrafficParties { is_known_service: false, ..parties },
+    ] {
+        let traffic = sink.begin(&parties, None);
+        sink.record(&TrafficRecord { begun: Some((&traffic, "done")), ..call.request() });
+    }
+    let ends = |labels| values(&metrics, "causeway_sidecar_service_request_outcomes_total", labels);
+    assert_eq!(ends(LABELS), [2.0]);
+    assert_eq!(ends(r#"source="other",destination="other""#), [1.0]);
 }
