@@ -15,6 +15,7 @@
 //! assembles all of them. If a service is unreachable, the application gets a TCP reset and the
 //! access log records why.
 
+mod admission;
 mod assigned_listeners;
 mod attempts;
 mod builder;
@@ -26,6 +27,7 @@ mod http;
 mod intercept;
 mod late_detection;
 mod open_stream;
+mod opener;
 mod pool;
 mod preconnect;
 mod protocol_detection;
@@ -33,6 +35,7 @@ mod sessions;
 mod udp;
 mod unresponsive_cluster;
 
+pub(crate) use admission::{AcceptedConnection, OutboundAdmission};
 pub(crate) use assigned_listeners::AssignedListeners;
 pub(crate) use builder::{OutboundBuilder, OutboundComponents};
 pub(crate) use error::OutboundError;
@@ -51,34 +54,37 @@ pub(crate) use protocol_detection::{
 };
 pub(crate) use udp::{FlowProxy, FlowRoutes, UdpListener};
 
-use crate::access_log::AccessLogEntry;
-use crate::config::SidecarLimits;
-use crate::descriptors::DescriptorBudget;
+use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::load_balancing::PortBalancer;
-use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::peer::StreamLease;
-use crate::quic_stream::{RelayEnd, RelayStream};
-use crate::relay::{RelayContext, RelayPrelude, relay, reset_tcp};
+use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
+use crate::relay::{RelayContext, RelayPrelude, read_tcp_up_to, relay, reset_tcp};
 use crate::routing::{BackendConnectionPermit, OutboundRoute, OutboundRouting};
 use crate::tcp_options::set_tcp_options;
 use crate::wake_filter::poll_when_woken;
-use causeway_model::{ServiceName, SpiffeId};
+use bytes::Bytes;
+use causeway_model::{Protocol, SpiffeId};
 use causeway_runtime::Drain;
+use causeway_transport::{DataSendStream, read_frame};
+use causeway_wire::CloseCode;
+use causeway_wire::data::{MAX_STREAM_HEADER, StreamHeader};
+use error::{OpenAttemptError, client_gone};
 use http::RequestProxy;
 use late_detection::{open_unless_http, refuse_unless_http, wait_for_first_bytes};
-use open_stream::{OpenedStream, StreamConnector, TcpOpener};
+use open_stream::{StreamConnector, check_reply, first_frames, send_until_reply};
+use opener::{EarlyData, MAX_REPLAY_BYTES, StreamOpener};
 use protocol_detection::{ProtocolCell, classify, classify_by_port};
 use socket2::SockRef;
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
 /// Delay after a failed accept, which is usually caused by a lack of descriptors.
 pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
@@ -309,90 +315,6 @@ fn with_tcp_options(listener: std::net::TcpListener) -> io::Result<TcpListener> 
     TcpListener::from_std(listener)
 }
 
-/// Limits and metrics shared by all outbound connections. Clones share state. It exists before the
-/// [`ConnectionProxy`], because traffic that leaves the mesh needs no gateway.
-#[derive(Clone, Debug)]
-pub(crate) struct OutboundAdmission {
-    pub(crate) limits: SidecarLimits,
-    pub(crate) metrics: SidecarMetrics,
-    pub(crate) drain: Drain,
-    /// One permit for each connection that may be open.
-    pub(crate) permits: Arc<Semaphore>,
-    /// Each connection takes one descriptor from this budget.
-    pub(crate) descriptors: DescriptorBudget,
-    /// Closes the connections that remain after the drain.
-    pub(crate) force_close: CancellationToken,
-}
-
-impl OutboundAdmission {
-    /// Creates the admission state from the configured limits.
-    pub(crate) fn new(
-        limits: &SidecarLimits,
-        drain: Drain,
-        force_close: CancellationToken,
-    ) -> Self {
-        Self {
-            metrics: SidecarMetrics::default(),
-            drain,
-            permits: Arc::new(Semaphore::new(limits.max_connections as usize)),
-            descriptors: DescriptorBudget::for_process(limits.reserved_descriptors),
-            force_close,
-            limits: limits.clone(),
-        }
-    }
-
-    /// Admits an accepted connection, or resets it and returns `None` if a limit is reached. `src`
-    /// is the workload's identity and `service` the destination, where known.
-    pub(crate) fn admit(
-        &self,
-        tcp: TcpStream,
-        from: SocketAddr,
-        src: Option<SpiffeId>,
-        service: Option<(ServiceName, u16)>,
-    ) -> Option<AcceptedConnection> {
-        // connections queued before the listener was configured did not inherit this; an error
-        // means the connection is gone
-        let _ = tcp.set_nodelay(true);
-        let mut access = AccessLogEntry::for_connection(
-            TrafficDirection::Outbound,
-            &self.metrics,
-            self.drain.guard(),
-        );
-        (access.src, access.src_addr, access.service) = (src, Some(from), service);
-        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
-            let failure = OutboundError::Overloaded { limit: self.limits.max_connections };
-            access.record_failure(failure.reason(), &failure);
-            reset_tcp(&tcp);
-            return None;
-        };
-        let mut accepted = AcceptedConnection { tcp, access: Box::new(access), permit };
-        match self.descriptors.try_acquire() {
-            Ok(descriptor) => accepted.access.descriptor = Some(descriptor),
-            Err(exhausted) => {
-                accepted.refuse(&exhausted.into());
-                return None;
-            }
-        }
-        Some(accepted)
-    }
-}
-
-/// An admitted application connection, with its permit and access log entry.
-pub(crate) struct AcceptedConnection {
-    pub(crate) tcp: TcpStream,
-    /// Boxed, because it is moved several times.
-    pub(crate) access: Box<AccessLogEntry>,
-    pub(crate) permit: OwnedSemaphorePermit,
-}
-
-impl AcceptedConnection {
-    /// Logs `failure` and resets the connection.
-    pub(crate) fn refuse(mut self, failure: &OutboundError) {
-        self.access.record_failure(failure.reason(), failure);
-        reset_tcp(&self.tcp);
-    }
-}
-
 /// What remains to be done with a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RemainingWork {
@@ -413,6 +335,150 @@ struct OpenConnection {
     undetected: Option<Arc<PortBalancer>>,
     /// Counts toward the route's connection limit.
     _permit: Option<BackendConnectionPermit>,
+}
+
+/// The data read from the application so far.
+#[derive(Debug, Default)]
+struct ReplayBuffer {
+    chunks: Vec<Bytes>,
+    bytes: usize,
+    /// The application has finished sending.
+    eof: bool,
+    /// The application reset the connection. Earlier data is still delivered, then the relay
+    /// propagates the reset.
+    reset: bool,
+}
+
+impl ReplayBuffer {
+    fn add(&mut self, chunk: &Bytes, meter: &ByteMeter) {
+        if chunk.is_empty() {
+            self.eof = true;
+            return;
+        }
+        meter.add_to_mesh(chunk.len());
+        self.bytes += chunk.len();
+        self.chunks.push(chunk.clone());
+    }
+}
+
+/// A stream that the peer accepted. The lease counts toward the peer's load.
+struct OpenedStream {
+    stream: RelayStream,
+    lease: StreamLease,
+    /// Application data not yet written because of flow control.
+    rest: Vec<Bytes>,
+}
+
+/// Opens a stream for a TCP connection.
+struct TcpOpener<'a> {
+    tcp: &'a TcpStream,
+    sent: ReplayBuffer,
+    /// No application data is read until the protocol is detected.
+    detected: &'a ProtocolCell,
+    /// This attempt has read all data from before a reset.
+    read_failed: bool,
+}
+
+impl<'a> TcpOpener<'a> {
+    fn new(tcp: &'a TcpStream, detected: &'a ProtocolCell) -> Self {
+        Self { tcp, sent: ReplayBuffer::default(), detected, read_failed: false }
+    }
+
+    fn is_http(&self) -> bool {
+        self.detected.get() == Some(&DetectedProtocol::Http)
+    }
+}
+
+impl EarlyData for TcpOpener<'_> {
+    type Writer = DataSendStream;
+    type Chunks = Option<Bytes>;
+
+    async fn write(send: &mut DataSendStream, rest: &mut Vec<Bytes>) -> bool {
+        send.write_chunks(rest).await.map(|written| drop(rest.drain(..written.chunks))).is_ok()
+    }
+
+    async fn read(
+        &mut self,
+        meter: &ByteMeter,
+        wanted: bool,
+    ) -> Result<Option<Bytes>, OpenAttemptError> {
+        if self.is_http() {
+            // leave the bytes for the HTTP server
+            return Err(client_gone());
+        }
+        let Self { tcp, sent, detected, read_failed } = self;
+        let (room, is_detected) = (MAX_REPLAY_BYTES - sent.bytes, detected.initialized());
+        let may_read = wanted && is_detected && !sent.eof && !*read_failed && room > 0;
+        tokio::select! {
+            _ = detected.wait(), if !is_detected => {}
+            read = read_tcp_up_to(tcp, room), if may_read => match read {
+                Ok(chunk) if !(sent.reset && chunk.is_empty()) => {
+                    sent.add(&chunk, meter);
+                    return Ok((!sent.eof).then_some(chunk));
+                }
+                _ if sent.bytes == 0 => return Err(client_gone()),
+                _ => (sent.reset, *read_failed) = (true, true),
+            },
+            // while the peer is not reading, nothing else would notice a TCP reset
+            _ = tcp.ready(Interest::ERROR), if !sent.reset => {
+                if sent.eof && sent.bytes == 0 {
+                    return Err(client_gone());
+                }
+                // data sent before the reset must still be read
+                sent.reset = true;
+            }
+            else => pending().await,
+        }
+        Ok(None)
+    }
+
+    fn finish_if_complete(&self, send: &mut DataSendStream) {
+        if self.sent.eof {
+            // fails only if already finished, or if the peer stopped reading
+            let _ = send.finish();
+        }
+    }
+
+    fn is_repeatable(&self) -> bool {
+        self.sent.bytes == 0
+    }
+}
+
+impl StreamOpener for TcpOpener<'_> {
+    type Opened = OpenedStream;
+    const UDP: bool = false;
+
+    fn stream_protocol(_: Protocol) -> Protocol {
+        Protocol::Tcp
+    }
+
+    async fn open(
+        &mut self,
+        halves: StreamHalves,
+        lease: StreamLease,
+        header: &StreamHeader,
+        meter: &ByteMeter,
+        may_abandon: bool,
+    ) -> Result<OpenedStream, OpenAttemptError> {
+        let (mut stream, peer) = (RelayStream::new(halves), lease.peer());
+        let mut rest = first_frames(peer, header, &self.sent.chunks)?;
+        peer.expect_ack();
+        self.read_failed = false;
+        let reply = if self.is_http() {
+            Err(client_gone())
+        } else {
+            let (send, recv) = stream.halves();
+            let reply = pin!(read_frame(recv, MAX_STREAM_HEADER));
+            let reply = pin!(poll_when_woken(reply));
+            send_until_reply(self, send, &mut rest, reply, meter, may_abandon.then_some(peer)).await
+        };
+        if self.is_http() {
+            // the server sees an empty connection
+            stream.stop_and_finish(CloseCode::Done);
+        }
+        check_reply(peer, reply?, self.is_repeatable())?;
+        Ok(OpenedStream { stream, lease, rest })
+    }
 }
 
 #[cfg(test)]

@@ -1,95 +1,31 @@
 //! Connects to the picked endpoint and opens a stream on it: sends the header and early data, and
 //! awaits the peer's reply.
-//!
-//! The application's first bytes follow the header immediately. At most [`MAX_REPLAY_BYTES`] are
-//! read before the reply, and kept for replay to another endpoint if this one refuses.
 
 use super::attempts::{AttemptRound, EndpointAttempt, FailedAttempts, ROUND_BACKOFF};
 use super::dial::EarlyUse;
 use super::endpoint_selection::{EndpointPicker, PeerAccess};
 use super::error::{
-    OpenAttemptError, OutboundError, client_gone, connection_lost, is_retryable_refusal,
-    unresponsive,
+    OpenAttemptError, OutboundError, connection_lost, is_retryable_refusal, unresponsive,
 };
+use super::opener::{EarlyData, StreamOpener};
 use super::pool::PeerPool;
-use super::protocol_detection::{DetectedProtocol, ProtocolCell};
 use super::unresponsive_cluster::ClusterFailover;
 use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
 use crate::load_balancing::ByteCounting;
 use crate::peer::{PeerConnection, PeerTarget, StreamLease};
-use crate::quic_stream::{RelayStream, StreamHalves};
-use crate::relay::read_tcp_up_to;
+use crate::quic_stream::StreamHalves;
 use crate::routing::OutboundRoute;
-use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
 use causeway_balance::EndpointFault;
 use causeway_identity::SvidSource;
-use causeway_model::{Locality, Protocol, SpiffeId};
-use causeway_transport::{
-    DataSendStream, FrameError, close_reason, close_reason_text, is_admission_refusal, read_frame,
-};
-use causeway_wire::data::{
-    DataMessage, MAX_STREAM_HEADER, REQUEST_ACCEPT_DELAY, StreamAnswer, StreamHeader,
-};
+use causeway_model::{Locality, SpiffeId};
+use causeway_transport::{FrameError, close_reason, close_reason_text, is_admission_refusal};
+use causeway_wire::data::{DataMessage, REQUEST_ACCEPT_DELAY, StreamAnswer, StreamHeader};
 use causeway_wire::{CloseCode, Message};
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use tokio::io::Interest;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
-
-/// Maximum application bytes sent, and kept for replay, before the peer replies.
-pub(super) const MAX_REPLAY_BYTES: usize = 64 << 10;
-
-/// Opens a stream on an endpoint for a TCP connection, an HTTP request or a UDP flow.
-pub(crate) trait StreamOpener: Send {
-    /// The opened stream.
-    type Opened: Send;
-    /// Whether it is a UDP flow.
-    const UDP: bool;
-
-    /// The protocol for the stream header, given the port's `declared` protocol.
-    fn stream_protocol(declared: Protocol) -> Protocol {
-        declared
-    }
-
-    /// Endpoints to avoid while others are available.
-    fn avoided(&self) -> &[PeerTarget] {
-        &[]
-    }
-
-    /// The endpoint that the client's connection is pinned to.
-    fn pinned(&self) -> Option<PeerTarget> {
-        None
-    }
-
-    /// The session affinity hash.
-    fn session(&self) -> Option<u64> {
-        None
-    }
-
-    /// Whether a retry is safe even if the endpoint received everything sent so far.
-    fn is_retryable(&self) -> bool {
-        true
-    }
-
-    /// How early in a dial its stream may be opened.
-    fn early_use(&self) -> EarlyUse {
-        if Self::UDP { EarlyUse::Never } else { EarlyUse::Unsafe }
-    }
-
-    /// Sends `header` on a new stream and awaits the reply. If `may_abandon`, fails when the
-    /// connection becomes suspect.
-    fn open(
-        &mut self,
-        halves: StreamHalves,
-        lease: StreamLease,
-        header: &StreamHeader,
-        meter: &ByteMeter,
-        may_abandon: bool,
-    ) -> impl Future<Output = Result<Self::Opened, OpenAttemptError>> + Send;
-}
 
 /// Opens streams to services on behalf of the workload.
 pub(super) struct StreamConnector {
@@ -397,33 +333,6 @@ fn millis_until(deadline: Instant) -> u32 {
     u32::try_from(left).unwrap_or(u32::MAX).max(1)
 }
 
-/// Application data that follows the stream header without waiting for the peer's reply.
-pub(super) trait EarlyData: Send {
-    /// The sending half of the stream.
-    type Writer: Send;
-    /// The result of one read.
-    type Chunks: IntoIterator<Item = Bytes> + Send;
-
-    /// Writes a part of `rest` and removes it. Returns whether the peer is still reading. Cancel
-    /// safe.
-    fn write(writer: &mut Self::Writer, rest: &mut Vec<Bytes>)
-    -> impl Future<Output = bool> + Send;
-
-    /// Reads more if it is `wanted`, up to [`MAX_REPLAY_BYTES`], and keeps it for replay. Fails if
-    /// the application is gone. Cancel safe.
-    fn read(
-        &mut self,
-        meter: &ByteMeter,
-        wanted: bool,
-    ) -> impl Future<Output = Result<Self::Chunks, OpenAttemptError>> + Send;
-
-    /// Finishes the stream if nothing more will be read.
-    fn finish_if_complete(&self, writer: &mut Self::Writer);
-
-    /// Whether another endpoint may receive what was sent, even if this one has delivered it.
-    fn is_repeatable(&self) -> bool;
-}
-
 /// The peer's reply to a stream header.
 type StreamReply = Result<DataMessage, FrameError>;
 
@@ -468,150 +377,6 @@ pub(super) fn first_frames(
             retryable: true,
         })?;
     Ok(std::iter::once(header).chain(sent.iter().cloned()).collect())
-}
-
-/// The data read from the application so far.
-#[derive(Debug, Default)]
-pub(crate) struct ReplayBuffer {
-    chunks: Vec<Bytes>,
-    bytes: usize,
-    /// The application has finished sending.
-    pub(crate) eof: bool,
-    /// The application reset the connection. Earlier data is still delivered, then the relay
-    /// propagates the reset.
-    reset: bool,
-}
-
-impl ReplayBuffer {
-    fn add(&mut self, chunk: &Bytes, meter: &ByteMeter) {
-        if chunk.is_empty() {
-            self.eof = true;
-            return;
-        }
-        meter.add_to_mesh(chunk.len());
-        self.bytes += chunk.len();
-        self.chunks.push(chunk.clone());
-    }
-}
-
-/// A stream that the peer accepted. The lease counts toward the peer's load.
-pub(crate) struct OpenedStream {
-    pub(crate) stream: RelayStream,
-    pub(crate) lease: StreamLease,
-    /// Application data not yet written because of flow control.
-    pub(crate) rest: Vec<Bytes>,
-}
-
-/// Opens a stream for a TCP connection.
-pub(crate) struct TcpOpener<'a> {
-    pub(crate) tcp: &'a TcpStream,
-    pub(crate) sent: ReplayBuffer,
-    /// No application data is read until the protocol is detected.
-    detected: &'a ProtocolCell,
-    /// This attempt has read all data from before a reset.
-    read_failed: bool,
-}
-
-impl<'a> TcpOpener<'a> {
-    pub(super) fn new(tcp: &'a TcpStream, detected: &'a ProtocolCell) -> Self {
-        Self { tcp, sent: ReplayBuffer::default(), detected, read_failed: false }
-    }
-
-    fn is_http(&self) -> bool {
-        self.detected.get() == Some(&DetectedProtocol::Http)
-    }
-}
-
-impl EarlyData for TcpOpener<'_> {
-    type Writer = DataSendStream;
-    type Chunks = Option<Bytes>;
-
-    async fn write(send: &mut DataSendStream, rest: &mut Vec<Bytes>) -> bool {
-        send.write_chunks(rest).await.map(|written| drop(rest.drain(..written.chunks))).is_ok()
-    }
-
-    async fn read(
-        &mut self,
-        meter: &ByteMeter,
-        wanted: bool,
-    ) -> Result<Option<Bytes>, OpenAttemptError> {
-        if self.is_http() {
-            // leave the bytes for the HTTP server
-            return Err(client_gone());
-        }
-        let Self { tcp, sent, detected, read_failed } = self;
-        let (room, is_detected) = (MAX_REPLAY_BYTES - sent.bytes, detected.initialized());
-        let may_read = wanted && is_detected && !sent.eof && !*read_failed && room > 0;
-        tokio::select! {
-            _ = detected.wait(), if !is_detected => {}
-            read = read_tcp_up_to(tcp, room), if may_read => match read {
-                Ok(chunk) if !(sent.reset && chunk.is_empty()) => {
-                    sent.add(&chunk, meter);
-                    return Ok((!sent.eof).then_some(chunk));
-                }
-                _ if sent.bytes == 0 => return Err(client_gone()),
-                _ => (sent.reset, *read_failed) = (true, true),
-            },
-            // while the peer is not reading, nothing else would notice a TCP reset
-            _ = tcp.ready(Interest::ERROR), if !sent.reset => {
-                if sent.eof && sent.bytes == 0 {
-                    return Err(client_gone());
-                }
-                // data sent before the reset must still be read
-                sent.reset = true;
-            }
-            else => pending().await,
-        }
-        Ok(None)
-    }
-
-    fn finish_if_complete(&self, send: &mut DataSendStream) {
-        if self.sent.eof {
-            // fails only if already finished, or if the peer stopped reading
-            let _ = send.finish();
-        }
-    }
-
-    fn is_repeatable(&self) -> bool {
-        self.sent.bytes == 0
-    }
-}
-
-impl StreamOpener for TcpOpener<'_> {
-    type Opened = OpenedStream;
-    const UDP: bool = false;
-
-    fn stream_protocol(_: Protocol) -> Protocol {
-        Protocol::Tcp
-    }
-
-    async fn open(
-        &mut self,
-        halves: StreamHalves,
-        lease: StreamLease,
-        header: &StreamHeader,
-        meter: &ByteMeter,
-        may_abandon: bool,
-    ) -> Result<OpenedStream, OpenAttemptError> {
-        let (mut stream, peer) = (RelayStream::new(halves), lease.peer());
-        let mut rest = first_frames(peer, header, &self.sent.chunks)?;
-        peer.expect_ack();
-        self.read_failed = false;
-        let reply = if self.is_http() {
-            Err(client_gone())
-        } else {
-            let (send, recv) = stream.halves();
-            let reply = pin!(read_frame(recv, MAX_STREAM_HEADER));
-            let reply = pin!(poll_when_woken(reply));
-            send_until_reply(self, send, &mut rest, reply, meter, may_abandon.then_some(peer)).await
-        };
-        if self.is_http() {
-            // the server sees an empty connection
-            stream.stop_and_finish(CloseCode::Done);
-        }
-        check_reply(peer, reply?, self.is_repeatable())?;
-        Ok(OpenedStream { stream, lease, rest })
-    }
 }
 
 /// Waits until `peer` becomes suspect; forever if it is `None`.

@@ -15,10 +15,8 @@ use super::response_error::{
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::outbound::dial::EarlyUse;
 use crate::outbound::error::{OpenAttemptError, OutboundError, client_gone};
-use crate::outbound::open_stream::{
-    EarlyData, MAX_REPLAY_BYTES, StreamConnector, StreamOpener, check_reply, first_frames,
-    send_until_reply,
-};
+use crate::outbound::open_stream::{StreamConnector, check_reply, first_frames, send_until_reply};
+use crate::outbound::opener::{EarlyData, MAX_REPLAY_BYTES, StreamOpener};
 use crate::peer::{PeerTarget, StreamLease};
 use crate::quic_stream::StreamHalves;
 use crate::routing::{BackendPermit, OutboundRoute};

@@ -3,7 +3,8 @@
 use super::AcceptedRequest;
 use crate::access_log::ByteMeter;
 use crate::outbound::error::OpenAttemptError;
-use crate::outbound::open_stream::{StreamOpener, check_reply, first_frames};
+use crate::outbound::open_stream::{check_reply, first_frames};
+use crate::outbound::opener::StreamOpener;
 use crate::peer::{PeerTarget, StreamLease};
 use crate::quic_stream::StreamHalves;
 use bytes::Bytes;
