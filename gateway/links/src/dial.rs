@@ -293,10 +293,10 @@ async fn dial(
             connecting.await.or(Err(found))
         }
     };
-    if let Err(tried) = &connected {
-        peer.record_dial_failure(&state.links, tried.clone());
+    if let Err(failure) = &connected {
+        peer.record_dial_failure(&state.links, failure.clone());
     }
-    let connection = match connected {
+    let connection = match connected.map_err(|failure| failure.error) {
         Ok(connection) => connection,
         Err(tried) if should_warn => {
             tracing::warn!(
@@ -316,7 +316,8 @@ async fn dial(
     let (send, recv) = match connection.open_bi().await {
         Ok(streams) => streams,
         Err(error) => {
-            peer.record_dial_failure(&state.links, close_reason_text(&error));
+            let failure = LinkDialFailure::new((&error).into(), close_reason_text(&error));
+            peer.record_dial_failure(&state.links, failure);
             tracing::debug!(
                 %cluster, %node, cause = close_reason_text(&error),
                 "link connection closed immediately"
@@ -337,15 +338,14 @@ async fn find_foreign_cluster(
     state: &GatewayState,
     peer: &LinkedGateway,
     gateway: &GatewayFacts,
-) -> Option<String> {
+) -> Option<LinkDialFailure> {
     tokio::time::sleep(IDENTIFY_AFTER).await;
     if !state.links.with_peer(peer.cluster.id, |linked| linked.sessions.is_empty())? {
         return None;
     }
     let any = LinkedGateway { node: NodeId::ANY, ..peer.clone() };
-    let error = connect(state, &any, gateway, DialMode::Direct).await.err()?;
-    let failure = LinkDialFailure::new(error);
-    (failure.fault == LinkDialFault::ForeignCluster).then_some(failure.error)
+    let failure = connect(state, &any, gateway, DialMode::Direct).await.err()?;
+    (failure.fault == LinkDialFault::ForeignCluster).then_some(failure)
 }
 
 /// Whether to directly dial a gateway that is connected through transit.
@@ -437,7 +437,7 @@ async fn connect(
     peer: &LinkedGateway,
     gateway: &GatewayFacts,
     mode: DialMode,
-) -> Result<Connection, String> {
+) -> Result<Connection, LinkDialFailure> {
     let addrs = addresses(state, peer.cluster.id, gateway, mode).await;
     let rule = ServerRule::GatewayNode(SpiffeId::gateway(&peer.cluster.trust_domain, peer.node));
     let tls = client_config(
@@ -446,7 +446,7 @@ async fn connect(
         Some(state.replica.node.svid()),
         alpn::LINK,
     );
-    let tls = tls.map_err(|error| error.to_string())?;
+    let tls = tls.map_err(|error| LinkDialFailure::new(LinkDialFault::Unknown, error))?;
     let connect_to =
         |addr| state.endpoint.connect(addr, peer.cluster.id, peer.node, tls.clone(), SERVER_NAME);
     let mut tried = Vec::new();
@@ -454,16 +454,18 @@ async fn connect(
     for addrs in addrs.chunk_by(|a, b| envelope_scope(*a) == envelope_scope(*b)) {
         match race_connect(addrs.to_vec(), CONNECT_TIMEOUT, connect_to).await {
             Ok(connection) => return Ok(connection),
-            Err(causes) => tried.push(causes),
+            Err(error) => tried.push(LinkDialFailure::from(error)),
         }
     }
     if let Some(addr) = addrs.iter().find(|addr| envelope_scope(**addr).is_none())
         && let Ok(Some(failure)) = timeout(CONNECT_TIMEOUT, proxy_failure(*addr)).await
     {
-        tried.push(failure.to_string());
+        tried.push(LinkDialFailure::new(LinkDialFault::Proxy, failure));
     }
-    let none = || format!("none of its addresses resolves: {:?}", gateway.link_addrs);
-    Err(if tried.is_empty() { none() } else { tried.join("; ") })
+    Err(tried.into_iter().reduce(LinkDialFailure::merge).unwrap_or_else(|| {
+        let error = format!("none of its addresses resolves: {:?}", gateway.link_addrs);
+        LinkDialFailure { fault: LinkDialFault::Unresolved, error }
+    }))
 }
 
 #[cfg(test)]

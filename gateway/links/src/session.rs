@@ -20,6 +20,7 @@ mod transit_announcer;
 use crate::timeouts::{CLOSE_TIMEOUT, HELLO_TIMEOUT, WRITE_TIMEOUT};
 use crate::transit::{DirectSession, RelayedSession};
 use causeway_catalog::LinkRecord;
+use causeway_gateway_state::link_health::LinkDialFailure;
 use causeway_gateway_state::telemetry::link_queries::LinkConnection;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, SessionMeter, StateChange};
 use causeway_model::{ClusterFacts, Epoch, NodeId, Revision};
@@ -78,10 +79,10 @@ impl LinkedGateway {
         Self { dialled: true, ..Self::accepted(link, node) }
     }
 
-    /// Keeps the `error` of a failed dial for the diagnosis.
-    pub(crate) fn record_dial_failure(&self, links: &LinkTable, error: String) {
+    /// Keeps a failed dial for the diagnosis.
+    pub(crate) fn record_dial_failure(&self, links: &LinkTable, failure: LinkDialFailure) {
         links.with_peer_mut(self.cluster.id, |linked| {
-            linked.health.handle_dial_failure(Instant::now(), self.node, error);
+            linked.health.handle_dial_failure(Instant::now(), self.node, failure);
         });
     }
 }
@@ -118,7 +119,8 @@ pub(crate) async fn run(
         registry_updates::remove_link(state, &peer);
     }
     if dialled && !hello_done {
-        peer.record_dial_failure(&state.links, format!("{remote}: {end}"));
+        let failure = LinkDialFailure::new(end.dial_fault(), format!("{remote}: {end}"));
+        peer.record_dial_failure(&state.links, failure);
     }
     let (code, message) = end.close_frame();
     close(connection, code, &message);

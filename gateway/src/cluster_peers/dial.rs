@@ -11,7 +11,7 @@ use causeway_presence::PresenceMessage;
 use causeway_runtime::Backoff;
 use causeway_transport::gateway::GatewayEndpoint;
 use causeway_transport::{
-    Connection, FrameWriter, close, close_reason_text, is_revoked_close, peer_identity,
+    Connection, FrameWriter, RaceError, close, close_reason_text, is_revoked_close, peer_identity,
     race_connect,
 };
 use causeway_wire::peer::{PeerHello, PeerMessage, Presence};
@@ -95,7 +95,7 @@ async fn connect_any(
     endpoint: &GatewayEndpoint,
     gateway: &GatewayFacts,
     observed: Option<SocketAddr>,
-) -> Result<Connection, String> {
+) -> Result<Connection, RaceError> {
     let mut addrs: Vec<SocketAddr> = observed.into_iter().collect();
     for addr in cluster_addrs(gateway).await {
         if !addrs.contains(&addr) {

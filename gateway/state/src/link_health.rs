@@ -165,9 +165,9 @@ impl LinkMonitor {
         }
     }
 
-    /// Records that dialing `node` failed with `error`.
-    pub fn handle_dial_failure(&mut self, now: Instant, node: NodeId, error: String) {
-        self.dial_failures.insert(node, (LinkDialFailure::new(error), now));
+    /// Records that dialing `node` failed.
+    pub fn handle_dial_failure(&mut self, now: Instant, node: NodeId, failure: LinkDialFailure) {
+        self.dial_failures.insert(node, (failure, now));
     }
 
     /// The most conclusive of the recent failed dials.

@@ -7,6 +7,30 @@ use rustls::AlertDescription;
 /// Maximum length of a peer's close reason in messages, in bytes.
 const MAX_REASON_LEN: usize = 256;
 
+/// A TLS handshake that one side refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsRefusal {
+    /// This side refused the peer.
+    Local(TlsRefusalCause),
+    /// The peer refused this side.
+    ByPeer(TlsRefusalCause),
+}
+
+/// Why a TLS handshake was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsRefusalCause {
+    /// There is no bundle for the certificate's trust domain.
+    UnknownTrustDomain,
+    /// No root of its trust domain signed the certificate.
+    BadSignature,
+    /// The certificate has expired or is not valid yet.
+    CertificateTime,
+    /// The certificate or its signer is revoked.
+    Revoked,
+    /// Any other cause.
+    Other,
+}
+
 /// The stable reason code for a closed connection. Uses the application close code if there is one.
 pub fn close_reason(error: &ConnectionError) -> &'static str {
     match error {
@@ -36,15 +60,35 @@ fn transport_reason(code: TransportErrorCode) -> &'static str {
 /// Whether the peer closed the connection because our certificate is revoked, by close code or by
 /// TLS alert. A client receives that alert only after its own handshake has completed.
 pub fn is_revoked_close(error: &ConnectionError) -> bool {
-    let word = CloseCode::Revoked.reason();
+    close_reason(error) == CloseCode::Revoked.reason()
+        || tls_refusal(error) == Some(TlsRefusal::ByPeer(TlsRefusalCause::Revoked))
+}
+
+/// Which side refused the TLS handshake and why. `None` if `error` is not a TLS alert.
+pub fn tls_refusal(error: &ConnectionError) -> Option<TlsRefusal> {
     match error {
-        ConnectionError::ApplicationClosed(_) => close_reason(error) == word,
         ConnectionError::ConnectionClosed(close) => {
-            let reason = String::from_utf8_lossy(&close.reason);
-            close_reason(error) == "tls-failed" && reason.contains(&format!("{word}: "))
+            let phrase = String::from_utf8_lossy(&close.reason);
+            refusal_cause(close.error_code, &phrase).map(TlsRefusal::ByPeer)
         }
-        _ => false,
+        ConnectionError::TransportError(error) => {
+            refusal_cause(error.code, &error.reason).map(TlsRefusal::Local)
+        }
+        _ => None,
     }
+}
+
+/// Decodes a TLS alert. Most causes share one alert, so every release starts the reason phrase with
+/// the code of `VerifyError::reason`.
+fn refusal_cause(code: TransportErrorCode, phrase: &str) -> Option<TlsRefusalCause> {
+    let reason = strip_rustls_wrapper(phrase).split_once(": ").map(|(reason, _)| reason);
+    Some(match (AlertDescription::from(alert_number(code)?), reason) {
+        (AlertDescription::CertificateExpired, _) => TlsRefusalCause::CertificateTime,
+        (_, Some("unknown-trust-domain")) => TlsRefusalCause::UnknownTrustDomain,
+        (_, Some("bad-signature")) => TlsRefusalCause::BadSignature,
+        (_, Some("revoked")) => TlsRefusalCause::Revoked,
+        _ => TlsRefusalCause::Other,
+    })
 }
 
 /// Whether a sidecar closed a connection before it read any of its streams.
@@ -107,11 +151,15 @@ pub fn close_reason_text(error: &ConnectionError) -> String {
 
 /// The name (RFC 8446) of the TLS alert in a QUIC error code (RFC 9001 section 4.8).
 fn alert(code: TransportErrorCode) -> Option<String> {
-    let alert = u64::from(code).checked_sub(0x100).and_then(|alert| u8::try_from(alert).ok())?;
+    let alert = alert_number(code)?;
     Some(match AlertDescription::from(alert) {
         AlertDescription::Unknown(number) => number.to_string(),
         known => format!("{known:?} ({alert})"),
     })
+}
+
+fn alert_number(code: TransportErrorCode) -> Option<u8> {
+    u8::try_from(u64::from(code).checked_sub(0x100)?).ok()
 }
 
 /// Formats a peer's close reason as a log-safe suffix: truncated and without control characters.

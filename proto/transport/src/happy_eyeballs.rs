@@ -2,7 +2,7 @@
 
 use crate::close_reason::close_reason_text;
 use causeway_model::HostPort;
-use quinn::{Connecting, Connection};
+use quinn::{Connecting, Connection, ConnectionError};
 use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
@@ -12,6 +12,36 @@ use tokio::time::{sleep, timeout};
 
 /// Delay before the next address is tried in parallel (RFC 8305 section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// Why the connection to one target failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RaceAttemptError {
+    /// The attempt could not be started.
+    #[error("{0}")]
+    NotStarted(String),
+    /// The connection was closed during the handshake.
+    #[error("{}", close_reason_text(.0))]
+    Closed(ConnectionError),
+    /// The handshake did not complete in this time.
+    #[error("no answer within {} s", .0.as_secs())]
+    Timeout(Duration),
+}
+
+/// No address could be connected to.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", describe(.attempts))]
+pub struct RaceError {
+    /// The failure at each address.
+    pub attempts: Vec<(SocketAddr, RaceAttemptError)>,
+}
+
+fn describe(attempts: &[(SocketAddr, RaceAttemptError)]) -> String {
+    if attempts.is_empty() {
+        return "no address to connect to".to_owned();
+    }
+    let causes = attempts.iter().map(|(addr, cause)| format!("{addr}: {cause}"));
+    causes.collect::<Vec<_>>().join("; ")
+}
 
 /// Resolves a host to socket addresses, in the resolver's order.
 ///
@@ -36,7 +66,7 @@ pub async fn race_targets<T: Send + 'static, E: Display>(
     attempt_delay: Duration,
     attempt_timeout: Duration,
     connect: impl Fn(&T) -> Result<Connecting, E>,
-) -> Result<(T, Connection), Vec<(T, String)>> {
+) -> Result<(T, Connection), Vec<(T, RaceAttemptError)>> {
     let (mut attempts, mut waiting, mut causes) = (JoinSet::new(), targets.into_iter(), Vec::new());
     loop {
         match waiting.next().map(|target| (connect(&target), target)) {
@@ -44,7 +74,7 @@ pub async fn race_targets<T: Send + 'static, E: Display>(
                 attempts.spawn(async move { (target, timeout(attempt_timeout, connecting).await) });
             }
             Some((Err(error), target)) => {
-                causes.push((target, error.to_string()));
+                causes.push((target, RaceAttemptError::NotStarted(error.to_string())));
                 continue;
             }
             None if attempts.is_empty() => return Err(causes),
@@ -54,8 +84,8 @@ pub async fn race_targets<T: Send + 'static, E: Display>(
             Some(Ok((target, ended))) = attempts.join_next() => {
                 let cause = match ended {
                     Ok(Ok(connection)) => return Ok((target, connection)),
-                    Ok(Err(error)) => close_reason_text(&error),
-                    Err(_) => format!("no answer within {} s", attempt_timeout.as_secs()),
+                    Ok(Err(error)) => RaceAttemptError::Closed(error),
+                    Err(_) => RaceAttemptError::Timeout(attempt_timeout),
                 };
                 causes.push((target, cause));
             }
@@ -73,13 +103,9 @@ pub async fn race_connect<E: Display>(
     addrs: Vec<SocketAddr>,
     attempt_timeout: Duration,
     connect: impl Fn(SocketAddr) -> Result<Connecting, E>,
-) -> Result<Connection, String> {
+) -> Result<Connection, RaceError> {
     match race_targets(addrs, ATTEMPT_DELAY, attempt_timeout, move |addr| connect(*addr)).await {
         Ok((_, connection)) => Ok(connection),
-        Err(causes) if causes.is_empty() => Err("no address to connect to".to_owned()),
-        Err(causes) => {
-            let causes = causes.iter().map(|(addr, cause)| format!("{addr}: {cause}"));
-            Err(causes.collect::<Vec<_>>().join("; "))
-        }
+        Err(attempts) => Err(RaceError { attempts }),
     }
 }

@@ -33,13 +33,16 @@ mod stream;
 pub mod tunnel;
 mod udp;
 
-pub use close_reason::{close_reason, close_reason_text, is_admission_refusal, is_revoked_close};
+pub use close_reason::{
+    TlsRefusal, TlsRefusalCause, close_reason, close_reason_text, is_admission_refusal,
+    is_revoked_close, tls_refusal,
+};
 pub use connection::{alpn, close, exporter, peer_chain, peer_identity, unloaded_rtt};
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
 pub use flow_control::{FlowControl, WindowBudget};
 pub use frames::{FrameReader, FrameSource, FrameWriter, read_frame};
-pub use happy_eyeballs::{race_connect, race_targets, resolve};
+pub use happy_eyeballs::{RaceAttemptError, RaceError, race_connect, race_targets, resolve};
 pub use metrics::OverlayMetrics;
 pub use overlay::{
     GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, OverlayAttachment, OverlayGateway,

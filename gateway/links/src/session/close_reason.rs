@@ -1,6 +1,7 @@
 //! Close reasons of link connections.
 
-use causeway_transport::FrameError;
+use causeway_gateway_state::link_health::LinkDialFault;
+use causeway_transport::{FrameError, TlsRefusal, TlsRefusalCause, tls_refusal};
 use causeway_wire::CloseCode;
 
 /// Why a connection between linked clusters ended.
@@ -99,7 +100,16 @@ impl LinkCloseReason {
 
     /// Whether the peer refused the handshake because it does not know this cluster.
     pub(super) fn is_unknown_to_peer(&self) -> bool {
-        matches!(self, Self::Lost(error) if error.to_string().contains("unknown-trust-domain: "))
+        let Self::Lost(FrameError::Connection(error)) = self else { return false };
+        tls_refusal(error) == Some(TlsRefusal::ByPeer(TlsRefusalCause::UnknownTrustDomain))
+    }
+
+    /// What it shows if a dialed connection ends this way before the hello.
+    pub(super) fn dial_fault(&self) -> LinkDialFault {
+        match self {
+            Self::Lost(FrameError::Connection(error)) => error.into(),
+            _ => LinkDialFault::Unknown,
+        }
     }
 
     /// Whether an operator should investigate.

@@ -1,5 +1,12 @@
 //! Why a gateway of a linked cluster could not be dialed.
 
+use causeway_transport::{
+    ConnectionError, RaceAttemptError, RaceError, TlsRefusal, TlsRefusalCause, close_reason,
+    tls_refusal,
+};
+use causeway_wire::CloseCode;
+use std::fmt::Display;
+
 /// What a failed dial shows, from the most conclusive to the least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LinkDialFault {
@@ -28,31 +35,67 @@ pub struct LinkDialFailure {
     pub error: String,
 }
 
-impl LinkDialFailure {
-    /// Classifies `error` by the reason codes in it, which QUIC passes on only as text.
-    pub fn new(error: String) -> Self {
-        let fault = error.split("; ").map(classify).min().unwrap_or(LinkDialFault::Unknown);
-        Self { fault, error }
+impl From<TlsRefusal> for LinkDialFault {
+    fn from(refusal: TlsRefusal) -> Self {
+        use TlsRefusal::{ByPeer, Local};
+        use TlsRefusalCause::{BadSignature, CertificateTime, UnknownTrustDomain};
+        match refusal {
+            ByPeer(UnknownTrustDomain) => Self::NotLinked,
+            ByPeer(CertificateTime) | Local(CertificateTime) => Self::CertificateTime,
+            Local(UnknownTrustDomain | BadSignature) => Self::ForeignCluster,
+            ByPeer(_) | Local(_) => Self::Refused,
+        }
     }
 }
 
-/// Classifies the error of one address.
-fn classify(error: &str) -> LinkDialFault {
-    let has = |words| error.contains(words);
-    let by_peer = has("the peer refused");
-    if error.starts_with("the proxy ") {
-        LinkDialFault::Proxy
-    } else if has("not-linked") || (by_peer && has("unknown-trust-domain: ")) {
-        LinkDialFault::NotLinked
-    } else if has("certificate-expired: ") || has("certificate-not-yet-valid: ") {
-        LinkDialFault::CertificateTime
-    } else if !by_peer && (has("unknown-trust-domain: ") || has("bad-signature: ")) {
-        LinkDialFault::ForeignCluster
-    } else if has("TLS handshake") {
-        LinkDialFault::Refused
-    } else if has("none of its addresses resolves") {
-        LinkDialFault::Unresolved
-    } else {
-        LinkDialFault::Unknown
+impl From<&ConnectionError> for LinkDialFault {
+    fn from(error: &ConnectionError) -> Self {
+        if close_reason(error) == CloseCode::NotLinked.reason() {
+            return Self::NotLinked;
+        }
+        tls_refusal(error).map_or(Self::Unknown, Self::from)
+    }
+}
+
+impl From<RaceError> for LinkDialFailure {
+    fn from(error: RaceError) -> Self {
+        let faults = error.attempts.iter().filter_map(|(_, cause)| match cause {
+            RaceAttemptError::Closed(closed) => Some(LinkDialFault::from(closed)),
+            RaceAttemptError::NotStarted(_) | RaceAttemptError::Timeout(_) => None,
+        });
+        Self::new(faults.min().unwrap_or(LinkDialFault::Unknown), &error)
+    }
+}
+
+impl LinkDialFailure {
+    /// A failure with the message of `error`.
+    pub fn new(fault: LinkDialFault, error: impl Display) -> Self {
+        Self { fault, error: error.to_string() }
+    }
+
+    /// Joins the messages of two attempts, and keeps the more conclusive fault.
+    #[must_use]
+    pub fn merge(self, next: Self) -> Self {
+        Self { fault: self.fault.min(next.fault), error: [self.error, next.error].join("; ") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn the_most_conclusive_attempt_decides_whatever_the_messages_say() {
+        let addr = "192.0.2.1:7443".parse().unwrap();
+        let attempts = vec![
+            (addr, RaceAttemptError::NotStarted("not-linked".to_owned())),
+            (addr, RaceAttemptError::Timeout(Duration::from_secs(3))),
+        ];
+        let direct = LinkDialFailure::from(RaceError { attempts });
+        assert_eq!(direct.fault, LinkDialFault::Unknown);
+        let all = direct.merge(LinkDialFailure::new(LinkDialFault::Proxy, "407"));
+        let text = "192.0.2.1:7443: not-linked; 192.0.2.1:7443: no answer within 3 s; 407";
+        assert_eq!(all, LinkDialFailure::new(LinkDialFault::Proxy, text));
     }
 }

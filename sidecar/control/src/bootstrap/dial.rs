@@ -137,7 +137,8 @@ pub(super) async fn connect_any(
     Ok(match race_targets(targets, ATTEMPT_DELAY, CONNECT_TIMEOUT, connect).await {
         Ok((DialTarget { peer, addr }, connection)) => Ok(DialedGateway { connection, peer, addr }),
         Err(causes) => {
-            failed.causes.extend(causes.into_iter().map(|(target, cause)| (target.peer, cause)));
+            let causes = causes.into_iter().map(|(target, cause)| (target.peer, cause.to_string()));
+            failed.causes.extend(causes);
             failed.refusals.extend(refusals.try_iter());
             Err(failed)
         }

@@ -1,5 +1,7 @@
 use super::*;
+use causeway_gateway_state::link_health::LinkDialFault;
 use causeway_model::NodeId;
+use causeway_transport::{TlsRefusal, TlsRefusalCause};
 
 fn link(observed: &LinkObservation<'_>, own: ClusterId) -> CheckResult {
     super::link(observed, own).1
@@ -224,17 +226,18 @@ fn dropped_large_packets_fail_the_link_unless_tcp_takes_over() {
 
 #[test]
 fn the_last_dial_explains_a_link_only_while_it_is_broken() {
-    for (error, cause) in [
-        ("no answer; the TLS handshake failed: bad-signature: x", "another cluster"),
-        ("the peer refused the TLS handshake: unknown-trust-domain: x", "has no link"),
-        ("the peer refused the TLS handshake: bad-signature: x", "handshake fails"),
-        ("the TLS handshake failed: certificate-expired: x", "has expired"),
-        ("none of its addresses resolves", "does not resolve"),
-        ("no answer within 3 s", "no response"),
+    let error = "the error of the dial";
+    for (fault, cause) in [
+        (LinkDialFault::from(TlsRefusal::Local(TlsRefusalCause::BadSignature)), "another cluster"),
+        (TlsRefusal::ByPeer(TlsRefusalCause::UnknownTrustDomain).into(), "has no link"),
+        (TlsRefusal::ByPeer(TlsRefusalCause::BadSignature).into(), "handshake fails"),
+        (TlsRefusal::Local(TlsRefusalCause::CertificateTime).into(), "has expired"),
+        (LinkDialFault::Unresolved, "does not resolve"),
+        (LinkDialFault::Unknown, "no response"),
     ] {
-        let failure = Some(&*Box::leak(Box::new(LinkDialFailure::new(error.to_owned()))));
+        let failure = Some(&*Box::leak(Box::new(LinkDialFailure::new(fault, error))));
         let down = check_link([0, 0], |seen| (seen.state, seen.dial_failure) = ("down", failure));
-        assert!(down.seen.ends_with(error) && down.cause.unwrap().contains(cause), "{error}");
+        assert!(down.seen.ends_with(error) && down.cause.unwrap().contains(cause), "{fault:?}");
         // A peer behind NAT cannot be dialed.
         assert_eq!(check_link([2, 2], |seen| seen.dial_failure = failure).cause, None);
     }
