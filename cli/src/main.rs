@@ -28,8 +28,8 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     causeway_runtime::release::set(env!("CAUSEWAY_RELEASE"));
     causeway_wire::view::VersionInfo::set_release(env!("CAUSEWAY_RELEASE"));
-    match args::CausewayCli::parse().run() {
-        Ok(code) => code,
-        Err(error) => output::report_error(&error),
+    match args::CausewayCli::try_parse() {
+        Ok(cli) => cli.run().unwrap_or_else(|error| output::report_error(&error)),
+        Err(usage) => output::report_usage(usage),
     }
 }

@@ -8,7 +8,7 @@ mod units;
 mod yaml;
 
 pub(crate) use color::{Palette, Tone, is_capable_terminal};
-pub(crate) use error_report::report_error;
+pub(crate) use error_report::{report_error, report_usage};
 pub(crate) use progress::with_progress;
 pub(crate) use table::TextTable;
 pub(crate) use units::{

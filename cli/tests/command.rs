@@ -67,6 +67,22 @@ fn all_configuration_errors_are_reported_and_nothing_starts() {
 }
 
 #[test]
+fn a_token_in_the_wrong_place_is_not_shown() {
+    let dir = tempfile::tempdir().unwrap();
+    for (command, flag, code) in [
+        ("gateway", "--join-file", 1),
+        ("gateway", "--join=", 2),
+        ("sidecar", "--token-file", 1),
+        ("sidecar", "--pin", 2),
+    ] {
+        let output = causeway(&[command, "--check", flag, "cwj1_hunter2"], dir.path());
+        let reported = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{reported}");
+        assert!(reported.contains("cwj1_***") && !reported.contains("hunter2"), "{reported}");
+    }
+}
+
+#[test]
 fn check_prints_the_effective_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let args = [

@@ -47,7 +47,7 @@ pub use duration::ConfigDuration;
 pub use errors::{ConfigError, ConfigErrors};
 pub use flags::SettingFlags;
 pub use reader::{ConfigReader, MAX_FILE_SIZE};
-pub use secret::{Secret, SecretError};
+pub use secret::{Secret, SecretError, mask_tokens};
 pub use section::{ConfigSection, ConfigValue};
 pub use setting_info::{PodUse, SettingInfo};
 pub use settings::{EffectiveConfig, Settings};

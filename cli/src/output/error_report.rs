@@ -4,13 +4,23 @@
 use crate::error::CliError;
 use crate::output::{self, OutputClosed, labeled};
 use anyhow::Error;
+use causeway_runtime::config::mask_tokens;
 use std::process::ExitCode;
 
 /// Prints the error and returns the exit code: 2 for a usage error, otherwise 1.
 pub(crate) fn report_error(error: &Error) -> ExitCode {
     let (text, code) = message_and_code(error);
-    output::note(&text);
+    output::note(&mask_tokens(&text));
     ExitCode::from(code)
+}
+
+/// Prints help or a usage error. clap does that, with its colors, unless the error quotes a token.
+pub(crate) fn report_usage(usage: clap::Error) -> ExitCode {
+    let text = usage.to_string();
+    if !usage.use_stderr() || mask_tokens(&text) == text {
+        usage.exit();
+    }
+    report_error(&usage.into())
 }
 
 /// Returns the text for standard error and the exit code.

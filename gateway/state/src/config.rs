@@ -290,6 +290,22 @@ mod tests {
     }
 
     #[test]
+    fn the_join_flag_overrides_the_key_and_errors_show_neither() {
+        let text = "join = 'hunter2'\ncluster = 'iad'\nregion = 'r'\nzone = 'z'\ndata-dir = 'd'\n\
+            listen = '127.0.0.1:1'";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        for (flags, expected) in [
+            (SettingFlags::default(), "join: this is not a join token"),
+            ([("join", "cwj1_hunter2")].into(), "join: the join token is damaged"),
+        ] {
+            let said = load(Some(file.path()), flags).unwrap_err().to_string();
+            assert!(said.contains(expected) && !said.contains("hunter2"), "{said}");
+            assert_eq!(said.lines().count(), 1, "{said}");
+        }
+    }
+
+    #[test]
     fn a_wildcard_listen_address_requires_an_advertised_one() {
         let base = || {
             SettingFlags::default()

@@ -81,11 +81,15 @@ impl OtlpConfig {
 
 /// Reads the base URL, without a final slash.
 fn endpoint(top: &ConfigSection, key: &str) -> Option<String> {
-    let text: String = top.merged(key)?;
-    if text.contains('@') {
-        // an error under a name that is not in the file does not show the value
+    let written: Option<String> = top.optional(key);
+    let text = top.flag::<String>(key).or(written);
+    // a user, a query or an unreadable value may include a credential
+    if top.is_rejected(key) || text.as_ref().is_some_and(|text| text.contains(['@', '?'])) {
+        top.mark_secret(key);
+    }
+    if text?.contains('@') {
         let problem = "the URL must not contain credentials: pass them with otlp-header";
-        top.reject("--otlp-endpoint", problem);
+        top.reject(key, problem);
         return None;
     }
     let url: Option<CollectorUrl> =
@@ -102,8 +106,8 @@ fn headers() -> Setting<Vec<OtlpHeader>> {
 }
 
 fn read_headers(top: &ConfigSection, key: &str) -> Vec<OtlpHeader> {
+    top.mark_secret(key);
     let read = |(index, text): (usize, String)| {
-        // as above, this keeps the value out of the error
         header(top, &text).map_err(|problem| top.reject(&format!("{key}[{index}]"), problem)).ok()
     };
     top.merged_list(key).into_iter().enumerate().filter_map(read).collect()
@@ -250,6 +254,10 @@ mod tests {
             ("otlp-endpoint = 'http://a:99999'", "such as http://collector:4318"),
             ("otlp-endpoint = 'http://a/v1/traces'", "give the base URL"),
             ("otlp-endpoint = 'http://me:hunter2@a'", "pass them with otlp-header"),
+            ("otlp-endpoint = ['http://me:hunter2@a']", "not an array"),
+            ("otlp-endpoint = 'http://a?key=hunter2'", "such as http://collector:4318"),
+            ("otlp-header = { key = 'hunter2' }", "not a table"),
+            ("otlp-header = [['key', 'hunter2']]", "not an array"),
             ("otlp-header = 'Authorization: hunter2'", "expected NAME=VALUE"),
             ("otlp-header = \"a=hunter2\\nb\"", "one line"),
             ("otlp-header = 'a=hunter2'", "required with otlp-header"),

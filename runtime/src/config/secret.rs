@@ -6,6 +6,24 @@ use std::str::FromStr;
 
 /// The text displayed in place of a secret.
 const MASK: &str = "***";
+/// How join tokens, link tokens and admin credentials start.
+const TOKEN_PREFIXES: [&str; 3] = ["cwj1_", "cwl1_", "cwo1_"];
+
+/// Masks the tokens in an error message, which may quote one that was given in the wrong place,
+/// such as instead of a file name. The prefix stays, to show what kind it was.
+pub fn mask_tokens(message: &str) -> String {
+    let is_encoded = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let mut masked = String::new();
+    for word in message.split_inclusive(|c| !is_encoded(c)) {
+        let end = word.trim_end_matches(|c| !is_encoded(c)).len();
+        let starts = TOKEN_PREFIXES.iter().filter_map(|kind| Some(word.find(kind)? + kind.len()));
+        match starts.min().filter(|start| *start < end) {
+            Some(start) => masked.extend([&word[..start], MASK, &word[end..]]),
+            None => masked.push_str(word),
+        }
+    }
+    masked
+}
 
 /// A value that prints, logs and serializes as `***`. Use [`Secret::expose`] to read it.
 #[derive(Clone, Default, PartialEq, Eq, derive_more::From)]
@@ -75,6 +93,14 @@ mod tests {
         }
         assert_eq!(secret.expose(), "hunter2");
         assert!(!format!("{}", "12x".parse::<Secret<u32>>().unwrap_err()).contains("12x"));
+    }
+
+    #[test]
+    fn tokens_are_masked_after_their_prefix() {
+        let message = "\"cwj1_a-B_9\" or /cwl1_x… is not cwp1_pin or cwj1_; cwo1_01_02";
+        let masked = "\"cwj1_***\" or /cwl1_***… is not cwp1_pin or cwj1_; cwo1_***";
+        assert_eq!(mask_tokens(message), masked);
+        assert_eq!(mask_tokens(masked), masked);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::errors::ConfigError;
 use super::flags::SettingFlags;
-use super::secret::Secret;
+use super::secret::{Secret, mask_tokens};
 use super::tree::{TomlKeys, TomlNode, TomlTable, TomlValue, truncate};
 use super::type_hints::type_hint;
 use crate::suggest::closest_key;
@@ -26,6 +26,8 @@ impl<T: FromStr<Err: fmt::Display> + 'static> ConfigValue for T {}
 pub struct ConfigSection {
     table: TomlTable,
     errors: Rc<RefCell<Vec<ConfigError>>>,
+    /// The full keys and flags whose values errors omit.
+    secret_keys: Rc<RefCell<Vec<String>>>,
     pub(super) flags: Rc<SettingFlags>,
     pub(super) may_read_files: bool,
     /// The key path of this table, with a trailing dot unless empty.
@@ -36,8 +38,8 @@ pub struct ConfigSection {
 
 impl ConfigSection {
     pub(super) fn root(table: TomlTable) -> Self {
-        let (errors, flags, prefix) = Default::default();
-        Self { table, errors, flags, may_read_files: true, prefix, line: None }
+        let (errors, secret_keys, flags, prefix) = Default::default();
+        Self { table, errors, secret_keys, flags, may_read_files: true, prefix, line: None }
     }
 
     /// Whether the files that settings refer to may be read.
@@ -91,25 +93,18 @@ impl ConfigSection {
         if flags.is_empty() { written } else { flags }
     }
 
+    /// Omits the value from all errors of `key`, its items and its flag, including earlier ones.
+    pub fn mark_secret(&self, key: &str) {
+        self.secret_keys.borrow_mut().extend(self.error_keys(key));
+    }
+
     /// The value of `key` as a secret, which errors never show.
     pub fn secret<T>(&self, key: &str) -> Option<Secret<T>>
     where
         T: FromStr + 'static,
     {
-        let read = self.with_node(key, |node| {
-            let parsed = match &node.value {
-                TomlValue::Scalar(text) => {
-                    text.parse::<Secret<T>>().map_err(|error| error.to_string())
-                }
-                other => Err(format!("expected a single value, not {}", other.describe())),
-            };
-            parsed
-                .map_err(|problem| {
-                    self.record_error(self.full_key(key), None, problem, Some(node.line))
-                })
-                .ok()
-        });
-        read.flatten()
+        self.mark_secret(key);
+        self.optional(key)
     }
 
     /// The table `key`. Empty if absent.
@@ -177,12 +172,8 @@ impl ConfigSection {
     /// Whether an error was recorded for `key`, one of its items or its flag. Such a key should not
     /// also be reported as missing.
     pub fn is_rejected(&self, key: &str) -> bool {
-        let (flag, name) = (format!("--{key}"), self.full_key(key));
-        let of_key = |noted: &str| match noted.strip_prefix(&name) {
-            Some(rest) => rest.is_empty() || rest.starts_with('['),
-            None => noted == flag,
-        };
-        self.errors.borrow().iter().any(|error| of_key(&error.key))
+        let keys = self.error_keys(key);
+        self.errors.borrow().iter().any(|error| is_about(error, &keys))
     }
 
     /// Records a validation error, such as a value out of range or a conflict with another key.
@@ -212,7 +203,16 @@ impl ConfigSection {
     }
 
     pub(super) fn take_errors(&self) -> Vec<ConfigError> {
-        self.errors.take()
+        let mut errors = self.errors.take();
+        for error in &mut errors {
+            if is_about(error, &self.secret_keys.borrow()) {
+                error.value = None;
+            }
+            for text in [&mut error.key, &mut error.problem].into_iter().chain(&mut error.value) {
+                *text = mask_tokens(text);
+            }
+        }
+        errors
     }
 
     /// Records an error for every key that was never read, recursively.
@@ -256,6 +256,11 @@ impl ConfigSection {
 
     fn full_key(&self, key: &str) -> String {
         format!("{}{key}", self.prefix)
+    }
+
+    /// The names under which errors of `key` are recorded.
+    fn error_keys(&self, key: &str) -> [String; 2] {
+        [self.full_key(key), format!("--{key}")]
     }
 
     fn mark_known(&self, key: &str) {
@@ -309,6 +314,12 @@ impl ConfigSection {
         let line = line.filter(|line| *line > 0);
         self.errors.borrow_mut().push(ConfigError { key, value, problem, line });
     }
+}
+
+/// Whether `error` belongs to one of `keys`, or to one of their items.
+fn is_about(error: &ConfigError, keys: &[String]) -> bool {
+    let mut suffixes = keys.iter().filter_map(|key| error.key.strip_prefix(key.as_str()));
+    suffixes.any(|suffix| suffix.is_empty() || suffix.starts_with('['))
 }
 
 fn syntax_problem<T: ConfigValue>(error: &T::Err) -> String {

@@ -170,6 +170,36 @@ fn secrets_stay_out_of_the_report() {
 }
 
 #[test]
+fn a_rejected_secret_or_a_misplaced_token_is_not_shown() {
+    let text = "token = 'hunter2'\nport = 'cwj1_hunter2'\ncwj1_hunter2 = 1";
+    let said = report_with([("token", "hunter2")].into(), text, |top| {
+        assert_eq!(top.flag::<Secret<u8>>("token"), None);
+        assert!(top.secret::<String>("token").is_some());
+        top.reject("token", "damaged");
+        assert_eq!(top.optional::<u16>("port"), None);
+    });
+    assert!(said.starts_with("gw.toml:1: token: damaged\n"), "{said}");
+    assert!(said.lines().count() == 4 && !said.contains("hunter2"), "{said}");
+}
+
+#[test]
+fn syntax_errors_do_not_quote_the_file() {
+    for text in ["a = hunter2", "a = \"hunter2", "hunter2", "a = 'x' hunter2", "a = \"\\hunter2\""]
+    {
+        let said = ConfigReader::parse("gw.toml", text).unwrap_err().to_string();
+        assert!(!said.contains("unter2"), "{said}");
+    }
+}
+
+#[test]
+fn a_byte_order_mark_and_crlf_are_accepted() {
+    let said = report("\u{feff}a = 1\r\nb = 'x'\r\n", |top| {
+        assert_eq!((top.optional::<u8>("a"), top.optional::<u8>("b")), (Some(1), None));
+    });
+    assert_eq!(said, "gw.toml:2: b = 'x': expected an integer from 0 to 255");
+}
+
+#[test]
 fn conflicting_settings_are_rejected_with_their_line() {
     let said = report("\nmin = 5\nmax = 3\n", |top| {
         if top.or("min", 0) > top.or("max", 0) {

@@ -173,7 +173,7 @@ fn every_invalid_setting_is_reported() {
             "give either a token or join-with, not both",
         ),
         ("pin = \"iad\"", "`causeway ca pin` prints it"),
-        ("token = \"cwl1_secret\"", "join token: this is not a join token"),
+        ("token = \"cwl1_secret\"", "token: this is not a join token"),
         (
             "[limits]\nmax-connections = 0",
             "limits.max-connections = 0: expected an integer from 1 to 1000000",

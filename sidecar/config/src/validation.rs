@@ -55,8 +55,7 @@ fn check_token(file: &ConfigSection, config: &SidecarConfig) {
     }
     if let Some(Err(error)) = config.token.as_ref().map(|token| token.expose().parse::<JoinToken>())
     {
-        // not reported under the real key, which would print the secret value
-        file.reject("join token", error.to_string());
+        file.reject("token", error.to_string());
     }
 }
 

@@ -56,8 +56,7 @@ settings! {
         /// SHA-256 of the trust domain].
         pub cluster_id: Option<ClusterId> = optional("N"),
         /// The join token for an additional gateway, from `causeway token create --role gateway`.
-        pub(super) join: Option<Secret<String>> =
-            secret("TOKEN").read_with(|top, key| Some(top.flag(key).or_else(|| top.secret(key)))),
+        pub(super) join: Option<Secret<String>> = secret("TOKEN"),
         /// A file with the join token, or - for standard input; keeps the token hidden from other
         /// users of this host.
         pub join_file: Option<PathBuf> = path("FILE").conflicts_with("join"),

@@ -73,6 +73,8 @@ fn a_mistake_is_reported_with_its_origin_and_remedy() {
         ("\noutside = refuse", "line 2: not valid TOML"),
         ("log = 'debgu'", "log = \"debgu\""),
         ("token = 's3cret'", "token: the injector determines"),
+        ("otlp-header = { a = 's3cret$$' }", "otlp-header.a: expected no $$"),
+        ("otlp-endpoint = 'http://a:s3cret$$@b'", "otlp-endpoint: expected no $$"),
         ("otlp-header = 'a=s3cret$$'", "otlp-header: expected no $$"),
         ("inbound.plaintext = 'ignore'", "exclude-inbound-ports"),
         ("issuer-ca-file = '/ca.pem'", "expected /etc/causeway/secrets/SECRET/KEY"),

@@ -70,7 +70,8 @@ fn substitute(key: &str, value: &mut Value, problems: &mut Vec<String>) {
                 text.replace("[$(HOST_IP)]", "[2001:db8::1]").replace("$(HOST_IP)", "192.0.2.1");
             let is_header = key == "otlp-header";
             if text.contains("$(") || text.contains("$$") {
-                let shown = if is_header { key.to_owned() } else { format!("{key} = {text:?}") };
+                let is_secret = key.starts_with("otlp-header") || text.contains(['@', '?']);
+                let shown = if is_secret { key.to_owned() } else { format!("{key} = {text:?}") };
                 problems.push(format!("{shown}: expected no $$ and no variable but $(HOST_IP)"));
             }
             if is_header {
