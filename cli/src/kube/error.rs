@@ -1,6 +1,9 @@
 //! Why a request to the Kubernetes API failed.
 
+use kube::client::AuthError;
+use kube::config::KubeconfigError;
 use kube::core::Status;
+use std::error::Error;
 
 /// A failed request.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +33,11 @@ impl KubeError {
 
     /// Describes `error` with its sources, which hold the details.
     pub(super) fn unreachable(error: impl Into<anyhow::Error>) -> Self {
-        let mut parts: Vec<String> = error.into().chain().map(ToString::to_string).collect();
+        let error: anyhow::Error = error.into();
+        if let Some(text) = error.chain().find_map(without_credentials) {
+            return Self::Unreachable(text);
+        }
+        let mut parts: Vec<String> = error.chain().map(ToString::to_string).collect();
         parts.dedup_by(|source, outer| outer.contains(source.as_str()));
         Self::Unreachable(parts.join(": "))
     }
@@ -46,12 +53,25 @@ impl From<kube::Error> for KubeError {
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Api(status) => Self::Refused(status),
-            // The error's own text includes standard output, which may hold a credential.
-            kube::Error::Auth(kube::client::AuthError::AuthExecRun { cmd, out }) => {
-                let stderr = String::from_utf8_lossy(&out.stderr);
-                Self::Unreachable(format!("credential plugin {cmd} failed: {}", stderr.trim()))
-            }
             other => Self::unreachable(other),
         }
+    }
+}
+
+/// Describes the errors whose own text quotes a kubeconfig or a plugin's standard output.
+fn without_credentials(error: &(dyn Error + 'static)) -> Option<String> {
+    if let Some(KubeconfigError::Parse(cause)) = error.downcast_ref::<KubeconfigError>() {
+        let line = cause.location().map(|at| format!(" at line {}", at.line()));
+        return Some(format!("cannot parse the kubeconfig{}", line.unwrap_or_default()));
+    }
+    match error.downcast_ref::<AuthError>()? {
+        AuthError::AuthExecRun { cmd, out } => {
+            let stderr = String::from_utf8_lossy(&out.stderr);
+            Some(format!("credential plugin {cmd} failed: {}", stderr.trim()))
+        }
+        AuthError::AuthExecParse(_) => {
+            Some("the credential plugin's output is not an ExecCredential".to_owned())
+        }
+        _ => None,
     }
 }

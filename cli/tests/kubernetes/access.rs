@@ -39,6 +39,7 @@ fn assert_status_fails(command: &mut Command, expected: &str) {
     let output = command.args(["status", "--kube-context", "phx"]).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(1) && stderr.contains(expected), "{stderr}");
+    assert!(!stderr.contains("hunter2"), "{stderr}");
 }
 
 #[test]
@@ -66,6 +67,18 @@ fn a_credential_plugin_supplies_the_token() {
     assert_status_fails(&mut server.command(), LISTED);
     server.user = plugin("echo log in first >&2; exit 1");
     assert_status_fails(&mut server.command(), "plugin /bin/sh failed: log in first");
+}
+
+#[test]
+fn errors_quote_neither_the_kubeconfig_nor_the_output_of_a_plugin() {
+    let mut server = MockApiServer::start(&[]);
+    let script = r#"echo '{"status": {"token": "hunter2"'"#;
+    server.user = json!({ "exec": { "command": "/bin/sh", "args": ["-c", script] } });
+    assert_status_fails(&mut server.command(), "not an ExecCredential");
+    let mut command = server.command();
+    let misaligned = "users:\n- name: phx\n  user:\n    token: hunter2\n   x: [\n";
+    std::fs::write(server.dir.path().join("user"), misaligned).unwrap();
+    assert_status_fails(&mut command, "cannot parse the kubeconfig at line 5");
 }
 
 #[test]
