@@ -11,25 +11,27 @@ use std::time::Duration;
 /// disk.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How late a heartbeat or its reply may be before it counts as missed.
+const HEARTBEAT_MARGIN: Duration = Duration::from_millis(40);
+
 /// Raft timing. All members of a group use the same heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftTiming {
-    /// The leader's heartbeat interval, after which it also repeats a call. Default: 75 ms.
+    /// The leader's heartbeat interval, within which it also repeats a call. Default: 110 ms.
     pub heartbeat: Duration,
-    /// Minimum time from the end of a leader's lease to an election. Must exceed the heartbeat
-    /// interval. Default: 150 ms.
+    /// Minimum time from the end of a leader's lease to an election, and between elections. Must
+    /// exceed the heartbeat interval. Default: 225 ms.
     pub election_min: Duration,
     /// Maximum election timeout, and the length of the leader's lease, during which no other node
-    /// is elected. A dead leader is usually replaced after 1.5 times this, and at most after twice
-    /// this plus a heartbeat. Default: 300 ms.
+    /// is elected. A dead leader is replaced after about twice this. Default: 300 ms.
     pub election_max: Duration,
 }
 
 impl Default for RaftTiming {
     fn default() -> Self {
         Self {
-            heartbeat: Duration::from_millis(75),
-            election_min: Duration::from_millis(150),
+            heartbeat: Duration::from_millis(110),
+            election_min: Duration::from_millis(225),
             election_max: Duration::from_millis(300),
         }
     }
@@ -48,11 +50,16 @@ impl RaftTiming {
         }
     }
 
+    /// The silence after which a heartbeat has been missed.
+    pub(crate) fn heartbeat_timeout(&self) -> Duration {
+        self.heartbeat + HEARTBEAT_MARGIN
+    }
+
     /// Worst-case election time when a majority is available. After this, the group is reported as
     /// having no leader.
     pub(crate) fn leaderless_timeout(&self) -> Duration {
         // the lease, one election timeout, and another in case the first candidate's log was behind
-        self.election_max * 3 + self.heartbeat * 2
+        self.election_max * 3 + self.heartbeat_timeout()
     }
 }
 

@@ -151,7 +151,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<AppendResult<TypeConfig>> {
-        let (term, timeout) = (rpc.vote.leader_id.term, option.hard_ttl());
+        // ends before the next heartbeat is due: one that is sent late renews less of the lease
+        let (term, timeout) = (rpc.vote.leader_id.term, option.soft_ttl());
         let last = rpc.entries.last().map(|entry| entry.log_id.into());
         let record =
             |entry| encode_record(RecordKind::Entry, &LogEntry::from(entry)).map(Bytes::from);

@@ -11,6 +11,7 @@ mod full_disk;
 mod group;
 mod hostile;
 mod joint_consensus;
+mod leadership;
 mod mesh;
 mod single;
 mod voting;

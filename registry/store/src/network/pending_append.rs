@@ -1,6 +1,6 @@
 //! Accepts late replies to append-entries calls.
 //!
-//! A call is abandoned and repeated after one heartbeat interval, so that a lost one does not cause
+//! A call is abandoned and repeated within a heartbeat interval, so that a lost one does not cause
 //! an election. If replies always took longer, nothing would be committed. The oldest call
 //! therefore stays open, and its reply also answers the repetitions. This makes openraft's record
 //! of the last acknowledgment too recent, so reads must not rely on it: see `leadership_check`.

@@ -174,7 +174,7 @@ impl Registry {
 
     /// Whether `leader` was seen recently enough to skip the ping.
     pub(crate) fn leader_seen_recently(&self, leader: NodeId) -> bool {
-        self.leader_seen_within(leader, self.inner.timing.heartbeat * 2)
+        self.leader_seen_within(leader, self.inner.timing.heartbeat_timeout())
     }
 
     /// Builds the no-leader error, counting the voters that respond.

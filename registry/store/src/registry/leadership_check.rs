@@ -23,7 +23,7 @@ impl Registry {
     /// A leader does not notice losing its quorum, so confirm it before appending to the log.
     pub(super) async fn check_majority(&self, deadline: Instant) -> Result<(), LeaderError> {
         let answered = self.metrics().last_quorum_acked.map(|at| at.elapsed());
-        if answered.is_some_and(|time| time <= self.inner.timing.heartbeat * 2) {
+        if answered.is_some_and(|time| time <= self.inner.timing.heartbeat_timeout()) {
             return Ok(());
         }
         self.confirm_leadership(deadline).await.map(drop)

@@ -2,6 +2,7 @@
 
 use super::Registry;
 use super::leader_requests::POLL_INTERVAL;
+use super::leadership_check::CONFIRM_TIMEOUT;
 use crate::member::RaftMember;
 use crate::message::{LeaderError, LeaderRequest, MemberChange};
 use crate::propose::ProposeError;
@@ -9,7 +10,7 @@ use crate::status::MemberStatus;
 use crate::voters::{MAX_VOTER_LAG, VoterCandidate, choose_voters, voters_after_removal};
 use causeway_model::{GatewayRole, NodeId};
 use openraft::ChangeMembers;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, RaftError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -147,7 +148,7 @@ impl Registry {
     }
 
     /// Applies a membership change as the leader.
-    pub(super) async fn change_members(
+    pub(crate) async fn change_members(
         &self,
         change: &MemberChange,
         deadline: Instant,
@@ -308,6 +309,16 @@ impl Registry {
         }
     }
 
+    /// Whether the only vote is committed to this node's database. A node that lost its disk and
+    /// replays the log also finds the votes that it had before.
+    pub(super) fn holds_only_vote(&self) -> bool {
+        let (me, disk) = (self.inner.node, Some(self.inner.disk.id()));
+        let committed = self.metrics().committed_membership_config.clone();
+        committed.membership().voter_ids().eq([me.0])
+            && self.is_sole_voter()
+            && self.member(me) == Some(RaftMember { disk })
+    }
+
     fn member(&self, node: NodeId) -> Option<RaftMember> {
         self.group().membership().get_node(&node.0).copied()
     }
@@ -318,6 +329,7 @@ impl Registry {
         change: ChangeMembers<u64, RaftMember>,
         deadline: Instant,
     ) -> Result<(), LeaderError> {
+        let give_up = deadline.min(Instant::now() + CONFIRM_TIMEOUT);
         loop {
             let changed =
                 timeout_at(deadline, self.inner.raft.change_membership(change.clone(), true)).await;
@@ -327,9 +339,19 @@ impl Registry {
             };
             match changed {
                 Ok(_) => return Ok(()),
-                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                    return Err(LeaderError::NotLeader);
+                // slow voters renew the lease with their next reply
+                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal)))
+                    if refusal.reason == ForwardReason::LeaseExpired
+                        && Instant::now() + POLL_INTERVAL < give_up =>
+                {
+                    sleep(POLL_INTERVAL).await;
                 }
+                // membership changes are idempotent, so the next leader can repeat this one
+                Err(RaftError::APIError(
+                    ClientWriteError::ForwardToLeader(_)
+                    | ClientWriteError::LogEntryDiscarded(_)
+                    | ClientWriteError::PreconditionFailed(_),
+                )) => return Err(LeaderError::NotLeader),
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::InProgress(_)
                     | ChangeMembershipError::UncommittedLeaderLog(_),

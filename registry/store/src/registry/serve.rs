@@ -115,14 +115,7 @@ impl Registry {
         if !matches!(appended, AppendOutcome::HigherVote(_)) {
             self.record_leader_seen(from);
             // a leader of release 0.1 that gave up the only vote expects to be replaced
-            if self
-                .metrics()
-                .committed_membership_config
-                .membership()
-                .voter_ids()
-                .eq([self.inner.node.0])
-                && self.is_sole_voter()
-            {
+            if self.holds_only_vote() {
                 self.inner.raft.trigger().elect(false).await.map_err(|_| self.stopped_error())?;
             }
         }

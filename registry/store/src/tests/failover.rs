@@ -221,7 +221,7 @@ async fn a_member_far_behind_gets_a_snapshot() {
 async fn replies_that_are_slower_than_the_heartbeat_count() {
     let group = Voters::new(3).await;
     group.caught_up().await;
-    *group.mesh.delay.lock().unwrap() = Duration::from_millis(110);
+    *group.mesh.delay.lock().unwrap() = Duration::from_millis(150);
     group.node(1).current().await.unwrap();
     let writers = [1, 2].map(|node| Writer::start(group.node(node)));
     for writer in writers {

@@ -40,6 +40,8 @@ pub(super) struct Mesh {
     pub(super) delay: Mutex<Duration>,
     /// The nodes that refuse transfer requests, as release 0.1 does.
     pub(super) without_transfer: Mutex<BTreeSet<NodeId>>,
+    /// The number of calls so far.
+    pub(super) calls: Mutex<usize>,
     /// The methods that each node has called.
     pub(super) seen: Mutex<HashSet<(NodeId, RegistryMethod)>>,
 }
@@ -61,6 +63,7 @@ impl RaftTransport for Port {
         assert!(body.len() <= MAX_BODY, "{method:?} of {} bytes", body.len());
         let (from, mesh) = (self.from, self.mesh.clone());
         Box::pin(async move {
+            *mesh.calls.lock().unwrap() += 1;
             mesh.seen.lock().unwrap().insert((from, method));
             let is_transfer = method == RegistryMethod::Elect && body.len() > 1;
             if is_transfer && mesh.without_transfer.lock().unwrap().contains(&to) {
