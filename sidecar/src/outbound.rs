@@ -72,7 +72,7 @@ use error::{OpenAttemptError, client_gone};
 use http::RequestProxy;
 use late_detection::{open_unless_http, refuse_unless_http, wait_for_first_bytes};
 use open_stream::{StreamConnector, check_reply, first_frames, send_until_reply};
-use opener::{EarlyData, MAX_REPLAY_BYTES, StreamOpener};
+use opener::{MAX_REPLAY_BYTES, OptimisticData, StreamOpener};
 use protocol_detection::{ProtocolCell, classify, classify_by_port};
 use socket2::SockRef;
 use std::future::pending;
@@ -389,7 +389,7 @@ impl<'a> TcpOpener<'a> {
     }
 }
 
-impl EarlyData for TcpOpener<'_> {
+impl OptimisticData for TcpOpener<'_> {
     type Writer = DataSendStream;
     type Chunks = Option<Bytes>;
 

@@ -11,8 +11,8 @@ use causeway_presence::PresenceMessage;
 use causeway_runtime::Backoff;
 use causeway_transport::gateway::GatewayEndpoint;
 use causeway_transport::{
-    Connection, FrameWriter, RaceError, close, close_reason_text, is_revoked_close, peer_identity,
-    race_connect,
+    Connection, FrameWriter, HappyEyeballsError, close, close_reason_text, is_revoked_close,
+    peer_identity, race_connect,
 };
 use causeway_wire::peer::{PeerHello, PeerMessage, Presence};
 use causeway_wire::view::VersionInfo;
@@ -95,7 +95,7 @@ async fn connect_any(
     endpoint: &GatewayEndpoint,
     gateway: &GatewayFacts,
     observed: Option<SocketAddr>,
-) -> Result<Connection, RaceError> {
+) -> Result<Connection, HappyEyeballsError> {
     let mut addrs: Vec<SocketAddr> = observed.into_iter().collect();
     for addr in cluster_addrs(gateway).await {
         if !addrs.contains(&addr) {

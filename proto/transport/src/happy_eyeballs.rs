@@ -15,7 +15,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Why the connection to one target failed.
 #[derive(Debug, thiserror::Error)]
-pub enum RaceAttemptError {
+pub enum HandshakeAttemptError {
     /// The attempt could not be started.
     #[error("{0}")]
     NotStarted(String),
@@ -30,12 +30,12 @@ pub enum RaceAttemptError {
 /// No address could be connected to.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", describe(.attempts))]
-pub struct RaceError {
+pub struct HappyEyeballsError {
     /// The failure at each address.
-    pub attempts: Vec<(SocketAddr, RaceAttemptError)>,
+    pub attempts: Vec<(SocketAddr, HandshakeAttemptError)>,
 }
 
-fn describe(attempts: &[(SocketAddr, RaceAttemptError)]) -> String {
+fn describe(attempts: &[(SocketAddr, HandshakeAttemptError)]) -> String {
     if attempts.is_empty() {
         return "no address to connect to".to_owned();
     }
@@ -66,7 +66,7 @@ pub async fn race_targets<T: Send + 'static, E: Display>(
     attempt_delay: Duration,
     attempt_timeout: Duration,
     connect: impl Fn(&T) -> Result<Connecting, E>,
-) -> Result<(T, Connection), Vec<(T, RaceAttemptError)>> {
+) -> Result<(T, Connection), Vec<(T, HandshakeAttemptError)>> {
     let (mut attempts, mut waiting, mut causes) = (JoinSet::new(), targets.into_iter(), Vec::new());
     loop {
         match waiting.next().map(|target| (connect(&target), target)) {
@@ -74,7 +74,7 @@ pub async fn race_targets<T: Send + 'static, E: Display>(
                 attempts.spawn(async move { (target, timeout(attempt_timeout, connecting).await) });
             }
             Some((Err(error), target)) => {
-                causes.push((target, RaceAttemptError::NotStarted(error.to_string())));
+                causes.push((target, HandshakeAttemptError::NotStarted(error.to_string())));
                 continue;
             }
             None if attempts.is_empty() => return Err(causes),
@@ -84,8 +84,8 @@ pub async fn race_targets<T: Send + 'static, E: Display>(
             Some(Ok((target, ended))) = attempts.join_next() => {
                 let cause = match ended {
                     Ok(Ok(connection)) => return Ok((target, connection)),
-                    Ok(Err(error)) => RaceAttemptError::Closed(error),
-                    Err(_) => RaceAttemptError::Timeout(attempt_timeout),
+                    Ok(Err(error)) => HandshakeAttemptError::Closed(error),
+                    Err(_) => HandshakeAttemptError::Timeout(attempt_timeout),
                 };
                 causes.push((target, cause));
             }
@@ -103,9 +103,9 @@ pub async fn race_connect<E: Display>(
     addrs: Vec<SocketAddr>,
     attempt_timeout: Duration,
     connect: impl Fn(SocketAddr) -> Result<Connecting, E>,
-) -> Result<Connection, RaceError> {
+) -> Result<Connection, HappyEyeballsError> {
     match race_targets(addrs, ATTEMPT_DELAY, attempt_timeout, move |addr| connect(*addr)).await {
         Ok((_, connection)) => Ok(connection),
-        Err(attempts) => Err(RaceError { attempts }),
+        Err(attempts) => Err(HappyEyeballsError { attempts }),
     }
 }

@@ -42,7 +42,9 @@ pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, Overla
 pub use error::{ConnectError, FrameError, PeerError};
 pub use flow_control::{FlowControl, WindowBudget};
 pub use frames::{FrameReader, FrameSource, FrameWriter, read_frame};
-pub use happy_eyeballs::{RaceAttemptError, RaceError, race_connect, race_targets, resolve};
+pub use happy_eyeballs::{
+    HandshakeAttemptError, HappyEyeballsError, race_connect, race_targets, resolve,
+};
 pub use metrics::OverlayMetrics;
 pub use overlay::{
     GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, OverlayAttachment, OverlayGateway,

@@ -10,7 +10,7 @@ use causeway_identity::{
 };
 use causeway_model::{NodeId, SpiffeId};
 use causeway_transport::{
-    BootstrapEndpoint, RaceAttemptError, TlsRefusal, TlsRefusalCause, TransportSettings,
+    BootstrapEndpoint, HandshakeAttemptError, TlsRefusal, TlsRefusalCause, TransportSettings,
     race_connect, tls_refusal,
 };
 use causeway_wire::alpn;
@@ -92,7 +92,7 @@ async fn a_refused_handshake_names_the_side_and_the_cause() {
             // The server checks the client after the client's handshake has completed.
             Ok(connection) => tls_refusal(&timeout(limit, connection.closed()).await.unwrap()),
             Err(error) => match &error.attempts[..] {
-                [(_, RaceAttemptError::Closed(error))] => tls_refusal(error),
+                [(_, HandshakeAttemptError::Closed(error))] => tls_refusal(error),
                 _ => None,
             },
         }

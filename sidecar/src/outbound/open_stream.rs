@@ -7,7 +7,7 @@ use super::endpoint_selection::{EndpointPicker, PeerAccess};
 use super::error::{
     OpenAttemptError, OutboundError, connection_lost, is_retryable_refusal, unresponsive,
 };
-use super::opener::{EarlyData, StreamOpener};
+use super::opener::{OptimisticData, StreamOpener};
 use super::pool::PeerPool;
 use super::unresponsive_cluster::ClusterFailover;
 use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
@@ -338,7 +338,7 @@ type StreamReply = Result<DataMessage, FrameError>;
 
 /// Sends `rest` and further early data until the `reply` arrives. Unsent data stays in `rest`.
 /// Fails if `abandon` becomes suspect while the data is still repeatable.
-pub(super) async fn send_until_reply<D: EarlyData>(
+pub(super) async fn send_until_reply<D: OptimisticData>(
     data: &mut D,
     writer: &mut D::Writer,
     rest: &mut Vec<Bytes>,

@@ -65,7 +65,7 @@ pub(crate) trait StreamOpener: Send {
 }
 
 /// Application data that follows the stream header without waiting for the peer's reply.
-pub(super) trait EarlyData: Send {
+pub(super) trait OptimisticData: Send {
     /// The sending half of the stream.
     type Writer: Send;
     /// The result of one read.

@@ -5,7 +5,7 @@
 
 use crate::histogram::{BucketCounts, CONNECT_SECONDS, DURATION_SECONDS};
 use crate::open::CallerTraffic;
-use crate::pair_slots::{BorrowedPair, LabeledPair, PairEntry, PairPosition};
+use crate::pair_slots::{LabeledPair, LabeledPairRef, PairEntry, PairPosition};
 use crate::record::{TrafficKind, TrafficParties, micros};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,8 +59,8 @@ impl CallerCounts {
 
 /// The key of the totals for `parties`. Its peer is the caller on both sides, and its protocol only
 /// tells requests from connections.
-pub(crate) fn caller_key<'a>(parties: &TrafficParties<'a>) -> BorrowedPair<'a> {
+pub(crate) fn caller_key<'a>(parties: &TrafficParties<'a>) -> LabeledPairRef<'a> {
     let protocol = if parties.kind == TrafficKind::Connection { "tcp" } else { "http" };
     let (service, peer) = (parties.known_service(), parties.caller);
-    BorrowedPair { service, peer, ..BorrowedPair::unnamed(parties.side, protocol) }
+    LabeledPairRef { service, peer, ..LabeledPairRef::unnamed(parties.side, protocol) }
 }

@@ -21,7 +21,7 @@ pub(crate) struct LabeledPair {
 }
 
 impl LabeledPair {
-    fn new(key: BorrowedPair<'_>) -> Self {
+    fn new(key: LabeledPairRef<'_>) -> Self {
         Self {
             side: key.side,
             protocol: key.protocol,
@@ -34,7 +34,7 @@ impl LabeledPair {
         }
     }
 
-    fn includes(&self, key: BorrowedPair<'_>) -> bool {
+    fn includes(&self, key: LabeledPairRef<'_>) -> bool {
         (self.side == key.side && self.protocol == key.protocol)
             && (self.is_overflow
                 || self.service.as_ref() == key.service
@@ -51,7 +51,7 @@ impl LabeledPair {
 
 /// A borrowed [`LabeledPair`].
 #[derive(Clone, Copy, Hash)]
-pub(crate) struct BorrowedPair<'a> {
+pub(crate) struct LabeledPairRef<'a> {
     pub(crate) side: ObservedBy,
     pub(crate) protocol: &'static str,
     pub(crate) service: Option<&'a ServiceName>,
@@ -60,7 +60,7 @@ pub(crate) struct BorrowedPair<'a> {
     pub(crate) peer_owner_and_version: (&'a str, &'a str),
 }
 
-impl BorrowedPair<'_> {
+impl LabeledPairRef<'_> {
     /// A key without names.
     pub(crate) fn unnamed(side: ObservedBy, protocol: &'static str) -> Self {
         let (service, peer, peer_locality, peer_owner_and_version) = Default::default();
@@ -104,7 +104,7 @@ impl<E> Default for PairSlots<E> {
 
 impl<E: PairEntry> PairSlots<E> {
     /// The entry for `key`, which is added if there is room.
-    pub(crate) fn get(&mut self, key: BorrowedPair<'_>) -> &mut E {
+    pub(crate) fn get(&mut self, key: LabeledPairRef<'_>) -> &mut E {
         let hash = FxBuildHasher.hash_one(key);
         let entry = if self.labeled.len() < E::LIMIT {
             let new = || Box::new(E::new(LabeledPair::new(key), PairPosition::Labeled(hash)));
@@ -120,14 +120,14 @@ impl<E: PairEntry> PairSlots<E> {
     }
 
     /// The `other` entry for the side and protocol of `key`.
-    pub(crate) fn other(&mut self, key: BorrowedPair<'_>) -> &mut E {
+    pub(crate) fn other(&mut self, key: LabeledPairRef<'_>) -> &mut E {
         Self::other_in(&mut self.overflow, key)
     }
 
-    fn other_in<'a>(overflow: &'a mut Vec<E>, key: BorrowedPair<'_>) -> &'a mut E {
+    fn other_in<'a>(overflow: &'a mut Vec<E>, key: LabeledPairRef<'_>) -> &'a mut E {
         let at = overflow.iter().position(|entry| entry.key().includes(key));
         let at = at.unwrap_or_else(|| {
-            let unnamed = LabeledPair::new(BorrowedPair::unnamed(key.side, key.protocol));
+            let unnamed = LabeledPair::new(LabeledPairRef::unnamed(key.side, key.protocol));
             let (key, at) = (LabeledPair { is_overflow: true, ..unnamed }, overflow.len());
             overflow.push(E::new(key, PairPosition::Overflow(at)));
             at

@@ -4,7 +4,7 @@ use crate::callers::{CallerCounts, caller_key};
 use crate::failure_reason::FailureReason;
 use crate::histogram::{BucketCounts, ISTIO_BYTES, ISTIO_MILLISECONDS, RESPONSE_SECONDS};
 use crate::open::{CallerTraffic, LiveCounts};
-use crate::pair_slots::{BorrowedPair, LabeledPair, PairEntry, PairPosition, PairSlots};
+use crate::pair_slots::{LabeledPair, LabeledPairRef, PairEntry, PairPosition, PairSlots};
 use crate::record::{TrafficKind, TrafficParties, TrafficRecord, micros};
 use causeway_model::Locality;
 use std::collections::BTreeMap;
@@ -26,8 +26,8 @@ pub(crate) const OTHER: &str = "other";
 pub(crate) const UNKNOWN: &str = "unknown";
 
 /// The key with all labels of `parties`.
-fn detailed_key<'a>(parties: &TrafficParties<'a>) -> BorrowedPair<'a> {
-    BorrowedPair {
+fn detailed_key<'a>(parties: &TrafficParties<'a>) -> LabeledPairRef<'a> {
+    LabeledPairRef {
         side: parties.side,
         protocol: parties.protocol_name(),
         service: parties.known_service(),

@@ -1,8 +1,8 @@
 //! Why a gateway of a linked cluster could not be dialed.
 
 use causeway_transport::{
-    ConnectionError, RaceAttemptError, RaceError, TlsRefusal, TlsRefusalCause, close_reason,
-    tls_refusal,
+    ConnectionError, HandshakeAttemptError, HappyEyeballsError, TlsRefusal, TlsRefusalCause,
+    close_reason, tls_refusal,
 };
 use causeway_wire::CloseCode;
 use std::fmt::Display;
@@ -57,11 +57,11 @@ impl From<&ConnectionError> for LinkDialFault {
     }
 }
 
-impl From<RaceError> for LinkDialFailure {
-    fn from(error: RaceError) -> Self {
+impl From<HappyEyeballsError> for LinkDialFailure {
+    fn from(error: HappyEyeballsError) -> Self {
         let faults = error.attempts.iter().filter_map(|(_, cause)| match cause {
-            RaceAttemptError::Closed(closed) => Some(LinkDialFault::from(closed)),
-            RaceAttemptError::NotStarted(_) | RaceAttemptError::Timeout(_) => None,
+            HandshakeAttemptError::Closed(closed) => Some(LinkDialFault::from(closed)),
+            HandshakeAttemptError::NotStarted(_) | HandshakeAttemptError::Timeout(_) => None,
         });
         Self::new(faults.min().unwrap_or(LinkDialFault::Unknown), &error)
     }
@@ -89,10 +89,10 @@ mod tests {
     fn the_most_conclusive_attempt_decides_whatever_the_messages_say() {
         let addr = "192.0.2.1:7443".parse().unwrap();
         let attempts = vec![
-            (addr, RaceAttemptError::NotStarted("not-linked".to_owned())),
-            (addr, RaceAttemptError::Timeout(Duration::from_secs(3))),
+            (addr, HandshakeAttemptError::NotStarted("not-linked".to_owned())),
+            (addr, HandshakeAttemptError::Timeout(Duration::from_secs(3))),
         ];
-        let direct = LinkDialFailure::from(RaceError { attempts });
+        let direct = LinkDialFailure::from(HappyEyeballsError { attempts });
         assert_eq!(direct.fault, LinkDialFault::Unknown);
         let all = direct.merge(LinkDialFailure::new(LinkDialFault::Proxy, "407"));
         let text = "192.0.2.1:7443: not-linked; 192.0.2.1:7443: no answer within 3 s; 407";

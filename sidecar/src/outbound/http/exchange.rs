@@ -16,7 +16,7 @@ use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::outbound::dial::EarlyUse;
 use crate::outbound::error::{OpenAttemptError, OutboundError, client_gone};
 use crate::outbound::open_stream::{StreamConnector, check_reply, first_frames, send_until_reply};
-use crate::outbound::opener::{EarlyData, MAX_REPLAY_BYTES, StreamOpener};
+use crate::outbound::opener::{MAX_REPLAY_BYTES, OptimisticData, StreamOpener};
 use crate::peer::{PeerTarget, StreamLease};
 use crate::quic_stream::StreamHalves;
 use crate::routing::{BackendPermit, OutboundRoute};
@@ -225,7 +225,7 @@ impl RequestOpener {
     }
 }
 
-impl EarlyData for RequestOpener {
+impl OptimisticData for RequestOpener {
     type Writer = MessageWriter;
     type Chunks = Vec<Bytes>;
 

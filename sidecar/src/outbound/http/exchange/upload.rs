@@ -7,7 +7,7 @@ use super::{
 use crate::access_log::{AccessLogEntry, ByteMeter};
 use crate::outbound::error::{OpenAttemptError, OutboundError};
 use crate::outbound::http::response_error::response_error;
-use crate::outbound::opener::{EarlyData, MAX_REPLAY_BYTES};
+use crate::outbound::opener::{MAX_REPLAY_BYTES, OptimisticData};
 use bytes::Bytes;
 use causeway_http::{MessageReadError, MessageWriter, ResponseHead};
 use causeway_wire::CloseCode;
