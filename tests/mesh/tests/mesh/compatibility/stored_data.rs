@@ -167,6 +167,11 @@ fn data_and_state_directories_open_completely() {
         gateway.restart();
     }
     stored.iad.gateways[0].wait_ready();
+    // names are not stored: each gateway reports its own
+    wait_until(SOON, "all gateways have a name", || {
+        let gateways = cli_json(&new.mesh, "iad", "gateways");
+        gateways.as_array().unwrap().iter().all(|gateway| gateway["name"].is_string())
+    });
     assert_same_catalog(&before, &new.mesh, &CATALOG);
 
     // neither sidecar can join again: the token is used up, and the service account is gone
