@@ -167,7 +167,7 @@ fn data_and_state_directories_open_completely() {
         gateway.restart();
     }
     stored.iad.gateways[0].wait_ready();
-    // names are not stored: each gateway reports its own
+    // a forwarder's name is not stored: it sends the name after connecting
     wait_until(SOON, "all gateways have a name", || {
         let gateways = cli_json(&new.mesh, "iad", "gateways");
         gateways.as_array().unwrap().iter().all(|gateway| gateway["name"].is_string())
