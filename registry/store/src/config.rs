@@ -119,6 +119,8 @@ impl StoreConfig {
             allow_log_reversion: Some(true),
             // a restarted leader that campaigns at once can depose its successor
             enable_leader_restore: Some(false),
+            // until this database has a vote
+            enable_elect: false,
             ..Config::default()
         };
         config.validate().map_err(|error| StoreError::Config { cause: error.to_string() })

@@ -22,6 +22,15 @@ pub(crate) struct DatabaseOwner {
     pub(crate) disk: DiskId,
 }
 
+impl DatabaseOwner {
+    /// Whether the node is a voter, and its vote is not bound to another database.
+    pub(crate) fn has_vote(self, group: &openraft::Membership<u64, RaftMember>) -> bool {
+        let bound = group.get_node(&self.node.0).and_then(|member| member.disk);
+        group.voter_ids().any(|voter| voter == self.node.0)
+            && bound.is_none_or(|disk| disk == self.disk)
+    }
+}
+
 /// A member of the group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RaftMember {

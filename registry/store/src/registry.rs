@@ -2,6 +2,7 @@
 //! in `members` and `transfer`, and incoming calls in `serve`.
 
 mod command_support;
+mod elections;
 mod leader_requests;
 mod leadership_check;
 mod members;
@@ -98,8 +99,7 @@ struct Inner {
     membership_lock: tokio::sync::Mutex<()>,
     /// Shared by changes in flight, and held exclusively during a leadership transfer.
     write_gate: tokio::sync::RwLock<()>,
-    /// The number of reasons not to start an election during a leadership transfer.
-    transfer_guards: Mutex<usize>,
+    elections: Mutex<elections::ElectionState>,
     /// The last leader seen, and when.
     leader_last_seen: Mutex<Option<(NodeId, Instant)>>,
     closing: Arc<AtomicBool>,
@@ -159,12 +159,13 @@ impl Registry {
                 incoming: tokio::sync::Mutex::default(),
                 membership_lock: tokio::sync::Mutex::default(),
                 write_gate: tokio::sync::RwLock::default(),
-                transfer_guards: Mutex::default(),
+                elections: Mutex::default(),
                 leader_last_seen: Mutex::new(None),
                 closing,
                 disk_mismatch: watch::Sender::new(None),
             }),
         };
+        registry.enable_elections_when_voter();
         registry.wait_started().await?;
         Ok(registry)
     }
@@ -378,7 +379,8 @@ impl Registry {
     }
 
     fn is_sole_voter(&self) -> bool {
-        self.voters() == BTreeSet::from([self.inner.node])
+        let group = self.group();
+        group.membership().voter_ids().count() == 1 && self.owner().has_vote(group.membership())
     }
 
     fn is_member(&self, node: NodeId) -> bool {

@@ -309,14 +309,10 @@ impl Registry {
         }
     }
 
-    /// Whether the only vote is committed to this node's database. A node that lost its disk and
-    /// replays the log also finds the votes that it had before.
+    /// Whether the only vote is committed to this node's database.
     pub(super) fn holds_only_vote(&self) -> bool {
-        let (me, disk) = (self.inner.node, Some(self.inner.disk.id()));
         let committed = self.metrics().committed_membership_config.clone();
-        committed.membership().voter_ids().eq([me.0])
-            && self.is_sole_voter()
-            && self.member(me) == Some(RaftMember { disk })
+        committed.membership().voter_ids().eq([self.inner.node.0]) && self.is_sole_voter()
     }
 
     fn member(&self, node: NodeId) -> Option<RaftMember> {

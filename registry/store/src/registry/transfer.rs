@@ -3,6 +3,7 @@
 //! If the successor does not take over, the voters elect a leader as if this one had died.
 
 use super::Registry;
+use super::elections::ElectionPause;
 use super::leader_requests::POLL_INTERVAL;
 use crate::propose::ProposeError;
 use causeway_model::NodeId;
@@ -13,26 +14,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// Timeout for a leadership transfer, in addition to the lease.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(650);
 
-/// Keeps this node's election timer from interrupting a transfer, until all guards are dropped.
-struct TransferGuard(Registry);
-
-impl TransferGuard {
-    fn new(registry: &Registry) -> Self {
-        let mut guards = registry.inner.transfer_guards.lock();
-        *guards += 1;
-        registry.inner.raft.runtime_config().elect(false);
-        Self(registry.clone())
-    }
-}
-
-impl Drop for TransferGuard {
-    fn drop(&mut self) {
-        let mut guards = self.0.inner.transfer_guards.lock();
-        *guards -= 1;
-        self.0.inner.raft.runtime_config().elect(*guards == 0);
-    }
-}
-
 impl Registry {
     /// Gives the successor of `leader` time to win. Storing the votes can take longer than an
     /// election timeout on a busy host, and another election would discard them.
@@ -40,7 +21,7 @@ impl Registry {
         if self.metrics().current_leader != Some(leader.0) {
             return;
         }
-        let (guard, until) = (TransferGuard::new(self), Instant::now() + TRANSFER_TIMEOUT);
+        let (guard, until) = (ElectionPause::new(self), Instant::now() + TRANSFER_TIMEOUT);
         tokio::spawn(async move {
             let _ = timeout_at(until, guard.0.wait_for_other_leader(leader)).await;
             drop(guard);
@@ -90,7 +71,7 @@ impl Registry {
         })
         .await?;
         tracing::info!(to = %successor, "transferring registry leadership");
-        let _guard = TransferGuard::new(self);
+        let _guard = ElectionPause::new(self);
         let started = self.inner.raft.trigger().transfer_leader(successor.0).await;
         started.map_err(|_| ProposeError::failed(self.stop_cause()))?;
         self.wait_for_other_leader(self.inner.node).await

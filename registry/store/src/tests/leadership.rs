@@ -74,6 +74,17 @@ async fn replicate(registry: &Registry, entries: &[LogEntry]) -> AppendReply {
     decode(&reply.await.unwrap()).unwrap()
 }
 
+/// A log in which node 1 is the only voter, with its database or with a lost one.
+async fn log_of_only_voter(registry: &Registry, is_lost: bool) -> [LogEntry; 1] {
+    let own = replicate(registry, &[]).await.disk;
+    let member = RaftMember { disk: Some(if is_lost { DiskId(!own.0) } else { own }) };
+    let members = StoredMembers { voters: vec![[1].into()], all: [(1, member)].into() };
+    [LogEntry::from(RaftEntry {
+        log_id: EntryId { term: 9, node: 2, index: 0 }.into(),
+        payload: EntryPayload::Membership(members.into()),
+    })]
+}
+
 #[tokio::test]
 async fn the_only_voter_takes_over_unless_the_vote_belongs_to_a_lost_disk() {
     for is_lost in [false, true] {
@@ -81,19 +92,32 @@ async fn the_only_voter_takes_over_unless_the_vote_belongs_to_a_lost_disk() {
         let timing = RaftTiming::with_election_timeout(SOON);
         let config = StoreConfig { timing, ..StoreConfig::new(dir.path(), NodeId(1)) };
         let registry = mesh.open_with(config).await.unwrap();
-        let own = replicate(&registry, &[]).await.disk;
-        let member = RaftMember { disk: Some(if is_lost { DiskId(!own.0) } else { own }) };
-        let members = StoredMembers { voters: vec![[1].into()], all: [(1, member)].into() };
-        let log = [LogEntry::from(RaftEntry {
-            log_id: EntryId { term: 9, node: 2, index: 0 }.into(),
-            payload: EntryPayload::Membership(members.into()),
-        })];
+        let log = log_of_only_voter(&registry, is_lost).await;
         // The node acts on a membership in a call after the one that commits it.
         for _ in 0..50 {
             replicate(&registry, &log).await;
         }
         let outcome = replicate(&registry, &log).await.appended;
         assert_eq!(outcome == AppendOutcome::All, is_lost, "{outcome:?}");
+        mesh.stop(1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_replay_does_not_use_the_vote_of_a_lost_disk() {
+    for (is_lost, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
+        let config = StoreConfig::new(dir.path(), NodeId(1));
+        let mut registry = mesh.open_with(config.clone()).await.unwrap();
+        replicate(&registry, &log_of_only_voter(&registry, is_lost).await).await;
+        if restarts {
+            mesh.stop(1).await;
+            registry = mesh.open_with(config).await.unwrap();
+        }
+        // many election timeouts on the paused clock
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let outcome = replicate(&registry, &[]).await.appended;
+        assert_eq!(outcome == AppendOutcome::All, is_lost, "restarts: {restarts}: {outcome:?}");
         mesh.stop(1).await;
     }
 }
