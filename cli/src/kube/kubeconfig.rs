@@ -14,13 +14,17 @@ use std::sync::Arc;
 
 /// Builds the client for `context`, and runs its credential plugin. Requires a runtime.
 pub(super) fn client(context: &str) -> Result<Client, KubeError> {
-    let config = load(context).map_err(KubeError::unreachable)?;
+    let mut config = load(context).map_err(KubeError::unreachable)?;
     let is_direct = config.proxy_url.is_none() && !config.accept_invalid_certs;
     let Some(roots) = config.root_cert.as_ref().filter(|_| is_direct) else {
         return Ok(Client::try_from(config)?);
     };
     // `kube` has no setting for the verifier, so assemble its layers here.
     let auth = config.auth_layer()?;
+    if auth.is_some() {
+        // The plugin returned a token, so do not run it again for a client certificate.
+        config.auth_info.exec = None;
+    }
     let mut tls = config.rustls_client_config()?;
     let verifier = ApiServerVerifier::new(roots).map_err(KubeError::unreachable)?;
     tls.dangerous().set_certificate_verifier(Arc::new(verifier));

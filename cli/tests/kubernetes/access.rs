@@ -70,6 +70,16 @@ fn a_credential_plugin_supplies_the_token() {
 }
 
 #[test]
+fn a_plugin_that_supplies_a_token_runs_once() {
+    let mut server = MockApiServer::start(&[("Bearer from-plugin", list(&[]))]);
+    let runs = server.dir.path().join("runs");
+    let script = r#"echo run >>"$0"; echo '{"status": {"token": "from-plugin"}}'"#;
+    server.user = json!({ "exec": { "command": "/bin/sh", "args": ["-c", script, runs] } });
+    assert_status_fails(&mut server.command(), LISTED);
+    assert_eq!(std::fs::read_to_string(runs).unwrap(), "run\n");
+}
+
+#[test]
 fn errors_quote_neither_the_kubeconfig_nor_the_output_of_a_plugin() {
     let mut server = MockApiServer::start(&[]);
     let script = r#"echo '{"status": {"token": "hunter2"'"#;
