@@ -5,6 +5,7 @@ use crate::error::CliError;
 use crate::output::{self, OutputClosed, labeled};
 use anyhow::Error;
 use causeway_runtime::config::mask_tokens;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::process::ExitCode;
 
 /// Prints the error and returns the exit code: 2 for a usage error, otherwise 1.
@@ -15,12 +16,28 @@ pub(crate) fn report_error(error: &Error) -> ExitCode {
 }
 
 /// Prints help or a usage error. clap does that, with its colors, unless the error quotes a token.
-pub(crate) fn report_usage(usage: clap::Error) -> ExitCode {
+pub(crate) fn report_usage(mut usage: clap::Error) -> ExitCode {
+    if std::env::args_os().any(|word| word.as_encoded_bytes().starts_with(b"--otlp-header")) {
+        mask_stray_word(&mut usage);
+    }
     let text = usage.to_string();
     if !usage.use_stderr() || mask_tokens(&text) == text {
         usage.exit();
     }
     report_error(&usage.into())
+}
+
+/// Hides an unexpected word, which may be the secret of an unquoted `authorization=Bearer SECRET`.
+fn mask_stray_word(usage: &mut clap::Error) {
+    let kind = match usage.kind() {
+        ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+        _ => ContextKind::InvalidSubcommand,
+    };
+    if usage.get(kind).is_some_and(|word| !word.to_string().starts_with('-')) {
+        usage.insert(kind, ContextValue::String("***".to_owned()));
+        let tip = "quote a value of --otlp-header that contains spaces".into();
+        usage.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
+    }
 }
 
 /// Returns the text for standard error and the exit code.
@@ -85,11 +102,23 @@ mod tests {
     }
 
     #[test]
+    fn an_unquoted_header_value_is_not_printed() {
+        use clap::Parser;
+        for command in ["gateway", "sidecar"] {
+            for (word, is_printed) in [("hunter2", false), ("--misspelled", true)] {
+                let words = ["causeway", command, "--otlp-header", "a=Bearer", word];
+                let mut usage = crate::args::CausewayCli::try_parse_from(words).err().unwrap();
+                mask_stray_word(&mut usage);
+                assert_eq!(usage.to_string().contains(word), is_printed, "{usage}");
+            }
+        }
+    }
+
+    #[test]
     fn exit_codes() {
         assert_eq!(message_and_code(&Error::new(OutputClosed)), (String::new(), 0));
         assert_eq!(message_and_code(&anyhow!("x")), ("error: x".into(), 1));
-        let usage =
-            clap::Command::new("causeway").error(clap::error::ErrorKind::ArgumentConflict, "no");
+        let usage = clap::Command::new("causeway").error(ErrorKind::ArgumentConflict, "no");
         let (text, code) = message_and_code(&usage.into());
         assert!(code == 2 && text.starts_with("error: no"), "{text}");
     }
