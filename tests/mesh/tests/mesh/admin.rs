@@ -47,7 +47,10 @@ pub(crate) fn admin_curl(
     let from = context.find("-----BEGIN").unwrap();
     let until = context.rfind("-----END CERTIFICATE-----").unwrap() + 26;
     let ca = mesh.path(&format!("{name}.pem"));
-    std::fs::write(&ca, context[from..until].trim_end().replace("\\n", "\n")).unwrap();
+    // An earlier curl may be reading the file.
+    let new = ca.with_extension("new");
+    std::fs::write(&new, context[from..until].trim_end().replace("\\n", "\n")).unwrap();
+    std::fs::rename(new, &ca).unwrap();
     let url = format!("https://{}{path}", cluster.gateways[0].admin());
     let authorization = format!("Authorization: Bearer {}", quoted("credential"));
     let mut curl = Command::new("curl");

@@ -66,7 +66,9 @@ fn a_one_way_failure_of_the_only_gateway_pair_is_named() {
     };
     let mesh = Mesh::new("diagnose-only-pair");
     let (iad, phx) = mesh.pair(1);
+    // Packets count only from addresses that have completed a probe exchange.
     wait_healthy(&mesh, "iad");
+    wait_healthy(&mesh, "phx");
 
     let (from, to) = (iad.gateways[0].ip, phx.gateways[0].ip);
     nft(&format!("add rule ip test in ip saddr {from} ip daddr {to} drop")).unwrap();
