@@ -82,14 +82,8 @@ where
 impl Http1Exchange {
     /// Whether the application got no 100 Continue and has not sent the whole body. It may then
     /// skip the body, as some clients do on reused connections, so the next bytes are ambiguous.
-    fn lacks_body(&mut self) -> bool {
-        if !self.expects_continue {
-            return false;
-        }
-        let Ok(reader) = self.returned_reader.try_recv() else { return true };
-        let (return_reader, returned_reader) = oneshot::channel();
-        self.returned_reader = returned_reader;
-        return_reader.send(reader).is_err()
+    fn lacks_body(&self) -> bool {
+        self.expects_continue && self.returned_reader.is_empty()
     }
 }
 

@@ -71,3 +71,21 @@ async fn a_connection_is_kept_unless_a_body_may_be_missing() {
     let refused = read(&mut tcp, "").await;
     assert!(refused.contains("connection: close") && refused.ends_with("/refused"), "{refused}");
 }
+
+#[tokio::test]
+async fn a_body_that_follows_an_early_response_is_discarded() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let accepted = Arc::new(listener.accept().await.unwrap().0);
+    // not spawned, so that a panic fails the test
+    let server =
+        serve(accepted, pending(), |_, _| async { Response::new(Full::new(Bytes::from("early"))) });
+    let client = async move {
+        let head = b"PUT / HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 4\r\n\r\n";
+        tcp.write_all(head).await.unwrap();
+        assert!(read(&mut tcp, "early").await.contains("connection: close"));
+        tcp.write_all(b"body").await.unwrap();
+        assert_eq!(tcp.read(&mut [0]).await.unwrap(), 0);
+    };
+    assert!(tokio::join!(server, client).0.is_none());
+}
