@@ -232,5 +232,12 @@ impl Drop for Process {
             eprintln!("---- {} (pid {}, {exit:?}) ----\n{said}", self.name, self.pid());
         }
         self.kill();
+        // A process survives the panic of a task, so only its log shows it.
+        if !std::thread::panicking() && self.log.is_file() {
+            let log = self.log();
+            if let Some((_, panic)) = log.split_once("panicked at") {
+                panic!("{} panicked at{panic:.2000}", self.name);
+            }
+        }
     }
 }
