@@ -42,7 +42,7 @@ async fn dry_run_denials_are_reported_once_including_at_shutdown() {
     sidecar.connected(2).await;
     until("it is told", || !told(&world).is_empty()).await;
     dry_runs.add(refusal(3));
-    sidecar.control.deregister().await;
+    deregister(&world, &sidecar, 2).await;
     assert_eq!(told(&world), [2, 3]);
     sidecar.stop().await;
 }
@@ -57,7 +57,7 @@ async fn a_gateway_without_policy_support_gets_no_policy_messages() {
     dry_runs.add(refusal(2));
     let sidecar = Sidecar::with(joined, dry_runs);
     sidecar.connected(2).await;
-    sidecar.control.deregister().await;
+    deregister(&world, &sidecar, 2).await;
     assert!(told(&world).is_empty());
     sidecar.stop().await;
 }

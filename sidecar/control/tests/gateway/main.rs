@@ -141,6 +141,16 @@ fn view(service: &str) -> ServiceView {
     ServiceView { name: name(service), offers: vec![offer] }
 }
 
+/// Deregisters, and waits until `sessions` have read all messages, which they acknowledge earlier.
+async fn deregister(world: &World, sidecar: &Sidecar, sessions: usize) {
+    sidecar.control.deregister().await;
+    until("the gateways read the last message", || {
+        let heard = world.heard.lock().unwrap();
+        heard.iter().filter(|(_, m)| matches!(m, ToGateway::Deregister(_))).count() == sessions
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sidecar_joins_registers_and_receives_its_subscriptions() {
     let world = World::new("iad.mesh");
@@ -203,15 +213,7 @@ async fn a_sidecar_joins_registers_and_receives_its_subscriptions() {
         })
     })
     .await;
-    sidecar.control.deregister().await;
-    let goodbyes = world
-        .heard
-        .lock()
-        .unwrap()
-        .iter()
-        .filter(|(_, m)| matches!(m, ToGateway::Deregister(_)))
-        .count();
-    assert_eq!(goodbyes, 2);
+    deregister(&world, &sidecar, 2).await;
     assert_eq!(sidecar.metrics.refused_messages.get(), 0);
     sidecar.stop().await;
 }

@@ -132,7 +132,7 @@ async fn traffic_is_discarded_while_no_gateway_supports_reports() {
     refuse(&traffic, "pay.shop");
     let is_discarded = || metrics.encode().contains("\ncauseway_traffic_unreported_total 1\n");
     until("the report is discarded", is_discarded).await;
-    sidecar.control.deregister().await;
+    deregister(&world, &sidecar, 2).await;
     assert_eq!(reports(&world), []);
     sidecar.stop().await;
 }
