@@ -332,8 +332,7 @@ async fn dial(
 /// Returns the handshake error if another cluster responds at the addresses of `gateway`.
 ///
 /// A cluster rebuilt with the same trust domain has the same ID, and drops packets for its former
-/// gateways. So this asks for any gateway. No certificate has that name: the handshake always
-/// fails, and its error tells whether the root is known.
+/// gateways. So this asks for any gateway. A connection that succeeds is closed unused.
 async fn find_foreign_cluster(
     state: &GatewayState,
     peer: &LinkedGateway,
@@ -439,7 +438,11 @@ async fn connect(
     mode: DialMode,
 ) -> Result<Connection, LinkDialFailure> {
     let addrs = addresses(state, peer.cluster.id, gateway, mode).await;
-    let rule = ServerRule::GatewayNode(SpiffeId::gateway(&peer.cluster.trust_domain, peer.node));
+    let trust_domain = &peer.cluster.trust_domain;
+    let rule = match peer.node {
+        NodeId::ANY => ServerRule::GatewayOf(trust_domain.clone()),
+        node => ServerRule::GatewayNode(SpiffeId::gateway(trust_domain, node)),
+    };
     let tls = client_config(
         rule,
         state.replica.node.bundles(),

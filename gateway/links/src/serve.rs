@@ -7,6 +7,7 @@ use causeway_catalog::{EstablishLink, InviteId, InviteRecord, LinkKey, MergeRule
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable};
 use causeway_model::{GatewayRole, NodeId, SpiffeId, SpiffeRole};
 use causeway_runtime::clock::unix_now;
+use causeway_transport::ConnectionError::ApplicationClosed;
 use causeway_transport::{
     Connection, FrameError, FrameReader, FrameWriter, RecvStream, SendStream, close, exporter,
 };
@@ -54,7 +55,11 @@ async fn serve_gateway(
     id: &SpiffeId,
 ) -> Result<(), LinkRejection> {
     let peer = admit(&state.replica, &state.links, id)?;
-    let (send, recv) = first_stream(connection).await?;
+    let (send, recv) = match first_stream(connection).await {
+        // A gateway dials several addresses and keeps one, or only checks who responds.
+        Err(_) if matches!(connection.close_reason(), Some(ApplicationClosed(_))) => return Ok(()),
+        streams => streams?,
+    };
     session::run(state, connection, peer, send, recv).await;
     Ok(())
 }
