@@ -2,7 +2,7 @@
 
 use causeway_model::inventory::InventoryUpdate;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -16,6 +16,7 @@ pub struct AssignmentsRequest {
     pub revision: u64,
     /// Services by the sidecar's `--instance` value, such as a pod UID. An empty list removes the
     /// instance's services.
+    #[serde(deserialize_with = "exact_lists")]
     pub instances: BTreeMap<String, Vec<ServiceAssignment>>,
     /// Listeners by instance. An instance that appears in either map gets exactly what the two maps
     /// list for it.
@@ -47,6 +48,7 @@ pub struct ServiceAssignment {
     /// `SERVICE.NAMESPACE`.
     pub service: String,
     /// Its ports.
+    #[serde(deserialize_with = "exact_list")]
     pub ports: Vec<PortAssignment>,
     /// `healthy`, `unhealthy` (the platform considers it not ready) or `draining` (about to stop).
     pub health: String,
@@ -63,4 +65,17 @@ pub struct PortAssignment {
     /// The application's address, if the instance is a proxy for others. Defaults to loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<IpAddr>,
+}
+
+/// Most lists have one element, for which a `Vec` would keep room for four.
+fn exact_list<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<PortAssignment>, D::Error> {
+    Box::<[_]>::deserialize(input).map(Vec::from)
+}
+
+/// Like [`exact_list`], for each value of a map.
+fn exact_lists<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<BTreeMap<String, Vec<ServiceAssignment>>, D::Error> {
+    let lists = BTreeMap::<String, Box<[ServiceAssignment]>>::deserialize(input)?;
+    Ok(lists.into_iter().map(|(key, list)| (key, list.into())).collect())
 }

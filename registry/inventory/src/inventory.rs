@@ -110,7 +110,8 @@ fn replace<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> Opt
 pub struct Inventory {
     trust_domain: TrustDomain,
     services: BTreeMap<ServiceName, ListedService>,
-    instances: BTreeMap<Arc<str>, NamedInstance>,
+    /// Boxed, because inserting in order leaves the nodes of the map half empty.
+    instances: BTreeMap<Arc<str>, Box<NamedInstance>>,
     nodes: BTreeMap<String, PlatformNode>,
     pub(crate) namespaces: BTreeMap<Label, PlatformNamespace>,
     /// The namespaces with a policy that restricts egress.
@@ -236,7 +237,7 @@ impl Inventory {
             after.clone_from(&platform.addresses);
             let named = NamedInstance { name: Arc::clone(&key), identity, platform };
             change.addresses.extend(self.addresses_of(&named));
-            self.instances.insert(Arc::clone(&key), named);
+            self.instances.insert(Arc::clone(&key), Box::new(named));
         }
         self.instance_addresses.update(&key, &before, &after);
         change.instances.insert(name);
@@ -353,7 +354,7 @@ impl Inventory {
 
     /// The instances that have `ip`, oldest first.
     pub fn instances_at(&self, ip: IpAddr) -> impl Iterator<Item = &NamedInstance> {
-        self.instance_addresses.get(ip).iter().filter_map(|name| self.instances.get(name))
+        self.instance_addresses.get(ip).iter().filter_map(|name| self.instance(name))
     }
 
     /// The instance of a sidecar with `identity` that claims to have `addresses`.
@@ -368,7 +369,7 @@ impl Inventory {
 
     /// The instance called `name`.
     pub fn instance(&self, name: &str) -> Option<&NamedInstance> {
-        self.instances.get(name)
+        self.instances.get(name).map(Box::as_ref)
     }
 
     /// The zone of the node of `instance`.

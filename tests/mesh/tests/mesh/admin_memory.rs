@@ -178,6 +178,10 @@ fn twenty_replacements_of_the_largest_platform_stay_under_256_mib() {
         curl.arg("-T").arg(mesh.path("platform")).stdout(Stdio::piped()).spawn().unwrap()
     });
     for curl in running {
+        // With other work, the replacements run on different threads, which share no free memory.
+        let mut other = admin_curl(&mesh, "viewer", &iad, "POST", "/v1/apply");
+        other.args(["-d", r#"{"dry_run":true,"documents":[]}"#]).stdout(Stdio::piped());
+        assert_eq!(status_of(other.spawn().unwrap()), "200");
         assert_eq!(status_of(curl), "200");
         assert_eq!(get(iad.gateways[0].telemetry(), "/ready").unwrap().status, 200);
     }
