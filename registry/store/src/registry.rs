@@ -99,7 +99,7 @@ struct Inner {
     membership_lock: tokio::sync::Mutex<()>,
     /// Shared by changes in flight, and held exclusively during a leadership transfer.
     write_gate: tokio::sync::RwLock<()>,
-    elections: Mutex<elections::ElectionState>,
+    elections: Mutex<elections::ElectionTimerState>,
     /// The last leader seen, and when.
     leader_last_seen: Mutex<Option<(NodeId, Instant)>>,
     closing: Arc<AtomicBool>,

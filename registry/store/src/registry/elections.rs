@@ -6,16 +6,16 @@ use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 
 /// Stops this node's election timer, until all pauses are dropped.
-pub(super) struct ElectionPause(pub(super) Registry);
+pub(super) struct ElectionPauseGuard(pub(super) Registry);
 
-impl ElectionPause {
+impl ElectionPauseGuard {
     pub(super) fn new(registry: &Registry) -> Self {
         registry.update_elections(|state| state.pauses += 1);
         Self(registry.clone())
     }
 }
 
-impl Drop for ElectionPause {
+impl Drop for ElectionPauseGuard {
     fn drop(&mut self) {
         self.0.update_elections(|state| state.pauses -= 1);
     }
@@ -23,7 +23,7 @@ impl Drop for ElectionPause {
 
 /// The conditions for starting an election.
 #[derive(Default)]
-pub(super) struct ElectionState {
+pub(super) struct ElectionTimerState {
     /// Whether this database has been given a vote.
     is_enabled: bool,
     pauses: usize,
@@ -57,7 +57,7 @@ impl Registry {
         DatabaseOwner { node: self.inner.node, disk: self.inner.disk.id() }
     }
 
-    fn update_elections(&self, update: impl FnOnce(&mut ElectionState)) {
+    fn update_elections(&self, update: impl FnOnce(&mut ElectionTimerState)) {
         let mut state = self.inner.elections.lock();
         update(&mut state);
         self.inner.raft.runtime_config().elect(state.is_enabled && state.pauses == 0);

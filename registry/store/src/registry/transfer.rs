@@ -3,7 +3,7 @@
 //! If the successor does not take over, the voters elect a leader as if this one had died.
 
 use super::Registry;
-use super::elections::ElectionPause;
+use super::elections::ElectionPauseGuard;
 use super::leader_requests::POLL_INTERVAL;
 use crate::propose::ProposeError;
 use causeway_model::NodeId;
@@ -21,7 +21,7 @@ impl Registry {
         if self.metrics().current_leader != Some(leader.0) {
             return;
         }
-        let (guard, until) = (ElectionPause::new(self), Instant::now() + TRANSFER_TIMEOUT);
+        let (guard, until) = (ElectionPauseGuard::new(self), Instant::now() + TRANSFER_TIMEOUT);
         tokio::spawn(async move {
             let _ = timeout_at(until, guard.0.wait_for_other_leader(leader)).await;
             drop(guard);
@@ -71,7 +71,7 @@ impl Registry {
         })
         .await?;
         tracing::info!(to = %successor, "transferring registry leadership");
-        let _guard = ElectionPause::new(self);
+        let _guard = ElectionPauseGuard::new(self);
         let started = self.inner.raft.trigger().transfer_leader(successor.0).await;
         started.map_err(|_| ProposeError::failed(self.stop_cause()))?;
         self.wait_for_other_leader(self.inner.node).await

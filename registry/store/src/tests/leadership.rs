@@ -115,7 +115,13 @@ async fn a_stalled_replay_does_not_use_the_vote_of_a_lost_disk() {
             registry = mesh.open_with(config).await.unwrap();
         }
         // many election timeouts on the paused clock
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        let elected = tokio::time::timeout(Duration::from_secs(60), async {
+            let mut polls = tokio::time::interval(Duration::from_millis(100));
+            while registry.status().leader != Some(NodeId(1)) {
+                polls.tick().await;
+            }
+        });
+        assert_eq!(elected.await.is_err(), is_lost, "restarts: {restarts}");
         let outcome = replicate(&registry, &[]).await.appended;
         assert_eq!(outcome == AppendOutcome::All, is_lost, "restarts: {restarts}: {outcome:?}");
         mesh.stop(1).await;
