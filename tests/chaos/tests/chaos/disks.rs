@@ -4,6 +4,7 @@ use causeway_test_chaos::{Damage, Fleet, SmallDisk, View, Writes, wait_equal};
 use causeway_test_mesh::{Mesh, SOON, skip, wait_until};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use serde_json::json;
 
 /// The size of the disk that is filled, in bytes.
 const DISK: u64 = 32 << 20;
@@ -47,6 +48,24 @@ fn a_registry_with_flipped_bits_is_refused_by_name_and_replaced() {
     damaged("flipped", Damage::Flipped);
 }
 
+/// Adds services until the gateway `index` exits. Small writes alone may fit in the free pages of
+/// its database for a long time.
+fn grow_until_exit(fleet: &mut Fleet, index: usize, serials: &mut impl Iterator<Item = u32>) {
+    wait_until(SOON, "the gateway with the full disk exits", || {
+        let documents = serials.take(50).map(|serial| {
+            json!({
+                "apiVersion": "causeway/v1",
+                "kind": "Service",
+                "metadata": {"name": format!("s{serial:060}.filler")},
+                "spec": {"ports": ["80/http"]},
+            })
+        });
+        let request = json!({"documents": documents.collect::<Vec<_>>()});
+        fleet.ask("more services", |admin| admin.post("/v1/apply", &request));
+        fleet.members[index].process.exit().is_some()
+    });
+}
+
 #[test]
 fn a_full_disk_stops_the_gateway_with_an_error_and_loses_nothing() {
     if let Some(why) = SmallDisk::refused() {
@@ -59,6 +78,9 @@ fn a_full_disk_stops_the_gateway_with_an_error_and_loses_nothing() {
     let member = &mut fleet.members[2];
     let before = member.said();
     member.disk.as_ref().unwrap().fill().unwrap();
+    let mut serials = 0..;
+    grow_until_exit(&mut fleet, 2, &mut serials);
+    let member = &mut fleet.members[2];
     let said = member.wait_refusal(SOON, before);
     println!("{said}");
     let data = member.data_dir.display().to_string();
@@ -71,6 +93,8 @@ fn a_full_disk_stops_the_gateway_with_an_error_and_loses_nothing() {
     let member = &mut fleet.members[2];
     let before = member.said();
     member.restart();
+    grow_until_exit(&mut fleet, 2, &mut serials);
+    let member = &mut fleet.members[2];
     let ended = member.wait_refusal(SOON, before);
     println!("{ended}");
     assert!(ended.contains(&data), "{ended}");

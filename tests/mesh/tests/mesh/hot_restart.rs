@@ -129,12 +129,12 @@ fn application_that_stops_listening_is_ejected_and_later_restored() {
     wait_until(SOON, "the listener is closed", || std::net::TcpStream::connect(bad).is_err());
     // Refused connections are retried on another endpoint, so none fails.
     let connecting = ConnectionLoad::start(addr, 4);
-    wait_until(SOON, "a connection is refused", || refused() > 0.0);
     let healthy = || {
         let state =
             flaky.scrape().sum("causeway_sidecar_health_state", "service=\"payments.shop\"");
         state > 0.0
     };
+    // The sidecar notices a refused connection or the missing socket, whichever comes first.
     wait_until(SOON, "it is unhealthy", || !healthy());
     std::thread::sleep(Duration::from_secs(1));
     let before = refused();
