@@ -70,8 +70,7 @@ impl Traffic {
     /// Waits until `count` more requests are done.
     #[track_caller]
     pub(crate) fn wait_progress(&self, count: u64) {
-        let goal = self.done() + count;
-        wait_until(SOON, "requests go on", || self.done() >= goal);
+        wait_for_more(&self.done, count, "requests go on");
     }
 
     /// Stops the load and returns the failures.
@@ -129,8 +128,7 @@ impl ConnectionLoad {
     /// Waits until `count` more connections have completed.
     #[track_caller]
     pub(crate) fn wait_progress(&self, count: u64) {
-        let goal = self.done.load(Ordering::Relaxed) + count;
-        wait_until(SOON, "connections are made", || self.done.load(Ordering::Relaxed) >= goal);
+        wait_for_more(&self.done, count, "connections are made");
     }
 
     /// Stops the load, and returns the number of connections and the longest duration. Panics if
@@ -188,6 +186,16 @@ impl Drop for EchoStream {
     fn drop(&mut self) {
         // This ends both threads. An error means that the connection is already closed.
         let _ = self.stream.shutdown(Shutdown::Both);
+    }
+}
+
+/// Waits until `done` has grown by `count`. The deadline applies to each 50, so that a larger count
+/// does not need a faster machine.
+#[track_caller]
+fn wait_for_more(done: &AtomicU64, count: u64, what: &str) {
+    let start = done.load(Ordering::Relaxed);
+    for goal in (50..count).step_by(50).chain([count]) {
+        wait_until(SOON, what, || done.load(Ordering::Relaxed) >= start + goal);
     }
 }
 
