@@ -5,6 +5,7 @@
 mod join_request;
 pub(crate) mod seal_key;
 
+use crate::backup_secrets::{self, StoredBackup};
 use crate::config::Installation;
 use crate::error_chain::with_causes;
 use crate::external_addresses::ExternalAddresses;
@@ -60,6 +61,12 @@ pub enum GatewayPrepareError {
          their volumes to create a new cluster"
     )]
     NoSealKey(String),
+    /// This Secret lacks its part of the registry backup.
+    #[error(
+        "the registry backup is incomplete, because the Secret {0} is missing or from another \
+         time: restore the Secrets of this namespace from one backup"
+    )]
+    IncompleteBackup(String),
     /// No other gateway has issued a join token.
     #[error("cannot join {others} yet, retrying: {cause}")]
     Join {
@@ -120,7 +127,9 @@ pub(crate) async fn run(
                     tracing::info!("{cause}");
                 }
             }
-            GatewayPrepareError::Kubernetes(_) | GatewayPrepareError::NoSealKey(_) => {
+            GatewayPrepareError::Kubernetes(_)
+            | GatewayPrepareError::NoSealKey(_)
+            | GatewayPrepareError::IncompleteBackup(_) => {
                 if failures.should_log(&cause) {
                     tracing::warn!("cannot start yet, retrying: {cause}");
                 }
@@ -214,12 +223,19 @@ async fn start_mode(
     let others: Vec<String> = others.map(ResourceExt::name_any).collect();
     // Restoring while another gateway has the registry would create two conflicting ones.
     if others.is_empty() && install.pod.ends_with("-0") {
-        let Some(backup) = backup else {
-            tracing::info!("no cluster exists yet: creating it");
-            return Ok(GatewayStartMode::Create);
+        return match backup_secrets::read(secrets, stored.as_ref()).await? {
+            StoredBackup::Absent => {
+                tracing::info!("no cluster exists yet: creating it");
+                Ok(GatewayStartMode::Create)
+            }
+            StoredBackup::Incomplete(part) => {
+                Err(GatewayPrepareError::IncompleteBackup(install.object_name(&part)))
+            }
+            StoredBackup::Complete { bytes, .. } => {
+                restore(prepare, &bytes, seal_file).await?;
+                Ok(GatewayStartMode::Resume)
+            }
         };
-        restore(prepare, backup, seal_file).await?;
-        return Ok(GatewayStartMode::Resume);
     }
     let others = if others.is_empty() { "the first gateway".to_owned() } else { others.join(", ") };
     Err(GatewayPrepareError::Join { others, cause: join_error })
@@ -271,6 +287,8 @@ async fn restore(
     if !status.success() {
         return Err(GatewayPrepareError::Restore);
     }
+    // The run directory is in memory.
+    let _ = std::fs::remove_file(&file);
     tracing::warn!(
         "all gateways have lost their data: restored the registry from its backup in the Secret"
     );

@@ -22,6 +22,7 @@ mod admin;
 mod admission_cache;
 mod api_client;
 mod assignments;
+mod backup_secrets;
 mod clusterset;
 mod config;
 mod domain;

@@ -64,8 +64,8 @@ pub(crate) enum ReconcileError {
     #[error("no gateway advertises an address")]
     NoPin,
     #[error(
-        "the registry backup has {size} bytes, but a Secret holds at most {limit}: give gateways \
-         persistent volumes (storage.size)"
+        "the registry backup has {size} bytes, but its Secrets hold at most {limit}: give \
+         gateways persistent volumes (storage.size)"
     )]
     BackupTooLarge { size: usize, limit: usize },
 }

@@ -54,10 +54,11 @@ impl SecretStore {
             .map(|secret| StoredSecret { secret }))
     }
 
-    /// The resource version of the Secret `PREFIX-WHAT`, without fetching its data.
-    pub(crate) async fn version(&self, what: &str) -> kube::Result<Option<String>> {
+    /// The Secret `PREFIX-WHAT` without its data.
+    pub(crate) async fn metadata(&self, what: &str) -> kube::Result<Option<StoredSecret>> {
         let found = self.api.get_metadata_opt(&self.install.object_name(what)).await?;
-        Ok(found.and_then(|secret| secret.metadata.resource_version))
+        let secret = found.map(|found| Secret { metadata: found.metadata, ..Secret::default() });
+        Ok(secret.map(|secret| StoredSecret { secret }))
     }
 
     /// Creates the Secret or replaces the data of `old`. Returns false on a write conflict.
@@ -96,21 +97,66 @@ pub(crate) mod tests {
     use http::{StatusCode, Uri};
     use serde_json::{Value, json};
     use std::sync::{Arc, Mutex};
+    use tokio::sync::{mpsc, oneshot};
 
-    /// An API server that lists `pods` and holds the last Secret written.
-    pub(crate) async fn installation(pods: Value) -> (Client, InstallScope) {
-        let secret = Arc::new(Mutex::new(None::<Value>));
-        let respond = move |uri: Uri, body: String| async move {
-            let mut secret = secret.lock().unwrap();
-            *secret = serde_json::from_str(&body).ok().or(secret.take());
-            let found = match uri.path().contains("/secrets") {
-                true => secret.clone(),
-                false => Some(json!({ "metadata": {}, "items": pods })),
+    /// Receives each request for a Secret, as a function that processes it.
+    type RequestGate = mpsc::Sender<Box<dyn FnOnce() + Send>>;
+
+    /// The Secrets of an API server, by name.
+    #[derive(Default)]
+    pub(crate) struct TestSecrets(pub(crate) Mutex<BTreeMap<String, Value>>);
+
+    impl TestSecrets {
+        fn respond(&self, uri: &Uri, body: &str) -> Result<Value, StatusCode> {
+            let mut all = self.0.lock().unwrap();
+            let Ok(mut secret) = serde_json::from_str::<Value>(body) else {
+                let name = uri.path().rsplit('/').next().unwrap();
+                return all.get(name).cloned().ok_or(StatusCode::NOT_FOUND);
             };
-            let status = json!({ "status": "Failure", "reason": "NotFound", "code": 404 });
-            found.map(Json).ok_or((StatusCode::NOT_FOUND, Json(status)))
-        };
-        let [namespace, prefix, pod] = ["mesh", "causeway", "gateway-0"].map(str::to_owned);
-        (client_of(Router::new().fallback(respond)).await, InstallScope { namespace, prefix, pod })
+            let name = secret["metadata"]["name"].as_str().unwrap().to_owned();
+            let version = &mut secret["metadata"]["resourceVersion"];
+            if all.get(&name).unwrap_or(&Value::Null)["metadata"]["resourceVersion"] != *version {
+                return Err(StatusCode::CONFLICT);
+            }
+            *version = rand::random::<u64>().to_string().into();
+            all.insert(name, secret.clone());
+            Ok(secret)
+        }
+
+        async fn serve(
+            self: Arc<Self>,
+            pods: Value,
+            gate: Option<RequestGate>,
+        ) -> (Client, InstallScope) {
+            let respond = move |uri: Uri, body: String| async move {
+                if !uri.path().contains("/secrets") {
+                    return Ok(Json(json!({ "metadata": {}, "items": pods })));
+                }
+                let (reply, response) = oneshot::channel();
+                let process = move || drop(reply.send(self.respond(&uri, &body)));
+                match gate {
+                    Some(gate) => gate.send(Box::new(process)).await.unwrap(),
+                    None => process(),
+                }
+                response.await.unwrap().map(Json).map_err(|status| {
+                    let reason = status.canonical_reason().unwrap().replace(' ', "");
+                    let code = status.as_u16();
+                    (status, Json(json!({ "status": "Failure", "reason": reason, "code": code })))
+                })
+            };
+            let [namespace, prefix, pod] = ["mesh", "causeway", "gateway-0"].map(str::to_owned);
+            let client = client_of(Router::new().fallback(respond)).await;
+            (client, InstallScope { namespace, prefix, pod })
+        }
+
+        pub(crate) async fn store(self: &Arc<Self>, gate: Option<RequestGate>) -> SecretStore {
+            let (client, install) = self.clone().serve(json!([]), gate).await;
+            SecretStore::new(&client, &install)
+        }
+    }
+
+    /// An API server that lists `pods` and stores Secrets.
+    pub(crate) async fn installation(pods: Value) -> (Client, InstallScope) {
+        Arc::new(TestSecrets::default()).serve(pods, None).await
     }
 }

@@ -91,7 +91,7 @@ class Release:
     def mark_installed(self) -> None:
         INSTALLED.write_text(self.fingerprint)
 
-    def causeway(self, *arguments: str, check: bool = False) -> str:
+    def causeway(self, *arguments: str, check: bool = False, stdin: str = "") -> str:
         """Runs a command inside the cluster's network, because some send probes to the nodes."""
         command = ["timeout", "60", str(self.programs / "causeway"), *arguments]
-        return CONTROL_PLANE.run(*command, "--kube-context", NAME, check=check)
+        return CONTROL_PLANE.run(*command, "--kube-context", NAME, check=check, stdin=stdin)

@@ -45,6 +45,7 @@ EXCLUSIVE: list[Test] = [
     outages.drain,
     outages.restart_with_one_down,
     outages.state_secret,
+    outages.large_backup,
     disruptions,
 ]
 # `upgrade` comes first, because the others can use the installation that it leaves.

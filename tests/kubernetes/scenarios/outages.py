@@ -1,7 +1,9 @@
 """Single failures of gateways and nodes."""
 
+import json
 import re
 import time
+from base64 import b64decode
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
@@ -168,3 +170,40 @@ def state_secret(test: Trial) -> None:
     test.equal(f"{conflicts} conflicts at the API server are fewer than 20", conflicts < 20, True)
     expect_new_pod(test, ns, 1)
     test.release.mark_installed()
+
+
+def large_backup(test: Trial) -> None:
+    """A registry that exceeds one Secret survives the loss of all gateways."""
+
+    def names() -> set[str]:
+        listed = test.release.causeway("get", "services", "-o", "name", check=True)
+        return {name for name in listed.split() if ".filler" in name}
+
+    def is_backed_up(name: str) -> bool:
+        data = {it["metadata"]["name"]: it.get("data", {}) for it in SYSTEM.all("Secret")}
+        value = b64decode(data["causeway-state"]["registry"])
+        index = json.loads(value) if value.startswith(b"{") else {"parts": 0}
+        parts = [data[f"causeway-state-{index['set']}{it}"] for it in range(index["parts"])]
+        return name.encode() in b"".join(b64decode(it["registry"]) for it in parts)
+
+    def add(services: list[str]) -> None:
+        common = {"apiVersion": "causeway/v1", "kind": "Service", "spec": {"ports": ["80/http"]}}
+        documents = [{**common, "metadata": {"name": f"{it}.filler{0:050}"}} for it in services]
+        text = "\n---\n".join(map(json.dumps, documents))
+        test.release.causeway("apply", "-f", "-", check=True, stdin=text)
+        wait_for("the backup has the last service", lambda: is_backed_up(services[-1]), 90)
+
+    # The next test needs an installation without these services.
+    INSTALLED.unlink()
+    add([f"s{it:060}" for it in range(10_000)])
+    # The third backup replaces the Secrets of the first.
+    add(["second-backup"])
+    add(["third-backup"])
+    before, old = names(), {pod.get()["metadata"]["uid"] for pod in GATEWAYS}
+    test.equal("services before", len(before), 10_002)
+    selector = "labelSelector=app.kubernetes.io/name=causeway-gateway"
+    api().call("DELETE", f"{SYSTEM.path('Pod')}?{selector}", {"gracePeriodSeconds": 1})
+    wait_for("new pods", lambda: all(it.get()["metadata"]["uid"] not in old for it in GATEWAYS))
+    for pod in GATEWAYS:
+        pod.wait_ready(120)
+    test.equal("lost services", len(before - names()), 0)

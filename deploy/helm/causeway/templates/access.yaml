@@ -92,6 +92,11 @@ rules:
       - {{ $prefix }}-viewer
       - {{ $prefix }}-operator
       - {{ $prefix }}-admin
+      # The parts of a registry backup that exceeds one Secret.
+      {{- range until 64 }}
+      - {{ $prefix }}-state-a{{ . }}
+      - {{ $prefix }}-state-b{{ . }}
+      {{- end }}
     verbs: [update]
   # A Link refers to a Secret in this namespace that holds its invitation.
   - { apiGroups: [""], resources: [secrets], verbs: [get] }

@@ -208,7 +208,7 @@ spec:
               readOnly: true
       volumes:
         - name: run
-          emptyDir: { medium: Memory, sizeLimit: 32Mi }
+          emptyDir: { medium: Memory, sizeLimit: 96Mi }
         {{- if not .Values.gateway.storage.size }}
         - name: data
           emptyDir: {}

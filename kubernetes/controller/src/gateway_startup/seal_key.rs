@@ -51,7 +51,8 @@ mod tests {
         assert_eq!(load(&client, &install, dir.path()).await.unwrap(), key);
 
         let backup = [(REGISTRY_BACKUP.to_owned(), vec![1])].into();
-        SecretStore::new(&client, &install).put(STATE_SECRET, None, backup).await.unwrap();
+        let secrets = SecretStore::new(&client, &install);
+        secrets.put(STATE_SECRET, secrets.get(STATE_SECRET).await.unwrap(), backup).await.unwrap();
         assert!(is_missing(load(&client, &install, dir.path()).await), "there is a backup");
 
         let status = json!({ "conditions": [{ "type": "Initialized", "status": "True" }] });

@@ -1,29 +1,33 @@
-//! Backs up the registry to a Secret. The first gateway restores it if all gateways have lost their
+//! Backs up the registry to Secrets. The first gateway restores it if all gateways have lost their
 //! disks. A Secret that is deleted or changed is written again, with the seal key of this pod.
 
+use crate::backup_secrets::{self, MAX_BACKUP_BYTES, PART_BYTES, StoredBackup};
 use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
-use crate::secrets::{REGISTRY_BACKUP, SEAL_KEY, STATE_SECRET, SecretData, SecretStore};
+use crate::secrets::{SEAL_KEY, STATE_SECRET, SecretStore};
 use causeway_api::StatusResponse;
 use http::Method;
-
-/// The size limit of a Secret, minus room for the seal key.
-const MAX_BACKUP_BYTES: usize = (1 << 20) - 4096;
 
 #[derive(Default)]
 pub(crate) struct BackupReconciler {
     /// The registry revision of `backup`.
     revision: Option<u64>,
     backup: Vec<u8>,
-    /// A version of the Secret that is known to be up to date.
-    verified: Option<String>,
+    /// Rounds to skip before the next backup. This limits writes to one Secret per round on
+    /// average, because etcd keeps every version for minutes.
+    pause: usize,
+    /// The versions of the Secrets that are known to hold `backup`.
+    verified: Vec<(String, Option<String>)>,
 }
 
 impl Reconcile for BackupReconciler {
     async fn reconcile(&mut self, leader: &LeaderContext) -> Result<(), ReconcileError> {
         let revision = leader.admin.get::<StatusResponse>("/v1/status").await?.registry.revision;
-        if self.revision != Some(revision) {
+        if self.pause > 0 {
+            self.pause -= 1;
+        } else if self.revision != Some(revision) {
             let backup = leader.admin.send(Method::GET, "/v1/backup", Vec::new()).await?;
-            *self = Self { revision: Some(revision), backup: backup.into(), verified: None };
+            let (revision, pause) = (Some(revision), backup.len() / PART_BYTES);
+            *self = Self { revision, backup: backup.into(), pause, verified: Vec::new() };
         }
         let path = &leader.seal_key_file;
         let seal_key = std::fs::read(path)
@@ -37,47 +41,73 @@ impl Reconcile for BackupReconciler {
 }
 
 impl BackupReconciler {
-    /// Writes the Secret if it differs. A backup that is too large leaves the previous one.
+    /// Writes the Secrets if they differ.
     async fn store(&mut self, secrets: &SecretStore, seal_key: &[u8]) -> kube::Result<()> {
-        if self.verified.is_some() && self.verified == secrets.version(STATE_SECRET).await? {
+        if self.is_unchanged(secrets).await? {
             return Ok(());
         }
-        let stored = secrets.get(STATE_SECRET).await?;
-        let value = |key| stored.as_ref()?.get(key);
-        let fits = self.backup.len() <= MAX_BACKUP_BYTES;
-        let backup = if fits { Some(&self.backup[..]) } else { value(REGISTRY_BACKUP) };
-        let has_key = value(SEAL_KEY) == Some(seal_key);
-        if has_key && value(REGISTRY_BACKUP) == backup {
-            self.verified = stored.and_then(|stored| stored.version());
+        let state = secrets.get(STATE_SECRET).await?;
+        let has_key = state.as_ref().and_then(|state| state.get(SEAL_KEY)) == Some(seal_key);
+        if has_key && self.backup.len() > MAX_BACKUP_BYTES {
             return Ok(());
         }
-        let mut data = SecretData::from([(SEAL_KEY.to_owned(), seal_key.to_vec())]);
-        data.extend(backup.map(|backup| (REGISTRY_BACKUP.to_owned(), backup.to_vec())));
-        if secrets.put(STATE_SECRET, stored, data).await? && !has_key {
+        let stored = backup_secrets::read(secrets, state.as_ref()).await?;
+        if let StoredBackup::Complete { bytes, versions } = stored
+            && has_key
+            && bytes == self.backup
+        {
+            self.verified = versions;
+        } else if backup_secrets::write(secrets, state, seal_key, &self.backup).await? && !has_key {
             tracing::warn!("the Secret with the seal key was deleted or changed: restored it");
         }
         Ok(())
+    }
+
+    async fn is_unchanged(&self, secrets: &SecretStore) -> kube::Result<bool> {
+        for (name, version) in &self.verified {
+            if secrets.metadata(name).await?.and_then(|secret| secret.version()) != *version {
+                return Ok(false);
+            }
+        }
+        Ok(!self.verified.is_empty())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::secrets::tests::installation;
+    use crate::backup_secrets::tests::stored;
+    use crate::secrets::SecretData;
+    use crate::secrets::tests::TestSecrets;
+    use std::sync::Arc;
 
     #[tokio::test]
     async fn a_missing_or_emptied_secret_is_restored() {
-        for size in [1, MAX_BACKUP_BYTES + 1] {
-            let (client, install) = installation(serde_json::json!([])).await;
-            let secrets = SecretStore::new(&client, &install);
-            let verified = Some("before the deletion".to_owned());
-            let mut backups = BackupReconciler { revision: None, backup: vec![0; size], verified };
-            for state in ["missing", "emptied"] {
+        let large = PART_BYTES + 1;
+        let cases =
+            [(1, "state"), (large, "state"), (large, "state-a1"), (MAX_BACKUP_BYTES + 1, "state")];
+        for (size, name) in cases {
+            for damage in ["missing", "emptied"] {
+                let server = Arc::new(TestSecrets::default());
+                let secrets = server.store(None).await;
+                let mut backups = BackupReconciler { backup: vec![0; size], ..Default::default() };
                 backups.store(&secrets, b"key").await.unwrap();
-                let stored = secrets.get(STATE_SECRET).await.unwrap().unwrap();
-                assert_eq!(stored.get(SEAL_KEY), Some(&b"key"[..]), "{state}");
-                assert_eq!(stored.get(REGISTRY_BACKUP).is_some(), size == 1, "{state}");
-                secrets.put(STATE_SECRET, Some(stored), SecretData::new()).await.unwrap();
+                let written = server.0.lock().unwrap().clone();
+                backups.store(&secrets, b"key").await.unwrap();
+                assert_eq!(*server.0.lock().unwrap(), written, "written again without a change");
+
+                if damage == "missing" {
+                    server.0.lock().unwrap().remove(&format!("causeway-{name}")).unwrap();
+                } else {
+                    let old = secrets.get(name).await.unwrap();
+                    secrets.put(name, old, SecretData::new()).await.unwrap();
+                }
+                assert_eq!(stored(&secrets).await, None);
+                backups.store(&secrets, b"key").await.unwrap();
+                let state = secrets.get(STATE_SECRET).await.unwrap().unwrap();
+                assert_eq!(state.get(SEAL_KEY), Some(&b"key"[..]), "{name} {damage}");
+                let expected = (size <= MAX_BACKUP_BYTES).then_some(backups.backup);
+                assert_eq!(stored(&secrets).await, expected, "{name} {damage}");
             }
         }
     }
