@@ -20,6 +20,7 @@ use crate::config::{HealthCheck, HealthCheckKind, ServeSpec, SidecarConfig};
 use crate::host_ports;
 use crate::inbound::AppConnector;
 use causeway_model::{Health, Protocol, ServiceName};
+use causeway_runtime::clock::next_tick;
 use causeway_runtime::{Readiness, ReadyGuard, Tasks};
 use check::{HealthCheckMethod, HealthCheckOutcome};
 use futures_util::future::join_all;
@@ -227,11 +228,22 @@ impl HealthCheckTask {
                 "the application is not listening yet: the service is unhealthy until it is"
             );
         }
+        let mut not_before = Instant::now();
         loop {
+            let is_routine = self.target.method == HealthCheckMethod::SocketTable
+                && self.target.state.is_healthy();
+            let due = async {
+                match wait {
+                    Some(wait) if is_routine && !wait.is_zero() => next_tick(wait).await,
+                    Some(wait) => sleep(wait).await,
+                    None => std::future::pending().await,
+                }
+            };
             tokio::select! {
                 () = end.cancelled() => return,
-                () = sleep_or_pending(wait) => {}
+                () = due => {}
                 () = self.target.refused.notified() => {
+                    sleep(not_before.saturating_duration_since(Instant::now())).await;
                     // a socket may be listening while something else refuses connections
                     if self.target.method == HealthCheckMethod::SocketTable {
                         self.target.method = HealthCheckMethod::Tcp;
@@ -246,12 +258,8 @@ impl HealthCheckTask {
             drop(first.take());
             let healthy = self.target.state.is_healthy();
             wait = self.target.schedule.next_delay(result, healthy, rand::random());
-            tokio::select! {
-                () = end.cancelled() => return,
-                () = sleep(MIN_CHECK_GAP) => wait = wait.map(
-                    |wait| wait.saturating_sub(MIN_CHECK_GAP)
-                ),
-            }
+            wait = wait.map(|wait| wait.max(MIN_CHECK_GAP));
+            not_before = Instant::now() + MIN_CHECK_GAP;
         }
     }
 
@@ -284,14 +292,6 @@ impl HealthCheckTask {
             tracing::warn!(%service, port, cause = %outcome, "the application is unhealthy");
         }
         self.report.set(self.index, state.is_healthy());
-    }
-}
-
-/// Sleeps for `wait`, or forever if it is `None`.
-async fn sleep_or_pending(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => sleep(wait).await,
-        None => std::future::pending().await,
     }
 }
 

@@ -28,6 +28,10 @@ pub(crate) fn is_observable(addr: SocketAddr) -> bool {
 
 /// Whether a local socket listens on `addr`. `false` if that cannot be determined.
 pub(crate) fn is_listening(addr: SocketAddr, transport: Transport) -> bool {
+    // the usual case, which health checks repeat every second
+    if transport == Transport::Tcp && addr.ip().is_loopback() && sock_diag::finds_listener(addr) {
+        return true;
+    }
     is_observable(addr) && any_listener(transport, |socket| accepts(socket, addr))
 }
 

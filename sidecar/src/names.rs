@@ -303,7 +303,7 @@ impl NameTable {
     pub(crate) async fn run_refresh(self: Arc<Self>, stop: CancellationToken) {
         loop {
             tokio::select! {
-                () = tokio::time::sleep(REFRESH_INTERVAL) => {}
+                () = causeway_runtime::clock::next_tick(REFRESH_INTERVAL) => {}
                 () = stop.cancelled() => return,
             }
             self.table.write().expire_unknown(Instant::now());

@@ -22,7 +22,10 @@ use causeway_http::StallTracker;
 use causeway_identity::{MAX_CLOCK_SKEW, not_after};
 use causeway_model::{ClusterId, Locality, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
-use causeway_transport::{Connection, ConnectionError, ZeroRttAccepted, close_reason, peer_chain};
+use causeway_runtime::clock::next_tick;
+use causeway_transport::{
+    Connection, ConnectionError, Overlay, ZeroRttAccepted, close_reason, peer_chain,
+};
 use causeway_wire::data::{DataHello, DataMessage, HTTP_SIGNALS, STRIPES, WorkloadDescription};
 use causeway_wire::{CloseCode, Message};
 use futures_util::FutureExt;
@@ -47,7 +50,11 @@ pub(crate) const TIMED_OUT: &str = "timed-out";
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The same for a superseded connection.
 const SUPERSEDED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the receive counter is checked.
+/// A connection stays active for at least this long after its last stream.
+const ACTIVITY_LINGER: Duration = Duration::from_secs(2);
+/// The keep-alive interval of a connection that is not active.
+const IDLE_KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// How often the receive counter of an active connection is checked.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The same while the connection is suspect, since streams are waiting for it to recover.
 const SUSPECT_LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -93,6 +100,10 @@ pub(crate) struct PeerConnection {
     /// When a certificate used in the handshake expires.
     valid_until: SystemTime,
     streams: AtomicU32,
+    /// Notified when `streams` rises from zero.
+    first_stream: Notify,
+    /// Whether it has streams, or just had some.
+    active: watch::Sender<bool>,
     last_used: Mutex<Instant>,
     liveness: Mutex<ConnectionLiveness>,
     /// Whether an expected reply from the peer is overdue.
@@ -162,6 +173,8 @@ impl PeerConnection {
             trust_guard,
             valid_until,
             streams: AtomicU32::new(0),
+            first_stream: Notify::new(),
+            active: watch::Sender::new(false),
             last_used: Mutex::new(now),
             liveness: Mutex::new(liveness),
             suspect: watch::Sender::new(false),
@@ -271,17 +284,43 @@ impl PeerConnection {
         }
     }
 
-    /// Keeps the suspect state up to date. `keep_alive` is the QUIC keepalive interval.
-    pub(crate) async fn monitor_liveness(&self, keep_alive: Duration) -> Infallible {
+    /// Sends keep-alives and keeps the suspect state up to date. `keep_alive` is their interval
+    /// while the connection is active.
+    pub(crate) async fn monitor_liveness(
+        &self,
+        keep_alive: Duration,
+        overlay: &Overlay,
+    ) -> Infallible {
+        let (mut active, mut gateways) = (self.active.subscribe(), overlay.any_alive());
         loop {
             let suspect = self.is_suspect();
+            if !suspect && !*active.borrow_and_update() && !self.liveness.lock().is_awaiting_ack() {
+                let received = self.received();
+                // neither wait can fail: `self` and the overlay own the senders
+                tokio::select! {
+                    _ = active.changed() => continue,
+                    // an older release sends its own keep-alives
+                    () = sleep(IDLE_KEEP_ALIVE.max(keep_alive)) => if self.received() != received {
+                        continue;
+                    },
+                    // the peer may have dropped the connection during an outage
+                    _ = gateways.changed() => {}
+                }
+                self.send_keep_alive();
+            }
             sleep(if suspect { SUSPECT_LIVENESS_INTERVAL } else { LIVENESS_INTERVAL }).await;
             let (stats, now) = (self.connection.stats(), Instant::now());
-            let now_suspect = {
+            let (now_suspect, is_due) = {
                 let mut liveness = self.liveness.lock();
                 liveness.update(stats.udp_rx.datagrams, now);
-                liveness.is_suspect(now, stats.path.rtt, keep_alive)
+                (
+                    liveness.is_suspect(now, stats.path.rtt, keep_alive),
+                    liveness.poll_keep_alive(now, keep_alive),
+                )
             };
+            if is_due {
+                self.send_keep_alive();
+            }
             if now_suspect != suspect {
                 tracing::debug!(
                     endpoint = %self, doubtful = now_suspect,
@@ -290,6 +329,31 @@ impl PeerConnection {
                 self.suspect.send_replace(now_suspect);
             }
         }
+    }
+
+    /// Sends an empty datagram, because quinn cannot change its keep-alive interval.
+    fn send_keep_alive(&self) {
+        self.expect_ack();
+        // fails if the connection has closed, which its owner notices
+        let _ = self.connection.send_datagram(bytes::Bytes::new());
+    }
+
+    /// Marks the connection and the sidecar as active while there are streams.
+    async fn track_activity(&self, overlay: &Overlay) -> Infallible {
+        loop {
+            self.first_stream.notified().await;
+            let _guard = overlay.keep_active();
+            self.active.send_replace(true);
+            while self.streams() > 0 || self.last_used.lock().elapsed() < ACTIVITY_LINGER {
+                next_tick(ACTIVITY_LINGER).await;
+            }
+            self.active.send_replace(false);
+        }
+    }
+
+    /// Restarts the idle time without making the connection active.
+    pub(crate) fn keep_open(&self) {
+        *self.last_used.lock() = Instant::now();
     }
 
     /// Marks the connection as replaced, so that it closes after its last stream.
@@ -316,7 +380,9 @@ impl PeerConnection {
 
     /// Counts a stream until the lease is dropped.
     pub(crate) fn lease(self: &Arc<Self>) -> StreamLease {
-        self.streams.fetch_add(1, Relaxed);
+        if self.streams.fetch_add(1, Relaxed) == 0 {
+            self.first_stream.notify_one();
+        }
         StreamLease(Arc::clone(self))
     }
 
@@ -344,6 +410,7 @@ impl PeerConnection {
         let is_needed = || same && membership.direct_paths.is_only_path_to(self.instance);
         let end = tokio::select! {
             end = self.connection.closed() => end,
+            never = self.track_activity(membership.direct_paths.overlay()) => match never {},
             () = gone => {
                 self.trust_guard.end(
                     CloseCode::InstanceGone,

@@ -11,17 +11,18 @@ use crate::outbound::PeerPool;
 use crate::peer::{MeshMembership, PeerConnection};
 use causeway_dns::DnsMetrics;
 use causeway_runtime::Metrics;
-use causeway_runtime::clock::{unix_now, unix_secs};
+use causeway_runtime::clock::{next_tick, unix_now, unix_secs};
 use causeway_runtime::cpu_wait::CpuWaitMeter;
 use causeway_transport::{GatewayPathStatus, Overlay};
-use causeway_wire::telemetry::{MAX_PEER_PATHS, SidecarProblem, SidecarStatus};
+use causeway_wire::telemetry::{
+    IDLE_STATUS_INTERVAL, MAX_PEER_PATHS, SidecarProblem, SidecarStatus,
+};
 use metrics::StatusMetrics;
 use paths::{PathSample, PathSampler};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 /// The time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,7 +52,7 @@ impl StatusMonitor {
         // the overlay's buffers keep their size until a restart
         let small_buffers = problems::small_socket_buffers(self.overlay.local_addr());
         let (mut sampler, mut cpu_wait) = (PathSampler::default(), CpuWaitMeter::new());
-        let mut waited = 0;
+        let (mut waited, mut read_at) = (0, Instant::now());
         loop {
             let gateways = self.overlay.gateways();
             let paths = sampler.sample(&self.pool.peers(), |peer| self.is_direct(peer));
@@ -66,8 +67,12 @@ impl StatusMonitor {
                 gauges.set_problems(reason, of_reason.len());
                 self.metrics.traffic.set_problems(reason, of_reason);
             }
-            sleep(CHECK_INTERVAL).await;
-            waited = cpu_wait.percent();
+            next_tick(CHECK_INTERVAL).await;
+            // a reading costs more than the rest of the check, and a short period says little
+            let period = if self.overlay.is_idle() { IDLE_STATUS_INTERVAL } else { CHECK_INTERVAL };
+            if read_at.elapsed() + CHECK_INTERVAL / 2 >= period {
+                (waited, read_at) = (cpu_wait.percent(), Instant::now());
+            }
         }
     }
 

@@ -202,10 +202,13 @@ impl SourceTable {
         }
     }
 
-    /// Removes probed addresses not seen since `since_ms`. Returns whether there were any.
+    /// Removes probed addresses not seen since `since_ms`. Returns whether there were any. One
+    /// that has announced an interval above a second gets three times the excess in addition.
     pub(super) fn expire(&mut self, since_ms: u64) -> bool {
         let is_idle = |source: &AdmittedSource| {
-            source.class != SourceClass::Control && source.last_seen_ms.load(Relaxed) <= since_ms
+            let extra_ms = 3 * source.idle_interval_ms.load(Relaxed).saturating_sub(1000);
+            source.class != SourceClass::Control
+                && source.last_seen_ms.load(Relaxed) + extra_ms <= since_ms
         };
         let gone: Vec<SocketAddr> = self
             .by_addr

@@ -74,6 +74,7 @@ mod tests {
             cookie: [1; 16],
             failovers: 0,
             accepts_padding: false,
+            accepts_idle_interval: false,
             arrivals: None,
         };
         notices.record(

@@ -64,12 +64,22 @@ impl Forwarder {
         let (now_ms, tables) = (self.shared.millis(now), self.shared.tables.load());
         let recently_seen = tables.workloads.iter().chain(tables.tunneled.iter()).filter_map(
             |(&workload, source)| {
-                let ago =
-                    Duration::from_millis(now_ms.saturating_sub(source.last_seen_ms.load(Relaxed)));
+                let ago = Duration::from_millis(now_ms.saturating_sub(source.seen_until_ms()));
                 Some((workload, now.checked_sub(ago)?)).filter(|_| ago <= within)
             },
         );
         recently_seen.collect()
+    }
+
+    /// When `workload` was last seen probing, if it is admitted.
+    pub fn last_seen(&self, workload: WorkloadId) -> Option<Instant> {
+        let (now, tables) = (Instant::now(), self.shared.tables.load());
+        let seen_ms = [&tables.workloads, &tables.tunneled]
+            .into_iter()
+            .filter_map(|sources| sources.get(&workload))
+            .map(|source| source.seen_until_ms())
+            .max()?;
+        now.checked_sub(Duration::from_millis(self.shared.millis(now).saturating_sub(seen_ms)))
     }
 
     /// Starts the TCP fallback: accepts tunnels on `listeners`, and opens them where UDP fails.
@@ -106,7 +116,16 @@ impl Forwarder {
 
     /// The number of admitted workloads.
     pub fn admitted_workloads(&self) -> u64 {
-        self.shared.admitted.load(Relaxed)
+        let tables = self.shared.tables.load();
+        let only_tunneled =
+            tables.tunneled.iter().filter(|(workload, _)| !tables.workloads.contains_key(workload));
+        (tables.workloads.len() + only_tunneled.count()) as u64
+    }
+
+    /// The owner of `addr`, if it is admitted.
+    pub fn source_class(&self, addr: SocketAddr) -> Option<SourceClass> {
+        let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
+        self.shared.tables.load().sources.get(&addr).map(|source| source.class)
     }
 
     /// The sum of all threads' counters.

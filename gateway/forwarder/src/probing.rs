@@ -43,6 +43,8 @@ pub(super) struct VerifiedProbe {
     pub(super) wants_tunnel: bool,
     /// Whether the sender uses this tunnel although UDP works.
     pub(super) has_udp: bool,
+    /// The interval that the sender announces, in seconds.
+    pub(super) idle_interval_s: u8,
 }
 
 /// What a reply reports besides the tables' state.
@@ -81,6 +83,7 @@ pub(super) fn verify_probe(
         seq: probe.seq,
         cookie,
         accepts_padding: true,
+        accepts_idle_interval: false,
         arrivals: None,
     };
     Some(VerifiedProbe {
@@ -92,6 +95,7 @@ pub(super) fn verify_probe(
         in_use: probe.in_use,
         wants_tunnel: probe.wants_tunnel,
         has_udp: probe.has_udp,
+        idle_interval_s: probe.idle_interval_s,
     })
 }
 
@@ -404,6 +408,7 @@ fn encode_probe(
         // this gateway can dial only a listener
         wants_tunnel: !target.is_listener() && target.wants_tunnel.load(Relaxed),
         has_udp: target.has_udp.load(Relaxed),
+        idle_interval_s: 0,
     };
     probe.encode(&target.key)
 }
@@ -444,6 +449,7 @@ mod tests {
                 offers_return_path: false,
                 wants_tunnel: false,
                 has_udp: false,
+                idle_interval_s: 0,
             };
             probe.encode(&probe::link_key(&[5; 32], peer, NodeId(node)))
         };

@@ -24,6 +24,10 @@ const MAX_PROBES_PER_SECOND: u64 = 200;
 /// The same for a listener, which probes up to eight return paths from one address.
 const MAX_RETURN_PROBES_PER_SECOND: u64 = 8 * MAX_PROBES_PER_SECOND;
 
+/// How long an idle sidecar counts as seen after a probe. It makes up for part of the longer
+/// interval, and still lets the lease end within 2 s.
+const IDLE_GRACE_MS: u64 = 150;
+
 /// Per-source packet and handshake rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceLimits {
@@ -133,6 +137,8 @@ pub(super) struct AdmittedSource {
     pub admitted_ms: u64,
     /// When the source was last seen, in milliseconds since the forwarder started.
     pub last_seen_ms: AtomicU64,
+    /// The interval that its last probe announced, or 0.
+    pub idle_interval_ms: AtomicU64,
     /// Whether packets to the source are probably lost: it is idle or reports that it receives no
     /// replies.
     pub suspect: AtomicBool,
@@ -142,6 +148,11 @@ pub(super) struct AdmittedSource {
 }
 
 impl AdmittedSource {
+    /// Until when a sidecar counts as seen. May be in the future.
+    pub(super) fn seen_until_ms(&self) -> u64 {
+        self.last_seen_ms.load(Relaxed) + self.idle_interval_ms.load(Relaxed).min(IDLE_GRACE_MS)
+    }
+
     pub(super) fn new(
         addr: SocketAddr,
         class: SourceClass,
@@ -165,6 +176,7 @@ impl AdmittedSource {
             has_udp: AtomicBool::new(false),
             admitted_ms: now_ms,
             last_seen_ms: AtomicU64::new(now_ms),
+            idle_interval_ms: AtomicU64::new(0),
             suspect: AtomicBool::new(false),
             packets: AtomicRateLimiter::new(packets),
             handshakes: AtomicRateLimiter::new(handshakes),

@@ -3,16 +3,17 @@
 use super::return_paths;
 use super::shared::{ForwarderShared, SourceAdmission};
 use super::tables::ForwardingTables;
+use causeway_runtime::clock::next_tick;
 use causeway_transport::tunnel::is_tunnel_addr;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// Idle time after which a source is removed. Sidecars probe at least twice per second.
+/// Idle time after which a source is removed. Sidecars probe at least once per second.
 const SOURCE_EXPIRY_MS: u64 = 3_000;
-/// Idle time (two missed probes) after which a source is suspect. Its packets then take another
+/// Time without a probe after which a source is suspect. Its packets then take another
 /// path if there is one, in time for the retransmission that follows 1.6 s without a response.
 pub(super) const SOURCE_SUSPECT_MS: u64 = 1_200;
 /// How often to check for idle sources.
@@ -27,7 +28,7 @@ impl ForwarderShared {
         mut admissions: mpsc::Receiver<SourceAdmission>,
         stop: CancellationToken,
     ) {
-        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
+        let mut sweep = pin!(next_tick(SWEEP_INTERVAL));
         loop {
             tokio::select! {
                 request = admissions.recv() => match request {
@@ -44,7 +45,8 @@ impl ForwarderShared {
                     self.publish();
                     tokio::time::sleep(PUBLISH_INTERVAL).await;
                 }
-                _ = sweep.tick() => {
+                () = &mut sweep => {
+                    sweep.set(next_tick(SWEEP_INTERVAL));
                     self.sweep();
                     self.update_return_paths();
                 }
@@ -87,9 +89,6 @@ impl ForwarderShared {
     fn publish(&self) {
         let old = self.tables.load_full();
         let tables = ForwardingTables::build(&self.params, &self.inputs(), Some(&old));
-        let only_tunneled =
-            tables.tunneled.iter().filter(|(workload, _)| !tables.workloads.contains_key(workload));
-        self.admitted.store((tables.workloads.len() + only_tunneled.count()) as u64, Relaxed);
         let has_new_targets = !tables.has_same_targets(&old);
         self.tables.store(Arc::new(tables));
         if has_new_targets {

@@ -15,6 +15,7 @@ mod registration;
 mod renewal_deadline;
 mod serve;
 mod session;
+mod silence;
 mod stream;
 
 pub use join_token::{PresentedToken, redeem_token, verify_token_proof};

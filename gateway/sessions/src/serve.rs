@@ -1,10 +1,11 @@
 //! Accepts a sidecar's connection and decides whether it may join, attach or start a session.
 
 use crate::attached_sidecar::AttachedSidecar;
+use crate::issuance;
+use crate::session::SidecarSession;
 use crate::stream::{
     FRAME_TIMEOUT, MeteredReader, SidecarSessionError, SidecarWriter, read_message,
 };
-use crate::{issuance, session};
 use causeway_gateway_state::{ConnectionLimitError, GatewayState, refusal};
 use causeway_model::SpiffeId;
 use causeway_transport::{Connection, FrameReader, FrameWriter, close, peer_chain};
@@ -27,7 +28,14 @@ pub async fn serve(state: GatewayState, connection: Connection, identity: Option
     // nothing.
     let _admitted =
         identity.is_some().then(|| state.forwarder.admit_control(connection.remote_address()));
-    match handle_connection(&state, &connection, identity).await {
+    // Boxed, so that its memory is freed when the session starts.
+    let opened = Box::pin(handle_connection(&state, &connection, identity)).await;
+    let ended = match opened {
+        Ok(Some(mut session)) => session.run().await,
+        Ok(None) => Ok(()),
+        Err(error) => Err(error),
+    };
+    match ended {
         Ok(()) => close(&connection, CloseCode::Done, ""),
         Err(SidecarSessionError::Protocol(message)) => {
             tracing::warn!(
@@ -52,13 +60,14 @@ fn refuse(connection: &Connection, sidecar: &str, limit: &ConnectionLimitError) 
     close(connection, code, &limit.to_string());
 }
 
-async fn handle_connection(
-    state: &GatewayState,
+/// Exchanges the hello. Returns the session, unless the sidecar only joined or attached.
+async fn handle_connection<'a>(
+    state: &'a GatewayState,
     connection: &Connection,
     identity: Option<SpiffeId>,
-) -> Result<(), SidecarSessionError> {
+) -> Result<Option<Box<SidecarSession<'a>>>, SidecarSessionError> {
     let opened = tokio::time::timeout(FRAME_TIMEOUT, connection.accept_bi()).await;
-    let Ok(Ok((send, receive))) = opened else { return Ok(()) };
+    let Ok(Ok((send, receive))) = opened else { return Ok(None) };
     let (mut out, mut input) = (SidecarWriter(FrameWriter::new(send)), FrameReader::new(receive));
     let first = read_message(&mut input).await?;
     let Some(ToGateway::Hello(hello)) = first else {
@@ -71,21 +80,19 @@ async fn handle_connection(
         unix_time: causeway_runtime::clock::unix_now(),
     })
     .await?;
-    let mut reader = MeteredReader { input, meter: state.metrics.meter("ctl") };
-    let ended = dispatch(state, connection, identity, hello, out, &mut reader).await;
-    reader.record_skipped();
-    ended
+    let reader = MeteredReader { input, meter: state.metrics.meter("ctl") };
+    dispatch(state, connection, identity, hello, out, reader).await
 }
 
 /// Handles the sidecar's requests after the hello exchange.
-async fn dispatch(
-    state: &GatewayState,
+async fn dispatch<'a>(
+    state: &'a GatewayState,
     connection: &Connection,
     identity: Option<SpiffeId>,
     hello: Hello,
     mut out: SidecarWriter,
-    reader: &mut MeteredReader,
-) -> Result<(), SidecarSessionError> {
+    mut reader: MeteredReader,
+) -> Result<Option<Box<SidecarSession<'a>>>, SidecarSessionError> {
     match (identity, hello.workload) {
         (None, _) => {
             issuance::join(
@@ -97,7 +104,7 @@ async fn dispatch(
             )
             .await?;
             out.finish(connection).await;
-            Ok(())
+            Ok(None)
         }
         (Some(identity), None) => {
             issuance::attach(
@@ -106,11 +113,11 @@ async fn dispatch(
                 connection,
                 &identity,
                 &mut out,
-                reader,
+                &mut reader,
             )
             .await?;
             out.finish(connection).await;
-            Ok(())
+            Ok(None)
         }
         (Some(identity), Some(workload))
             if !state.replica.owns_workload_id(&identity, workload) =>
@@ -120,7 +127,7 @@ async fn dispatch(
             );
             out.send(refusal(0, "workload-id-foreign", message)).await?;
             out.finish(connection).await;
-            Ok(())
+            Ok(None)
         }
         (Some(identity), Some(workload)) => {
             let release: String = hello.version.release.chars().take(64).collect();
@@ -129,7 +136,11 @@ async fn dispatch(
             let svid_keys = peer_trust.iter().map(|peer_trust| *peer_trust.key()).collect();
             let protocol = hello.version.protocol;
             let sidecar = AttachedSidecar { identity, workload, release, protocol, svid_keys };
-            session::run(state, connection, sidecar, peer_trust, out, reader).await
+            state.workloads.supersede_connections(workload, connection.stable_id());
+            tokio::select! {
+                ended = session::run(state, connection, sidecar, peer_trust, out, reader) => ended,
+                () = crate::silence::wait(state, connection, workload) => Ok(()),
+            }
         }
     }
 }

@@ -129,7 +129,7 @@ impl OverlayEndpoint {
             settings: Arc::new(settings.clone()),
             server: server.map(Arc::new),
             server_datagram: Arc::default(),
-            control: Arc::new(settings.control()),
+            control: Arc::new(settings.sidecar_session()),
         })
     }
 

@@ -51,6 +51,8 @@ impl GatewayEndpoint {
         let mut control = settings.control();
         control.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
         let control = Arc::new(control);
+        let mut accepted = settings.control_server();
+        accepted.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
         let config = endpoint_config(move || Cid::gateway(cluster, node, rand::random()), None);
         let sources = sockets.iter().map(|socket| socket.local_addr().ip()).collect();
         let mut socket: Arc<dyn quinn::AsyncUdpSocket> =
@@ -61,7 +63,7 @@ impl GatewayEndpoint {
         }
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             config,
-            Some(server_config(server, &control)?),
+            Some(server_config(server, &Arc::new(accepted))?),
             socket,
             Arc::new(quinn::TokioRuntime),
         )

@@ -28,6 +28,7 @@ pub mod overlay;
 pub mod path_liveness;
 mod quinn_config;
 mod redundancy;
+mod session_watchdog;
 pub mod settings;
 mod stream;
 pub mod tunnel;
@@ -35,7 +36,7 @@ mod udp;
 
 pub use close_reason::{
     TlsRefusal, TlsRefusalCause, close_reason, close_reason_text, is_admission_refusal,
-    is_revoked_close, tls_refusal,
+    is_refused_handshake, is_revoked_close, tls_refusal,
 };
 pub use connection::{alpn, close, exporter, peer_chain, peer_identity, unloaded_rtt};
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
@@ -47,10 +48,11 @@ pub use happy_eyeballs::{
 };
 pub use metrics::OverlayMetrics;
 pub use overlay::{
-    GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, OverlayAttachment, OverlayGateway,
-    virtual_addr,
+    ActivityGuard, GatewayPathStatus, IDLE_PROBE_INTERVAL, MAX_ADDRESSES, MAX_GATEWAYS, Overlay,
+    OverlayAttachment, OverlayGateway, virtual_addr,
 };
 pub use path_liveness::{PathState, PathTransition, ProbeTiming};
+pub use session_watchdog::SessionWatchdog;
 pub use settings::{
     CONTROL_UNI_STREAMS, CONTROL_WINDOW, EARLY_STREAMS, HELLO_WINDOW, STANDARD_DATAGRAM,
     TransportSettings,

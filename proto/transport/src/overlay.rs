@@ -10,6 +10,7 @@ mod batching;
 mod bind;
 mod gateway_selection;
 mod next_hop;
+mod probe_schedule;
 mod prober;
 mod resend;
 mod socket;
@@ -40,6 +41,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
+
+pub use probe_schedule::IDLE_PROBE_INTERVAL;
 
 /// Maximum number of gateways. Further ones are ignored.
 pub const MAX_GATEWAYS: usize = 64;
@@ -143,6 +146,9 @@ struct Inner {
     created_at: Instant,
     /// Wakes the prober when a path is added, keys change, or a path comes into use.
     wake: Notify,
+    /// The number of [`ActivityGuard`]s.
+    active: AtomicUsize,
+    gateway_changes: watch::Sender<()>,
     any_alive: watch::Sender<bool>,
     /// Whether any gateway is responsive over UDP.
     udp_works: watch::Sender<bool>,
@@ -180,6 +186,16 @@ pub struct Overlay {
     inner: Arc<Inner>,
 }
 
+/// Keeps a sidecar from counting as idle until dropped.
+#[derive(Debug)]
+pub struct ActivityGuard(Arc<Inner>);
+
+impl Drop for ActivityGuard {
+    fn drop(&mut self) {
+        self.0.active.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Overlay {
     /// Binds a socket to `addr`; `[::]` is dual-stack. Call it on the runtime that will drive the
     /// endpoint.
@@ -206,6 +222,8 @@ impl Overlay {
             edits: Mutex::new(()),
             created_at: Instant::now(),
             wake: Notify::new(),
+            active: AtomicUsize::new(0),
+            gateway_changes: watch::Sender::new(()),
             any_alive: watch::Sender::new(false),
             udp_works: watch::Sender::new(false),
             tcp_fallback: settings.tcp_fallback,
@@ -241,6 +259,7 @@ impl Overlay {
         let hops = table.gateways.iter().flat_map(|gateway| &gateway.hops);
         let sizes = hops.filter_map(|hop| route_datagram_size(self.inner.local, hop.addr));
         self.inner.route_datagram.store(sizes.fold(STANDARD_DATAGRAM, u16::max), Ordering::Relaxed);
+        self.inner.gateway_changes.send_replace(());
     }
 
     /// Sets the gateways in this sidecar's zone. Traffic uses them while they respond: outgoing
@@ -263,6 +282,25 @@ impl Overlay {
     /// Whether any gateway is responsive.
     pub fn any_alive(&self) -> watch::Receiver<bool> {
         self.inner.any_alive.subscribe()
+    }
+
+    /// Changes when a gateway's address starts or stops responding.
+    pub fn gateway_changes(&self) -> watch::Receiver<()> {
+        self.inner.gateway_changes.subscribe()
+    }
+
+    /// Declares that the sidecar has streams. It then renews its lease twice as often, because
+    /// losing the lease would reset them.
+    pub fn keep_active(&self) -> ActivityGuard {
+        if self.inner.active.fetch_add(1, Ordering::Relaxed) == 0 {
+            self.inner.wake.notify_one();
+        }
+        ActivityGuard(Arc::clone(&self.inner))
+    }
+
+    /// Whether no [`ActivityGuard`] exists.
+    pub fn is_idle(&self) -> bool {
+        self.inner.is_idle()
     }
 
     /// Changes when this sidecar, or a gateway that it uses, has moved traffic to another path.
@@ -322,7 +360,7 @@ impl Overlay {
     }
 
     /// Probes gateways and direct peers until `token` is cancelled: every 20 ms while in use,
-    /// otherwise every 500 ms (2 s for direct peers). Opens tunnels if UDP fails. Spawn it on the
+    /// otherwise as `probe_schedule` decides. Opens tunnels if UDP fails. Spawn it on the
     /// endpoint's runtime.
     pub fn run_prober(
         &self,
@@ -372,6 +410,10 @@ impl Overlay {
 }
 
 impl Inner {
+    fn is_idle(&self) -> bool {
+        self.active.load(Ordering::Relaxed) == 0
+    }
+
     fn edit(&self, change: impl FnOnce(&NextHopTable) -> NextHopTable) {
         {
             let _guard = self.edits.lock().unwrap_or_else(PoisonError::into_inner);

@@ -203,6 +203,11 @@ impl PathState {
         self.last_sent = None;
     }
 
+    /// Changes the interval of an idle path, also for the probe that is due next.
+    pub fn set_slow(&mut self, interval: Duration) {
+        self.timing.slow = interval;
+    }
+
     /// Makes the next probe due within one fast interval, because the path may have recovered.
     pub fn expedite(&mut self) {
         self.expedited = true;
@@ -296,6 +301,11 @@ impl PathState {
     /// Whether one of the last few probes was lost, and not just late.
     pub fn is_lossy(&self) -> bool {
         self.answered_in_a_row < self.answered.min(RECENT_REPLIES)
+    }
+
+    /// Whether the latest probe has no reply yet.
+    pub fn is_awaiting_answer(&self) -> bool {
+        self.answered + 1 < self.next_seq
     }
 
     /// Whether the consecutive misses have reached the threshold.

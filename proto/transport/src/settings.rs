@@ -47,6 +47,8 @@ const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(10);
 const CONTROL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum keep-alive interval of a control connection.
 const CONTROL_KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// Maximum idle timeout of a sidecar's session, whose failures are detected by probes.
+const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The send and receive window of a control connection, in bytes.
 pub const CONTROL_WINDOW: u32 = 2 << 20;
 /// Unidirectional streams that the peer of a control connection may open.
@@ -91,7 +93,7 @@ settings! {
         pub idle_timeout: Duration = duration(secs(30)),
         /// Keep-alive interval.
         ///
-        /// At most half the idle timeout.
+        /// For connections with open streams. At most half the idle timeout.
         pub keep_alive: Duration = duration(secs(2)),
         /// Initial round-trip time estimate.
         pub initial_rtt: Duration = duration(millis(50)),
@@ -215,6 +217,8 @@ impl TransportSettings {
     fn data_config(&self) -> TransportConfig {
         let mut config = self.base_config();
         config
+            // a fallback: the client sends keep-alives itself, at a rate that follows its use
+            .keep_alive_interval(Some(self.idle_timeout / 2))
             .stream_receive_window(self.stream_receive_window.into())
             .receive_window(self.connection_receive_window.into())
             .send_window(self.send_window.into())
@@ -224,7 +228,7 @@ impl TransportSettings {
         config
     }
 
-    /// The configuration for ctl, link and raft connections: few streams, small windows and no
+    /// The configuration for join, link and raft connections: few streams, small windows and no
     /// datagrams. A dead peer is detected within 4 s, because reconnecting is cheap and missed
     /// updates are costly.
     pub fn control(&self) -> TransportConfig {
@@ -240,6 +244,29 @@ impl TransportSettings {
             .max_concurrent_bidi_streams(64u32.into())
             .max_concurrent_uni_streams(CONTROL_UNI_STREAMS.into())
             .datagram_receive_buffer_size(None);
+        config
+    }
+
+    /// The configuration for a sidecar's sessions, which need a
+    /// [`SessionWatchdog`](crate::SessionWatchdog). An older gateway negotiates a shorter idle
+    /// timeout, and sends the keep-alives for it.
+    pub fn sidecar_session(&self) -> TransportConfig {
+        self.quiet_control(0.4)
+    }
+
+    /// The configuration for connections that a gateway accepts. The client's idle timeout and
+    /// keep-alive interval apply, because they are shorter.
+    pub(crate) fn control_server(&self) -> TransportConfig {
+        self.quiet_control(0.5)
+    }
+
+    /// Sends a keep-alive after `fraction` of a long idle timeout.
+    fn quiet_control(&self, fraction: f64) -> TransportConfig {
+        let idle = self.clamped().idle_timeout.min(SESSION_IDLE_TIMEOUT);
+        let mut config = self.control();
+        config
+            .max_idle_timeout(idle.try_into().ok())
+            .keep_alive_interval(Some(idle.mul_f64(fraction)));
         config
     }
 

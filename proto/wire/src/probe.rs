@@ -101,6 +101,9 @@ pub struct Probe {
     pub wants_tunnel: bool,
     /// In a tunnel that the sender has opened: whether UDP to the same address works too.
     pub has_udp: bool,
+    /// The seconds until the next probe if the sender is idle, and 0 otherwise. It waits that long
+    /// only after a reply with [`ProbeReply::accepts_idle_interval`].
+    pub idle_interval_s: u8,
 }
 
 /// Whether the responder accepts packets.
@@ -133,6 +136,8 @@ pub struct ProbeReply {
     pub failovers: u8,
     /// Whether the responder answers padded probes.
     pub accepts_padding: bool,
+    /// Whether the responder has recorded [`Probe::idle_interval_s`].
+    pub accepts_idle_interval: bool,
     /// What has arrived on this path. Only gateways of linked clusters report it.
     pub arrivals: Option<ArrivalReport>,
 }
@@ -200,6 +205,7 @@ impl Probe {
         b[8..16].copy_from_slice(&self.sender.to_be_bytes());
         b[16..24].copy_from_slice(&self.seq.to_be_bytes());
         b[24..40].copy_from_slice(&self.cookie);
+        b[46] = self.idle_interval_s;
         b[47] = u8::from(self.in_use)
             | u8::from(self.replies_lost) << 1
             | u8::from(self.offers_return_path) << 2
@@ -227,6 +233,7 @@ impl Probe {
             offers_return_path: bytes[47] & 4 != 0,
             wants_tunnel: bytes[47] & 8 != 0,
             has_udp: bytes[47] & 16 != 0,
+            idle_interval_s: bytes[46],
         })
     }
 }
@@ -248,7 +255,9 @@ impl ProbeReply {
             b[40..43].copy_from_slice(&report.packets.to_be_bytes()[1..]);
             b[43..46].copy_from_slice(&report.clock_ms.to_be_bytes()[1..]);
         }
-        b[46] = u8::from(self.accepts_padding) | u8::from(self.arrivals.is_some()) << 1;
+        b[46] = u8::from(self.accepts_padding)
+            | u8::from(self.arrivals.is_some()) << 1
+            | u8::from(self.accepts_idle_interval) << 2;
         b[47] = self.failovers;
         sign(&mut b, key);
         b
@@ -269,6 +278,7 @@ impl ProbeReply {
             cookie: cookie_at(bytes),
             failovers: bytes[47],
             accepts_padding: bytes[46] & 1 != 0,
+            accepts_idle_interval: bytes[46] & 4 != 0,
             arrivals: (bytes[46] & 2 != 0).then(|| {
                 ArrivalReport::new(u32_at(bytes, 40) >> 8, (u32_at(bytes, 43) >> 8).into())
             }),
@@ -297,6 +307,7 @@ mod tests {
             offers_return_path,
             wants_tunnel,
             has_udp,
+            idle_interval_s: 5,
         }
     }
 
@@ -336,6 +347,7 @@ mod tests {
             cookie: [4; 16],
             failovers: 0,
             accepts_padding: true,
+            accepts_idle_interval: true,
             arrivals: Some(ArrivalReport::new(0x0102_0304, 0x05_0607_0809)),
         };
         let bytes = answer.encode(&[3; 32]);

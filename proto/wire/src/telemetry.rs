@@ -22,6 +22,8 @@ use std::time::Duration;
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a sidecar reports its status. A change of its problems is reported at once.
 pub const STATUS_INTERVAL: Duration = Duration::from_secs(5);
+/// The same while the sidecar is idle and its status does not change.
+pub const IDLE_STATUS_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of rows in one [`TrafficReport`].
 pub const MAX_ROWS: usize = 512;
 /// Maximum number of failure reasons in one [`TrafficCounts`].

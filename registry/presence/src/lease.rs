@@ -60,6 +60,14 @@ impl LeaseTable {
         self.floor = self.floor.max(now);
     }
 
+    /// The workloads whose leases would expire at `now`.
+    pub(crate) fn expiring(&self, now: Instant) -> Vec<WorkloadId> {
+        let due = self.schedule.iter().take_while(|(slot, _)| self.time(*slot) <= now);
+        due.map(|&(_, workload)| workload)
+            .filter(|id| self.leases.get(id).is_some_and(|it| it.last_seen + self.lease <= now))
+            .collect()
+    }
+
     /// Removes and returns one workload whose lease has expired.
     pub(crate) fn expire(&mut self, now: Instant) -> Option<WorkloadId> {
         while let Some(&(slot, workload)) = self.schedule.first() {

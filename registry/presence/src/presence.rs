@@ -205,6 +205,12 @@ impl PresenceTracker {
         }
     }
 
+    /// The local workloads whose leases would expire at `now`. A caller that passes on probes with
+    /// a delay should look for newer ones before [`handle_timeout`](Self::handle_timeout).
+    pub fn expiring(&self, now: Instant) -> Vec<WorkloadId> {
+        self.leases.expiring(now)
+    }
+
     /// Handles expired timers.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.compensate_stall(now);

@@ -44,6 +44,27 @@ pub(super) fn tcp_listeners() -> Option<Vec<SocketAddr>> {
 /// Whether the owner of the connection `from` one address `to` another can no longer read from it.
 /// `None` if that end is not in this thread's network namespace, or the kernel does not tell.
 pub(crate) fn is_closed(from: SocketAddr, to: SocketAddr) -> Option<bool> {
+    let buffer = look_up(from, to)?;
+    let message = &buffer[HEADER_BYTES..];
+    let is_found = field(&buffer, 4) == Some(SOCK_DIAG_BY_FAMILY.to_ne_bytes())
+        && u32::from(message[1]) != TCP_LISTEN;
+    // a socket loses its inode only after `close` has sent the FIN, but is shut down before
+    let has_inode = field(message, 68) != Some([0; 4]);
+    let is_shut_down = field(message, 74) == Some(INET_DIAG_SHUTDOWN.to_ne_bytes())
+        && message[76] == SHUTDOWN_MASK;
+    is_found.then_some(!has_inode || is_shut_down)
+}
+
+/// Whether one lookup, which is much cheaper than a list, finds a listener for `addr`.
+pub(super) fn finds_listener(addr: SocketAddr) -> bool {
+    look_up(addr, SocketAddr::new(addr.ip(), 0)).is_some_and(|buffer| {
+        field(&buffer, 4) == Some(SOCK_DIAG_BY_FAMILY.to_ne_bytes())
+            && u32::from(buffer[HEADER_BYTES + 1]) == TCP_LISTEN
+    })
+}
+
+/// The kernel's response about the socket at `from` that would receive packets from `to`.
+fn look_up(from: SocketAddr, to: SocketAddr) -> Option<[u8; 256]> {
     let mut request = request(if from.ip().to_canonical().is_ipv4() { AF_INET } else { AF_INET6 });
     request[6..8].copy_from_slice(&EXACT_REQUEST.to_ne_bytes());
     for (addr, port_at, ip_at) in [(from, 24, 28), (to, 26, 44)] {
@@ -58,14 +79,7 @@ pub(crate) fn is_closed(from: SocketAddr, to: SocketAddr) -> Option<bool> {
     let (socket, mut buffer) = (open()?, [0; 256]);
     send(&socket, &request, SendFlags::empty()).ok()?;
     recv(&socket, &mut buffer, RecvFlags::empty()).ok()?;
-    let message = &buffer[HEADER_BYTES..];
-    let is_found = field(&buffer, 4) == Some(SOCK_DIAG_BY_FAMILY.to_ne_bytes())
-        && u32::from(message[1]) != TCP_LISTEN;
-    // a socket loses its inode only after `close` has sent the FIN, but is shut down before
-    let has_inode = field(message, 68) != Some([0; 4]);
-    let is_shut_down = field(message, 74) == Some(INET_DIAG_SHUTDOWN.to_ne_bytes())
-        && message[76] == SHUTDOWN_MASK;
-    is_found.then_some(!has_inode || is_shut_down)
+    Some(buffer)
 }
 
 fn open() -> Option<OwnedFd> {

@@ -389,11 +389,12 @@ impl PeerPool {
         let open = &metrics.direction(TrafficDirection::Outbound).peers;
         open.inc();
         tracing::debug!(endpoint = %peer, identity = %peer.identity, "connected");
+        let overlay = self.connector.membership.direct_paths.overlay();
         let supervised =
             peer.supervise(&self.connector.membership, direct, Some(self.connector.idle_timeout));
         let end = tokio::select! {
             end = supervised => end,
-            never = peer.monitor_liveness(self.connector.keep_alive) => match never {},
+            never = peer.monitor_liveness(self.connector.keep_alive, overlay) => match never {},
         };
         open.dec();
         tracing::debug!(

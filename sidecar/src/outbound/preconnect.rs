@@ -105,8 +105,7 @@ impl Preconnector {
         nearest.retain(|candidate| candidate.tier == first.tier);
         let pooled = self.pool.with_connections(nearest, TrafficClass::Small);
         match pooled.into_iter().find_map(|(_, peer)| peer) {
-            // a lease restarts the idle time
-            Some(peer) => drop(peer.lease()),
+            Some(peer) => peer.keep_open(),
             None => self.pool.warm(DialPlan::new(&first, &route.service), TrafficClass::Small),
         }
     }

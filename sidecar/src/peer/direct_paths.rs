@@ -70,6 +70,11 @@ impl DirectPaths {
         Self { own, overlay, entries: Arc::default() }
     }
 
+    /// The socket that uses the paths.
+    pub(crate) fn overlay(&self) -> &Overlay {
+        &self.overlay
+    }
+
     /// Uses the first usable address in `addrs` for `peer` until the guard is dropped. If two
     /// identities claim one instance, or two instances one address, packets go through gateways.
     pub(crate) fn add(

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 const MIN_SUSPECT_AFTER: Duration = Duration::from_secs(1);
 /// Minimum number of round trips. Loss recovery takes up to three.
 const ROUND_TRIPS: u32 = 4;
-/// A longer gap between checks means this process stalled, and received packets may still be
-/// unread.
+/// A longer gap between checks means that the connection was idle, or that this process stalled
+/// and received packets may still be unread.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// When a connection last received anything.
@@ -25,11 +25,18 @@ pub(super) struct ConnectionLiveness {
     /// When the first still unacknowledged header was sent.
     awaiting_ack_since: Option<Instant>,
     last_checked: Instant,
+    last_keep_alive: Instant,
 }
 
 impl ConnectionLiveness {
     pub(super) fn new(received: u64, now: Instant) -> Self {
-        Self { received, last_received: now, awaiting_ack_since: None, last_checked: now }
+        Self {
+            received,
+            last_received: now,
+            awaiting_ack_since: None,
+            last_checked: now,
+            last_keep_alive: now,
+        }
     }
 
     /// Records the receive counter at `now`.
@@ -51,6 +58,15 @@ impl ConnectionLiveness {
     /// Records a send that the peer acknowledges immediately. Call [`update`](Self::update) first.
     pub(super) fn expect_ack(&mut self, now: Instant) {
         self.awaiting_ack_since.get_or_insert(now);
+    }
+
+    /// Whether a keep-alive is due after `interval` of silence. If so, records it as sent.
+    pub(super) fn poll_keep_alive(&mut self, now: Instant, interval: Duration) -> bool {
+        let is_due = self.last_received.max(self.last_keep_alive) + interval <= now;
+        if is_due {
+            self.last_keep_alive = now;
+        }
+        is_due
     }
 
     /// Whether a reply to data or to a keepalive is overdue at `now`.

@@ -116,6 +116,10 @@ impl FlowTable {
 
 impl OpenFlows {
     fn deliver(&self, datagram: Bytes, now: Instant, all: &UdpDirectionMetrics) {
+        if datagram.is_empty() {
+            // a keep-alive
+            return;
+        }
         let flow = FlowId::split(datagram)
             .and_then(|(id, payload)| Some((self.flows.get(&id.0)?, payload)));
         match flow {

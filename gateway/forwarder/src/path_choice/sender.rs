@@ -102,6 +102,7 @@ impl MeasuredLink<'_> {
             offers_return_path: false,
             wants_tunnel: false,
             has_udp: false,
+            idle_interval_s: 0,
         };
         let (path, kind) = (detour_id(detour.hop.next), PathEventKind::Probe(detour.path.sent()));
         _ = shared.path_events.try_send(PathEvent { cluster, path, at: Instant::now(), seq, kind });

@@ -16,6 +16,9 @@ use std::sync::atomic::Ordering::Relaxed;
 #[cfg(test)]
 mod tests;
 
+/// The longest probe interval that a source may announce.
+const MAX_IDLE_INTERVAL_S: u8 = 10;
+
 impl BatchProcessor<'_, '_, '_> {
     pub(super) fn handle_probe(&mut self, datagram: &[u8], message: &ReceivedMessage<'_>) {
         let length = datagram.len();
@@ -86,6 +89,7 @@ impl BatchProcessor<'_, '_, '_> {
             }
             let is_current =
                 known.is_some_and(|source| refresh(source, &verified, arrival, now_ms));
+            reply.accepts_idle_interval = is_current;
             if !is_current || self.has_moved(class, from) {
                 // if the queue is full, the next probe retries
                 let _ = shared.admissions.try_send(SourceAdmission { addr: from, class, arrival });
@@ -140,6 +144,8 @@ fn refresh(
         return false;
     }
     source.last_seen_ms.store(now_ms, Relaxed);
+    let interval_s = probe.idle_interval_s.min(MAX_IDLE_INTERVAL_S);
+    source.idle_interval_ms.store(u64::from(interval_s) * 1000, Relaxed);
     if probe.wants_tunnel {
         source.tunnel_wanted_ms.store(now_ms, Relaxed);
     }

@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 /// Maximum number of workloads or events processed per hold of the lock.
 const BATCH_SIZE: usize = 4096;
 /// How often to poll the forwarder for workloads that sent probes.
-pub(super) const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What changes together when a sidecar connects or goes.
 pub struct WorkloadTable {
@@ -34,6 +34,8 @@ pub struct WorkloadTable {
     pub presence: PresenceTracker,
     /// Number of control connections from each sidecar.
     pub attached: BTreeMap<WorkloadId, usize>,
+    /// The latest control connection of each attached sidecar that has had several at once.
+    newest: BTreeMap<WorkloadId, usize>,
     /// Trust reports from the attached sidecars.
     pub(super) trust_reports: TrustReports,
     /// Workloads that disappeared without deregistering.
@@ -48,6 +50,7 @@ impl WorkloadTable {
         Self {
             presence: PresenceTracker::new(node.id(), incarnation, config, Instant::now()),
             attached: BTreeMap::new(),
+            newest: BTreeMap::new(),
             trust_reports: TrustReports::default(),
             lost: LostWorkloads::default(),
             exposed: ExposedServices::default(),
@@ -144,6 +147,20 @@ impl LiveWorkloads {
         Ok(AttachmentGuard { workloads: self.clone(), workload, peer_trust })
     }
 
+    /// Records that the control connection with the ID `connection` supersedes any that `workload`
+    /// has now.
+    pub fn supersede_connections(&self, workload: WorkloadId, connection: usize) {
+        let mut table = self.table.lock();
+        if table.attached.contains_key(&workload) {
+            table.newest.insert(workload, connection);
+        }
+    }
+
+    /// Whether `workload` has opened another control connection after this one.
+    pub fn is_superseded(&self, workload: WorkloadId, connection: usize) -> bool {
+        self.table.lock().newest.get(&workload).is_some_and(|newest| *newest != connection)
+    }
+
     /// Records activity on the control connection of `workload`.
     pub fn mark_seen(&self, workload: WorkloadId) {
         self.table.lock().presence.handle_seen(Instant::now(), workload);
@@ -228,7 +245,13 @@ impl LiveWorkloads {
 
     fn poll_presence(&self, peers: &ClusterPeers) {
         let mut table = self.table.lock();
-        table.presence.handle_timeout(Instant::now());
+        let now = Instant::now();
+        for workload in table.presence.expiring(now) {
+            if let Some(at) = self.forwarder.last_seen(workload) {
+                table.presence.handle_seen(at, workload);
+            }
+        }
+        table.presence.handle_timeout(now);
         for node in peers.connected() {
             while peers.has_capacity(node) {
                 let Some(message) = table.presence.poll_transmit_to(node) else { break };
@@ -313,6 +336,7 @@ impl Drop for AttachmentGuard {
             return;
         }
         table.attached.remove(&self.workload);
+        table.newest.remove(&self.workload);
         table.trust_reports.close(self.workload);
         table.exposed.forget(self.workload);
         if revoked {

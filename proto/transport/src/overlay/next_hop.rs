@@ -1,5 +1,6 @@
 //! A next hop for packets: the address of a gateway or direct peer, with its probe state.
 
+use super::probe_schedule::{self, IDLE_PROBE_SECONDS};
 use super::{AttachedKeys, GatewayPathStatus};
 use crate::path_liveness::{PathState, PathTransition, ProbeTiming};
 use crate::tunnel::Tunnel;
@@ -9,16 +10,15 @@ use causeway_wire::probe::{Probe, ProbeReply, ProbeScope};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// How long a hop counts as in use after a packet, in milliseconds. Several RTTs, so that a request
 /// and the ACK of its response count as one use.
 const IN_USE_MS: u64 = 100;
 /// Covers the pauses between a connection's retransmissions in the first seconds of an outage.
 const RECENT_USE_MS: u64 = 2_000;
-/// Probe interval for idle direct peers. A sidecar may have a thousand of them, and new traffic
-/// triggers a probe immediately.
-const DIRECT_IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// The largest packet that may be only a keep-alive or its acknowledgment, in bytes.
+const MAX_KEEP_ALIVE_BYTES: usize = 80;
 
 /// The kind of peer at a next hop.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,6 +37,11 @@ pub(super) struct NextHop {
     alive: AtomicBool,
     /// When the last packet was sent, on [`super::Inner::clock`]. Zero means never.
     last_sent: AtomicU64,
+    /// The same without packets that may be keep-alives.
+    last_busy: AtomicU64,
+    /// Whether the last probe announced the idle interval, and whether the last reply accepted it.
+    announced_idle: AtomicBool,
+    accepts_idle: AtomicBool,
     /// When the last probe reply arrived, on the same clock.
     last_answer: AtomicU64,
     /// The gateway's count of failovers in that reply.
@@ -49,17 +54,16 @@ pub(super) struct NextHop {
 
 impl NextHop {
     pub(super) fn new(peer: NextHopKind, addr: SocketAddr) -> Self {
-        let mut timing = ProbeTiming::default();
-        if matches!(peer, NextHopKind::Direct { .. }) {
-            timing.slow = DIRECT_IDLE_INTERVAL;
-        }
         Self {
             peer,
             addr,
             tunnel: None,
-            path: Mutex::new(PathState::new(timing)),
+            path: Mutex::new(PathState::new(ProbeTiming::default())),
             alive: AtomicBool::new(false),
             last_sent: AtomicU64::new(0),
+            last_busy: AtomicU64::new(0),
+            announced_idle: AtomicBool::new(false),
+            accepts_idle: AtomicBool::new(false),
             last_answer: AtomicU64::new(0),
             failovers: AtomicU8::new(0),
             is_detached: AtomicBool::new(false),
@@ -111,16 +115,48 @@ impl NextHop {
         self.last_answer.load(Ordering::Relaxed)
     }
 
-    /// Records an outgoing packet. Returns whether the hop was idle before.
+    /// Records `bytes` for another sidecar. Returns whether the prober must be woken.
+    ///
+    /// A small packet on its own triggers one probe, and more only if that is missed. Anything else
+    /// starts continuous probing.
     #[inline]
-    pub(super) fn touch(&self, clock: u64) -> bool {
-        let last = self.last_sent.swap(clock, Ordering::Relaxed);
-        last == 0 || clock.saturating_sub(last) > IN_USE_MS
+    pub(super) fn touch(&self, clock: u64, bytes: usize) -> bool {
+        let previous = self.last_sent.swap(clock, Ordering::Relaxed);
+        if bytes <= MAX_KEEP_ALIVE_BYTES && !is_within_use(previous, clock) {
+            return self.request_probe(clock);
+        }
+        !is_within_use(self.last_busy.swap(clock, Ordering::Relaxed), clock)
     }
 
+    /// Requests one probe, unless probing is continuous. Returns whether it did.
+    pub(super) fn request_probe(&self, clock: u64) -> bool {
+        let is_needed = !self.is_busy(clock);
+        if is_needed {
+            self.lock().expedite();
+        }
+        is_needed
+    }
+
+    /// Whether it has just carried a packet for another sidecar.
     pub(super) fn in_use(&self, clock: u64) -> bool {
-        let last = self.last_sent.load(Ordering::Relaxed);
-        last != 0 && clock.saturating_sub(last) <= IN_USE_MS
+        is_within_use(self.last_sent.load(Ordering::Relaxed), clock)
+    }
+
+    /// Whether it needs continuous probing.
+    pub(super) fn is_busy(&self, clock: u64) -> bool {
+        is_within_use(self.last_busy.load(Ordering::Relaxed), clock)
+    }
+
+    /// Sets the interval for times without packets. `is_idle` describes the whole sidecar.
+    pub(super) fn reschedule(&self, now: Instant, is_idle: bool) {
+        let is_agreed = self.announced_idle.load(Ordering::Relaxed)
+            && self.accepts_idle.load(Ordering::Relaxed);
+        let mut path = self.lock();
+        let interval = match self.peer {
+            NextHopKind::Gateway => probe_schedule::for_gateway(&path, now, is_idle && is_agreed),
+            NextHopKind::Direct { .. } => probe_schedule::for_direct(&path),
+        };
+        path.set_slow(interval);
     }
 
     /// Whether connections may still wait for packets that they sent here.
@@ -147,8 +183,12 @@ impl NextHop {
         &self,
         attached: &AttachedKeys,
         seq: u64,
-        in_use: bool,
+        clock: u64,
+        is_idle: bool,
     ) -> (Probe, [u8; 32]) {
+        // a retransmission in a tunnel could take the rest of the lease
+        let is_idle = is_idle && !self.is_direct() && self.tunnel.is_none();
+        self.announced_idle.store(is_idle, Ordering::Relaxed);
         let attachment = &attached.attachment;
         let (scope, epoch_bits, key) = match self.peer {
             NextHopKind::Gateway => {
@@ -169,11 +209,12 @@ impl NextHop {
                 sender,
                 seq,
                 cookie,
-                in_use,
+                in_use: self.in_use(clock),
                 replies_lost,
                 offers_return_path: false,
                 wants_tunnel: false,
                 has_udp: false,
+                idle_interval_s: if is_idle { IDLE_PROBE_SECONDS } else { 0 },
             },
             key,
         )
@@ -187,6 +228,7 @@ impl NextHop {
         answer: &ProbeReply,
     ) -> (Option<PathTransition>, bool) {
         self.last_answer.store(clock, Ordering::Relaxed);
+        self.accepts_idle.store(answer.accepts_idle_interval, Ordering::Relaxed);
         self.update(|path| {
             let change =
                 path.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
@@ -214,6 +256,10 @@ impl NextHop {
     }
 }
 
+fn is_within_use(packet_at: u64, clock: u64) -> bool {
+    packet_at != 0 && clock.saturating_sub(packet_at) <= IN_USE_MS
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -222,8 +268,19 @@ mod tests {
     fn hops_stay_in_use_briefly_and_report_the_first_packet() {
         let link = NextHop::new(NextHopKind::Gateway, "127.0.0.1:1".parse().unwrap());
         assert!(!link.in_use(1));
-        assert!(link.touch(1));
-        assert!(!link.touch(50) && link.in_use(150));
-        assert!(!link.in_use(151) && link.touch(151));
+        assert!(link.touch(1, 200));
+        assert!(!link.touch(50, 200) && link.in_use(150));
+        assert!(!link.in_use(151) && link.touch(151, 200));
+    }
+
+    #[test]
+    fn a_single_small_packet_triggers_one_probe_and_a_second_one_more() {
+        let hop = NextHop::new(NextHopKind::Gateway, "127.0.0.1:1".parse().unwrap());
+        let (start, fast) = (Instant::now(), ProbeTiming::default().fast);
+        let probes = |step: u32| hop.update(|path| path.poll_probe(start + fast * step, false));
+        assert_eq!((probes(0), probes(1)), (Some(1), None));
+        assert!(hop.touch(1000, 50) && !hop.is_busy(1000));
+        assert_eq!((probes(2), probes(3)), (Some(2), None));
+        assert!(hop.touch(1090, 50) && hop.is_busy(1090));
     }
 }

@@ -56,11 +56,14 @@ impl Inner {
         self.kept().expire(now);
         let table = self.table.load();
         let mut wait = ProberWait { until: None, writable: false };
+        let is_idle = self.is_idle();
         for hop in table.hops() {
+            hop.reschedule(now, is_idle);
             self.expire(hop, now, clock);
             wait.writable |= !self.send_due(&table, hop, now, clock);
+            hop.reschedule(now, is_idle);
             let (due, timeout) =
-                hop.update(|path| (path.next_due(hop.in_use(clock)), path.next_timeout()));
+                hop.update(|path| (path.next_due(hop.is_busy(clock)), path.next_timeout()));
             // if a probe is still due now, it is waiting for buffer space or keys
             wait.until = [wait.until, due, timeout].into_iter().flatten().min();
         }
@@ -80,9 +83,9 @@ impl Inner {
     /// Sends a probe if one is due. Returns `false` if the socket buffer is full.
     fn send_due(&self, table: &NextHopTable, hop: &NextHop, now: Instant, clock: u64) -> bool {
         let Some(attached) = table.attached.as_deref() else { return true };
-        let in_use = hop.in_use(clock);
-        let Some(seq) = hop.update(|path| path.poll_probe(now, in_use)) else { return true };
-        let (probe, key) = hop.probe(attached, seq, in_use);
+        let is_busy = hop.is_busy(clock);
+        let Some(seq) = hop.update(|path| path.poll_probe(now, is_busy)) else { return true };
+        let (probe, key) = hop.probe(attached, seq, clock, self.is_idle());
         let bytes = probe.encode(&key);
         let sent = match &hop.tunnel {
             Some(tunnel) => {
@@ -156,7 +159,8 @@ impl Inner {
             if hop.has_new_failovers(answer.failovers) && hop.was_used_recently(clock) {
                 self.on_failover();
             }
-            if due {
+            // without traffic, this replaces the timeout with a much later timer
+            if due || !hop.is_busy(clock) {
                 self.wake.notify_one();
             }
         }
@@ -183,6 +187,7 @@ impl Inner {
             cookie: [0; 16],
             failovers: 0,
             accepts_padding: false,
+            accepts_idle_interval: false,
             arrivals: None,
         };
         let bytes = answer.encode(key);
@@ -213,6 +218,9 @@ impl Inner {
             self.on_failover();
         }
         self.publish_liveness();
+        if !hop.is_direct() {
+            self.gateway_changes.send_replace(());
+        }
         let (peer, addr) = (hop.peer_name(), canonical(hop.addr));
         match change {
             PathTransition::Alive => {

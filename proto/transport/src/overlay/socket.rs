@@ -10,9 +10,9 @@ use super::socket_readiness::WritableWaiter;
 use super::{Inner, virtual_addr};
 use crate::redundancy::{DuplicationReason, take_mark};
 use crate::tunnel::{TunnelBatch, is_tunnel_addr};
-use causeway_wire::Cid;
 use causeway_wire::packet::{DatagramKind, dcid};
 use causeway_wire::probe::PROBE_LEN;
+use causeway_wire::{Cid, CidKind};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use quinn_udp::{BATCH_SIZE, RecvMeta, Transmit};
 use std::fmt;
@@ -183,7 +183,13 @@ impl Inner {
 
     #[inline]
     fn send_to_hop(&self, transmit: &Transmit<'_>, hop: &NextHop, size: usize) -> io::Result<bool> {
-        if hop.touch(self.clock()) {
+        let is_control =
+            dcid(transmit.contents).is_some_and(|id| Cid(*id).kind() == Some(CidKind::Gateway));
+        let needs_probe = match is_control {
+            true => hop.request_probe(self.clock()),
+            false => hop.touch(self.clock(), transmit.contents.len()),
+        };
+        if needs_probe {
             self.wake.notify_one();
         }
         self.count_cross_zone(hop, transmit.contents.len());

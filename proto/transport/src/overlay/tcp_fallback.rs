@@ -4,6 +4,7 @@ use super::Inner;
 use super::next_hop::NextHop;
 use crate::tunnel::{Tunnel, TunnelDialer};
 use crate::udp::canonical;
+use causeway_runtime::clock::next_tick;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -53,7 +54,8 @@ async fn keep_tunnel(inner: Arc<Inner>, index: usize) -> Infallible {
         let addrs = inner.needs_tunnel(index);
         let Some(&first) = addrs.first() else {
             backoff = INITIAL_BACKOFF;
-            sleep(INITIAL_BACKOFF).await;
+            // the tasks of all indexes share one wakeup
+            next_tick(INITIAL_BACKOFF).await;
             continue;
         };
         let error = match dialer.connect(&addrs).await {
@@ -108,6 +110,7 @@ impl<'a> OpenTunnel<'a> {
 impl Drop for OpenTunnel<'_> {
     fn drop(&mut self) {
         self.inner.edit(|table| table.without_tunnel(&self.hop));
+        self.inner.gateway_changes.send_replace(());
         if self.hop.in_use(self.inner.clock()) {
             self.inner.on_failover();
         }

@@ -201,6 +201,7 @@ impl FakeGateway {
             cookie,
             failovers: self.failovers.load(Ordering::Relaxed),
             accepts_padding: false,
+            accepts_idle_interval: false,
             arrivals: None,
         };
         Some(answer.encode(&key))

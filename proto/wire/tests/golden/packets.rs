@@ -86,6 +86,7 @@ fn probes() -> Vec<Sample> {
             offers_return_path: false,
             wants_tunnel: false,
             has_udp: false,
+            idle_interval_s: 0,
         };
         Sample::bytes(format!("probe.{}", name(scope)), probe.encode(&KEY), move |bytes| {
             same(&Probe::decode(datagram(bytes)?), &Some(probe))
@@ -105,6 +106,7 @@ fn answers() -> Vec<Sample> {
             cookie: [0xc1; 16],
             failovers: 0,
             accepts_padding: false,
+            accepts_idle_interval: false,
             arrivals: None,
         };
         Sample::bytes(file, answer.encode(&KEY), move |bytes| {

@@ -7,6 +7,7 @@ mod schedule;
 
 use super::shared_state::ClientState;
 use causeway_model::{GatewayFacts, HostPort};
+use causeway_runtime::clock::next_tick;
 use causeway_transport::tunnel::resolve_gateway;
 use causeway_transport::{GatewayPathStatus, MAX_ADDRESSES, OverlayGateway};
 use schedule::{GatewayLiveness, ResolveSchedule};
@@ -19,6 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How often to check whether a lookup is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The same while all addresses respond.
+const SETTLED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for one DNS lookup.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -31,6 +34,7 @@ struct GatewayAddressCache {
 /// Keeps the overlay's gateways up to date until `token` is cancelled.
 pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
     let mut gateways = shared.gateways.subscribe();
+    let mut paths = shared.overlay.gateway_changes();
     let (mut placement, mut near) = (shared.addresses.placement(), Vec::new());
     let (mut cache, mut last, mut schedule) =
         (GatewayAddressCache::default(), Vec::new(), ResolveSchedule::default());
@@ -53,8 +57,11 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
             schedule.on_resolved(Instant::now(), resolved);
             update_overlay(&shared, cache.targets(&facts, &shared.overlay.gateways()), &mut last);
         }
+        let is_settled = shared.overlay.has_live_gateway()
+            && shared.overlay.gateways().iter().all(|path| path.alive);
         let poll = async {
             match named {
+                true if is_settled => next_tick(SETTLED_POLL_INTERVAL).await,
                 true => tokio::time::sleep(POLL_INTERVAL).await,
                 false => std::future::pending().await,
             }
@@ -64,6 +71,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
             // cannot fail: the shared state owns the sender
             _ = gateways.changed() => schedule.reset(),
             _ = placement.changed() => {}
+            _ = paths.changed(), if named => {}
             () = poll => {}
         }
     }

@@ -14,10 +14,10 @@ use crate::control_stream::{ControlStream, ControlStreamError};
 use crate::timestamp::format_timestamp;
 use causeway_identity::{ServerRule, Svid, client_config};
 use causeway_model::{NodeId, SpiffeId};
-use causeway_runtime::clock::unix_secs;
+use causeway_runtime::clock::{next_tick, unix_secs};
 use causeway_transport::{
     Connection, ConnectionError, ConnectionKind, FrameError, OverlayDestination, OverlayEndpoint,
-    close_reason, close_reason_text,
+    SessionWatchdog, close_reason, close_reason_text,
 };
 use causeway_wire::control::{Issued, Welcome};
 use causeway_wire::view::Refusal;
@@ -33,6 +33,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Handshake timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How often a session checks that its gateway is still there.
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A session event, reported to the supervisor.
 #[derive(Debug)]
@@ -84,7 +87,22 @@ impl From<&ControlStreamError> for SessionLoss {
 }
 
 fn is_overloaded(reason: &str) -> bool {
-    reason == CloseCode::Overloaded.reason()
+    reason == CloseCode::Overloaded.reason() || reason == "connection-refused"
+}
+
+/// Resolves when gateway `node` is silent, or may have given up on `connection`.
+async fn wait_silent(shared: &ClientState, node: NodeId, connection: &Connection) -> SessionLoss {
+    let (timeout, mut checked_at) = (SessionWatchdog::SIDECAR_TIMEOUT, Instant::now());
+    let mut watchdog = SessionWatchdog::new(timeout, checked_at);
+    loop {
+        next_tick(WATCHDOG_INTERVAL).await;
+        let paths = shared.overlay.gateways().into_iter().filter(|path| path.node == node);
+        let (probed_at, now) = (paths.filter_map(|path| path.last_answer).max(), Instant::now());
+        let was_paused = std::mem::replace(&mut checked_at, now) + timeout <= now;
+        if was_paused || watchdog.is_expired(now, &connection.stats(), probed_at) {
+            return SessionLoss::from(&ConnectionError::TimedOut);
+        }
+    }
 }
 
 /// A session that has not started yet.
@@ -168,14 +186,17 @@ impl GatewaySession {
 
     /// Runs the connection and returns why it ended.
     async fn connect_and_serve(self) -> SessionLoss {
-        let (svid, shared) = (self.shared.svid.current(), self.shared.clone());
+        let (svid, shared, node) = (self.shared.svid.current(), self.shared.clone(), self.node);
         let connection = match self.connect().await {
             Ok(connection) => connection,
             Err(lost) => return lost,
         };
         let error = match ControlStream::open(&connection, Some(self.shared.workload)).await {
             Ok(stream) => match self.check_welcome(&stream.welcome) {
-                Ok(()) => self.serve(&connection, stream, svid.clone()).await,
+                Ok(()) => tokio::select! {
+                    error = self.serve(&connection, stream, svid.clone()) => error,
+                    lost = wait_silent(&shared, node, &connection) => return lost,
+                },
                 Err(lost) => return lost,
             },
             Err(error) => error,

@@ -11,6 +11,7 @@ use super::shared_state::{ClientState, ControlStatus};
 use crate::log_throttle::MessageThrottle;
 use crate::sync::send_if_changed;
 use causeway_model::{GatewayRole, NodeId};
+use causeway_runtime::clock::next_tick;
 use causeway_runtime::{Backoff, Tasks};
 use causeway_transport::{GatewayPathStatus, OverlayEndpoint};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// How often gateway status is checked. A dead gateway is noticed within twice this interval.
+/// How often deadlines are checked while all sessions work. Events are handled at once.
+const SETTLED_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while a session is missing or being replaced.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time without a session to a responsive gateway before the sidecar counts as isolated.
 const ISOLATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -134,8 +137,11 @@ impl SessionSupervisor {
 
     pub(super) async fn run(mut self) {
         let token = self.tasks.token();
+        let mut paths = self.shared.overlay.gateway_changes();
+        let mut gateways = self.shared.gateways.subscribe();
         loop {
             self.reconcile(Instant::now());
+            let interval = if self.is_settled() { SETTLED_POLL_INTERVAL } else { POLL_INTERVAL };
             tokio::select! {
                 () = token.cancelled() => return,
                 event = self.events.recv() => {
@@ -143,9 +149,22 @@ impl SessionSupervisor {
                         self.handle_event(node, event, Instant::now());
                     }
                 }
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                // these cannot fail: the shared state owns the senders
+                _ = paths.changed() => {}
+                _ = gateways.changed() => {}
+                () = next_tick(interval) => {}
             }
         }
+    }
+
+    /// Whether all sessions work, and no further one is wanted or possible.
+    fn is_settled(&self) -> bool {
+        let (working, gateways) = (self.working().len(), self.shared.gateways.borrow());
+        let usable = gateways.iter().filter(|gateway| {
+            gateway.role == GatewayRole::Gateway
+                && self.history.get(&gateway.node).is_some_and(|history| history.alive)
+        });
+        working == self.running.len() && working >= self.count.min(usable.count()).max(1)
     }
 
     fn reconcile(&mut self, now: Instant) {

@@ -10,7 +10,8 @@ use causeway_telemetry::ObservingWorkload;
 use causeway_wire::control::ToGateway;
 use causeway_wire::telemetry::details::TrafficDetails;
 use causeway_wire::telemetry::{
-    REPORT_INTERVAL, STATUS_INTERVAL, SidecarStatus, TrafficReport, bounded_text,
+    IDLE_STATUS_INTERVAL, REPORT_INTERVAL, STATUS_INTERVAL, SidecarStatus, TrafficReport,
+    bounded_text,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +40,7 @@ pub(super) async fn run(shared: Arc<ClientState>, stop: CancellationToken) {
     let [mut traffic, mut status] = [REPORT_INTERVAL, STATUS_INTERVAL].map(interval);
     traffic.set_missed_tick_behavior(MissedTickBehavior::Skip);
     status.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut last_status = Instant::now();
+    let (mut last_status, mut sent) = (Instant::now(), None);
     loop {
         let traffic_due = async {
             shared.traffic.has_traffic().await;
@@ -57,17 +58,34 @@ pub(super) async fn run(shared: Arc<ClientState>, stop: CancellationToken) {
                 report_traffic(&shared);
                 continue;
             }
-            _ = status.tick() => {}
+            _ = status.tick() => {
+                let may_wait = last_status.elapsed() + STATUS_INTERVAL / 2 < IDLE_STATUS_INTERVAL;
+                if may_wait && shared.overlay.is_idle() && sent == Some(rounded(status_of(&shared)))
+                {
+                    continue;
+                }
+            }
             // the state owns the sender
             _ = queues.changed() => {}
             () = problems_changed => {}
         }
-        last_status = Instant::now();
+        (last_status, sent) = (Instant::now(), None);
         if let Some(queue) = reserve(&shared) {
             let status = Some(status_of(&shared));
+            sent = status.clone().map(rounded);
             queue.send(TrafficReport { status, ..Default::default() }.into());
         }
     }
+}
+
+/// `status` without the variations that are not worth a report from an idle sidecar.
+fn rounded(mut status: SidecarStatus) -> SidecarStatus {
+    status.paths.sort_by_key(|path| (path.cluster, path.endpoint));
+    for path in &mut status.paths {
+        (path.rtt_us, path.congestion_window) = (0, 0);
+    }
+    let cpu_wait_percent = status.cpu_wait_percent / 10;
+    SidecarStatus { unix_time: 0, gateway_rtt_us: None, cpu_wait_percent, ..status }
 }
 
 /// Queues the traffic since the last report, if there was any.

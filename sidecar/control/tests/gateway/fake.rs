@@ -353,6 +353,7 @@ fn answer(datagram: &[u8], node: NodeId, cookie: [u8; 16]) -> Option<[u8; PROBE_
         cookie,
         failovers: 0,
         accepts_padding: false,
+        accepts_idle_interval: false,
         arrivals: None,
     };
     Some(answer.encode(&key))

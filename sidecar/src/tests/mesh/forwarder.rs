@@ -162,6 +162,7 @@ impl Tables {
                 cookie: [1; 16],
                 failovers: 0,
                 accepts_padding: false,
+                accepts_idle_interval: false,
                 arrivals: None,
             }
             .encode(&key),

@@ -88,6 +88,7 @@ impl Prober {
             offers_return_path: false,
             wants_tunnel: false,
             has_udp: false,
+            idle_interval_s: 0,
         };
         // Ignore errors, because another probe follows.
         let _ = self.socket.send(&probe.encode(&self.of.secret.key));

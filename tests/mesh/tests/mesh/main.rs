@@ -48,6 +48,7 @@ mod hot_restart;
 mod http_fixtures;
 mod hung_applications;
 mod idle_connections;
+mod idle_sidecars;
 mod istio;
 #[path = "../../../../gateway/sessions/src/tests/kubernetes.rs"]
 mod kubernetes;

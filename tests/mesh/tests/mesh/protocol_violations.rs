@@ -203,6 +203,7 @@ impl MisbehavingMember {
                 offers_return_path: false,
                 wants_tunnel: false,
                 has_udp: false,
+                idle_interval_s: 0,
             };
             socket.send_to(&probe.encode(&secret.key), gateway.overlay()).unwrap();
             let mut answer = [0; PROBE_LEN];
@@ -296,6 +297,7 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
                 offers_return_path: false,
                 wants_tunnel: false,
                 has_udp: false,
+                idle_interval_s: 0,
             };
             let forged = probe.encode(&[9; 32]);
             counted(gateway, "bad-probe", || {

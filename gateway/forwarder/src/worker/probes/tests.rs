@@ -44,6 +44,7 @@ async fn an_active_sidecar_learns_of_a_failover_without_another_probe() {
         offers_return_path: false,
         wants_tunnel: false,
         has_udp: false,
+        idle_interval_s: 0,
     };
     // a notice needs the published keys, and a probe that echoes the cookie
     let notified = async {

@@ -46,6 +46,7 @@ fn revive(link: &NextHop) {
         cookie: [0; 16],
         failovers: 0,
         accepts_padding: false,
+        accepts_idle_interval: false,
         arrivals: None,
     };
     link.answer(Instant::now(), 1, &answer);
