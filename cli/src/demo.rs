@@ -2,7 +2,7 @@
 //! that tests failover.
 //!
 //! Everything uses loopback addresses and a temporary directory, and stops with the demo. Gateways,
-//! sidecars, tokens, the link and exports are set up with the regular CLI commands. Only the
+//! sidecars, tokens, the federation and exports are set up with the regular CLI commands. Only the
 //! sample services and the load generators are specific to the demo.
 
 mod apps;

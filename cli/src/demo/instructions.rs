@@ -46,7 +46,12 @@ pub(super) fn suggested_commands(mesh: &DemoMesh) -> String {
         victim,
     );
     let hint = if mesh.plan.has_traffic { "" } else { " (`demo --traffic` sends steady requests)" };
-    format!("{basics}\n\nObserve the traffic{hint}:\n{}", observation_commands())
+    let fleet = commented([
+        ("causeway federation list --context iad", "the clusters, which joined with one command"),
+        ("causeway evacuate --zone AD-2 --context phx", "move traffic away; --undo returns it"),
+    ]);
+    let observation = observation_commands();
+    format!("{basics}\n\nObserve the traffic{hint}:\n{observation}\n\nRun the fleet:\n{fleet}")
 }
 
 fn observation_commands() -> String {

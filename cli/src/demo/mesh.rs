@@ -62,7 +62,7 @@ impl DemoMesh {
         for app in self.plan.apps() {
             self.start_sidecars(app).await?;
         }
-        self.link().await?;
+        self.federate().await?;
         for cluster in self.plan.clusters() {
             let others = self.plan.clusters().filter(|other| *other != cluster);
             let to = others.map(DemoCluster::name).collect::<Vec<_>>().join(",");
@@ -147,14 +147,14 @@ impl DemoMesh {
         self.sidecar(sidecar)?.start(command)
     }
 
-    /// Links each cluster to every other.
-    async fn link(&self) -> Result<()> {
-        for first in self.plan.clusters() {
-            for second in self.plan.clusters().filter(|second| *second > first) {
-                let invite = ["link", "invite", "--for", second.name(), "--context", first.name()];
-                let token = self.env.run_ok(&invite).await?;
-                self.env.run_ok(&["link", "accept", &token, "--context", second.name()]).await?;
-            }
+    /// Creates a federation in the first cluster, and lets the others join it.
+    async fn federate(&self) -> Result<()> {
+        let (first, uses) = (DemoCluster::Iad.name(), (self.plan.cluster_count - 1).to_string());
+        self.env.run_ok(&["federation", "create", "demo", "--context", first]).await?;
+        let invite = ["federation", "invite", "--uses", &uses, "--context", first];
+        let token = self.env.run_ok(&invite).await?;
+        for cluster in self.plan.clusters().skip(1) {
+            self.env.run_ok(&["federation", "join", &token, "--context", cluster.name()]).await?;
         }
         Ok(())
     }

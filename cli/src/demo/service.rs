@@ -167,7 +167,7 @@ async fn hello(
         }
     }
     let cluster = sidecar.cluster();
-    let (service, region, zone) = (sidecar.app.service(), cluster.region(), cluster.zone());
+    let (service, region, zone) = (sidecar.app.service(), cluster.region(), sidecar.zone());
     let (endpoint, path) = (sidecar.name(), uri.path());
     Ok(format!(
         "hello from {service} in {cluster} ({region}, {zone})\nendpoint {endpoint}, path {path}, \
@@ -250,7 +250,7 @@ mod tests {
         let (_services, addr) = services();
         let printed = http_client::text(addr, "/some/path").await.unwrap();
         assert!(
-            printed.starts_with("hello from payments.shop in phx (us-phoenix-1, AD-1)\n"),
+            printed.starts_with("hello from payments.shop in phx (us-phoenix-1, AD-2)\n"),
             "{printed}"
         );
         assert!(

@@ -129,6 +129,11 @@ impl DemoSidecar {
         self.app.cluster()
     }
 
+    /// Each endpoint of an application has its own zone. The first is in that of the gateways.
+    pub(super) fn zone(self) -> String {
+        format!("AD-{}", self.number)
+    }
+
     /// The service that [`Self::listen`] proxies to.
     pub(super) fn remote_service(self) -> &'static str {
         DemoApp::exported_by(self.cluster().other()).service()
@@ -164,6 +169,9 @@ impl DemoSidecar {
         let serve = self.app.service_specs().map(|port| format!("{port}={upstream}"));
         args.extend(serve.iter().flat_map(|serve| strings(&["--serve", serve])));
         args.extend(strings(&["--telemetry", &telemetry, "--drain", "2s"]));
+        if self.zone() != self.cluster().zone() {
+            args.extend(strings(&["--zone", &self.zone()]));
+        }
         for (addr, port) in self.listen().into_iter().flatten().zip([SERVICE_PORT, LOAD_PORT]) {
             args.extend(strings(&["--listen", &format!("{addr}={remote_service}:{port}")]));
         }

@@ -2,6 +2,8 @@
 //!
 //! The tour continues after a failed step, so that one run shows all failures.
 
+mod fleet;
+
 use super::apps::DemoApp;
 use super::cluster::DemoCluster;
 use super::http_client;
@@ -43,6 +45,8 @@ pub(super) async fn run(mesh: &mut DemoMesh, rounds: u8) -> Result<(bool, String
     let mut tour = Tour { mesh, report: TourReport::new(output::print) };
     tour.step("curl in both directions", Tour::curl).await?;
     tour.step("causeway services --context iad", Tour::services).await?;
+    tour.step("the federation", Tour::federation).await?;
+    tour.step("evacuate a zone of phx, and restore it", Tour::evacuation).await?;
     for round in 1..=rounds {
         tour.round(round, 1).await?;
         if round == 1 {
@@ -109,7 +113,8 @@ impl Tour<'_> {
             .with_context(|| format!("{name} of {phx} is not listed"))?;
         self.report.log(&describe(name, offer))?;
         ensure!(offer.region == phx.region(), "the region is not {}", phx.region());
-        ensure!(offer.zones == [phx.zone()], "the zone is not {}", phx.zone());
+        let zones: Vec<_> = DemoSidecar::all_of(DemoApp::Payments).map(DemoSidecar::zone).collect();
+        ensure!(offer.zones == zones, "the zones are not {}", zones.join(","));
         ensure!(offer.origin == "imported", "the origin is not imported");
         let endpoints = u32::from(DemoApp::Payments.endpoints());
         ensure!(
