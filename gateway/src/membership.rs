@@ -7,8 +7,9 @@ pub(crate) mod quorum;
 pub(crate) use leave::leave;
 
 use causeway_catalog::{Catalog, CommandRefusal};
-use causeway_gateway_state::{ClusterReplica, GatewayState, SiblingGateways, StateChange};
+use causeway_gateway_state::{ClusterReplica, GatewayState, SiblingGateways};
 use causeway_model::NodeId;
+use causeway_runtime::clock::next_tick;
 use causeway_store::ProposeError;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -21,12 +22,11 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maintains membership until shutdown. Fails if this gateway was removed.
 pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
     let (mut watch, stop) = (state.replica.registry.watch(), state.tasks.token());
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    watch.mark_changed();
     let mut draining = false;
     loop {
         tokio::select! {
-            _ = tick.tick() => {}
+            () = next_tick(POLL_INTERVAL) => {}
             changed = watch.changed() => if changed.is_err() { return Ok(()) },
             () = stop.cancelled() => return Ok(()),
         }
@@ -39,7 +39,7 @@ pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
         if std::mem::replace(&mut draining, now_draining) != now_draining {
             tracing::info!(draining = now_draining, "this gateway's drain status changed");
             state.forwarder.update(|inputs| inputs.draining = now_draining);
-            state.changes.notify(StateChange::Catalog);
+            state.changes.notify_gateways();
         }
         if state.replica.is_leader() {
             if draining {

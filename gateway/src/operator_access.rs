@@ -14,7 +14,7 @@ use causeway_gateway_state::config::GatewayConfig;
 use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState};
 use causeway_identity::{KeyPair, certificate_pem, web_server_config};
 use causeway_model::{GatewayRole, HostPort, Revision};
-use causeway_runtime::clock::is_recent;
+use causeway_runtime::clock::{is_recent, next_tick};
 use causeway_runtime::{bind_tcp, serve_https};
 use rustls::ServerConfig;
 use std::collections::BTreeSet;
@@ -96,7 +96,7 @@ async fn run(
     loop {
         context.write_if_changed(&state);
         tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = next_tick(POLL_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
         let signs = signer_revision(&state.replica.catalog());

@@ -1,6 +1,7 @@
 //! Wall clock time, for certificates, audit records and tokens. Use `Instant` to measure elapsed
 //! time.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How often a [`ClockWatch`] reads the clocks.
@@ -33,6 +34,17 @@ pub fn is_recent(time: SystemTime, max_age: Duration) -> bool {
     time.elapsed().map_or_else(|ahead| ahead.duration() < MIN_JUMP, |age| age < max_age)
 }
 
+/// Sleeps until the next multiple of `period` since a time that the whole process shares. Periodic
+/// tasks then wake up together, and a wake-up costs more than most of their work.
+pub async fn next_tick(period: Duration) {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (origin, now) = (*ORIGIN, tokio::time::Instant::now());
+    let elapsed = now.into_std().saturating_duration_since(origin);
+    let past = elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    let past = Duration::from_nanos(u64::try_from(past).unwrap_or(0));
+    tokio::time::sleep_until(now + period.saturating_sub(past)).await;
+}
+
 /// Detects jumps of the wall clock. Timers stand still while a machine is suspended, so a task that
 /// waits for a wall clock time must also wait for [`ClockWatch::jumped`].
 #[derive(Debug)]
@@ -50,7 +62,7 @@ impl ClockWatch {
     /// Waits for a jump in either direction since the start or the last jump. Cancel safe.
     pub async fn jumped(&mut self) {
         while since_epoch().abs_diff(self.wall + self.monotonic.elapsed()) < MIN_JUMP {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            next_tick(POLL_INTERVAL).await;
         }
         *self = Self::start();
     }

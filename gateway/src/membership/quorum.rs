@@ -2,6 +2,7 @@
 
 use causeway_gateway_state::{ClusterReplica, GatewayState, SiblingGateways};
 use causeway_model::NodeId;
+use causeway_runtime::clock::next_tick;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -14,7 +15,7 @@ pub(crate) async fn monitor(state: GatewayState) {
     let (mut since, mut warned) = (None::<Instant>, false);
     loop {
         tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = next_tick(POLL_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
         let now = Instant::now();

@@ -16,6 +16,7 @@ use crate::state::{GatewayState, RootId, root_id};
 use crate::{ClusterReplica, OwnStatus};
 use causeway_catalog::{ActivateRoot, CaState, Catalog, DropRoot, LinkRecord, StageRoot};
 use causeway_identity::{ClusterCa, IdentityError, OperatorCa, fingerprint};
+use causeway_runtime::clock::next_tick;
 use causeway_store::ProposeError;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
@@ -148,7 +149,7 @@ pub async fn run(state: GatewayState) {
     let (mut announced, mut unused) = (SettleTimer::default(), SettleTimer::default());
     loop {
         tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = next_tick(POLL_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
         let catalog = state.replica.catalog();
