@@ -82,10 +82,12 @@ impl SourceTable {
         addrs.filter(|addr| !is_tunnel_addr(**addr)).filter_map(|addr| self.by_addr.get(addr))
     }
 
-    /// Whether a gateway has probed over UDP since `since_ms`, and receives the replies.
+    /// Whether a gateway has probed over UDP since `since_ms`, or an announced idle interval
+    /// before, and receives the replies.
     pub(super) fn has_udp_probe(&self, class: SourceClass, since_ms: u64) -> bool {
         self.ports_of(class).any(|source| {
-            source.last_seen_ms.load(Relaxed) >= since_ms && !source.suspect.load(Relaxed)
+            source.last_seen_ms.load(Relaxed) + source.idle_interval_ms.load(Relaxed) >= since_ms
+                && !source.suspect.load(Relaxed)
         })
     }
 

@@ -54,6 +54,8 @@ pub(super) struct PortPath {
     pub chosen: AtomicBool,
     /// Whether it is probed as if it had traffic.
     pub watched: AtomicBool,
+    /// Whether its thread must be woken to notice a packet.
+    pub sleeping: AtomicBool,
 }
 
 impl PortPath {
@@ -122,17 +124,17 @@ impl ForwardTarget {
         }
     }
 
-    /// Copies the liveness of the path from `port`. Returns whether an interruption has begun.
+    /// Copies the liveness of the path from `port`, on which replies have been missing for
+    /// `silence`. Returns whether an interruption has begun.
     pub(super) fn update(
         &self,
         port: usize,
         state: &PathState,
         size: &SizeCheck,
+        silence: Duration,
         now: Instant,
     ) -> bool {
         let Some(path) = self.ports.get(port) else { return false };
-        let silence =
-            state.last_answer().map_or(Duration::MAX, |at| now.saturating_duration_since(at));
         let fits = !size.has_failed();
         path.too_small.store(!fits && !state.is_unanswered(), Relaxed);
         path.overdue.store(fits && state.is_unanswered() && silence < OVERDUE_TIMEOUT, Relaxed);

@@ -231,6 +231,23 @@ impl Forwarder {
         })
     }
 
+    /// Whether more than keep-alives went to `cluster` in the last few seconds.
+    pub fn has_link_traffic(&self, cluster: ClusterId) -> bool {
+        let (now_ms, tables) = (self.shared.millis(Instant::now()), self.shared.tables.load());
+        tables.activity.get(&cluster).is_some_and(|link| link.traffic.is_recent(now_ms))
+    }
+
+    /// Probes all paths to `cluster` twice a second for the next few seconds.
+    pub fn keep_link_active(&self, cluster: ClusterId) {
+        self.shared.record_path_change(Some(cluster));
+    }
+
+    /// Waits until it is time to look at the paths to other gateways again: for up to `interval`
+    /// after recent traffic or changes, and otherwise for up to a second or the next change.
+    pub async fn next_path_check(&self, interval: Duration) {
+        self.shared.next_path_check(interval).await;
+    }
+
     /// Whether any gateway of `cluster` responds; `None` if the cluster is not linked.
     pub fn reaches(&self, cluster: ClusterId) -> Option<bool> {
         self.shared

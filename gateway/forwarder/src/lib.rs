@@ -9,6 +9,7 @@
 //! `worker` receives and sends packets, and `route` decides where each one goes. `path_choice`
 //! moves traffic away from degraded paths.
 
+mod activity;
 mod admission;
 mod arrivals;
 mod config;
@@ -16,6 +17,7 @@ mod counters;
 mod envelope_arena;
 mod failover_notices;
 mod gateway_paths;
+mod gateway_prober;
 mod handle;
 mod metrics;
 mod path_choice;

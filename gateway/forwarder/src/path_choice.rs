@@ -8,7 +8,7 @@ use super::shared::ForwarderShared;
 use super::tables::ForwardingTables;
 use causeway_model::ClusterId;
 use causeway_paths::{LinkPathCandidate, PathPlan, PathSelector};
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use sender::MeasurementSender;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,6 +27,8 @@ struct LinkPathState {
     plan: PathPlan,
     sender: MeasurementSender,
     next_poll: Option<Instant>,
+    /// Whether there are measurements that the plan has not seen.
+    is_outdated: bool,
 }
 
 pub(super) async fn run(
@@ -37,25 +39,39 @@ pub(super) async fn run(
 ) {
     let mut links: FxHashMap<ClusterId, LinkPathState> = FxHashMap::default();
     loop {
-        record_events(&shared, &mut events);
+        let measured = record_events(&shared, &mut events);
         let (tables, now) = (shared.tables.load_full(), Instant::now());
         links.retain(|cluster, _| tables.links.contains_key(cluster));
         shared.selectors().retain(|cluster, _| tables.links.contains_key(cluster));
         let mut wait = IDLE_INTERVAL;
         for &cluster in tables.links.keys() {
             let link = links.entry(cluster).or_default();
-            let interval = link.poll(&shared, &tables, cluster, now);
+            if link.plan != PathPlan::default() {
+                shared.record_path_change(Some(cluster));
+            }
+            link.is_outdated |= measured.contains(&cluster);
+            if link.is_outdated || !tables.is_idle(cluster, shared.millis(now)) {
+                wait = wait.min(link.poll(&shared, &tables, cluster, now));
+            }
             let due = link.sender.send_due(&shared, &sockets, &tables, cluster, &link.plan);
-            wait = wait.min(interval).min(due);
+            wait = wait.min(due);
         }
         drop(tables);
-        if stop.run_until_cancelled(tokio::time::sleep(wait)).await.is_none() {
-            return;
+        let is_idle = wait == IDLE_INTERVAL && !shared.is_active();
+        tokio::select! {
+            () = tokio::time::sleep(wait), if !is_idle => {}
+            () = shared.next_path_check(wait), if is_idle => {}
+            () = stop.cancelled() => return,
         }
     }
 }
 
-fn record_events(shared: &ForwarderShared, events: &mut mpsc::Receiver<PathEvent>) {
+/// Returns the links that had any.
+fn record_events(
+    shared: &ForwarderShared,
+    events: &mut mpsc::Receiver<PathEvent>,
+) -> FxHashSet<ClusterId> {
+    let mut measured = FxHashSet::default();
     let mut selectors = shared.selectors();
     let queued = std::iter::from_fn(|| events.try_recv().ok()).take(EVENT_QUEUE);
     for PathEvent { cluster, path, at, seq, kind } in queued {
@@ -64,7 +80,9 @@ fn record_events(shared: &ForwarderShared, events: &mut mpsc::Receiver<PathEvent
             PathEventKind::Probe(counts) => meter.on_probe(at, seq, counts),
             PathEventKind::Reply(report) => meter.on_reply(at, seq, report),
         }
+        measured.insert(cluster);
     }
+    measured
 }
 
 impl LinkPathState {
@@ -82,8 +100,11 @@ impl LinkPathState {
         {
             let plan = selector.poll(now, paths(tables, cluster).map(|(path, _)| path).collect());
             mark(tables, cluster, &plan);
+            if plan.watched != self.plan.watched {
+                shared.wake_link(cluster);
+            }
             if plan.chosen != self.plan.chosen {
-                shared.failovers.fetch_add(1, Relaxed);
+                shared.record_failover();
                 match plan.chosen.zip(selector.report().fault) {
                     Some((path, (fault, _))) => {
                         tracing::info!(%cluster, ?fault, ?path, "traffic moved to a better path");
@@ -95,7 +116,7 @@ impl LinkPathState {
                 let padding = plan.padding;
                 tracing::debug!(%cluster, ?padding, paths = ?selector.report(), "path trial");
             }
-            self.plan = plan;
+            (self.plan, self.is_outdated) = (plan, false);
         }
         let interval = if self.plan.watched.is_empty() { IDLE_INTERVAL } else { BUSY_INTERVAL };
         self.next_poll.get_or_insert(now + interval);

@@ -30,9 +30,11 @@ pub(super) fn needed(
                 let offered = inputs.sources.ports_of(class).filter(|source| {
                     matches!(source.arrival.path, ReturnPathRole::WithReturn { .. })
                 });
-                paths.extend(
-                    offered.take(MAX_RETURN_PATHS).map(|one| (class, one.addr, one.arrival)),
-                );
+                // the ports of its previous process stay admitted for a while
+                let mut offered: Vec<_> = offered.collect();
+                offered.sort_unstable_by_key(|one| std::cmp::Reverse((one.admitted_ms, one.addr)));
+                offered.truncate(MAX_RETURN_PATHS);
+                paths.extend(offered.iter().map(|one| (class, one.addr, one.arrival)));
             }
         }
     }

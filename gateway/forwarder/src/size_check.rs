@@ -45,6 +45,11 @@ impl SizeCheck {
         self.has_failed
     }
 
+    /// Whether a reply is missing, so that a probe may be due soon.
+    pub(super) fn is_pending(&self) -> bool {
+        self.sent > self.settled
+    }
+
     /// Returns the sequence number of a probe, if one is due. `small` is `None` on a dead path,
     /// where losses say nothing about size.
     pub(super) fn poll(&mut self, now: Instant, small: Option<SmallProbeResults>) -> Option<u64> {

@@ -1,5 +1,6 @@
 //! Binds the forwarder's sockets and starts its threads.
 
+use super::activity::{RecentEvent, ThreadWaker};
 use super::config::{ForwarderConfig, MAX_LISTENERS, MAX_THREADS};
 use super::gateway_paths::LinkSockets;
 use super::handle::Forwarder;
@@ -107,13 +108,15 @@ impl BoundForwarder {
             counters: (0..=ports).map(|_| Arc::default()).collect(),
             receive_errors: AtomicU64::new(0),
             receive_failing: AtomicBool::new(false),
-            admitted: AtomicU64::new(0),
             failovers: 0.into(),
             path_events,
             selectors: Mutex::default(),
             sockets,
             tunnels,
             tunnels_changed: Notify::new(),
+            wakers: (0..ports).map(|_| ThreadWaker::new()).collect::<io::Result<_>>()?,
+            activity: RecentEvent::default(),
+            activity_began: Notify::new(),
             params,
         });
         let links = Arc::new(self.links);

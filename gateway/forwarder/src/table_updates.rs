@@ -2,6 +2,7 @@
 
 use super::return_paths;
 use super::shared::{ForwarderShared, SourceAdmission};
+use super::source::SourceClass;
 use super::tables::ForwardingTables;
 use causeway_runtime::clock::next_tick;
 use causeway_transport::tunnel::is_tunnel_addr;
@@ -31,27 +32,29 @@ impl ForwarderShared {
         let mut sweep = pin!(next_tick(SWEEP_INTERVAL));
         loop {
             tokio::select! {
-                request = admissions.recv() => match request {
-                    Some(request) => self.admit(request),
-                    None => return,
-                },
-                () = self.dirty.notified() => {
-                    // drain only what is queued now, so that new admissions cannot delay publishing
-                    for _ in 0..admissions.len() {
-                        if let Ok(request) = admissions.try_recv() {
-                            self.admit(request);
-                        }
-                    }
-                    self.publish();
-                    tokio::time::sleep(PUBLISH_INTERVAL).await;
-                }
-                () = &mut sweep => {
-                    sweep.set(next_tick(SWEEP_INTERVAL));
-                    self.sweep();
-                    self.update_return_paths();
-                }
-                () = stop.cancelled() => return,
+                            request = admissions.recv() => match request {
+                                Some(request) => self.admit(request),
+                                None => return,
+                            },
+                            () = self.dirty.notified() => {
+                                // drain only what is queued now, so that new admissions cannot delay publishing
+                                for _ in 0..admissions.len() {
+                                    if let Ok(request) = admissions.try_recv() {
+                                        self.admit(request);
+                                    }
+                                }
+                                self.publish();
+                                tokio::time::sleep(PUBLISH_INTERVAL).await;
+                            }
+                            () = &mut sweep => {
+                                sweep.set(next_tick(SWEEP_INTERVAL));
+                                self.sweep();
+            if self.is_active() {
+                                self.update_return_paths();
             }
+                            }
+                            () = stop.cancelled() => return self.wake_threads(),
+                        }
         }
     }
 
@@ -65,6 +68,11 @@ impl ForwarderShared {
         let replaced = inputs.excess_tunnel(class);
         drop(inputs);
         replaced.into_iter().for_each(|addr| self.tunnels.close(addr));
+        match class {
+            SourceClass::Link(cluster, _) => self.record_path_change(Some(cluster)),
+            SourceClass::Sibling(_) => self.record_path_change(None),
+            SourceClass::Workload(_) | SourceClass::Control => {}
+        }
         self.dirty.notify_one();
     }
 
@@ -74,6 +82,7 @@ impl ForwarderShared {
         self.inputs().sources.mark_suspect(since_ms);
         let Some(since_ms) = now_ms.checked_sub(SOURCE_EXPIRY_MS) else { return };
         if self.inputs().sources.expire(since_ms) {
+            self.update_return_paths();
             self.dirty.notify_one();
         }
     }
@@ -93,6 +102,8 @@ impl ForwarderShared {
         self.tables.store(Arc::new(tables));
         if has_new_targets {
             self.tunnels_changed.notify_one();
+            self.record_path_change(None);
+            self.wake_threads();
         }
     }
 }

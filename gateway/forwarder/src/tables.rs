@@ -8,6 +8,7 @@ pub use inputs::{
     SiblingReachability, TransitRoutes,
 };
 
+use super::activity::LinkActivity;
 use super::gateway_paths::{ForwardTarget, PortPath};
 use super::sharded_map::ShardedMap;
 use super::source::{AdmittedSource, SourceClass};
@@ -54,6 +55,7 @@ pub(super) struct ForwardingTables {
     pub(super) services: Arc<ServiceTargetMap>,
     pub(super) link_keys: FxHashMap<ClusterId, ([u8; 32], FxHashSet<NodeId>)>,
     pub(super) links: FxHashMap<ClusterId, Vec<Arc<ForwardTarget>>>,
+    pub(super) activity: FxHashMap<ClusterId, Arc<LinkActivity>>,
     /// By gateway: one target per address.
     pub(super) siblings: FxHashMap<NodeId, Vec<Arc<ForwardTarget>>>,
     pub(super) targets: Vec<Arc<ForwardTarget>>,
@@ -100,6 +102,7 @@ impl ForwardingTables {
                 .map(|(&cluster, link)| (cluster, (link.key, link.nodes.clone())))
                 .collect(),
             links: FxHashMap::default(),
+            activity: FxHashMap::default(),
             siblings: FxHashMap::default(),
             targets: Vec::new(),
             routes: inputs.transit.clone(),
@@ -148,6 +151,20 @@ impl ForwardingTables {
             nodes.iter().filter_map(|node| self.siblings.get(node)).flatten().cloned().collect()
         };
         reach.iter().map(|(&cluster, nodes)| (cluster, targets(nodes))).collect()
+    }
+
+    /// The targets in the same linked cluster, or of the same sibling.
+    fn targets_like(&self, class: SourceClass) -> Option<&Vec<Arc<ForwardTarget>>> {
+        match class {
+            SourceClass::Link(cluster, _) => self.links.get(&cluster),
+            SourceClass::Sibling(node) => self.siblings.get(&node),
+            SourceClass::Workload(_) | SourceClass::Control => None,
+        }
+    }
+
+    /// Whether the link to `cluster` has had neither traffic nor changes for a few seconds.
+    pub(super) fn is_idle(&self, cluster: ClusterId, now_ms: u64) -> bool {
+        self.activity.get(&cluster).is_some_and(|link| !link.any.is_recent(now_ms))
     }
 
     pub(super) fn detours_to(&self, cluster: ClusterId) -> &[TransitDetour] {
@@ -204,12 +221,15 @@ impl ForwardingTables {
                     (t.class, t.addr, t.listener) == (class, addr, listener)
                         && (t.return_path, t.key, t.epoch_bits) == (return_path, key, epoch_bits)
                 };
-                old.and_then(|old| old.targets.iter().find(same)).cloned().unwrap_or_else(|| {
-                    let mut new = ForwardTarget::new(class, addr, key, epoch_bits, params.ports);
-                    (new.listener, new.return_path) = (listener, return_path);
-                    new.is_preferred = is_preferred;
-                    Arc::new(new)
-                })
+                old.and_then(|old| old.targets_like(class)?.iter().find(same))
+                    .cloned()
+                    .unwrap_or_else(|| {
+                        let mut new =
+                            ForwardTarget::new(class, addr, key, epoch_bits, params.ports);
+                        (new.listener, new.return_path) = (listener, return_path);
+                        new.is_preferred = is_preferred;
+                        Arc::new(new)
+                    })
             };
             let all: Vec<_> =
                 inputs.listeners_for(addr, return_path).into_iter().map(target).collect();
@@ -237,6 +257,8 @@ impl ForwardingTables {
                 })
                 .collect();
             self.links.insert(cluster, targets);
+            let activity = old.and_then(|old| old.activity.get(&cluster));
+            self.activity.insert(cluster, activity.cloned().unwrap_or_default());
         }
         let Some((epoch, probe_key)) = inputs.probe_keys.iter().max_by_key(|(epoch, _)| *epoch)
         else {

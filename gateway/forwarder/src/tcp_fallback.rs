@@ -74,7 +74,7 @@ impl TcpFallback {
     /// Carries datagrams until the tunnel ends, and returns why.
     async fn carry(&self, tunnel: &Tunnel, stream: impl AsyncRead + AsyncWrite) -> io::Error {
         let tunnels = &self.shared.tunnels;
-        tunnel.run(stream, &tunnels.inbox, || tunnels.signal()).await
+        tunnel.run(stream, &tunnels.inbox, || tunnels.ready.wake()).await
     }
 
     /// Removes a tunnel with its admission and its path.

@@ -50,6 +50,7 @@ impl TransitSender {
         self.links.send_packet(&self.shared.tunnels, path, &wrapped)?;
         if scope == EnvelopeScope::Transit {
             path.state().last_sent_ms.store(self.shared.millis(Instant::now()), Relaxed);
+            self.shared.wake_path(path);
         }
         Ok(())
     }

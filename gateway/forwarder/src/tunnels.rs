@@ -3,14 +3,13 @@
 //! For the forwarder, a tunnel is a source and a target with a synthetic address. `tcp_fallback`
 //! opens and closes them.
 
+use super::activity::ThreadWaker;
 use super::source::SourceClass;
 use arc_swap::ArcSwap;
 use causeway_transport::tunnel::{Tunnel, TunnelBatch, TunnelMetrics};
 use rustc_hash::FxHashMap;
-use rustix::event::{EventfdFlags, eventfd};
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::{Notify, mpsc};
 
@@ -34,14 +33,14 @@ pub(super) struct TunnelTable {
     aliases_changed: Notify,
     pub(super) inbox: mpsc::Sender<TunnelBatch>,
     /// Readable while the queue may have batches.
-    pub(super) ready: OwnedFd,
+    pub(super) ready: ThreadWaker,
     pub(super) metrics: TunnelMetrics,
 }
 
 impl TunnelTable {
     pub(super) fn new() -> io::Result<(Self, mpsc::Receiver<TunnelBatch>)> {
         let (inbox, received) = mpsc::channel(INBOX_BATCHES);
-        let ready = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        let ready = ThreadWaker::new()?;
         let table = Self {
             open: RwLock::default(),
             aliases: ArcSwap::default(),
@@ -102,16 +101,5 @@ impl TunnelTable {
     pub(super) fn backlog(&self, to: SocketAddr) -> usize {
         let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
         open.get(&to).map_or(0, |tunnel| tunnel.backlog())
-    }
-
-    pub(super) fn signal(&self) {
-        // fails only if the counter is at its maximum, and so already signaled
-        let _ = rustix::io::write(&self.ready, &1u64.to_ne_bytes());
-    }
-
-    /// Call before reading the queue.
-    pub(super) fn clear_signal(&self) {
-        // fails only if it was not signaled
-        let _ = rustix::io::read(&self.ready, &mut [0; 8]);
     }
 }

@@ -9,7 +9,8 @@ use super::counters::{BatchCounters, DropReason, SharedCounters};
 use super::envelope_arena::{ArenaCursor, EnvelopeArena};
 use super::failover_notices::FailoverNotices;
 use super::gateway_paths::{ForwardTarget, GatewayPath, LinkSockets};
-use super::probing::{GatewayProber, ProbeThrottle};
+use super::gateway_prober::GatewayProber;
+use super::probing::ProbeThrottle;
 use super::route::{PacketAction, route};
 use super::shared::ForwarderShared;
 use super::source::{AdmittedSource, SourceClass};
@@ -100,24 +101,27 @@ impl ForwarderWorker {
         let mut tables = self.shared.tables.load_full();
         state.prober.sync_targets(&tables);
         while !stop.is_cancelled() {
-            if !std::ptr::eq(Arc::as_ptr(&tables), Arc::as_ptr(&*self.shared.tables.load())) {
-                tables = self.shared.tables.load_full();
-                state.prober.sync_targets(&tables);
-            }
             let now = Instant::now();
             let now_ms = self.shared.millis(now);
             // a failed send shows up as a missed probe
             let send = |probe: &[u8], to: &ForwardTarget| {
                 _ = self.links.send_one(&self.shared.tunnels, self.index, probe, to)
             };
-            let wait = state.prober.run(&tables, send, now, now_ms, &mut state.counts);
+            let wait = state.prober.run(&tables, send, now, &mut state.counts);
             let failovers = self.shared.failovers.load(Relaxed);
             // without the notice, the sidecar learns from its next probe
             state.notices.send_due(failovers, now_ms, |notice, to, arrival| {
                 _ = self.listeners[arrival.listener].send_to(notice, arrival.reply_to(to))
             });
             state.counts.flush_to(&self.counters);
-            for ingress in self.wait(wait) {
+            let readable = self.wait(wait, &mut state.prober);
+            if !Arc::ptr_eq(&tables, &self.shared.tables.load()) {
+                let old = std::mem::replace(&mut tables, self.shared.tables.load_full());
+                if !tables.has_same_targets(&old) {
+                    state.prober.sync_targets(&tables);
+                }
+            }
+            for ingress in readable {
                 match (self.socket(ingress), &mut tunneled) {
                     (Some(socket), _) => {
                         self.receive(ingress, socket, &tables, &mut batch, &mut state)
@@ -156,11 +160,11 @@ impl ForwarderWorker {
         tables: &ForwardingTables,
         state: &mut WorkerState,
     ) {
-        self.shared.tunnels.clear_signal();
+        self.shared.tunnels.ready.clear();
         let batches: Vec<_> =
             std::iter::from_fn(|| tunneled.try_recv().ok()).take(MAX_TUNNEL_BATCHES).collect();
         if batches.len() == MAX_TUNNEL_BATCHES {
-            self.shared.tunnels.signal();
+            self.shared.tunnels.ready.wake();
         }
         let messages = batches.iter().map(|TunnelBatch { from, stride, data }| ReceivedMessage {
             from: *from,
@@ -180,8 +184,12 @@ impl ForwarderWorker {
         }
     }
 
-    /// Waits until a socket is readable or `wait` has passed.
-    fn wait(&self, wait: Duration) -> impl Iterator<Item = IngressSocket> + use<> {
+    /// Waits until a socket is readable, the thread is woken or `wait` has passed.
+    fn wait(
+        &self,
+        wait: Duration,
+        prober: &mut GatewayProber,
+    ) -> impl Iterator<Item = IngressSocket> + use<> {
         let (listeners, links) = (self.listeners.len(), self.links.sockets[self.index].len());
         let count = listeners + links + usize::from(self.index == 0);
         let ingress = |index: usize| match index.checked_sub(listeners) {
@@ -190,19 +198,25 @@ impl ForwarderWorker {
             Some(_) => IngressSocket::Tunnel,
         };
         // a stack array; slots beyond `count` are never polled
-        let mut polled: [PollFd<'_>; MAX_RECEIVE_SOCKETS] = std::array::from_fn(|index| {
+        let mut polled: [PollFd<'_>; MAX_RECEIVE_SOCKETS + 1] = std::array::from_fn(|index| {
             let socket = self.socket(ingress(index)).map(AsFd::as_fd);
             PollFd::from_borrowed_fd(
                 socket.unwrap_or(self.shared.tunnels.ready.as_fd()),
                 PollFlags::IN,
             )
         });
+        let waker = &self.shared.wakers[self.index];
+        polled[count] = PollFd::new(waker, PollFlags::IN);
         let mut ready = [None; MAX_RECEIVE_SOCKETS];
         let timeout = Timespec::try_from(wait + Duration::from_micros(200)).ok();
-        if poll(&mut polled[..count], timeout.as_ref()).is_ok_and(|count| count > 0) {
+        if poll(&mut polled[..=count], timeout.as_ref()).is_ok_and(|count| count > 0) {
             for (index, (fd, ready)) in polled[..count].iter().zip(&mut ready).enumerate() {
                 *ready = (!fd.revents().is_empty()).then(|| ingress(index));
             }
+        }
+        if !polled[count].revents().is_empty() {
+            waker.clear();
+            prober.on_wakeup();
         }
         ready.into_iter().flatten()
     }
@@ -433,6 +447,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         let to = path.target.addr;
         path.state().packets.fetch_add(data.len().div_ceil(stride) as u64, Relaxed);
         path.state().record_traffic(data.len(), self.now_ns / 1_000_000);
+        self.worker.shared.wake_path(path);
         if let Some(arrival) = path.target.return_path {
             return self.push(arrival.listener, arrival.reply_to(to), data, stride, message);
         }

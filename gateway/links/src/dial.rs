@@ -108,28 +108,30 @@ impl LinkDialer {
         let stop = self.state.tasks.token();
         let mut changes = self.state.changes.subscribe();
         loop {
-            let wake = self.poll(Instant::now());
+            let now = Instant::now();
+            let wake = self.poll(now);
             tokio::select! {
                 () = catalog_changed(&mut changes) => {}
                 Some(outcome) = outcome_rx.recv() => self.handle_outcome(Instant::now(), &outcome),
-                () = tokio::time::sleep_until(wake.into()) => {}
+                () = self.state.forwarder.next_path_check(POLL_INTERVAL) => {}
+                () = tokio::time::sleep_until(wake.unwrap_or(now).into()), if wake.is_some() => {}
                 () = stop.cancelled() => return,
             }
         }
     }
 
-    /// Starts the dials that are due and returns when to poll again.
-    fn poll(&mut self, now: Instant) -> Instant {
+    /// Starts the dials that are due and returns when the next one is.
+    fn poll(&mut self, now: Instant) -> Option<Instant> {
         if self.state.drain.is_draining() {
-            return now + POLL_INTERVAL;
+            return None;
         }
         let catalog = self.state.replica.catalog();
         let mut known = BTreeSet::new();
-        let mut wake = now + POLL_INTERVAL;
+        let mut wake: Option<Instant> = None;
         for link in catalog.links() {
             known.extend(link.gateways.keys().map(|&node| (link.peer.id, node)));
             self.redial_direct(now, link);
-            wake = wake.min(self.poll_link(now, link));
+            wake = wake.into_iter().chain(self.poll_link(now, link)).min();
         }
         self.targets.retain(|target, attempts| {
             attempts.status == DialStatus::Busy || known.contains(&(target.0, target.1))
@@ -138,7 +140,7 @@ impl LinkDialer {
         wake
     }
 
-    fn poll_link(&mut self, now: Instant, link: &LinkRecord) -> Instant {
+    fn poll_link(&mut self, now: Instant, link: &LinkRecord) -> Option<Instant> {
         let cluster = link.peer.id;
         let sessions: BTreeSet<NodeId> = self
             .state
@@ -156,12 +158,12 @@ impl LinkDialer {
         if sessions.len() >= TARGET_CONNECTIONS.min(candidates.len()) {
             self.missing_since.remove(&cluster);
             self.redial_one_way(now, link, &candidates);
-            return now + POLL_INTERVAL;
+            return None;
         }
         let since = *self.missing_since.entry(cluster).or_insert(now);
         let dials_first = self.state.replica.node.cluster().id < cluster;
         if !dials_first && now < since + PASSIVE_DIAL_DELAY {
-            return since + PASSIVE_DIAL_DELAY;
+            return Some(since + PASSIVE_DIAL_DELAY);
         }
         for node in select_gateways(
             self.state.replica.node.id(),
@@ -178,7 +180,7 @@ impl LinkDialer {
             DialStatus::BackingOff(until) => Some(until),
             DialStatus::Idle | DialStatus::Busy => None,
         });
-        waits.filter(|until| *until > now).min().unwrap_or(now + POLL_INTERVAL)
+        waits.filter(|until| *until > now).min()
     }
 
     /// Dials the gateways that cannot dial this one. Each needs a connection to get the exports.
@@ -450,8 +452,9 @@ async fn connect(
         alpn::LINK,
     );
     let tls = tls.map_err(|error| LinkDialFailure::new(LinkDialFault::Unknown, error))?;
+    let endpoint = state.endpoint.for_links();
     let connect_to =
-        |addr| state.endpoint.connect(addr, peer.cluster.id, peer.node, tls.clone(), SERVER_NAME);
+        |addr| endpoint.connect(addr, peer.cluster.id, peer.node, tls.clone(), SERVER_NAME);
     let mut tried = Vec::new();
     // Transit never races with direct addresses, because it must not win by being faster.
     for addrs in addrs.chunk_by(|a, b| envelope_scope(*a) == envelope_scope(*b)) {

@@ -94,10 +94,9 @@ pub(crate) fn start(state: &GatewayState) {
 async fn run(state: GatewayState) {
     let stop = state.tasks.token();
     let mut catalog = state.replica.registry.watch();
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
-            _ = tick.tick() => {}
+            () = state.forwarder.next_path_check(POLL_INTERVAL) => {}
             () = state.transit.wait_for_work() => {}
             // The registry only goes away during shutdown.
             Ok(()) = catalog.changed() => {}

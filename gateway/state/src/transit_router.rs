@@ -132,7 +132,11 @@ impl TransitRouter {
         kind: SiblingReachKind,
         clusters: BTreeSet<ClusterId>,
     ) {
-        self.inner.lock().sibling_reach.insert((kind, node), (clusters, Instant::now()));
+        let mut inner = self.inner.lock();
+        if inner.sibling_reach.get(&(kind, node)).is_none_or(|known| known.0 != clusters) {
+            self.work.notify_one();
+        }
+        inner.sibling_reach.insert((kind, node), (clusters, Instant::now()));
     }
 
     /// Waits until paths change or a scheduled plan is due.

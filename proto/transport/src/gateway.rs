@@ -17,7 +17,7 @@ pub use transit::{TransitExit, envelope_addr, envelope_scope, transit_addr, tran
 use crate::error::ConnectError;
 use crate::forward::ForwardSocket;
 use crate::quinn_config::{client_config, endpoint_config, server_config};
-use crate::settings::TransportSettings;
+use crate::settings::{CONTROL_BIDI_STREAMS, CONTROL_UNI_STREAMS, TransportSettings};
 use crate::tunnel::{FirstContactSocket, TunnelDialer, TunnelMetrics};
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::{Cid, CloseCode};
@@ -28,12 +28,26 @@ use std::sync::Arc;
 /// Receive buffer for QUIC datagrams per connection, in bytes. Links send heartbeats as datagrams
 /// so that retransmission does not hide loss. The buffer is small and drops the oldest first.
 const DATAGRAM_BUFFER_SIZE: usize = 4 << 10;
+/// Streams of each kind that a client may open before [`allow_gateway_streams`]. A sidecar needs
+/// one, and each allowed stream takes memory.
+const FIRST_STREAMS: u32 = 3;
+/// Maximum bytes buffered for one handshake that has not been accepted yet, and for all of them.
+const INCOMING_BUFFER_SIZE: u64 = 8 << 10;
+const INCOMING_BUFFER_TOTAL: u64 = 16 << 20;
+
+/// Raises the stream limits of an accepted connection to what another gateway needs.
+pub fn allow_gateway_streams(connection: &quinn::Connection) {
+    connection.set_max_concurrent_bi_streams(CONTROL_BIDI_STREAMS.into());
+    connection.set_max_concurrent_uni_streams(CONTROL_UNI_STREAMS.into());
+}
 
 /// The gateway's endpoint: a server for control connections and a client to other gateways.
 #[derive(Clone, Debug)]
 pub struct GatewayEndpoint {
     endpoint: quinn::Endpoint,
+    packets: LocalPacketQueue,
     control: Arc<quinn::TransportConfig>,
+    link: Arc<quinn::TransportConfig>,
 }
 
 impl GatewayEndpoint {
@@ -52,7 +66,14 @@ impl GatewayEndpoint {
         control.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
         let control = Arc::new(control);
         let mut accepted = settings.control_server();
-        accepted.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
+        accepted
+            .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE))
+            .max_concurrent_bidi_streams(FIRST_STREAMS.into())
+            .max_concurrent_uni_streams(FIRST_STREAMS.into());
+        let mut server = server_config(server, &Arc::new(accepted))?;
+        server
+            .incoming_buffer_size(INCOMING_BUFFER_SIZE)
+            .incoming_buffer_size_total(INCOMING_BUFFER_TOTAL);
         let config = endpoint_config(move || Cid::gateway(cluster, node, rand::random()), None);
         let sources = sockets.iter().map(|socket| socket.local_addr().ip()).collect();
         let mut socket: Arc<dyn quinn::AsyncUdpSocket> =
@@ -63,12 +84,19 @@ impl GatewayEndpoint {
         }
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             config,
-            Some(server_config(server, &Arc::new(accepted))?),
+            Some(server),
             socket,
             Arc::new(quinn::TokioRuntime),
         )
         .map_err(ConnectError::Endpoint)?;
-        Ok(Self { endpoint, control })
+        let mut link = settings.link();
+        link.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
+        Ok(Self { endpoint, link: Arc::new(link), packets: packets.clone(), control })
+    }
+
+    /// The same endpoint, for opening connections that have heartbeats.
+    pub fn for_links(&self) -> Self {
+        Self { control: self.link.clone(), ..self.clone() }
     }
 
     /// Connects to gateway `node` of `cluster` at `addr`, which may be a [`transit_addr`].
@@ -89,6 +117,11 @@ impl GatewayEndpoint {
     /// The next incoming handshake; `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<quinn::Incoming> {
         self.endpoint.accept().await
+    }
+
+    /// Number of received packets that the endpoint has not read yet.
+    pub fn unread_packets(&self) -> usize {
+        self.packets.len()
     }
 
     /// Number of open or handshaking connections.

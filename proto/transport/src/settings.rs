@@ -53,6 +53,8 @@ const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub const CONTROL_WINDOW: u32 = 2 << 20;
 /// Unidirectional streams that the peer of a control connection may open.
 pub const CONTROL_UNI_STREAMS: u32 = 8;
+/// Bidirectional streams that it may open.
+pub(crate) const CONTROL_BIDI_STREAMS: u32 = 64;
 
 settings! {
     /// Limits and timeouts of the mesh's QUIC connections.
@@ -241,9 +243,16 @@ impl TransportSettings {
             .stream_receive_window((1u32 << 20).into())
             .receive_window(CONTROL_WINDOW.into())
             .send_window(CONTROL_WINDOW.into())
-            .max_concurrent_bidi_streams(64u32.into())
+            .max_concurrent_bidi_streams(CONTROL_BIDI_STREAMS.into())
             .max_concurrent_uni_streams(CONTROL_UNI_STREAMS.into())
             .datagram_receive_buffer_size(None);
+        config
+    }
+
+    /// The configuration for dialing a linked cluster. A heartbeat comes before each keep-alive.
+    pub(crate) fn link(&self) -> TransportConfig {
+        let mut config = self.control();
+        config.keep_alive_interval(Some(self.clamped().idle_timeout.min(CONTROL_IDLE_TIMEOUT) / 2));
         config
     }
 

@@ -1,5 +1,6 @@
 //! Sends the padding of one link, and the probes of its detours.
 
+use crate::activity::IDLE_PROBE_SECS;
 use crate::gateway_paths::{GatewayPath, IN_USE_MS, LinkSockets};
 use crate::path_measurement::{
     PADDING_LEN, PathEvent, PathEventKind, detour_flow, detour_id, padding_packet, probe_packet,
@@ -16,7 +17,8 @@ use rustc_hash::FxHashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// The time between the probes of a detour that is watched or has traffic, and of an idle one.
+/// The time between the probes of a detour that is watched or has traffic, and of another one
+/// of an active link.
 const FAST_INTERVAL: Duration = Duration::from_millis(20);
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 const PADDING_INTERVAL: Duration = Duration::from_millis(2);
@@ -76,7 +78,14 @@ impl MeasurementSender {
         let idle_ms =
             link.shared.millis(now).saturating_sub(detour.path.last_sent_ms.load(Relaxed));
         let is_busy = idle_ms < IN_USE_MS || detour.path.watched.load(Relaxed);
-        let interval = if is_busy { FAST_INTERVAL } else { SLOW_INTERVAL };
+        let interval = if is_busy {
+            link.shared.record_path_change(Some(link.cluster));
+            FAST_INTERVAL
+        } else if link.tables.is_idle(link.cluster, link.shared.millis(now)) {
+            Duration::from_secs(IDLE_PROBE_SECS.into())
+        } else {
+            SLOW_INTERVAL
+        };
         let (seq, sent_at) = self.probes.entry(detour.hop.next).or_insert((0, now));
         if *seq == 0 || now >= *sent_at + interval {
             (*seq, *sent_at) = (*seq + 1, now);

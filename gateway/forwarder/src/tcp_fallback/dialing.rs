@@ -4,6 +4,7 @@ use super::TcpFallback;
 use crate::gateway_paths::ForwardTarget;
 use crate::source::SourceClass;
 use crate::tunnels::TunnelAliases;
+use causeway_runtime::clock::next_tick;
 use causeway_transport::tunnel::{Tunnel, TunnelDialer, is_tunnel_addr};
 use rustc_hash::FxHashMap;
 use std::convert::Infallible;
@@ -11,7 +12,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use tokio::time::timeout;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long UDP must have failed, after the probes have noticed it.
@@ -21,7 +21,7 @@ const FIRST_FALLBACK_AFTER: Duration = Duration::from_secs(1);
 /// How long UDP must work before the tunnel closes. Traffic returns to it at once.
 const CLOSE_AFTER: Duration = Duration::from_secs(10);
 /// The time without a probe after which the other gateway's packets count as blocked. It probes
-/// twice a second.
+/// twice a second, unless it has announced a longer interval.
 const PROBE_TIMEOUT_MS: u64 = 1_200;
 /// A control connection over UDP counts as working for this time after a packet. Its keep-alive
 /// interval is 1 s.
@@ -157,7 +157,12 @@ pub(super) async fn run(fallback: Arc<TcpFallback>, sources: Vec<IpAddr>) -> Inf
         }
         drop((before, tables));
         shared.tunnels.set_aliases(aliases);
-        let _ = timeout(CHECK_INTERVAL, shared.tunnels_changed.notified()).await;
+        let has_fault = gateways.values().any(|gateway| !gateway.udp.works);
+        tokio::select! {
+            () = next_tick(CHECK_INTERVAL), if has_fault => {}
+            () = shared.next_path_check(CHECK_INTERVAL) => {}
+            () = shared.tunnels_changed.notified() => {}
+        }
     }
 }
 

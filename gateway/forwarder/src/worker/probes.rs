@@ -87,6 +87,11 @@ impl BatchProcessor<'_, '_, '_> {
             if reply.scope == ProbeScope::Link {
                 reply.arrivals = self.arrivals.report(self.flow(message), now_ms);
             }
+            if let SourceClass::Link(cluster, _) = class
+                && (verified.wants_tunnel || verified.misses_replies)
+            {
+                shared.record_path_change(Some(cluster));
+            }
             let is_current =
                 known.is_some_and(|source| refresh(source, &verified, arrival, now_ms));
             reply.accepts_idle_interval = is_current;
@@ -154,5 +159,7 @@ fn refresh(
     if !probe.misses_replies && (source.class, source.arrival) == (probe.class, arrival) {
         source.confirmed_ms.store(now_ms, Relaxed);
     }
-    probe.misses_replies || now_ms < source.confirmed_ms.load(Relaxed) + SOURCE_SUSPECT_MS
+    let pause_ms = u64::from(interval_s.saturating_sub(1)) * 1000;
+    probe.misses_replies
+        || now_ms < source.confirmed_ms.load(Relaxed) + SOURCE_SUSPECT_MS + pause_ms
 }

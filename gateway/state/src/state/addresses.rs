@@ -4,7 +4,7 @@
 //! clusters. The registry and DNS caches catch up later. So its source address is probed too, and
 //! sidecars are sent the address at which each gateway of their cluster responds.
 
-use super::{ChangeFeed, ClusterReplica, StateChange};
+use super::{ChangeFeed, ClusterReplica};
 use causeway_catalog::Catalog;
 use causeway_forwarder::Forwarder;
 use causeway_model::{ClusterId, GatewayFacts, HostPort, NodeId};
@@ -17,9 +17,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
 
 /// How often to check at which addresses gateways respond.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Identifies a gateway. The cluster is `None` for this cluster.
 pub(crate) type GatewayKey = (Option<ClusterId>, NodeId);
@@ -139,8 +140,15 @@ impl ObservedAddrs {
         self.connected.lock().0.retain(|gateway, _| is_listed(gateway));
     }
 
-    /// Tracks the addresses at which gateways respond.
-    pub(super) fn record_probe_addrs(&self) {
+    /// Tracks the addresses at which gateways respond, until shutdown.
+    pub(super) async fn follow_probes(self: Arc<Self>, stop: CancellationToken) {
+        let next_check = || self.forwarder.next_path_check(POLL_INTERVAL);
+        while stop.run_until_cancelled(next_check()).await.is_some() {
+            self.record_probe_addrs();
+        }
+    }
+
+    fn record_probe_addrs(&self) {
         let paths = self.forwarder.paths();
         let siblings = paths.iter().filter(|path| path.cluster.is_none() && path.ports_alive > 0);
         let mut responding = self.responding.lock();
@@ -151,7 +159,7 @@ impl ObservedAddrs {
         let changed = responding.0 != before;
         drop(responding);
         if changed {
-            self.changes.notify(StateChange::Catalog);
+            self.changes.notify_gateways();
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Background tasks of the gateway state: applying catalog changes, refreshing workloads from
 //! probes, and expiring imports.
 
-use super::addresses::POLL_INTERVAL;
 use super::forwarding_tables::ForwardingTableWriter;
 use super::revocation::SeenRevocations;
 use super::workloads::PROBE_POLL_INTERVAL;
@@ -12,6 +11,7 @@ use causeway_catalog::Catalog;
 use causeway_identity::{IdentityError, TrustBundle};
 use causeway_model::Revision;
 use causeway_runtime::Tasks;
+use causeway_runtime::clock::next_tick;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -39,7 +39,7 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
         siblings.record_lag(Instant::now());
         links.expire_imports(Instant::now());
     });
-    repeat(&tasks, "gateway addresses", POLL_INTERVAL, move || addresses.record_probe_addrs());
+    tasks.spawn_critical("gateway addresses", addresses.follow_probes(tasks.token()));
     let reports = state.telemetry.clone();
     tasks.spawn_critical(
         "reports",
@@ -47,14 +47,15 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
     );
     tasks.spawn_critical("platform", state.platform.clone().follow_offers(tasks.token()));
     tasks.spawn("own load", telemetry::measure_load(reports, forwarder, tasks.token()));
+    tasks.spawn_critical("evacuations", super::evacuation::run(state.clone()));
     tasks.spawn_critical("virtual addresses", state.vips.clone().run(tasks.token()));
 }
 
 /// Calls `work` every `period` until shutdown.
 fn repeat(tasks: &Tasks, name: &'static str, period: Duration, work: impl Fn() + Send + 'static) {
-    let (stop, mut tick) = (tasks.token(), tokio::time::interval(period));
+    let stop = tasks.token();
     tasks.spawn_critical(name, async move {
-        while stop.run_until_cancelled(tick.tick()).await.is_some() {
+        while stop.run_until_cancelled(next_tick(period)).await.is_some() {
             work();
         }
     });

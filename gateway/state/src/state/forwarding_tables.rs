@@ -57,10 +57,10 @@ impl ForwardingTableWriter {
                 self.publish(&catalog, links, siblings, &mut exports);
                 published = Some(known);
             }
-            let interval = if resolver.is_empty() { RESOLVE_INTERVAL } else { POLL_INTERVAL };
             tokio::select! {
                 () = work.notified() => tokio::time::sleep(UPDATE_DEBOUNCE).await,
-                () = tokio::time::sleep(interval) => {}
+                () = self.forwarder.next_path_check(POLL_INTERVAL), if !resolver.is_empty() => {}
+                () = tokio::time::sleep(RESOLVE_INTERVAL) => {}
                 () = stop.cancelled() => return,
             }
         }
@@ -77,7 +77,8 @@ impl ForwardingTableWriter {
             let scope_of = |service: &ServiceName| {
                 catalog.export_of(service).map(|export| export_scope(&catalog, export))
             };
-            self.forwarder.update(|inputs| write(inputs, presence, scope_of, events));
+            let avoided = evacuated_zones(&catalog);
+            self.forwarder.update(|inputs| write(inputs, presence, scope_of, &avoided, events));
         }
     }
 
@@ -155,7 +156,7 @@ impl ForwardingTableWriter {
 type ExportScope = (ServiceHandle, FxHashSet<ClusterId>);
 
 fn export_scope(catalog: &Catalog, export: &ExportRecord) -> ExportScope {
-    let allowed = catalog.links().filter(|link| export.to.includes(&link.peer.name));
+    let allowed = catalog.links().filter(|link| catalog.is_exported_over(export, link));
     (export.handle, allowed.map(|link| link.peer.id).collect())
 }
 
@@ -165,6 +166,7 @@ fn write(
     inputs: &mut ForwarderInputs,
     presence: &PresenceTracker,
     offer: impl Fn(&ServiceName) -> Option<ExportScope>,
+    avoided: &[String],
     events: &[PresenceEvent],
 ) {
     for event in events {
@@ -181,7 +183,10 @@ fn write(
             }
             PresenceEvent::ServiceChanged(service) => {
                 if let Some((handle, exported_to)) = offer(service) {
-                    inputs.set_service(handle, service_route(presence, service, exported_to));
+                    inputs.set_service(
+                        handle,
+                        service_route(presence, service, exported_to, avoided),
+                    );
                 }
             }
         }
@@ -194,23 +199,35 @@ fn workloads(presence: &PresenceTracker) -> impl Iterator<Item = (WorkloadId, Op
         .map(|view| (view.row.workload, presence.other_gateway_of(view.row.workload)))
 }
 
-fn services(catalog: &Catalog, presence: &PresenceTracker) -> ServiceTargetMap {
+fn services(catalog: &Catalog, presence: &PresenceTracker, avoided: &[String]) -> ServiceTargetMap {
     let route = |export: &ExportRecord| {
         let (handle, exported_to) = export_scope(catalog, export);
-        (handle, Arc::new(service_route(presence, &export.service, exported_to)))
+        (handle, Arc::new(service_route(presence, &export.service, exported_to, avoided)))
     };
     catalog.exports().map(route).collect()
 }
 
+/// The zones of this cluster that are completely evacuated.
+fn evacuated_zones(catalog: &Catalog) -> Vec<String> {
+    let shares = catalog.cluster().into_iter().flat_map(|own| catalog.evacuated(&own.facts.name));
+    shares.filter(|share| share.percent == 100).filter_map(|share| share.zone).collect()
+}
+
+/// The endpoints for first contact, outside the `avoided` zones if there are any.
 fn service_route(
     presence: &PresenceTracker,
     service: &ServiceName,
     exported_to: FxHashSet<ClusterId>,
+    avoided: &[String],
 ) -> ServiceTargets {
     let healthy = |row: &&Arc<WorkloadRow>| {
         row.service(service).is_some_and(|served| served.health == Health::Healthy)
     };
-    let endpoints = presence.endpoints(service).filter(healthy).map(|row| row.workload).collect();
+    let rows = || presence.endpoints(service).filter(healthy);
+    let is_avoided = |row: &WorkloadRow| avoided.contains(&row.locality.zone);
+    let has_no_other = rows().all(|row| is_avoided(row));
+    let endpoints =
+        rows().filter(|row| has_no_other || !is_avoided(row)).map(|row| row.workload).collect();
     ServiceTargets { endpoints, exported_to }
 }
 
@@ -237,6 +254,7 @@ struct PublishedExports {
     /// Their catalog revision.
     at: Option<Revision>,
     handles: FxHashMap<ServiceName, ServiceHandle>,
+    avoided: Vec<String>,
 }
 
 impl PublishedExports {
@@ -253,10 +271,11 @@ impl PublishedExports {
             Some(at) => registry.events_since(at),
             None => EventReplay::Snapshot,
         };
-        let Some(changed) = changed_services(events) else {
+        let before = std::mem::replace(&mut self.avoided, evacuated_zones(catalog));
+        let Some(changed) = changed_services(events).filter(|_| before == self.avoided) else {
             self.handles =
                 catalog.exports().map(|export| (export.service.clone(), export.handle)).collect();
-            return inputs.replace_services(services(catalog, presence));
+            return inputs.replace_services(services(catalog, presence, &self.avoided));
         };
         for name in changed {
             let export = catalog.export_of(&name);
@@ -269,7 +288,10 @@ impl PublishedExports {
             }
             if let Some((handle, exported_to)) = export.map(|export| export_scope(catalog, export))
             {
-                inputs.set_service(handle, service_route(presence, &name, exported_to));
+                inputs.set_service(
+                    handle,
+                    service_route(presence, &name, exported_to, &self.avoided),
+                );
             }
         }
     }

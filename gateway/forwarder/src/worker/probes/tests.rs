@@ -53,7 +53,8 @@ async fn an_active_sidecar_learns_of_a_failover_without_another_probe() {
             socket.send(&probe.encode(&key)).await.unwrap();
             let Some(reply) = next_reply(&socket, &key).await else { continue };
             probe.cookie = reply.cookie;
-            let failovers = forwarder.shared.failovers.fetch_add(1, Relaxed) + 1;
+            forwarder.shared.record_failover();
+            let failovers = forwarder.shared.failovers.load(Relaxed);
             if next_reply(&socket, &key).await == Some(ProbeReply { failovers, ..reply }) {
                 break;
             }
