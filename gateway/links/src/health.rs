@@ -1,7 +1,8 @@
 //! Drives the health monitor of each link, and passes it the reports of siblings.
 
 use causeway_catalog::{Catalog, LinkRecord};
-use causeway_federation::path_health::{GatewayId, HEARTBEAT_INTERVAL};
+use causeway_federation::path_health::{GatewayId, IDLE_HEARTBEAT_INTERVAL};
+use causeway_forwarder::Forwarder;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable};
 use causeway_model::{ClusterId, GatewayRole, NodeId};
 use causeway_runtime::clock::unix_now_ms;
@@ -52,11 +53,14 @@ pub fn handle_sibling_reports(
     else {
         return;
     };
-    links.with_peer_mut(link.peer.id, |peer| {
+    let is_idle = links.with_peer_mut(link.peer.id, |peer| {
         let is_member = |gateway| is_link_gateway(&catalog, own, link, gateway);
         peer.health.handle_sibling_reports(Instant::now(), reports, is_member);
+        peer.health.poll_if_idle(Instant::now(), unix_now_ms())
     });
-    links.pair_reports.wake();
+    if is_idle == Some(false) {
+        links.pair_reports.wake();
+    }
 }
 
 /// Starts the health task, except on forwarders.
@@ -75,7 +79,7 @@ async fn run(state: GatewayState) {
             swept = now;
             sweep(&state.replica, &state.links, now);
         }
-        let wake = poll_links(&state.links, now);
+        let wake = poll_links(&state.links, &state.forwarder);
         tokio::select! {
             () = state.links.pair_reports.woken() => {}
             () = tokio::time::sleep_until(wake.into()) => {}
@@ -84,13 +88,23 @@ async fn run(state: GatewayState) {
     }
 }
 
-/// Polls all links and returns when to poll again.
-fn poll_links(links: &LinkTable, now: Instant) -> Instant {
-    let unix_ms = unix_now_ms();
-    let mut wake = now + HEARTBEAT_INTERVAL;
+/// Polls the links that are due and returns when to poll again. Traffic speeds up heartbeats, and a
+/// fault of the heartbeats speeds up probes.
+fn poll_links(links: &LinkTable, forwarder: &Forwarder) -> Instant {
+    let (unix_ms, now) = (unix_now_ms(), Instant::now());
+    let mut wake = now + IDLE_HEARTBEAT_INTERVAL;
     let mut outgoing = Vec::new();
     links.for_each_mut(|peer| {
-        outgoing.extend(peer.health.poll(now, unix_ms));
+        if peer.health.poll_timeout(now) <= now {
+            let cluster = peer.imports.peer().id;
+            if forwarder.has_link_traffic(cluster) {
+                peer.health.keep_active(now);
+            }
+            outgoing.extend(peer.health.poll(now, unix_ms));
+            if !peer.health.is_idle() {
+                forwarder.keep_link_active(cluster);
+            }
+        }
         wake = wake.min(peer.health.poll_timeout(now));
     });
     for reports in outgoing {

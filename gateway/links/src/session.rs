@@ -7,6 +7,7 @@
 
 mod close_reason;
 mod descriptions;
+mod evacuations;
 
 mod guard;
 mod heartbeat;
@@ -26,7 +27,7 @@ use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, SessionMet
 use causeway_model::{ClusterFacts, Epoch, NodeId, Revision};
 use causeway_runtime::clock::unix_now;
 use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream, close};
-use causeway_wire::link::{LinkHello, LinkMessage, Unlink};
+use causeway_wire::link::{Heartbeat, LinkHello, LinkMessage, Unlink};
 use causeway_wire::telemetry::links::link_version;
 use close_reason::LinkCloseReason;
 use guard::LinkSessionGuard;
@@ -107,6 +108,8 @@ pub(crate) async fn run(
         let running =
             session(state, connection, &peer, queue, FrameReader::new(recv), &mut hello_done);
         tokio::select! {
+            // The writer runs right after the session, so frames share a packet with a heartbeat.
+            biased;
             end = running => end,
             end = &mut writing => end,
         }
@@ -189,7 +192,7 @@ async fn session(
     };
     *hello_done = true;
     let skew = clock_skew(hello.unix_time, unix_now());
-    let Some(feed) = open.hello_done(hello.version.release.clone(), skew) else {
+    let Some(feed) = open.hello_done(&hello.version, skew) else {
         return LinkCloseReason::RemovedLocally;
     };
     tracing::info!(
@@ -202,7 +205,8 @@ async fn session(
     start_queries(state, connection, peer, hello.version.protocol);
     let now = Instant::now();
     let outgoing = OutgoingQueue::new(state, peer, now);
-    let services = ServiceUpdates::new(state, peer, hello.have, open.holds_imports(), now);
+    let services = ServiceUpdates::new(state, peer, hello.have, open.holds_imports(), now)
+        .with_protocol(hello.version.protocol);
     let direct = DirectSession::new(&state.transit, peer.cluster.id, peer.node, remote);
     let relayed = RelayedSession::new(&state.transit, peer.cluster.id, peer.node, remote);
     let announcer =
@@ -351,6 +355,11 @@ impl LinkSession<'_> {
                 return LinkCloseReason::DirectAvailable;
             }
             self.meter.skipped(frames.skipped());
+            if self.heartbeat.flush().is_some_and(|sent| sent.status == Heartbeat::IDLE) {
+                // Periodic messages join its packet instead of needing their own.
+                self.services.send_digest_early(now);
+                self.incoming.confirm_early(now);
+            }
             self.incoming.handle_timeout(now, &mut self.outgoing);
             let full = self.fill_queue(now);
             let resume = self.limits.resume_at(now);
@@ -410,7 +419,6 @@ impl LinkSession<'_> {
 
     /// Queues pending messages. Returns whether the queue filled up.
     fn fill_queue(&mut self, now: Instant) -> bool {
-        self.heartbeat.flush();
         loop {
             let Ok(permit) = self.queue.try_reserve() else { return true };
             let routes = self

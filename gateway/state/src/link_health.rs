@@ -157,12 +157,29 @@ impl LinkMonitor {
         HealthFeed { heartbeats, reports: self.reports.subscribe() }
     }
 
+    /// Records that the newest connection with `node` has a protocol with idle heartbeats.
+    pub fn allow_idle(&mut self, node: NodeId) {
+        self.core.allow_idle(node);
+    }
+
+    /// Records traffic or another reason for frequent heartbeats.
+    pub fn keep_active(&mut self, now: Instant) {
+        self.dirty |= self.core.is_idle();
+        self.core.keep_active(now);
+    }
+
+    /// Whether the link has had neither traffic nor faults for a while.
+    pub fn is_idle(&self) -> bool {
+        self.core.is_idle()
+    }
+
     /// Records that a connection with `node` ended.
     pub fn handle_closed(&mut self, now: Instant, node: NodeId) {
         if let Some(pair) = self.pairs.get_mut(&node) {
             pair.connections = pair.connections.saturating_sub(1);
             pair.ended = now;
         }
+        self.keep_active(now);
     }
 
     /// Records that dialing `node` failed.
@@ -221,17 +238,34 @@ impl LinkMonitor {
         }
         self.last_poll = Some(now);
         self.dirty = false;
-        for (node, pair) in self.pairs.iter_mut().filter(|(_, pair)| pair.connections > 0) {
-            if let Some(heartbeat) = self.core.poll_heartbeat(now, unix_ms, *node) {
-                pair.heartbeats.send_replace(Some(heartbeat));
-            }
-        }
+        self.core.update_idle(now);
+        self.publish_heartbeats(now, unix_ms);
         let outgoing = self.core.poll_reports(now, unix_ms);
         self.wake = self.core.poll_timeout(now);
         self.log(now);
         let OutgoingReports { to_peer, to_siblings } = outgoing?;
-        self.reports.send_replace(Arc::new(message(&to_peer)));
+        if !to_peer.is_empty() {
+            self.reports.send_replace(Arc::new(message(&to_peer)));
+        }
         Some(message(&to_siblings)).filter(|message| !message.reports.is_empty())
+    }
+
+    /// Replaces the poll after new input if the link is idle, and returns whether it is.
+    pub fn poll_if_idle(&mut self, now: Instant, unix_ms: u64) -> bool {
+        self.core.update_idle(now);
+        if self.core.is_idle() {
+            self.publish_heartbeats(now, unix_ms);
+            (self.dirty, self.wake) = (false, self.core.poll_timeout(now));
+        }
+        self.core.is_idle()
+    }
+
+    fn publish_heartbeats(&mut self, now: Instant, unix_ms: u64) {
+        for (node, pair) in self.pairs.iter().filter(|(_, pair)| pair.connections > 0) {
+            if let Some(heartbeat) = self.core.poll_heartbeat(now, unix_ms, *node) {
+                pair.heartbeats.send_replace(Some(heartbeat));
+            }
+        }
     }
 
     /// The deadline for the next poll.

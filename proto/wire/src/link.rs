@@ -1,13 +1,19 @@
 //! `causeway-link/1`: the protocol between gateways of linked clusters.
 //!
 //! The dialing gateway opens one bidirectional stream, which carries frames both ways for the life
-//! of the connection. Without a certificate, a client may only send [`Pair`], which creates a link
-//! from a token. Otherwise both sides are gateways of linked trust domains and the protocol is
+//! of the connection. Without a certificate, a client may only present a token, in [`Pair`] or
+//! [`JoinFederation`].
+//!
+//! Otherwise both sides are gateways of linked trust domains and the protocol is
 //! symmetric. Each sends [`LinkHello`], followed by cluster facts, exports, endpoints of services
 //! in use, gone instances, reachability reports and transit routes. A [`Heartbeat`] frame may also
 //! be sent alone in a QUIC datagram (RFC 9221).
 
 use crate::codec::{at_most, messages};
+use crate::evacuation::PeerEvacuations;
+use crate::federation::{
+    HaveStatements, JoinFederation, MemberRoutes, StatementBatch, StatementDigest, WantStatements,
+};
 use crate::view::{BundleView, EndpointView, ExportSummary, Refusal, VersionInfo};
 use causeway_model::{
     ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, Revision, ServiceHandle, ServiceName,
@@ -192,7 +198,10 @@ pub struct PeerInstancesGone {
     pub instances: Vec<WorkloadId>,
 }
 
-/// Sent twice a second, and immediately when `status` changes.
+/// The first link protocol version in which gateways accept [`Heartbeat::IDLE`].
+pub const IDLE_HEARTBEATS: u16 = 3;
+
+/// Sent twice a second, or every 1.5 s on an idle link, and immediately when `status` changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The sequence number, counted from 1 across all connections between the two gateways.
@@ -208,8 +217,13 @@ pub struct Heartbeat {
     pub received_ago_ms: u32,
     /// The sender's receive status. 0: it receives from the peer. 1: it does not, and the other
     /// direction is unknown. 2: it does not, but the other direction works. 3: both directions are
-    /// down. Other values are treated as 1.
+    /// down. 4: [`Self::IDLE`]. Other values are treated as 1.
     pub status: u8,
+}
+
+impl Heartbeat {
+    /// The status of a sender that receives from the peer, and uses the interval of an idle link.
+    pub const IDLE: u8 = 4;
 }
 
 /// A gateway in either of two linked clusters. Node IDs are unique only within a cluster.
@@ -336,6 +350,20 @@ messages! {
         18 = HaveExports(HaveExports),
         /// Platform metadata for exports.
         19 = Descriptions(Descriptions),
+        /// Asks for membership in a federation.
+        20 = JoinFederation(JoinFederation),
+        /// Statements of a federation.
+        21 = Statements(StatementBatch),
+        /// A summary of the sender's statements.
+        22 = StatementDigest(StatementDigest),
+        /// Announces statements.
+        23 = HaveStatements(HaveStatements),
+        /// Requests statements.
+        24 = WantStatements(WantStatements),
+        /// Transit on demand between members.
+        25 = MemberRoutes(MemberRoutes),
+        /// The evacuations of the sender's cluster.
+        30 = Evacuations(PeerEvacuations),
     }
 }
 

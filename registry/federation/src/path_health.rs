@@ -7,6 +7,9 @@
 //! connections. [`LinkHealth`] derives a [`PairConnectivity`] on which both ends agree: the gateway
 //! that receives nothing decides, and the other adopts its result.
 //!
+//! A link without traffic or faults is *idle*. The gateways of the cluster with the lower ID then
+//! send fewer heartbeats, and the others only reply. The timeouts stay the same.
+//!
 //! This module sends nothing and does not affect traffic; the forwarder selects paths.
 
 mod link;
@@ -17,10 +20,15 @@ pub use causeway_wire::link::GatewayId;
 pub use link::{LinkHealth, OutgoingReports};
 pub use pair::PairHealth;
 
+use causeway_wire::link::Heartbeat;
 use std::time::Duration;
 
 /// How often heartbeats are sent to each peer gateway, and reports on each connection.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// The same on an idle link.
+pub const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1500);
+/// A link stops being idle when nothing has arrived for this long.
+const OVERDUE_AFTER: Duration = Duration::from_millis(1800);
 /// A direction is lost when nothing has arrived for this long.
 pub const LOSS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -53,7 +61,7 @@ impl From<u8> for ReceiveStatus {
     /// Unknown values from later releases map to `Undecided`.
     fn from(byte: u8) -> Self {
         match byte {
-            0 => Self::Receiving,
+            0 | Heartbeat::IDLE => Self::Receiving,
             2 => Self::OneWay,
             3 => Self::Silent,
             _ => Self::Undecided,

@@ -4,6 +4,8 @@ use super::LinkedGateway;
 use causeway_gateway_state::LinkTable;
 use causeway_gateway_state::link_health::HealthFeed;
 use causeway_model::{ClusterId, Epoch, NodeId, Revision};
+use causeway_wire::link::IDLE_HEARTBEATS;
+use causeway_wire::view::VersionInfo;
 use std::time::Instant;
 
 /// Counts a connection until dropped.
@@ -50,12 +52,16 @@ impl<'h> LinkSessionGuard<'h> {
 
     /// Records the peer's hello, with its clock `skew` seconds ahead. Returns the connection's
     /// health feed, or `None` if the link is gone.
-    pub(super) fn hello_done(&mut self, release: String, skew: i64) -> Option<HealthFeed> {
+    pub(super) fn hello_done(&mut self, version: &VersionInfo, skew: i64) -> Option<HealthFeed> {
         let now = Instant::now();
         let feed = self.links.update_imports(self.cluster, |linked| {
-            linked.release = Some(release);
+            linked.release = Some(version.release.clone());
             linked.clock_skew = Some((self.node, skew));
-            (linked.health.handle_open(now, self.node), linked.imports.handle_activity(now))
+            let feed = linked.health.handle_open(now, self.node);
+            if version.protocol >= IDLE_HEARTBEATS {
+                linked.health.allow_idle(self.node);
+            }
+            (feed, linked.imports.handle_activity(now))
         })?;
         self.hello_done = true;
         self.links.pair_reports.wake();
@@ -79,5 +85,6 @@ impl Drop for LinkSessionGuard<'_> {
                 self.imports.then(|| linked.imports.handle_closed(Instant::now(), self.node));
             ((), closed.unwrap_or_default())
         });
+        self.links.pair_reports.wake();
     }
 }

@@ -33,13 +33,14 @@ impl<'c> HeartbeatSender<'c> {
     }
 
     /// Sends a new heartbeat as a datagram if possible. It supersedes one still waiting for the
-    /// stream.
-    pub(super) fn flush(&mut self) {
+    /// stream. Returns the new heartbeat.
+    pub(super) fn flush(&mut self) -> Option<Heartbeat> {
         if !self.feed.heartbeats.has_changed().unwrap_or(false) {
-            return;
+            return None;
         }
-        let Some(heartbeat) = *self.feed.heartbeats.borrow_and_update() else { return };
+        let heartbeat = (*self.feed.heartbeats.borrow_and_update())?;
         self.pending = if self.try_send_datagram(heartbeat) { None } else { Some(heartbeat) };
+        Some(heartbeat)
     }
 
     /// Returns `false` if `heartbeat` must be sent on the stream instead.

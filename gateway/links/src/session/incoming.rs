@@ -7,8 +7,10 @@ use super::{LinkedGateway, registry_updates};
 use crate::health::is_link_gateway;
 use crate::introduction::{check_bundle, check_gateways};
 use crate::transit::DirectSession;
+use causeway_federation::path_health::LOSS_TIMEOUT;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
 use causeway_model::{Revision, WorkloadId};
+use causeway_runtime::clock::unix_now_ms;
 use causeway_wire::link::{
     Descriptions, Facts, FactsTaken, Heartbeat, LinkMessage, MAX_PAIR_REPORTS, MAX_PATHS,
     PairReports, PeerInstancesGone, WatchPeerInstances,
@@ -78,6 +80,7 @@ impl<'h> IncomingHandler<'h> {
             | LinkMessage::SendSnapshot(_)
             | LinkMessage::HaveExports(_)
             | LinkMessage::UseServices(_)
+            | LinkMessage::Evacuations(_)
             | LinkMessage::Endpoints(_) => {}
             LinkMessage::WatchInstances(WatchPeerInstances { instances }) => {
                 check_limit("watched instances", instances.len(), MAX_INSTANCES)?;
@@ -112,6 +115,13 @@ impl<'h> IncomingHandler<'h> {
             }
         }
         Ok(())
+    }
+
+    /// Makes the confirmation of facts due now if it would be before the next idle heartbeat.
+    pub(super) fn confirm_early(&mut self, now: Instant) {
+        if let Some((_, due)) = self.unapplied.as_mut().filter(|it| it.1 < now + LOSS_TIMEOUT) {
+            *due = now;
+        }
     }
 
     /// Runs the timers that are due.
@@ -193,8 +203,13 @@ impl<'h> IncomingHandler<'h> {
 
     fn handle_heartbeat(&self, now: Instant, heartbeat: &Heartbeat) {
         let node = self.peer.node;
-        self.with_peer(|linked| linked.health.handle_heartbeat(now, node, heartbeat));
-        self.state.links.pair_reports.wake();
+        let is_idle = self.with_peer(|linked| {
+            linked.health.handle_heartbeat(now, node, heartbeat);
+            linked.health.poll_if_idle(now, unix_now_ms())
+        });
+        if is_idle == Some(false) {
+            self.state.links.pair_reports.wake();
+        }
     }
 
     fn handle_reports(&self, now: Instant, reports: &PairReports) {

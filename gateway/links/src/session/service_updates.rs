@@ -10,15 +10,19 @@
 
 use super::LinkedGateway;
 use super::close_reason::{LinkCloseReason, check_limit};
+use super::evacuations::{self, EvacuationUpdates};
 use super::outgoing::{OutgoingQueue, hash};
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
+use causeway_federation::path_health::LOSS_TIMEOUT;
 use causeway_federation::{
     DIGEST_INTERVAL, DigestAction, ExportCursor, ImportChange, SkippedExport, SnapshotFetch,
 };
+use causeway_gateway_state::evacuation::adapt_for_older_peer;
 use causeway_gateway_state::throttle::UpdateThrottle;
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, ServiceViews, StateChange};
-use causeway_model::{Epoch, NodeId, Revision, ServiceHandle, ServiceName};
+use causeway_model::{ClusterName, Epoch, NodeId, Revision, ServiceHandle, ServiceName};
 use causeway_wire::codec::to_vec;
+use causeway_wire::evacuation::LINK_EVACUATIONS;
 use causeway_wire::link::{
     Endpoints, Exports, ExportsDigest, HaveExports, LinkMessage, UseServices,
 };
@@ -67,6 +71,16 @@ impl<'h> ServiceUpdates<'h> {
         updates
     }
 
+    /// Sets the peer's link protocol version.
+    pub(super) fn with_protocol(mut self, protocol: u16) -> Self {
+        self.endpoints.evacuations.protocol = protocol;
+        if protocol < LINK_EVACUATIONS {
+            // It may have been restored from a backup of an older release.
+            self.links.set_evacuated(self.peer.cluster.id, None, Default::default());
+        }
+        self
+    }
+
     /// Marks the services that `change` may affect.
     pub(super) fn handle_change(&mut self, now: Instant, change: &StateChange) {
         match change {
@@ -85,8 +99,14 @@ impl<'h> ServiceUpdates<'h> {
     /// Marks all services, after missed changes.
     pub(super) fn resync(&mut self, now: Instant) {
         self.exports.full_scan.schedule(now);
+        self.endpoints.evacuations.refresh(self.endpoints.replica);
         self.endpoints.changed.extend(self.endpoints.used.keys());
         self.endpoints.throttle.schedule(now);
+    }
+
+    /// Makes a digest due now. The one after it waits for the next idle heartbeat.
+    pub(super) fn send_digest_early(&mut self, now: Instant) {
+        (self.exports.digest_due, self.exports.digest_pause) = (now, LOSS_TIMEOUT);
     }
 
     /// The next update to send, endpoints first.
@@ -110,6 +130,7 @@ impl<'h> ServiceUpdates<'h> {
         match message {
             LinkMessage::Exports(exports) => self.handle_exports(now, exports, outgoing)?,
             LinkMessage::Endpoints(endpoints) => self.handle_endpoints(endpoints),
+            LinkMessage::Evacuations(new) => evacuations::receive(self.links, self.peer, new)?,
             LinkMessage::Digest(digest) => self.handle_digest(now, &digest, outgoing),
             LinkMessage::SendSnapshot(_) => self.exports.handle_snapshot_request(),
             LinkMessage::HaveExports(HaveExports { epoch, revision }) => {
@@ -228,9 +249,10 @@ struct ExportUpdates<'h> {
     full_scan: UpdateThrottle,
     /// The last registry event processed.
     last_revision: Revision,
-    paused: bool,
     left_out: BTreeSet<ServiceName>,
     digest_due: Instant,
+    /// The time from the next digest to the one after it.
+    digest_pause: Duration,
     /// Nothing is sent before this time, while sidecars reconnect after a restart.
     held_until: Option<Instant>,
 }
@@ -255,9 +277,9 @@ impl<'h> ExportUpdates<'h> {
             partial_scan: UpdateThrottle::new(BATCH_DELAY, BATCH_DELAY),
             full_scan: UpdateThrottle::new(BATCH_DELAY, BATCH_DELAY),
             last_revision: state.replica.catalog().revision(),
-            paused: false,
             left_out: BTreeSet::new(),
             digest_due: now,
+            digest_pause: DIGEST_INTERVAL,
             held_until: None,
         };
         updates.full_scan.schedule_now(now);
@@ -275,11 +297,6 @@ impl<'h> ExportUpdates<'h> {
 
     /// Handles a new catalog revision.
     fn catalog_changed(&mut self, now: Instant) {
-        let paused =
-            self.replica.catalog().link_by_id(self.peer.cluster.id).is_some_and(|link| link.paused);
-        if std::mem::replace(&mut self.paused, paused) != paused {
-            self.full_scan.schedule(now);
-        }
         let EventReplay::Deltas(events) = self.replica.registry.events_since(self.last_revision)
         else {
             self.last_revision = self.replica.catalog().revision();
@@ -287,6 +304,11 @@ impl<'h> ExportUpdates<'h> {
         };
         for (revision, event) in events {
             self.last_revision = revision;
+            // Pausing the link or relabelling the peer can affect any export.
+            if matches!(&event, CatalogEvent::LinkChanged(name) if *name == self.peer.cluster.name)
+            {
+                self.full_scan.schedule(now);
+            }
             if let CatalogEvent::ServiceChanged(name)
             | CatalogEvent::ServiceRemoved(name)
             | CatalogEvent::ExportChanged(name) = event
@@ -360,7 +382,7 @@ impl<'h> ExportUpdates<'h> {
             return Some(frame);
         }
         if due {
-            self.digest_due = now + DIGEST_INTERVAL;
+            self.digest_due = now + std::mem::replace(&mut self.digest_pause, DIGEST_INTERVAL);
             return Some(digest_due.into());
         }
         None
@@ -426,6 +448,7 @@ struct EndpointUpdates<'h> {
     changed: BTreeSet<ServiceHandle>,
     throttle: UpdateThrottle,
     to_send: BTreeSet<ServiceHandle>,
+    evacuations: EvacuationUpdates,
 }
 
 impl<'h> EndpointUpdates<'h> {
@@ -439,6 +462,7 @@ impl<'h> EndpointUpdates<'h> {
             changed: BTreeSet::new(),
             throttle: UpdateThrottle::new(ENDPOINTS_DELAY, ENDPOINTS_DELAY),
             to_send: BTreeSet::new(),
+            evacuations: EvacuationUpdates::default(),
         }
     }
 
@@ -446,7 +470,7 @@ impl<'h> EndpointUpdates<'h> {
     fn service_changed(&mut self, now: Instant, name: &ServiceName) {
         let catalog = self.replica.catalog();
         let Some(export) =
-            catalog.export_of(name).filter(|e| e.to.includes(&self.peer.cluster.name))
+            catalog.export_of(name).filter(|e| catalog.is_exported_to(e, &self.peer.cluster.name))
         else {
             return;
         };
@@ -459,9 +483,12 @@ impl<'h> EndpointUpdates<'h> {
     /// Marks the used services whose endpoints the catalog change may affect.
     fn catalog_changed(&mut self, now: Instant) {
         let catalog = self.replica.catalog();
-        let changed =
-            self.used.iter().filter(|(handle, used)| used.version != version(&catalog, **handle));
+        let current = |handle| version(&catalog, handle, &self.peer.cluster.name);
+        let changed = self.used.iter().filter(|(handle, used)| used.version != current(**handle));
         self.changed.extend(changed.map(|(handle, _)| handle));
+        if self.evacuations.refresh(self.replica) {
+            self.changed.extend(self.used.keys());
+        }
         if !self.changed.is_empty() {
             self.throttle.schedule(now);
         }
@@ -481,13 +508,20 @@ impl<'h> EndpointUpdates<'h> {
 
     /// The next endpoint list that differs from what the peer has.
     fn next(&mut self, now: Instant) -> Option<LinkMessage> {
+        if let Some(evacuations) = self.evacuations.next() {
+            return Some(evacuations.into());
+        }
         if self.throttle.take(now) {
             self.to_send.append(&mut self.changed);
         }
         while let Some(handle) = self.to_send.pop_first() {
             let Some(used) = self.used.get_mut(&handle) else { continue };
-            used.version = version(&self.replica.catalog(), handle);
-            let endpoints = self.services.endpoints_for(&self.peer.cluster.name, handle);
+            used.version = version(&self.replica.catalog(), handle, &self.peer.cluster.name);
+            let mut endpoints = self.services.endpoints_for(&self.peer.cluster.name, handle);
+            if let Some(evacuated) = self.evacuations.unsupported() {
+                let key = handle.0 ^ u64::from(self.peer.cluster.id.get());
+                adapt_for_older_peer(&mut endpoints, evacuated, key);
+            }
             if endpoints.is_empty()
                 && used.sent_hash.is_none()
                 && self.links.is_awaiting_sidecars(self.peer.cluster.id)
@@ -507,8 +541,8 @@ impl<'h> EndpointUpdates<'h> {
     }
 }
 
-fn version(catalog: &Catalog, handle: ServiceHandle) -> EndpointsVersion {
-    let export = catalog.service_by_handle(handle).map(|export| export.changed);
+fn version(catalog: &Catalog, handle: ServiceHandle, peer: &ClusterName) -> EndpointsVersion {
+    let export = catalog.service_by_handle(handle).filter(|one| catalog.is_exported_to(one, peer));
     let key = catalog.cluster().and_then(|cluster| cluster.newest_cid_key());
-    (export, key.map(|(epoch, _)| epoch))
+    (export.map(|export| export.changed), key.map(|(epoch, _)| epoch))
 }

@@ -3,9 +3,10 @@
 #[cfg(test)]
 mod tests;
 
-use super::pair::millis;
+use super::pair::{HeartbeatSchedule, millis};
 use super::{
-    GatewayId, HEARTBEAT_INTERVAL, LOSS_TIMEOUT, PairConnectivity, PairHealth, ReceiveStatus,
+    GatewayId, HEARTBEAT_INTERVAL, IDLE_HEARTBEAT_INTERVAL, LOSS_TIMEOUT, OVERDUE_AFTER,
+    PairConnectivity, PairHealth, ReceiveStatus,
 };
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::link::{Heartbeat, PairReport};
@@ -20,6 +21,10 @@ const REPORT_TTL: Duration = Duration::from_secs(3);
 /// How much longer one direction must have worked than the other to count as one-way loss. When a
 /// gateway dies both end together, and differences come only from report delays.
 const ONE_WAY_MARGIN: Duration = Duration::from_millis(500);
+/// The same after an idle heartbeat, which may have arrived a whole interval before the failure.
+const IDLE_ONE_WAY_MARGIN: Duration = Duration::from_millis(1700);
+/// A link becomes idle after this time without traffic or faults.
+const IDLE_AFTER: Duration = Duration::from_secs(2);
 /// Maximum number of directions with stored reports: enough for 16 gateways per cluster.
 const MAX_REPORTS: usize = 512;
 /// Maximum number of peer gateways measured.
@@ -82,6 +87,8 @@ pub struct LinkHealth {
     stored: BTreeMap<(GatewayId, GatewayId), StoredReport>,
     due: Option<Instant>,
     last_sent: Vec<(GatewayId, GatewayId, u8)>,
+    /// When the link last had traffic or a fault; `None` while it is idle.
+    active_at: Option<Instant>,
 }
 
 impl LinkHealth {
@@ -94,11 +101,13 @@ impl LinkHealth {
             stored: BTreeMap::new(),
             due: None,
             last_sent: Vec::new(),
+            active_at: None,
         }
     }
 
     /// Records a new connection to the peer's gateway `node`. At most 64 gateways are measured.
     pub fn handle_open(&mut self, now: Instant, node: NodeId) {
+        self.keep_active(now);
         if let Some(pair) = self.pairs.get_mut(&node) {
             pair.health.handle_open(now);
             pair.frozen_idle = None;
@@ -106,6 +115,48 @@ impl LinkHealth {
             self.pairs
                 .insert(node, GatewayPair { health: PairHealth::new(now), frozen_idle: None });
         }
+    }
+
+    /// Records that the newest connection with `node` has a protocol with idle heartbeats.
+    pub fn allow_idle(&mut self, node: NodeId) {
+        if let Some(pair) = self.pairs.get_mut(&node) {
+            pair.health.accepts_idle = true;
+        }
+    }
+
+    /// Records traffic or another reason for frequent heartbeats.
+    pub fn keep_active(&mut self, now: Instant) {
+        if self.active_at.replace(now).is_none() {
+            self.due = None;
+        }
+    }
+
+    /// Whether the link was idle at the last [`Self::update_idle`], and still is.
+    pub fn is_idle(&self) -> bool {
+        self.active_at.is_none()
+    }
+
+    /// Decides whether the link is idle. Call it before polling.
+    pub fn update_idle(&mut self, now: Instant) {
+        let shows_fault = |report: &StoredReport| {
+            report.is_fresh(now)
+                && (report.status != ReceiveStatus::Receiving
+                    || report.received_ago - report.reported_ago >= OVERDUE_AFTER)
+        };
+        if self.pairs.is_empty()
+            || !self.pairs.values().all(|pair| pair.health.may_idle(now))
+            || self.stored.values().any(shows_fault)
+        {
+            self.keep_active(now);
+        }
+        self.active_at.take_if(|at| now >= *at + IDLE_AFTER);
+    }
+
+    /// All idle links of a gateway are due together, and those of other gateways at other times.
+    fn next_idle_time(&self, now: Instant, unix_ms: u64) -> Instant {
+        let interval = u64::from(millis(IDLE_HEARTBEAT_INTERVAL));
+        let phase = self.own.node.0 ^ u64::from(self.own.cluster.get());
+        now + Duration::from_millis(interval - unix_ms.wrapping_add(phase) % interval)
     }
 
     /// Removes a gateway that the peer no longer lists.
@@ -212,21 +263,35 @@ impl LinkHealth {
         node: NodeId,
     ) -> Option<Heartbeat> {
         let receive_status = self.receive_status(now, node)?;
-        self.pairs.get_mut(&node)?.health.poll_heartbeat(now, unix_ms, receive_status)
+        let schedule = if !self.is_idle() {
+            HeartbeatSchedule::Active
+        } else if self.own.cluster < self.peer {
+            HeartbeatSchedule::IdleUntil(self.next_idle_time(now, unix_ms))
+        } else {
+            HeartbeatSchedule::IdleReply
+        };
+        let health = &mut self.pairs.get_mut(&node)?.health;
+        health.set_schedule(now, schedule);
+        health.poll_heartbeat(now, unix_ms, receive_status)
     }
 
     /// The reports that are due: every [`HEARTBEAT_INTERVAL`], and immediately when a status
-    /// changes.
+    /// changes. An idle link has none for the peer, because its heartbeats say the same.
     pub fn poll_reports(&mut self, now: Instant, unix_ms: u64) -> Option<OutgoingReports> {
         self.update_frozen_idle(now);
-        let reports = self.reports(now, unix_ms);
+        let mut reports = self.reports(now, unix_ms);
+        let mut next = now + HEARTBEAT_INTERVAL;
+        if self.is_idle() {
+            reports.to_peer.clear();
+            next = self.next_idle_time(now, unix_ms);
+        }
         let status = |report: &PairReport| (report.from, report.to, report.status);
         let last_sent: Vec<_> =
             reports.to_peer.iter().chain(&reports.to_siblings).map(status).collect();
         if self.due.is_some_and(|due| now < due) && last_sent == self.last_sent {
             return None;
         }
-        self.due = Some(now + HEARTBEAT_INTERVAL);
+        self.due = Some(next);
         self.last_sent = last_sent;
         Some(reports)
     }
@@ -234,7 +299,7 @@ impl LinkHealth {
     /// When to poll again, including for status changes caused by timeouts.
     pub fn poll_timeout(&self, now: Instant) -> Option<Instant> {
         let decisions = self.pairs.values().flat_map(|pair| {
-            [LOSS_TIMEOUT, DECISION_TIMEOUT]
+            [OVERDUE_AFTER, LOSS_TIMEOUT, DECISION_TIMEOUT]
                 .map(|after| now + after.saturating_sub(pair.health.idle_time(now)))
         });
         let heartbeats = self.pairs.values().map(|pair| pair.health.poll_timeout());
@@ -291,10 +356,12 @@ impl LinkHealth {
             return Some(ReceiveStatus::Receiving);
         }
         let report = self.fresh_report(now, self.own, self.peer_gateway(node));
+        let was_idle = self.pair(node)?.has_idle_peer;
+        let margin = if was_idle { IDLE_ONE_WAY_MARGIN } else { ONE_WAY_MARGIN };
         // the reverse direction worked when reported, and for longer than this one
         let was_received = report.is_some_and(|report| {
             report.received_ago - report.reported_ago < LOSS_TIMEOUT
-                && report.received_ago(now) + ONE_WAY_MARGIN < idle
+                && report.received_ago(now) + margin < idle
         });
         Some(match was_received {
             true => ReceiveStatus::OneWay,

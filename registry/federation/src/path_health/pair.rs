@@ -1,7 +1,7 @@
 //! Measurements between this gateway and one peer gateway.
 
 use super::loss_window::LossWindow;
-use super::{HEARTBEAT_INTERVAL, ReceiveStatus};
+use super::{HEARTBEAT_INTERVAL, OVERDUE_AFTER, ReceiveStatus};
 use causeway_wire::link::Heartbeat;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -12,6 +12,20 @@ const MAX_SENT: usize = 64;
 const RESTART_SEQ_GAP: u64 = 8;
 /// Longer round-trip samples are discarded as bogus.
 const MAX_RTT: Duration = Duration::from_secs(30);
+/// From this loss on, heartbeats keep the short interval, which measures it better.
+const NOTABLE_LOSS_PERCENT: u8 = 5;
+/// The minimum time from a heartbeat to a reply: if the peer is idle too, and otherwise.
+const MIN_REPLY_GAP: Duration = Duration::from_millis(100);
+const ACTIVE_PEER_REPLY_GAP: Duration = Duration::from_millis(1050);
+
+/// When the heartbeat after the next one is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HeartbeatSchedule {
+    Active,
+    IdleUntil(Instant),
+    /// In reply to one from the peer, so that it shares a packet with the acknowledgment.
+    IdleReply,
+}
 
 /// Idle time, round-trip time and loss in both directions for one gateway pair.
 ///
@@ -32,6 +46,13 @@ pub struct PairHealth {
     outbound: LossWindow,
     /// The idle time that the peer last reported.
     peer_idle: Option<Duration>,
+    schedule: HeartbeatSchedule,
+    /// When the last heartbeat was sent, if it announced the idle interval.
+    idle_sent_at: Option<Instant>,
+    /// Whether the peer's last heartbeat announced it.
+    pub(super) has_idle_peer: bool,
+    /// Whether the peer's release knows it.
+    pub(super) accepts_idle: bool,
 }
 
 impl PairHealth {
@@ -49,6 +70,10 @@ impl PairHealth {
             inbound: LossWindow::default(),
             outbound: LossWindow::default(),
             peer_idle: None,
+            schedule: HeartbeatSchedule::Active,
+            idle_sent_at: None,
+            has_idle_peer: false,
+            accepts_idle: false,
         }
     }
 
@@ -56,6 +81,27 @@ impl PairHealth {
     pub fn handle_open(&mut self, now: Instant) {
         self.opened = now;
         self.due = now;
+        (self.accepts_idle, self.has_idle_peer) = (false, false);
+    }
+
+    /// The end of idleness takes effect at once.
+    pub(super) fn set_schedule(&mut self, now: Instant, schedule: HeartbeatSchedule) {
+        self.schedule = schedule;
+        if schedule == HeartbeatSchedule::Active && self.idle_sent_at.is_some() {
+            self.due = now;
+        }
+    }
+
+    /// Whether the peer accepts the idle interval, and both directions work well.
+    pub(super) fn may_idle(&self, now: Instant) -> bool {
+        self.accepts_idle
+            && self.peer_idle.is_some_and(|peer| peer.max(self.idle_time(now)) < OVERDUE_AFTER)
+            && self.loss_in(now).max(self.loss_out(now)) < Some(NOTABLE_LOSS_PERCENT)
+    }
+
+    /// The part of a `silence` that indicates loss.
+    fn unexpected(&self, silence: Duration) -> Duration {
+        if self.accepts_idle && silence < OVERDUE_AFTER { Duration::ZERO } else { silence }
     }
 
     /// Handles a heartbeat. Returns false if it is late or a duplicate.
@@ -74,6 +120,13 @@ impl PairHealth {
         self.outbound.push(now, heartbeat.last_received_seq, heartbeat.received);
         self.peer_idle = Some(ago);
         self.sample_rtt(now, heartbeat.last_received_seq, ago);
+        self.has_idle_peer = heartbeat.status == Heartbeat::IDLE;
+        let gap = if self.has_idle_peer { MIN_REPLY_GAP } else { ACTIVE_PEER_REPLY_GAP };
+        if self.schedule == HeartbeatSchedule::IdleReply
+            && self.idle_sent_at.is_some_and(|at| now >= at + gap)
+        {
+            self.due = now;
+        }
         true
     }
 
@@ -101,7 +154,12 @@ impl PairHealth {
         if now < self.due && status == self.sent_status {
             return None;
         }
-        self.due = now + HEARTBEAT_INTERVAL;
+        self.due = match self.schedule {
+            HeartbeatSchedule::Active => now + HEARTBEAT_INTERVAL,
+            HeartbeatSchedule::IdleUntil(due) => due,
+            HeartbeatSchedule::IdleReply => now + OVERDUE_AFTER,
+        };
+        self.idle_sent_at = (self.schedule != HeartbeatSchedule::Active).then_some(now);
         self.sent_status = status;
         self.seq += 1;
         if self.sent.len() >= MAX_SENT {
@@ -114,7 +172,7 @@ impl PairHealth {
             last_received_seq: self.last_received.map_or(0, |(seq, _)| seq),
             received: self.received,
             received_ago_ms: millis(self.idle_time(now)),
-            status: status.into(),
+            status: if self.idle_sent_at.is_some() { Heartbeat::IDLE } else { status.into() },
         })
     }
 
@@ -136,12 +194,12 @@ impl PairHealth {
 
     /// Inbound heartbeat loss over the last 20 s, in percent; `None` until two have arrived.
     pub fn loss_in(&self, now: Instant) -> Option<u8> {
-        self.inbound.loss(now, self.idle_time(now))
+        self.inbound.loss(now, self.unexpected(self.idle_time(now)))
     }
 
     /// Outbound heartbeat loss in percent, from the peer's latest counts.
     pub fn loss_out(&self, now: Instant) -> Option<u8> {
-        self.outbound.loss(now, self.peer_idle?)
+        self.outbound.loss(now, self.unexpected(self.peer_idle?))
     }
 
     /// The loss of the worse direction in percent, unless an outage or two account for it.

@@ -1,3 +1,5 @@
+mod idle;
+
 use super::*;
 
 const LATENCY: Duration = Duration::from_millis(40);
@@ -108,6 +110,7 @@ impl World {
                 .collect();
             let gateway = self.gateways.get_mut(own).unwrap();
             let clock = millis(now - self.start).into();
+            gateway.update_idle(now);
             let reports = gateway.poll_reports(now, clock);
             let mut out: Vec<(GatewayId, Message)> = Vec::new();
             for to in open {
