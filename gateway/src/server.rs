@@ -5,26 +5,25 @@
 //! forwarders) of linked trust domains, and `causeway-ctl/1` for workloads of this trust domain. A
 //! client without a certificate may only present a join or link token.
 
+mod admission;
+mod handshake_queue;
+
 use crate::cluster_peers::{self, SiblingIdentity};
+use admission::{HandshakeAdmission, HandshakeSlot};
 use causeway_gateway_links as links;
 use causeway_gateway_sessions as sessions;
 use causeway_gateway_state::revalidation::wait_until_untrusted;
-use causeway_gateway_state::{ClusterPeers, GatewayState, MAX_ANONYMOUS, MAX_SESSIONS};
+use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_model::{GatewayRole, NodeId, SpiffeId, SpiffeRole, TrustDomain};
+use causeway_transport::gateway::allow_gateway_streams;
 use causeway_transport::{
     Connection, Incoming, PeerError, alpn, close, close_reason, close_reason_text, peer_identity,
 };
 use causeway_wire::{CloseCode, alpn as protocols};
+use std::pin::Pin;
 use std::time::Duration;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of open connections above which new clients must validate their address (RFC 9000 section
-/// 8.1.2).
-const RETRY_THRESHOLD: usize = 256;
-/// Connections reserved for other gateways and for handshakes.
-const RESERVED_CONNECTIONS: usize = 10_000;
-/// Maximum number of connections, including those in handshake.
-const MAX_CONNECTIONS: usize = MAX_SESSIONS + MAX_ANONYMOUS + RESERVED_CONNECTIONS;
 
 /// A control-plane protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,44 +88,39 @@ pub(crate) fn admit(
 
 /// Accepts connections until the endpoint is closed.
 pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
-    let stop = state.tasks.token();
-    loop {
-        let incoming = tokio::select! {
-            incoming = state.endpoint.accept() => incoming,
-            () = stop.cancelled() => return,
-        };
-        let Some(incoming) = incoming else {
-            // The endpoint was closed, so the process is shutting down.
-            stop.cancelled().await;
-            return;
-        };
-        if state.endpoint.open_connections() > MAX_CONNECTIONS {
-            incoming.refuse();
-            continue;
-        }
-        if state.endpoint.open_connections() > RETRY_THRESHOLD
-            && !incoming.remote_address_validated()
-            && incoming.may_retry()
-        {
-            // A real client returns with the retry token. A spoofed address cannot.
-            let _ = incoming.retry();
-            continue;
-        }
-        let (state, peers) = (state.clone(), peers.clone());
-        let tasks = state.tasks.clone();
-        tasks.spawn("control connection", serve(state, peers, incoming));
+    let (stop, mut admission) = (state.tasks.token(), HandshakeAdmission::new(&state));
+    while let Some(Some((incoming, slot))) = stop.run_until_cancelled(admission.next()).await {
+        // Futures are boxed here and in `dispatch`, so that each of thousands of tasks only holds
+        // the one that it is running.
+        let handshake = Box::pin(handshake(state.clone(), incoming, slot));
+        let (tasks, state, peers) = (&state.tasks, state.clone(), peers.clone());
+        tasks.spawn("control connection", async move {
+            let Some(connection) = handshake.await else { return };
+            if let Err((code, message)) = dispatch(&state, &peers, &connection).await {
+                let remote = connection.remote_address();
+                tracing::warn!(%remote, reason = code.reason(), "connection refused: {message}");
+                close(&connection, code, &message);
+            }
+        });
     }
+    // The endpoint is only closed when the process shuts down.
+    stop.cancelled().await;
 }
 
-async fn serve(state: GatewayState, peers: ClusterPeers, incoming: Incoming) {
+async fn handshake(
+    state: GatewayState,
+    incoming: Incoming,
+    slot: HandshakeSlot,
+) -> Option<Connection> {
     let remote = incoming.remote_address();
     let handshake = tokio::select! {
         handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming) => handshake,
         // Dropping the handshake closes the connection, and the other gateway dials again.
-        () = state.forwarder.wait_identified(remote) => return,
+        () = state.forwarder.wait_identified(remote) => return None,
+        never = slot.hold() => match never {},
     };
-    let connection = match handshake {
-        Ok(Ok(connection)) => connection,
+    match handshake {
+        Ok(Ok(connection)) => Some(connection),
         Ok(Err(error)) => {
             let cause = close_reason_text(&error);
             // Expected failures: a gateway dials several addresses and keeps one, and a starting
@@ -138,16 +132,12 @@ async fn serve(state: GatewayState, peers: ClusterPeers, incoming: Incoming) {
             } else {
                 tracing::info!(%remote, cause, "handshake failed");
             }
-            return;
+            None
         }
         Err(_) => {
             tracing::debug!(%remote, "handshake timed out");
-            return;
+            None
         }
-    };
-    if let Err((code, message)) = dispatch(&state, &peers, &connection).await {
-        tracing::warn!(%remote, reason = code.reason(), "connection refused: {message}");
-        close(&connection, code, &message);
     }
 }
 
@@ -182,26 +172,27 @@ async fn dispatch(
         _ => None,
     };
     let remote = connection.remote_address();
-    let serving = async {
-        match (protocol, client) {
-            (ControlProtocol::Link, ClientRole::Gateway(id)) => {
-                links::serve(state.clone(), connection.clone(), Some(id)).await
-            }
-            (ControlProtocol::Link, _) => {
-                links::serve(state.clone(), connection.clone(), None).await
-            }
-            (ControlProtocol::Raft, ClientRole::Sibling(node, role)) => {
-                cluster_peers::serve(state, peers, connection, SiblingIdentity { node, role }).await
-            }
-            (ControlProtocol::Raft, _) => {
-                cluster_peers::serve_join(&state.replica, connection).await
-            }
-            (ControlProtocol::Control, ClientRole::Workload(id)) => {
-                sessions::serve(state.clone(), connection.clone(), Some(id)).await
-            }
-            (ControlProtocol::Control, _) => {
-                sessions::serve(state.clone(), connection.clone(), None).await
-            }
+    if protocol != ControlProtocol::Control {
+        allow_gateway_streams(connection);
+    }
+    let serving: Pin<Box<dyn Future<Output = ()> + Send + '_>> = match (protocol, client) {
+        (ControlProtocol::Link, ClientRole::Gateway(id)) => {
+            Box::pin(links::serve(state.clone(), connection.clone(), Some(id)))
+        }
+        (ControlProtocol::Link, _) => {
+            Box::pin(links::serve(state.clone(), connection.clone(), None))
+        }
+        (ControlProtocol::Raft, ClientRole::Sibling(node, role)) => {
+            Box::pin(cluster_peers::serve(state, peers, connection, SiblingIdentity { node, role }))
+        }
+        (ControlProtocol::Raft, _) => {
+            Box::pin(cluster_peers::serve_join(&state.replica, connection))
+        }
+        (ControlProtocol::Control, ClientRole::Workload(id)) => {
+            Box::pin(sessions::serve(state.clone(), connection.clone(), Some(id)))
+        }
+        (ControlProtocol::Control, _) => {
+            Box::pin(sessions::serve(state.clone(), connection.clone(), None))
         }
     };
     tokio::select! {
@@ -220,6 +211,7 @@ async fn dispatch(
 pub(crate) mod tests {
     use super::*;
     use crate::fixture::{Fixture, SOON};
+    use causeway_gateway_state::MAX_ANONYMOUS;
 
     /// Starts a gateway with its control server.
     pub(crate) async fn start_gateway() -> Fixture {

@@ -44,6 +44,7 @@ use std::sync::Arc;
 
 pub use authorize::shared_credential;
 pub use health_checks::local_causes;
+pub use malloc_trim::trim as trim_memory;
 
 /// Builds the admin API router. `peers` is used to query other gateways. `credential` is the
 /// initial shared credential, which gateways write into contexts until it is replaced.

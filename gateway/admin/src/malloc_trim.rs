@@ -1,9 +1,9 @@
-//! Returns memory to the operating system after a large request.
+//! Returns memory to the operating system after a large request or many handshakes.
 #![allow(unsafe_code, reason = "no library wraps malloc_trim and mallopt")]
 
 /// Releases free memory that the allocator would otherwise keep because of fragmentation. It scans
 /// all free memory, so it may block.
-pub(crate) fn trim() {
+pub fn trim() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: `malloc_trim` takes only an integer, is thread-safe, and touches no allocated memory.
     unsafe {

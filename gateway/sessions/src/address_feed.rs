@@ -5,6 +5,7 @@ use causeway_inventory::InventoryChange;
 use causeway_wire::addresses::{AddressAnswer, AddressIs, AddressQuery, Placement, WatchAddresses};
 use causeway_wire::control::ToSidecar;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// A query and the last answer sent.
 struct WatchedQuery {
@@ -46,6 +47,31 @@ impl AddressFeed {
         let added = add.into_iter().map(|(id, query)| (id, WatchedQuery { query, sent: None }));
         self.queries.extend(added);
         self.queries.len()
+    }
+
+    /// The addresses that the queries are about.
+    pub(crate) fn watched_ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.queries.values().filter_map(|watched| match &watched.query {
+            AddressQuery::Destination(addr) => Some(addr.ip()),
+            AddressQuery::Caller { ip, .. } => *ip,
+        })
+    }
+
+    /// The ports that the queries are about.
+    pub(crate) fn watched_ports(&self) -> impl Iterator<Item = u16> {
+        self.queries.values().filter_map(|watched| match &watched.query {
+            AddressQuery::Destination(addr) => Some(addr.port()),
+            AddressQuery::Caller { .. } => None,
+        })
+    }
+
+    /// Whether a change of other addresses and ports may lead to a message too.
+    pub(crate) fn needs_all_changes(&self) -> bool {
+        let is_open = |watched: &WatchedQuery| match &watched.sent {
+            Some(AddressAnswer::Caller(caller)) => caller.addresses.is_empty(),
+            sent => sent.is_none(),
+        };
+        !self.has_summary || self.queries.values().any(is_open)
     }
 
     /// What the platform last said about the sidecar's instance.

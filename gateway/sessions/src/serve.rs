@@ -31,7 +31,13 @@ pub async fn serve(state: GatewayState, connection: Connection, identity: Option
     // Boxed, so that its memory is freed when the session starts.
     let opened = Box::pin(handle_connection(&state, &connection, identity)).await;
     let ended = match opened {
-        Ok(Some(mut session)) => session.run().await,
+        Ok(Some(mut session)) => {
+            let workload = session.workload();
+            tokio::select! {
+                ended = session.run() => ended,
+                () = crate::silence::wait(&state, &connection, workload) => Ok(()),
+            }
+        }
         Ok(None) => Ok(()),
         Err(error) => Err(error),
     };
@@ -137,10 +143,8 @@ async fn dispatch<'a>(
             let protocol = hello.version.protocol;
             let sidecar = AttachedSidecar { identity, workload, release, protocol, svid_keys };
             state.workloads.supersede_connections(workload, connection.stable_id());
-            tokio::select! {
-                ended = session::run(state, connection, sidecar, peer_trust, out, reader) => ended,
-                () = crate::silence::wait(state, connection, workload) => Ok(()),
-            }
+            let session = SidecarSession::new(state, connection, sidecar, peer_trust, out, reader)?;
+            Ok(Some(Box::new(session)))
         }
     }
 }

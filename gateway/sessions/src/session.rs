@@ -5,6 +5,7 @@ mod addresses;
 mod assignments;
 mod configuration;
 mod endpoint_lookup;
+mod updates;
 mod vips;
 
 use crate::address_feed::AddressFeed;
@@ -13,40 +14,51 @@ use crate::issuance;
 use crate::rate_limits::SidecarRateLimits;
 use crate::registration::{self, PortSource};
 use crate::renewal_deadline::RenewalDeadline;
-use crate::stream::{MeteredReader, SidecarSessionError, SidecarWriter};
+use crate::stream::{MessageDigest, MeteredReader, SidecarSessionError, SidecarWriter};
 use assignments::SessionAssignment;
+use causeway_gateway_state::evacuation::adapt_for_older_sidecar;
 use causeway_gateway_state::instance_watch::WatchedInstances;
 use causeway_gateway_state::{
-    AttachmentGuard, GatewayState, RootId, SessionMeter, StateChange, ViewRequester, ca_rotation,
+    AttachmentGuard, ChangeTopic, GatewayState, RootId, SessionFeed, ViewRequester, VipOutcome,
+    ca_rotation,
 };
 use causeway_identity::{CertificateDer, PeerTrust};
 use causeway_inventory::InventoryChange;
-use causeway_model::{ClusterId, Locality, ServiceName, SpiffeRole, WorkloadId};
+use causeway_model::{ClusterId, Locality, ServiceHandle, ServiceName, SpiffeRole, WorkloadId};
 use causeway_presence::WorkloadRow;
 use causeway_transport::Connection;
 use causeway_wire::addresses::{BalancingRules, MAX_ADDRESS_QUERIES, ServiceBalancing};
 use causeway_wire::control::{
     ADDRESSES, Draining, InstancesGone, Issued, LinkRtt, MAX_INSTANCE, MAX_SERVED,
-    MAX_SUBSCRIPTIONS, MAX_WATCHED, Register, Registered, RenewNow, TELEMETRY, ToGateway,
+    MAX_SUBSCRIPTIONS, MAX_WATCHED, Register, Registered, RenewNow, ToGateway,
 };
+use causeway_wire::evacuation::SIDECAR_EVACUATIONS;
 use causeway_wire::telemetry::siblings::AttributedReport;
 use causeway_wire::view::ServiceView;
 use configuration::SentConfiguration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::sync::broadcast::error::RecvError;
+use std::time::Instant;
+use tokio::time::sleep_until;
 use vips::PendingVipRequests;
 
-struct SidecarSession<'h> {
+/// What a session remembers of a view that it sent.
+struct SentView {
+    digest: MessageDigest,
+    /// Its offers from linked clusters.
+    imports: Box<[(ClusterId, ServiceHandle)]>,
+}
+
+pub(crate) struct SidecarSession<'h> {
     state: &'h GatewayState,
     sidecar: AttachedSidecar,
     out: SidecarWriter,
+    reader: MeteredReader,
+    feed: SessionFeed<'h>,
     sent: SentConfiguration,
     limits: SidecarRateLimits,
     subscribed: BTreeSet<ServiceName>,
     /// The last view sent of each subscribed service.
-    sent_services: BTreeMap<ServiceName, ServiceView>,
+    sent_services: BTreeMap<ServiceName, SentView>,
     /// The last balancing rules sent for them.
     sent_balancing: BTreeMap<ServiceName, BalancingRules>,
     /// The linked clusters whose round-trip time was sent.
@@ -65,100 +77,122 @@ struct SidecarSession<'h> {
     attachment: AttachmentGuard,
     /// Instances of linked clusters that it is connected to.
     remote_instances: BTreeSet<(ClusterId, WorkloadId)>,
+    /// Whether the imports in `sent_services` have changed since they were last recorded.
+    is_demand_outdated: bool,
     vips: PendingVipRequests,
     assignment: SessionAssignment,
     addresses: AddressFeed,
 }
 
-pub(crate) async fn run(
-    state: &GatewayState,
-    connection: &Connection,
-    sidecar: AttachedSidecar,
-    peer_trust: Option<PeerTrust>,
-    out: SidecarWriter,
-    reader: &mut MeteredReader,
-) -> Result<(), SidecarSessionError> {
-    let mut changes = state.changes.subscribe();
-    let attachment =
-        state.workloads.track_attachment(&sidecar.identity, sidecar.workload, peer_trust)?;
-    let (vips, mut vip_replies) = PendingVipRequests::new();
-    let mut session = SidecarSession {
-        state,
-        sidecar,
-        out,
-        sent: SentConfiguration::default(),
-        limits: SidecarRateLimits::new(),
-        subscribed: BTreeSet::new(),
-        sent_services: BTreeMap::new(),
-        sent_balancing: BTreeMap::new(),
-        sent_rtts: BTreeSet::new(),
-        serves: BTreeSet::new(),
-        registered: false,
-        locality: state.replica.cluster().locality,
-        local_instances: WatchedInstances::with_uptime(Instant::now(), state.replica.uptime()),
-        root: None,
-        renewal_requested_for: None,
-        renewal_deadline: RenewalDeadline::new(connection),
-        connection: connection.clone(),
-        attachment,
-        remote_instances: BTreeSet::new(),
-        vips,
-        assignment: SessionAssignment::default(),
-        addresses: AddressFeed::default(),
-    };
-    session.send_cluster().await?;
-    let mut tick = tokio::time::interval(Duration::from_millis(500));
-    let draining = state.drain.started();
-    tokio::pin!(draining);
-    let (mut drained, mut drain_sent) = (false, false);
-    loop {
-        reader.record_skipped();
-        let is_draining = state.replica.catalog().is_draining(state.replica.node.id());
-        if is_draining && !std::mem::replace(&mut drain_sent, true) {
-            session.out.send(Draining {}).await?;
-        }
-        drain_sent &= is_draining;
-        let now = Instant::now();
-        let resume = session.limits.resume_at(now);
-        tokio::select! {
-            // Unread messages stay buffered at the sidecar, so nothing is lost and the session
-            // keeps running.
-            message = reader.input.next::<ToGateway>(), if resume.is_none() => match message? {
-                Some(ToGateway::Deregister(_)) => {
-                    state.workloads.deregister(session.sidecar.workload);
-                    return Ok(());
-                }
-                Some(message) => session.charge_and_handle(message, &reader.meter).await?,
-                None => return Ok(()),
-            },
-            () = tokio::time::sleep_until(resume.unwrap_or(now).into()), if resume.is_some() => {}
-            change = changes.recv() => match change {
-                Ok(change) => session.handle_change(change).await?,
-                Err(RecvError::Lagged(_)) => session.resync().await?,
-                Err(RecvError::Closed) => return Ok(()),
-            },
-            // The session holds a sender, so the channel never closes.
-            Some(reply) = vip_replies.recv() => session.handle_vip_reply(reply).await?,
-            _ = tick.tick() => {
-                session.send_gone_instances().await?;
-                session.retry_assignment().await?;
-            }
-            () = &mut draining, if !drained => {
-                drained = true;
-                session.out.send(Draining {}).await?;
-            }
-            _ = connection.closed() => return Ok(()),
-        }
-    }
+/// Why a session has work to do.
+enum SessionWakeup {
+    Message(Box<ToGateway>),
+    Updates,
+    VipReply(VipOutcome),
+    Timeout,
+    Shutdown,
 }
 
-impl SidecarSession<'_> {
+impl<'h> SidecarSession<'h> {
+    pub(crate) fn new(
+        state: &'h GatewayState,
+        connection: &Connection,
+        sidecar: AttachedSidecar,
+        peer_trust: Option<PeerTrust>,
+        out: SidecarWriter,
+        reader: MeteredReader,
+    ) -> Result<Self, SidecarSessionError> {
+        let mut feed = state.changes.sessions.subscribe();
+        feed.follow(ChangeTopic::OwnWorkload, [sidecar.workload]);
+        let attachment =
+            state.workloads.track_attachment(&sidecar.identity, sidecar.workload, peer_trust)?;
+        Ok(Self {
+            state,
+            sidecar,
+            out,
+            reader,
+            feed,
+            sent: SentConfiguration::default(),
+            limits: SidecarRateLimits::new(),
+            subscribed: BTreeSet::new(),
+            sent_services: BTreeMap::new(),
+            sent_balancing: BTreeMap::new(),
+            sent_rtts: BTreeSet::new(),
+            serves: BTreeSet::new(),
+            registered: false,
+            locality: state.replica.cluster().locality,
+            local_instances: WatchedInstances::with_uptime(Instant::now(), state.replica.uptime()),
+            root: None,
+            renewal_requested_for: None,
+            renewal_deadline: RenewalDeadline::new(connection),
+            connection: connection.clone(),
+            attachment,
+            remote_instances: BTreeSet::new(),
+            is_demand_outdated: true,
+            vips: PendingVipRequests::default(),
+            assignment: SessionAssignment::default(),
+            addresses: AddressFeed::default(),
+        })
+    }
+
+    pub(crate) fn workload(&self) -> WorkloadId {
+        self.sidecar.workload
+    }
+
+    /// Runs until the sidecar deregisters or the connection ends. The handlers are boxed, so that
+    /// an idle session does not hold the memory of their futures.
+    pub(crate) async fn run(&mut self) -> Result<(), SidecarSessionError> {
+        Box::pin(self.send_cluster()).await?;
+        let mut shutdown = std::pin::pin!(self.state.drain.started());
+        let mut is_shutting_down = false;
+        loop {
+            self.reader.record_skipped();
+            let now = Instant::now();
+            let resume = self.limits.resume_at(now);
+            let due = [resume, self.local_instances.poll_timeout(), self.assignment.retry_at()];
+            let due = due.into_iter().flatten().min();
+            let wakeup = tokio::select! {
+                // Unread messages stay buffered at the sidecar, so nothing is lost and the session
+                // keeps running.
+                message = self.reader.input.next(), if resume.is_none() => match message? {
+                    Some(ToGateway::Deregister(_)) => {
+                        self.state.workloads.deregister(self.sidecar.workload);
+                        return Ok(());
+                    }
+                    Some(message) => SessionWakeup::Message(Box::new(message)),
+                    None => return Ok(()),
+                },
+                () = sleep_until(due.unwrap_or(now).into()), if due.is_some() => {
+                    SessionWakeup::Timeout
+                }
+                () = self.feed.changed() => SessionWakeup::Updates,
+                Some(reply) = self.vips.next_reply() => SessionWakeup::VipReply(reply),
+                () = &mut shutdown, if !is_shutting_down => SessionWakeup::Shutdown,
+                _ = self.connection.closed() => return Ok(()),
+            };
+            is_shutting_down |= matches!(wakeup, SessionWakeup::Shutdown);
+            if matches!(wakeup, SessionWakeup::Updates) {
+                self.feed.wait_turn().await;
+            }
+            Box::pin(self.handle_wakeup(wakeup)).await?;
+        }
+    }
+
+    async fn handle_wakeup(&mut self, wakeup: SessionWakeup) -> Result<(), SidecarSessionError> {
+        match wakeup {
+            SessionWakeup::Message(message) => self.charge_and_handle(*message).await,
+            SessionWakeup::Updates => self.handle_updates().await,
+            SessionWakeup::VipReply(reply) => self.handle_vip_reply(reply).await,
+            SessionWakeup::Timeout => {
+                self.send_gone_instances().await?;
+                self.retry_assignment().await
+            }
+            SessionWakeup::Shutdown => self.out.send(Draining {}).await,
+        }
+    }
+
     /// Charges `message` to the rate limits and handles it.
-    async fn charge_and_handle(
-        &mut self,
-        message: ToGateway,
-        meter: &SessionMeter,
-    ) -> Result<(), SidecarSessionError> {
+    async fn charge_and_handle(&mut self, message: ToGateway) -> Result<(), SidecarSessionError> {
         let new_subscriptions = match &message {
             ToGateway::Subscribe(subscribe) => {
                 subscribe.services.iter().filter(|name| !self.subscribed.contains(*name)).count()
@@ -166,7 +200,7 @@ impl SidecarSession<'_> {
             _ => 0,
         };
         if self.limits.charge(Instant::now(), &message, new_subscriptions) {
-            meter.delayed();
+            self.reader.meter.delayed();
         }
         self.handle_message(message).await
     }
@@ -206,6 +240,8 @@ impl SidecarSession<'_> {
             ToGateway::Subscribe(subscribe) => {
                 check_limit("subscriptions", subscribe.services.len(), MAX_SUBSCRIPTIONS)?;
                 self.subscribed = subscribe.services.into_iter().collect();
+                self.feed.follow(ChangeTopic::UsedService, &self.subscribed);
+                self.is_demand_outdated = true;
                 self.forget_unused_services();
                 // The others are sent when they change.
                 let new =
@@ -217,7 +253,9 @@ impl SidecarSession<'_> {
                 let own = self.state.replica.node.cluster().id;
                 let (local_instances, remote_instances): (Vec<_>, Vec<_>) =
                     watch.instances.into_iter().partition(|(cluster, _)| *cluster == own);
-                let local_instances = local_instances.into_iter().map(|(_, instance)| instance);
+                let local_instances = local_instances.iter().map(|(_, instance)| *instance);
+                self.feed.follow(ChangeTopic::LocalInstance, local_instances.clone());
+                self.feed.follow(ChangeTopic::RemoteInstance, &remote_instances);
                 self.local_instances.set(Instant::now(), local_instances, |instance| {
                     self.state.workloads.is_alive(instance)
                 });
@@ -272,6 +310,7 @@ impl SidecarSession<'_> {
             ToGateway::RunsAs(runs) => {
                 check_limit("bytes in the instance name", runs.instance.len(), MAX_INSTANCE)?;
                 let is_repeated = self.assignment.instance.is_some();
+                self.feed.follow(ChangeTopic::PlatformInstance, [&runs.instance]);
                 self.assignment = SessionAssignment::new(runs.instance);
                 // The summary is too large to send whenever a sidecar asks.
                 if !is_repeated {
@@ -281,6 +320,8 @@ impl SidecarSession<'_> {
             }
             ToGateway::WatchAddresses(watch) => {
                 check_limit("watched addresses", self.addresses.watch(watch), MAX_ADDRESS_QUERIES)?;
+                self.feed.follow(ChangeTopic::Address, self.addresses.watched_ips());
+                self.feed.follow(ChangeTopic::NodePort, self.addresses.watched_ports());
                 self.send_addresses(&InventoryChange::default()).await
             }
             ToGateway::AskVip(ask) => self.handle_vip_request(ask).await,
@@ -322,6 +363,7 @@ impl SidecarSession<'_> {
         }
         let advice = registration::advice(&self.state.replica, &request);
         self.serves = request.services.into_iter().map(|served| served.name).collect();
+        self.feed.follow(ChangeTopic::ServedService, &self.serves);
         self.registered = true;
         self.forget_unused_services();
         // Clients may connect as soon as they learn of the endpoint.
@@ -365,50 +407,6 @@ impl SidecarSession<'_> {
         }
     }
 
-    async fn handle_change(&mut self, change: StateChange) -> Result<(), SidecarSessionError> {
-        match change {
-            StateChange::Catalog => self.send_catalog_changes().await,
-            StateChange::Service(name) if self.subscribed.contains(&name) => {
-                self.send_services([name].into()).await
-            }
-            StateChange::WorkloadGone(workload) => {
-                self.local_instances.handle_gone(workload);
-                self.send_gone_instances().await
-            }
-            StateChange::PeerWorkloadGone(cluster, workload)
-                if self.remote_instances.remove(&(cluster, workload)) =>
-            {
-                self.out.send(InstancesGone { instances: vec![(cluster, workload)] }).await
-            }
-            StateChange::Assignments(instances) => {
-                let is_affected = |own: &Arc<str>| {
-                    instances.as_ref().is_none_or(|instances| instances.contains(&**own))
-                };
-                match self.assignment.instance.as_ref().is_some_and(is_affected) {
-                    true => self.send_assignment().await,
-                    false => Ok(()),
-                }
-            }
-            StateChange::Inventory(Some(change)) => self.send_addresses(&change).await,
-            StateChange::Inventory(None) => self.resend_addresses().await,
-            StateChange::Taps(taps) if self.sidecar.protocol >= TELEMETRY => {
-                self.out.send((*taps).clone()).await
-            }
-            StateChange::LogFilter(request)
-                if self.sidecar.protocol >= TELEMETRY
-                    && request.workloads.binary_search(&self.sidecar.workload).is_ok() =>
-            {
-                self.out.send(request.change.clone()).await
-            }
-            StateChange::PeerWorkloadGone(..)
-            | StateChange::Taps(_)
-            | StateChange::LogFilter(_)
-            | StateChange::Service(_)
-            | StateChange::Demand(_)
-            | StateChange::Descriptions => Ok(()),
-        }
-    }
-
     /// Sends those of `names` that changed.
     async fn send_services(
         &mut self,
@@ -417,7 +415,9 @@ impl SidecarSession<'_> {
         for name in &names {
             self.send_service(name).await?;
         }
-        self.update_demand();
+        if std::mem::take(&mut self.is_demand_outdated) {
+            self.update_demand();
+        }
         Ok(())
     }
 
@@ -432,7 +432,10 @@ impl SidecarSession<'_> {
             workload: self.sidecar.workload,
             instance: self.addresses.placement().and(self.assignment.instance.as_deref()),
         };
-        let (merged, balancing) = self.state.services.service_for_sidecar(name, requester);
+        let (mut merged, balancing) = self.state.services.service_for_sidecar(name, requester);
+        if self.sidecar.protocol < SIDECAR_EVACUATIONS {
+            adapt_for_older_sidecar(&mut merged.view, self.sidecar.workload);
+        }
         if let Some(rules) = balancing.filter(|_| requester.instance.is_some())
             && self.sidecar.protocol >= ADDRESSES
             && self.sent_balancing.insert(name.clone(), rules) != Some(rules)
@@ -446,11 +449,14 @@ impl SidecarSession<'_> {
                 "offer ignored: {}", conflict.reason
             );
         }
-        if self.sent_services.get(name) != Some(&merged.view) {
-            self.sent_services.insert(name.clone(), merged.view.clone());
-            self.send_link_rtts(&merged.view).await?;
-            self.out.send(merged.view).await?;
-        }
+        self.send_link_rtts(&merged.view).await?;
+        let offers = merged.view.offers.iter();
+        let imports: Box<[_]> =
+            offers.filter_map(|offer| Some((offer.cluster.id, offer.handle?))).collect();
+        let sent = self.sent_services.get(name);
+        self.is_demand_outdated |= sent.is_none_or(|sent| sent.imports != imports);
+        let digest = self.out.send_changed(merged.view, sent.map(|sent| sent.digest)).await?;
+        self.sent_services.insert(name.clone(), SentView { digest, imports });
         Ok(())
     }
 
@@ -474,30 +480,6 @@ impl SidecarSession<'_> {
         self.sent_balancing.retain(|name, _| self.subscribed.contains(name));
         self.sent
             .retain_routes(|name| self.subscribed.contains(name) || self.serves.contains(name));
-    }
-
-    /// Sends everything that a new catalog revision may have changed.
-    async fn send_catalog_changes(&mut self) -> Result<(), SidecarSessionError> {
-        self.send_cluster().await?;
-        self.request_renewal().await?;
-        // Access policies must arrive before the export.
-        self.send_access_policies().await?;
-        self.send_served_routes().await?;
-        self.send_exports().await?;
-        // A policy can change which service a call to an instance belongs to.
-        self.send_addresses(&InventoryChange { is_global: true, ..Default::default() }).await?;
-        self.send_services(self.subscribed.clone()).await
-    }
-
-    /// Re-evaluates everything after missed changes.
-    async fn resync(&mut self) -> Result<(), SidecarSessionError> {
-        self.addresses.reset_summary();
-        self.send_catalog_changes().await?;
-        self.send_assignment().await?;
-        self.local_instances
-            .check(Instant::now(), |instance| self.state.workloads.is_alive(instance));
-        self.update_demand();
-        self.send_gone_instances().await
     }
 
     /// Requests a renewal if the sidecar's SVID is not from the active root.
@@ -533,8 +515,7 @@ impl SidecarSession<'_> {
     /// Records what this sidecar needs from linked clusters: the services it uses and the instances
     /// it is connected to.
     fn update_demand(&self) {
-        let offers = self.sent_services.values().flat_map(|view| &view.offers);
-        let uses = offers.filter_map(|offer| Some((offer.cluster.id, offer.handle?))).collect();
+        let uses = self.sent_services.values().flat_map(|view| &view.imports).copied().collect();
         let instances = self.remote_instances.iter().copied().collect();
         self.state.links.demand.set(self.sidecar.workload, uses, instances);
     }

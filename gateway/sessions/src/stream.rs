@@ -2,7 +2,10 @@
 
 use causeway_gateway_state::{ConnectionLimitError, RequestError, SessionMeter};
 use causeway_transport::{Connection, FrameError, FrameReader, FrameWriter};
+use causeway_wire::Message;
 use causeway_wire::control::{ToGateway, ToSidecar};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Timeout for a sidecar's first frame, and for writing a frame to it.
@@ -21,6 +24,18 @@ pub(crate) enum SidecarSessionError {
     ConnectionLimit(#[from] ConnectionLimitError),
 }
 
+/// Identifies a sent message, so that each session need not keep a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MessageDigest(u64);
+
+impl MessageDigest {
+    fn of(frame: &[u8]) -> Self {
+        // With a secret key, nobody can construct a change that has the same digest.
+        static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        Self(KEY.hash_one(frame))
+    }
+}
+
 /// Writes frames to a sidecar, with a timeout.
 pub(crate) struct SidecarWriter(pub(crate) FrameWriter);
 
@@ -34,6 +49,23 @@ impl SidecarWriter {
             .await
             .map_err(|_| SidecarSessionError::Timeout)?
             .map_err(Into::into)
+    }
+
+    /// Sends `message` unless it equals the `last` one of its kind. Returns its digest.
+    pub(crate) async fn send_changed(
+        &mut self,
+        message: impl Into<ToSidecar>,
+        last: Option<MessageDigest>,
+    ) -> Result<MessageDigest, SidecarSessionError> {
+        let frame = message.into().to_frame().map_err(FrameError::from)?;
+        let digest = MessageDigest::of(&frame);
+        if last != Some(digest) {
+            tokio::time::timeout(FRAME_TIMEOUT, self.0.get_mut().write_chunk(frame))
+                .await
+                .map_err(|_| SidecarSessionError::Timeout)?
+                .map_err(FrameError::from)?;
+        }
+        Ok(digest)
     }
 
     /// Sends the response to `request`, or its refusal.
@@ -65,6 +97,12 @@ impl MeteredReader {
     /// Updates the count of skipped frames.
     pub(crate) fn record_skipped(&mut self) {
         self.meter.skipped(self.input.skipped());
+    }
+}
+
+impl Drop for MeteredReader {
+    fn drop(&mut self) {
+        self.record_skipped();
     }
 }
 

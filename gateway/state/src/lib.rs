@@ -27,13 +27,14 @@ mod workload_id;
 pub use request_error::{REGISTRY_NOT_RECEIVED, RequestError, refusal};
 pub use sibling_connections::{ClusterPeers, exchange};
 pub use state::{
-    AttachmentGuard, ChangeFeed, ChangedServices, ClusterReplica, ConnectionLimitError,
-    ControlConnections, DescriptionMap, GatewayCollector, GatewayState, LinkTable, LinkedCluster,
-    LiveWorkloads, MAX_ANONYMOUS, MAX_SESSIONS, ObservedAddrs, OfferSources, OwnStatus,
-    PlatformMirror, PlatformView, RefusedOffers, ReplicaLag, RootId, ServiceViews, SessionMeter,
-    SessionMetrics, SiblingGateways, StateChange, ViewRequester, VipAllocator, VipOutcome,
-    VipWaiter, WatchCursor, cluster_addrs, command, inbound_policy, link_addrs,
-    min_enforcing_version, names_from, root_id, service_access, spawn_tasks, telemetry,
+    AttachmentGuard, CatalogPart, ChangeFeed, ChangeTopic, ChangedServices, ClusterReplica,
+    ConnectionLimitError, ControlConnections, DescriptionMap, GatewayCollector, GatewayState,
+    LinkTable, LinkedCluster, LiveWorkloads, MAX_ANONYMOUS, MAX_SESSIONS, ObservedAddrs,
+    OfferSources, OwnStatus, PlatformMirror, PlatformView, RefusedOffers, ReplicaLag, RootId,
+    ServiceViews, SessionFeed, SessionMeter, SessionMetrics, SessionUpdate, SiblingGateways,
+    StateChange, TrustedDomains, ViewRequester, VipAllocator, VipOutcome, VipWaiter, WatchCursor,
+    cluster_addrs, command, evacuation, inbound_policy, link_addrs, min_enforcing_version,
+    names_from, root_id, service_access, spawn_tasks, telemetry,
 };
 
 // The fixture is shared with other crates, so it names this one as they do.

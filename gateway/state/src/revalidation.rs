@@ -25,6 +25,7 @@ pub async fn wait_until_untrusted(
                 .unwrap_or((CloseCode::WrongIdentity, error.to_string()));
         }
     };
+    drop(chain);
     loop {
         if let Err(error) = bundles.check_trust(&peer_trust)
             && let Some(refused) =

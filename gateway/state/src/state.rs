@@ -20,6 +20,7 @@ mod background;
 mod connection_limits;
 mod demand;
 mod descriptions;
+pub mod evacuation;
 mod exposed;
 mod forwarding_tables;
 mod links;
@@ -35,6 +36,7 @@ mod revocation;
 mod service_index;
 mod service_updates;
 mod service_views;
+mod session_index;
 mod siblings;
 mod sidecar_statuses;
 pub mod telemetry;
@@ -53,12 +55,13 @@ pub use links::{LinkTable, LinkedCluster, RefusedOffers};
 pub use metrics::{GatewayCollector, SessionMeter, SessionMetrics};
 pub use own_status::OwnStatus;
 pub use platform::PlatformMirror;
-pub use replica::{ClusterReplica, command};
+pub use replica::{ClusterReplica, TrustedDomains, command};
 pub use replica_lag::ReplicaLag;
 pub use resolver::{cluster_addrs, link_addrs};
 pub use service_index::{ChangedServices, WatchCursor, names_from};
 pub use service_updates::{ChangeFeed, StateChange};
 pub use service_views::{OfferSources, PlatformView, ServiceViews, ViewRequester};
+pub use session_index::{CatalogPart, ChangeTopic, SessionFeed, SessionUpdate};
 pub use siblings::SiblingGateways;
 pub use trust::{RootId, root_id};
 pub use vips::{VipAllocator, VipOutcome, VipWaiter};
@@ -150,6 +153,7 @@ impl GatewayState {
             replica: replica.clone(),
             workloads: workloads.clone(),
             platform: Arc::new(platform),
+            candidates: Default::default(),
             links: links.clone(),
         };
         let status = OwnStatus::new(

@@ -64,6 +64,12 @@ pub fn is_revoked_close(error: &ConnectionError) -> bool {
         || tls_refusal(error) == Some(TlsRefusal::ByPeer(TlsRefusalCause::Revoked))
 }
 
+/// Whether the peer refused the connection before the handshake, as an overloaded gateway does.
+pub fn is_refused_handshake(error: &ConnectionError) -> bool {
+    let refused = TransportErrorCode::CONNECTION_REFUSED;
+    matches!(error, ConnectionError::ConnectionClosed(close) if close.error_code == refused)
+}
+
 /// Which side refused the TLS handshake and why. `None` if `error` is not a TLS alert.
 pub fn tls_refusal(error: &ConnectionError) -> Option<TlsRefusal> {
     match error {
@@ -110,6 +116,9 @@ pub fn close_reason_text(error: &ConnectionError) -> String {
                 Some(code) => code.reason().to_owned(),
             };
             format!("the peer closed the connection: {reason}{}", reason_suffix(&close.reason))
+        }
+        _ if is_refused_handshake(error) => {
+            "the peer refused the connection: it is overloaded or shutting down".to_owned()
         }
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
             Some(alert) => {

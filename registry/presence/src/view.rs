@@ -47,6 +47,8 @@ pub(crate) struct PresenceView {
     own: NodeId,
     entries: BTreeMap<WorkloadId, Vec<GatewayRow>>,
     services: BTreeMap<ServiceName, EndpointIndex>,
+    /// Incremented whenever an endpoint is added, removed or changed.
+    pub(crate) endpoints_version: u64,
     pub(crate) names: NameInterner,
     pub(crate) events: PendingEvents,
 }
@@ -58,6 +60,7 @@ impl PresenceView {
             own,
             entries: BTreeMap::new(),
             services: BTreeMap::new(),
+            endpoints_version: 0,
             names: NameInterner::default(),
             events: PendingEvents::default(),
         }
@@ -151,6 +154,7 @@ impl PresenceView {
     }
 
     fn add_endpoint(&mut self, name: &ServiceName, row: &Arc<WorkloadRow>) {
+        self.endpoints_version += 1;
         let members = self.services.entry(name.clone()).or_default();
         members.rows.insert(row.workload, row.clone());
         members.healthy += usize::from(is_healthy(row, name));
@@ -158,6 +162,7 @@ impl PresenceView {
     }
 
     fn remove_endpoint(&mut self, name: &ServiceName, row: &WorkloadRow) {
+        self.endpoints_version += 1;
         if let Some(members) = self.services.get_mut(name)
             && members.rows.remove(&row.workload).is_some()
         {

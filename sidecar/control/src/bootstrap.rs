@@ -33,6 +33,8 @@ use std::time::{Duration, Instant, SystemTime};
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum and maximum delay between dial rounds.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The same while the gateways shed new connections.
+const OVERLOADED_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// A sidecar that has an identity and has attached to its cluster.
 pub struct JoinedSidecar {
@@ -220,19 +222,21 @@ struct BootstrapState {
 impl BootstrapState {
     async fn attach_with_retry(&mut self) -> Result<(ClusterFacts, Attached), BootstrapError> {
         let mut backoff = Backoff::new(RETRY_BACKOFF.0, RETRY_BACKOFF.1);
+        let mut overloaded = Backoff::new(OVERLOADED_BACKOFF.0, OVERLOADED_BACKOFF.1);
         let mut log_throttle = MessageThrottle::new(LOG_INTERVAL);
         loop {
-            match self.try_attach().await {
+            let (cause, backoff) = match self.try_attach().await {
                 Ok(done) => return Ok(done),
                 Err(AttemptError::Fatal(error)) => return Err(error),
-                Err(AttemptError::Retry(cause)) if log_throttle.allow(Instant::now()) => {
-                    tracing::warn!(
-                        cluster = %self.enroller.expected().trust_domain,
-                        cause,
-                        "cannot attach to a gateway yet, retrying"
-                    )
-                }
-                Err(AttemptError::Retry(_)) => {}
+                Err(AttemptError::Retry(cause)) => (cause, &mut backoff),
+                Err(AttemptError::Overloaded(cause)) => (cause, &mut overloaded),
+            };
+            if log_throttle.allow(Instant::now()) {
+                tracing::warn!(
+                    cluster = %self.enroller.expected().trust_domain,
+                    cause,
+                    "cannot attach to a gateway yet, retrying"
+                );
             }
             tokio::time::sleep(backoff.next_delay(rand::random())).await;
         }

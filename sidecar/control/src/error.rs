@@ -296,6 +296,8 @@ fn format_services(services: &[ServiceName]) -> String {
 pub(crate) enum AttemptError {
     /// A retry may succeed. Contains the cause for each address.
     Retry(String),
+    /// The same, but a gateway is overloaded, so an early retry would make it worse.
+    Overloaded(String),
     /// Retrying will not help.
     Fatal(BootstrapError),
 }

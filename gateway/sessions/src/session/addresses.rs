@@ -2,7 +2,7 @@
 
 use super::SidecarSession;
 use crate::stream::SidecarSessionError;
-use causeway_gateway_state::PlatformView;
+use causeway_gateway_state::{ChangeTopic, PlatformView};
 use causeway_inventory::InventoryChange;
 use causeway_wire::control::ADDRESSES;
 
@@ -33,10 +33,13 @@ impl SidecarSession<'_> {
         let Some(instance) = &self.assignment.instance else { return Ok(()) };
         let checks_all = change.is_global || change.instances.contains(&**instance);
         let was_placed = self.addresses.placement().is_some();
+        // Only the answers show whether this is needed, and a change may arrive in between.
+        self.feed.follow(ChangeTopic::Inventory, [()]);
         let messages =
             PlatformView::read(&self.state.services, instance, &self.sidecar.identity, |view| {
                 self.addresses.updates(view, change, checks_all)
             });
+        self.feed.follow(ChangeTopic::Inventory, self.addresses.needs_all_changes().then_some(()));
         let Some(messages) = messages else { return Ok(()) };
         if self.sidecar.protocol >= ADDRESSES {
             for message in messages {

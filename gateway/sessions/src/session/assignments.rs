@@ -36,6 +36,11 @@ impl SessionAssignment {
     pub(super) fn new(instance: String) -> Self {
         Self { instance: Some(instance.into()), ..Self::default() }
     }
+
+    /// When to retry denied services.
+    pub(super) fn retry_at(&self) -> Option<Instant> {
+        self.retry.map(|(at, _)| at)
+    }
 }
 
 impl SidecarSession<'_> {
@@ -85,8 +90,12 @@ impl SidecarSession<'_> {
 
     /// Retries denied services if a retry is due.
     pub(super) async fn retry_assignment(&mut self) -> Result<(), SidecarSessionError> {
-        match self.assignment.retry {
-            Some((at, _)) if at <= Instant::now() => self.send_assignment().await,
+        match &mut self.assignment.retry {
+            Some((at, _)) if *at <= Instant::now() => {
+                // This deadline remains if the controller's assignments have expired.
+                *at = Instant::now() + MIN_RETRY_DELAY;
+                self.send_assignment().await
+            }
             _ => Ok(()),
         }
     }

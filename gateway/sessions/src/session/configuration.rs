@@ -3,15 +3,15 @@
 
 use super::SidecarSession;
 use crate::registration::too_old_message;
-use crate::stream::SidecarSessionError;
+use crate::stream::{MessageDigest, SidecarSessionError};
 use causeway_catalog::{Catalog, RouteRecord};
-use causeway_gateway_state::{min_enforcing_version, service_access};
-use causeway_model::{GatewayFacts, Revision, RouteName, ServiceName, SpiffeRole, TrustDomain};
+use causeway_gateway_state::{TrustedDomains, min_enforcing_version, service_access};
+use causeway_model::{Revision, RouteName, ServiceName, SpiffeRole, TrustDomain};
 use causeway_wire::control::{
-    ACCESS_POLICIES, ADDRESSES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, ExportedTo, Gateways,
-    Keys, MAX_SERVED, ServiceAccess,
+    ACCESS_POLICIES, ADDRESSES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, Draining, ExportedTo,
+    Gateways, Keys, MAX_SERVED,
 };
-use causeway_wire::view::{CidSecret, ProbeSecret, RouteView, ServiceRoutes};
+use causeway_wire::view::{RouteView, ServiceRoutes};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The trust domains that each of `services` is exported to.
@@ -26,9 +26,10 @@ fn exported(
 /// The configuration last sent to a sidecar.
 #[derive(Default)]
 pub(super) struct SentConfiguration {
-    gateways: Vec<GatewayFacts>,
+    gateways: Option<MessageDigest>,
+    is_draining: bool,
     trust: SentTrust,
-    keys: Option<(Vec<CidSecret>, ProbeSecret)>,
+    keys: Option<MessageDigest>,
     exported: Option<Vec<(ServiceName, Vec<TrustDomain>)>>,
     access: SentAccess,
     routes: BTreeMap<ServiceName, Vec<(RouteName, RouteRecord)>>,
@@ -40,7 +41,7 @@ struct SentAccess {
     /// Revisions of the last policy and link changes. Unchanged policies are confirmed again when
     /// these advance, because another gateway may have sent an intermediate state.
     at: Option<(Revision, Revision)>,
-    services: BTreeMap<ServiceName, ServiceAccess>,
+    services: BTreeMap<ServiceName, MessageDigest>,
 }
 
 /// The trust bundles last sent.
@@ -49,18 +50,14 @@ struct SentTrust {
     /// Revision of the whole set.
     revision: Option<Revision>,
     /// Revision of each bundle's last change.
-    bundles: BTreeMap<TrustDomain, Revision>,
+    bundles: TrustedDomains,
 }
 
 impl SentTrust {
     /// Returns the domains in `trusted` whose bundles must be sent, and marks them as sent.
     /// Untrusted domains are forgotten, so a recreated link is sent again even if its bundle is the
     /// same.
-    fn take_changed(
-        &mut self,
-        revision: Revision,
-        trusted: &BTreeMap<TrustDomain, Revision>,
-    ) -> Vec<TrustDomain> {
+    fn take_changed(&mut self, revision: Revision, trusted: &TrustedDomains) -> Vec<TrustDomain> {
         self.revision = Some(revision);
         let known = std::mem::replace(&mut self.bundles, trusted.clone());
         let new = trusted.iter().filter(|(domain, changed)| known.get(*domain) != Some(changed));
@@ -76,22 +73,23 @@ impl SentConfiguration {
 }
 
 impl SidecarSession<'_> {
-    /// Sends gateways, trust bundles and keys if they changed.
+    /// Sends gateways, trust bundles, keys and this gateway's drain if they changed.
     pub(super) async fn send_cluster(&mut self) -> Result<(), SidecarSessionError> {
         let gateways = self.state.addresses.reachable_gateways();
-        if gateways != self.sent.gateways {
-            self.sent.gateways.clone_from(&gateways);
-            self.out.send(Gateways { gateways }).await?;
+        if !gateways.is_empty() {
+            let sent = self.out.send_changed(Gateways { gateways }, self.sent.gateways).await?;
+            self.sent.gateways = Some(sent);
         }
         let catalog = self.state.replica.catalog();
         self.send_trust(&catalog).await?;
         let Some(probe_key) = self.state.replica.probe_secret(self.sidecar.workload) else {
             return Ok(());
         };
-        let keys = (self.state.replica.cid_secrets(), probe_key);
-        if self.sent.keys.as_ref() != Some(&keys) {
-            self.sent.keys = Some(keys.clone());
-            self.out.send(Keys { cid_keys: keys.0, probe_key: keys.1 }).await?;
+        let keys = Keys { cid_keys: self.state.replica.cid_secrets(), probe_key };
+        self.sent.keys = Some(self.out.send_changed(keys, self.sent.keys).await?);
+        let is_draining = catalog.is_draining(self.state.replica.node.id());
+        if !std::mem::replace(&mut self.sent.is_draining, is_draining) && is_draining {
+            self.out.send(Draining {}).await?;
         }
         Ok(())
     }
@@ -108,7 +106,7 @@ impl SidecarSession<'_> {
                 self.out.send(Bundle { bundle }).await?;
             }
         }
-        self.out.send(Bundles { revision, domains: trusted.into_keys().collect() }).await
+        self.out.send(Bundles { revision, domains: trusted.keys().cloned().collect() }).await
     }
 
     /// Sends the changed access policies of each served service, then the list of services covered.
@@ -136,11 +134,11 @@ impl SidecarSession<'_> {
         }
         self.sent.access.services.retain(|service, _| serves.contains(service));
         for service in &serves {
-            let access = service_access(self.state.replica.node.cluster(), &catalog, service);
-            if self.sent.access.services.get(service) != Some(&access) {
-                self.sent.access.services.insert(service.clone(), access.clone());
-                self.out.send(access).await?;
-            }
+            let access =
+                service_access(self.state.replica.node.cluster(), &catalog, service, protocol);
+            let last = self.sent.access.services.get(service).copied();
+            let sent = self.out.send_changed(access, last).await?;
+            self.sent.access.services.insert(service.clone(), sent);
         }
         self.sent.access.at = Some(at);
         let services = serves.iter().cloned().collect();
@@ -177,6 +175,8 @@ impl SidecarSession<'_> {
         let catalog = self.state.replica.catalog();
         let services = exported(&catalog, &self.serves);
         if self.sent.exported.as_ref() != Some(&services) {
+            // One label change can both export a service to a cluster and deny that cluster.
+            self.send_access_policies().await?;
             self.sent.exported = Some(services.clone());
             self.out.send(ExportedTo { revision: catalog.revision(), services }).await?;
         }
@@ -255,7 +255,7 @@ mod tests {
                 .iter()
                 .map(|(domain, at)| (domain.parse().unwrap(), Revision(*at)))
                 .collect();
-            let due = sent.take_changed(Revision(revision), &trusted);
+            let due = sent.take_changed(Revision(revision), &TrustedDomains::new(trusted));
             due.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(due(5, &[("iad.mesh", 5), ("phx.mesh", 3)]), ["iad.mesh", "phx.mesh"]);

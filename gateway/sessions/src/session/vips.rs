@@ -8,16 +8,20 @@ use causeway_wire::control::{AskVip, FindVip, MAX_PENDING_VIP_REQUESTS, VipIs};
 use tokio::sync::mpsc;
 
 /// A session's requests that are waiting for the registry.
+#[derive(Default)]
 pub(super) struct PendingVipRequests {
     count: usize,
-    reply: mpsc::Sender<VipOutcome>,
+    /// Exists only while requests are waiting, because a channel takes several kilobytes.
+    replies: Option<(mpsc::Sender<VipOutcome>, mpsc::Receiver<VipOutcome>)>,
 }
 
 impl PendingVipRequests {
-    /// Creates an empty set and the receiver for its replies.
-    pub(super) fn new() -> (Self, mpsc::Receiver<VipOutcome>) {
-        let (reply, replies) = mpsc::channel(MAX_PENDING_VIP_REQUESTS);
-        (Self { count: 0, reply }, replies)
+    /// The next reply, or `None` if no request is waiting. Cancel safe.
+    pub(super) async fn next_reply(&mut self) -> Option<VipOutcome> {
+        if self.count == 0 {
+            self.replies = None;
+        }
+        self.replies.as_mut()?.1.recv().await
     }
 }
 
@@ -64,9 +68,9 @@ impl SidecarSession<'_> {
             );
             return Err(RequestError::new("overloaded", message));
         }
-        self.state
-            .vips
-            .allocate_vip(name, VipWaiter { request, reply: self.vips.reply.clone() })?;
+        let (reply, _) =
+            self.vips.replies.get_or_insert_with(|| mpsc::channel(MAX_PENDING_VIP_REQUESTS));
+        self.state.vips.allocate_vip(name, VipWaiter { request, reply: reply.clone() })?;
         self.vips.count += 1;
         Ok(())
     }

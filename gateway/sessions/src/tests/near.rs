@@ -97,6 +97,10 @@ async fn each_sidecar_gets_a_different_subset_of_mostly_near_endpoints() {
     assert_ne!(told[0], told[1]);
     sidecars[0].register_at(3, "AD-1").await;
     assert_eq!(near(&sidecars[0].endpoints().await, "AD-1"), 12);
+    // Sidecars share the candidates of a large service, which must follow its changes.
+    let (draining, name) = (*told[1].first().unwrap(), "web.shop".parse().unwrap());
+    gateway.state.workloads.set_health(draining, &name, Health::Draining);
+    assert!(!instances(&sidecars[1].endpoints().await).contains(&draining));
     gateway.stop().await;
 }
 

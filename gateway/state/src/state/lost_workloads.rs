@@ -29,6 +29,8 @@ pub struct LostWorkloads {
     attached: BTreeMap<WorkloadId, SpiffeId>,
     /// Recently disconnected.
     closed: BTreeMap<WorkloadId, (SpiffeId, Instant)>,
+    /// When a full `closed` may be scanned for expired entries again.
+    next_sweep: Option<Instant>,
     recent: VecDeque<LostWorkload>,
 }
 
@@ -48,7 +50,8 @@ impl LostWorkloads {
     /// Records that the workload's last control connection closed.
     pub(super) fn close(&mut self, now: Instant, workload: WorkloadId) {
         let Some(identity) = self.attached.remove(&workload) else { return };
-        if self.closed.len() >= MAX_CLOSED {
+        if self.closed.len() >= MAX_CLOSED && self.next_sweep.is_none_or(|at| at <= now) {
+            self.next_sweep = Some(now + CLOSED_TIMEOUT / 10);
             self.closed.retain(|_, (_, at)| now.saturating_duration_since(*at) < CLOSED_TIMEOUT);
         }
         if self.closed.len() < MAX_CLOSED {

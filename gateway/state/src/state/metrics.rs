@@ -22,6 +22,10 @@ type PerProtocol = Family<[(&'static str, &'static str); 1], Counter>;
 pub struct SessionMetrics {
     pub(super) control_connections: Gauge,
     pub(super) stranger_connections: Gauge,
+    /// New connections that wait for their handshake.
+    pub handshakes_waiting: Gauge,
+    /// New connections refused because too many were waiting.
+    pub handshakes_shed: Counter,
     delayed: PerProtocol,
     skipped: PerProtocol,
     links: LinkConnectionTable,
@@ -42,6 +46,16 @@ impl SessionMetrics {
             "Open connections without a client certificate, on any protocol, such as clients \
              joining with a token",
             self.stranger_connections.clone(),
+        );
+        registry.register(
+            "handshakes_waiting",
+            "New control connections that wait for their handshake",
+            self.handshakes_waiting.clone(),
+        );
+        registry.register(
+            "handshakes_shed",
+            "New control connections refused because the gateway is overloaded",
+            self.handshakes_shed.clone(),
         );
         registry.register(
             "messages_delayed",

@@ -36,6 +36,8 @@ pub struct PlatformTable {
     pub assignments: AssignmentTable,
     /// The addresses that it reported, if any.
     pub platform: Option<PlatformState>,
+    /// Changes whenever `platform` may have.
+    pub(super) version: u64,
 }
 
 /// This gateway's copy of the platform's assignments and inventory.
@@ -73,6 +75,7 @@ impl PlatformMirror {
         let (live, mut table) = (self.workloads.read(), self.table.lock());
         // freed first, so that the new indexes reuse its memory
         table.platform = None;
+        table.version += 1;
         table.platform = all.map(|all| {
             let mut inventory = Inventory::new(self.replica.node.cluster().trust_domain.clone());
             inventory.apply(all, self.offers(&live.presence, &table.assignments));
@@ -171,6 +174,7 @@ impl PlatformMirror {
     fn edit(&self, change: impl FnOnce(&mut PlatformState, &AssignmentTable) -> InventoryChange) {
         let table = &mut *self.table.lock();
         let Some(platform) = &mut table.platform else { return };
+        table.version += 1;
         let changed = change(platform, &table.assignments);
         if changed != InventoryChange::default() {
             self.changes.notify(StateChange::Inventory(Some(Arc::new(changed))));

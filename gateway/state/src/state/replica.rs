@@ -13,12 +13,16 @@ use causeway_wire::CidKeys;
 use causeway_wire::peer::PeerMessage;
 use causeway_wire::view::{BundleView, CidSecret, ProbeSecret};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long a sibling may take to confirm a message.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Trust domains, with the revision of each bundle's last change.
+pub type TrustedDomains = Arc<BTreeMap<TrustDomain, Revision>>;
 
 /// This gateway's identity, and its access to the cluster's replicated state.
 pub struct ClusterReplica {
@@ -27,11 +31,21 @@ pub struct ClusterReplica {
     /// Its member of the Raft group.
     pub registry: Registry,
     started: Instant,
+    /// Has a further reference for each proposal in progress.
+    proposals: Arc<()>,
+    /// Those of the latest trust revision. All sessions share them.
+    trusted: Mutex<Option<(Revision, TrustedDomains)>>,
 }
 
 impl ClusterReplica {
     pub(super) fn new(node: LocalNode, registry: Registry) -> Self {
-        Self { started: Instant::now(), node, registry }
+        Self {
+            started: Instant::now(),
+            proposals: Arc::default(),
+            trusted: Mutex::default(),
+            node,
+            registry,
+        }
     }
 
     /// The local replica's catalog.
@@ -50,7 +64,13 @@ impl ClusterReplica {
         by: &str,
         body: impl Into<CommandBody>,
     ) -> Result<CommittedChange, ProposeError> {
+        let _in_progress = self.proposals.clone();
         self.registry.propose(command(by, body)).await
+    }
+
+    /// The number of calls of [`Self::propose`] in progress.
+    pub fn pending_proposals(&self) -> usize {
+        Arc::strong_count(&self.proposals) - 1
     }
 
     /// The cluster's certificate authority, if this gateway can sign.
@@ -134,13 +154,16 @@ impl ClusterReplica {
         }
     }
 
-    /// The trust domains of this and all linked clusters, with the revision of each bundle's last
-    /// change.
-    pub fn trusted_domains(&self, catalog: &Catalog) -> BTreeMap<TrustDomain, Revision> {
+    /// The trust domains of this and all linked clusters.
+    pub fn trusted_domains(&self, catalog: &Catalog) -> TrustedDomains {
+        let (mut cached, revision) = (self.trusted.lock(), catalog.trust_revision());
+        if let Some((_, domains)) = cached.as_ref().filter(|(at, _)| *at == revision) {
+            return domains.clone();
+        }
         let linked =
             catalog.links().map(|link| (link.peer.trust_domain.clone(), link.trust_changed));
         let own = (self.node.cluster().trust_domain.clone(), catalog.own_trust_revision());
-        linked.chain([own]).collect()
+        cached.insert((revision, Arc::new(linked.chain([own]).collect()))).1.clone()
     }
 
     /// The trust bundle of this or a linked cluster.

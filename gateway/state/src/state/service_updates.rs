@@ -8,9 +8,11 @@
 //!
 //! Each ends in a [`StateChange`] that only names the service. A session that needs it then reads
 //! the current state from `service_views`, so a slow session skips intermediate states.
+//! Sidecar sessions receive only the changes that they follow in the `session_index`.
 
 use super::ClusterReplica;
 use super::service_index::ServiceIndex;
+use super::session_index::{CatalogPart, SessionIndex};
 use crate::RequestError;
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
 use causeway_inventory::InventoryChange;
@@ -57,6 +59,8 @@ pub struct ChangeFeed {
     sender: broadcast::Sender<StateChange>,
     /// Recent changes of services, for watches.
     pub index: ServiceIndex,
+    /// The sessions with sidecars.
+    pub sessions: SessionIndex,
 }
 
 impl ChangeFeed {
@@ -64,6 +68,7 @@ impl ChangeFeed {
         Self {
             sender: broadcast::Sender::new(CHANGE_BUFFER),
             index: ServiceIndex::new(replica.clone()),
+            sessions: SessionIndex::new(),
             replica,
         }
     }
@@ -77,14 +82,25 @@ impl ChangeFeed {
         }
     }
 
-    /// Broadcasts `change` to all sessions. A service change must also be in the registry's events
+    /// Passes `change` to the sessions. A service change must also be in the registry's events
     /// so that watches see it. Otherwise use `notify_services`.
     pub fn notify(&self, change: StateChange) {
-        // Fails only if there are no sessions.
+        self.sessions.publish(&change);
+        self.broadcast(change);
+    }
+
+    /// Reports that the addresses or the drain status of this cluster's gateways changed.
+    pub fn notify_gateways(&self) {
+        self.sessions.publish_catalog(CatalogPart::Gateways);
+        self.broadcast(StateChange::Catalog);
+    }
+
+    fn broadcast(&self, change: StateChange) {
+        // Fails only if there are no subscribers.
         let _ = self.sender.send(change);
     }
 
-    /// Subscribes to future changes.
+    /// Subscribes to all future changes.
     pub fn subscribe(&self) -> broadcast::Receiver<StateChange> {
         self.sender.subscribe()
     }
@@ -96,10 +112,33 @@ impl ChangeFeed {
             EventReplay::Snapshot => catalog.revision(),
             EventReplay::Deltas(events) => events.last().map_or(seen, |(revision, _)| *revision),
         };
+        self.publish_to_sidecars(&replay);
         for change in changes_from(replay) {
-            self.notify(change);
+            self.broadcast(change);
         }
         last
+    }
+
+    /// Tells sidecar sessions which parts of the catalog changed, so that they skip the others.
+    fn publish_to_sidecars(&self, replay: &EventReplay) {
+        let EventReplay::Deltas(events) = replay else {
+            return self.sessions.publish_catalog(CatalogPart::All);
+        };
+        let mut parts = BTreeSet::new();
+        for (_, event) in events {
+            match event {
+                CatalogEvent::GatewaysChanged => _ = parts.insert(CatalogPart::Gateways),
+                CatalogEvent::AccessChanged(_) => _ = parts.insert(CatalogPart::Policies),
+                CatalogEvent::RouteChanged(_) => _ = parts.insert(CatalogPart::Routes),
+                CatalogEvent::ExportChanged(name) => self.sessions.publish_export(name),
+                other => match change_of(other) {
+                    Some(StateChange::Catalog) => _ = parts.insert(CatalogPart::All),
+                    Some(change) => self.sessions.publish(&change),
+                    None => {}
+                },
+            }
+        }
+        parts.into_iter().for_each(|part| self.sessions.publish_catalog(part));
     }
 
     /// Changes this gateway's log filter, or those of the named sidecars that are attached to it.
@@ -115,22 +154,30 @@ impl ChangeFeed {
 }
 
 /// Maps catalog events to session notifications. Most writes affect one service or no session at
-/// all, so tens of thousands of sidecars need not re-evaluate everything.
+/// all, so sessions need not re-evaluate everything.
 fn changes_from(replay: EventReplay) -> Vec<StateChange> {
     let EventReplay::Deltas(events) = replay else { return vec![StateChange::Catalog] };
     let mut services = BTreeSet::new();
     for (_, event) in events {
-        match event {
-            CatalogEvent::TokensChanged
-            | CatalogEvent::VipsAllocated
-            | CatalogEvent::AttestorChanged(_) => {}
-            CatalogEvent::ServiceChanged(name) | CatalogEvent::ServiceRemoved(name) => {
-                services.insert(name);
-            }
-            _ => return vec![StateChange::Catalog],
+        match change_of(&event) {
+            Some(StateChange::Service(name)) => _ = services.insert(name),
+            Some(_) => return vec![StateChange::Catalog],
+            None => {}
         }
     }
     services.into_iter().map(StateChange::Service).collect()
+}
+
+fn change_of(event: &CatalogEvent) -> Option<StateChange> {
+    match event {
+        CatalogEvent::TokensChanged
+        | CatalogEvent::VipsAllocated
+        | CatalogEvent::AttestorChanged(_) => None,
+        CatalogEvent::ServiceChanged(name) | CatalogEvent::ServiceRemoved(name) => {
+            Some(StateChange::Service(name.clone()))
+        }
+        _ => Some(StateChange::Catalog),
+    }
 }
 
 #[cfg(test)]

@@ -2,13 +2,16 @@
 //! summaries and endpoint lists for linked clusters. A view of a large service has a subset of its
 //! endpoints.
 
+mod candidate_cache;
 mod platform_answers;
 mod platform_rules;
+mod scan;
 
 pub use platform_answers::PlatformView;
 
 use super::links::LinkedClusterMap;
 use super::{ClusterReplica, LinkTable, LiveWorkloads, PlatformMirror, names_from, offered_ports};
+use candidate_cache::{CandidateCache, CandidateKey, ServiceCandidates, SourceVersions};
 use causeway_catalog::{Catalog, ExportRecord, LinkRecord, MergeRule};
 use causeway_federation::{
     MergedOffers, PeerImports, PeerOffer, SkippedExport, merge_by_link_order,
@@ -52,12 +55,13 @@ pub struct OfferSources<'a> {
     pub peers: &'a LinkedClusterMap,
 }
 
-/// Reads services from the components that know about them. It has no state of its own.
+/// Reads services from the components that know about them.
 pub struct ServiceViews {
     pub(super) replica: Arc<ClusterReplica>,
     pub(super) workloads: Arc<LiveWorkloads>,
     pub(super) platform: Arc<PlatformMirror>,
     pub(super) links: Arc<LinkTable>,
+    pub(super) candidates: CandidateCache,
 }
 
 impl ServiceViews {
@@ -164,22 +168,56 @@ impl ServiceViews {
     ) -> Option<Offer> {
         let service = catalog.service(name)?;
         let (healthy, total) = presence.counts(name);
-        let mut candidates =
-            local_endpoints(presence, name, |locality| requester.locality.distance(locality));
-        if let Some(rules) = rules {
-            candidates = rules.restrict_local(candidates);
-        }
+        let shared = self.local_candidates(catalog, presence, service, requester.locality, rules);
+        let candidates = shared.endpoints.iter().map(|(it, row)| (*it, (it.health, row))).collect();
         let selected = subset(candidates, requester.workload.0, MAX_ENDPOINTS);
         Some(Offer {
             cluster: self.replica.node.cluster().clone(),
             handle: None,
-            ports: offered_ports::offered_ports(presence, service),
+            ports: shared.ports.clone(),
             identities: service.identities.iter().cloned().collect(),
             healthy: count(healthy),
             total: count(total),
             stale_for: None,
             endpoints: endpoint_views(keys, selected),
+            evacuated: Default::default(),
         })
+    }
+
+    /// What a requester in `locality` may use. Requesters of a large service share the result.
+    fn local_candidates(
+        &self,
+        catalog: &Catalog,
+        presence: &PresenceTracker,
+        service: &causeway_catalog::ServiceRecord,
+        locality: &Locality,
+        rules: Option<&mut PlatformRules<'_>>,
+    ) -> Arc<ServiceCandidates> {
+        let (name, platform) = (&service.name, rules.as_deref());
+        let is_shared = presence.counts(name).1 > MAX_ENDPOINTS
+            && !platform.is_some_and(PlatformRules::is_client_specific);
+        let ignores_zones = platform.is_some_and(|rules| rules.balancing.ignores_zones);
+        let versions = SourceVersions {
+            catalog: catalog.revision(),
+            presence: presence.endpoints_version(),
+            platform: platform.map(|rules| rules.version),
+        };
+        let build = || {
+            let mut all = local_endpoints(presence, name, |other| locality.distance(other));
+            if let Some(rules) = rules {
+                all = rules.restrict_local(all);
+            }
+            all.sort_unstable_by_key(|(attributes, _)| attributes.rank());
+            Arc::new(ServiceCandidates {
+                ports: offered_ports::offered_ports(presence, service),
+                endpoints: all.into_iter().map(|(it, (_, row))| (it, row.clone())).collect(),
+            })
+        };
+        if !is_shared {
+            return build();
+        }
+        let key = CandidateKey { service: name.clone(), locality: locality.clone(), ignores_zones };
+        self.candidates.get_or_build(versions, key, build)
     }
 
     /// Refreshes all exports to `cluster`. Returns those that cannot be exported.
@@ -205,7 +243,7 @@ impl ServiceViews {
         let exported = |name: &ServiceName| {
             let export = catalog
                 .export_of(name)
-                .filter(|export| shared && export.to.includes(&cluster.name))?;
+                .filter(|export| shared && catalog.is_exported_to(export, &cluster.name))?;
             summary_of(&catalog, &workloads.presence, export)
         };
         let exports: Vec<_> = services.iter().map(|name| (name.clone(), exported(name))).collect();
@@ -218,8 +256,9 @@ impl ServiceViews {
     /// there.
     pub fn endpoints_for(&self, cluster: &ClusterName, handle: ServiceHandle) -> Vec<EndpointView> {
         let catalog = self.replica.catalog();
-        let Some(export) =
-            catalog.service_by_handle(handle).filter(|export| export.to.includes(cluster))
+        let Some(export) = catalog
+            .service_by_handle(handle)
+            .filter(|export| catalog.is_exported_to(export, cluster))
         else {
             return Vec::new();
         };
@@ -371,6 +410,13 @@ struct EndpointAttributes {
     distance: u8,
 }
 
+impl EndpointAttributes {
+    /// Lower ranks are preferred.
+    fn rank(&self) -> (bool, u8, bool) {
+        (self.health == Health::Draining, self.distance, self.health != Health::Healthy)
+    }
+}
+
 /// Up to `limit` of `all`, nearest first and healthy first within each distance. `seed` identifies
 /// the requester.
 ///
@@ -379,15 +425,16 @@ struct EndpointAttributes {
 /// unhealthy endpoints so that the sidecar can estimate its health. A few slots are reserved for
 /// spillover to farther localities.
 fn subset<T: Copy>(mut all: Vec<(EndpointAttributes, T)>, seed: u64, limit: usize) -> Vec<T> {
-    all.sort_by_cached_key(|(attributes, _)| {
-        let draining = attributes.health == Health::Draining;
-        (
-            draining,
-            attributes.distance,
-            attributes.health != Health::Healthy,
-            Reverse(rendezvous(seed, attributes.instance.0)),
-        )
-    });
+    all.sort_unstable_by_key(|(attributes, _)| attributes.rank());
+    let score = |(it, _): &(EndpointAttributes, T)| Reverse(rendezvous(seed, it.instance.0));
+    for equals in all.chunk_by_mut(|(one, _), (next, _)| one.rank() == next.rank()) {
+        // Only the first `limit` of a rank can be selected.
+        let best = match equals.len() > limit {
+            true => equals.select_nth_unstable_by_key(limit, score).0,
+            false => equals,
+        };
+        best.sort_unstable_by_key(score);
+    }
     if all.len() <= limit {
         return all.into_iter().map(|(_, endpoint)| endpoint).collect();
     }

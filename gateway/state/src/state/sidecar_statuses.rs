@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// A status that is not renewed for this long is dropped.
 const STATUS_TTL: Duration = Duration::from_secs(30);
 /// Maximum number of sidecars whose status is kept.
-const MAX_STATUSES: usize = 16_384;
+const MAX_STATUSES: usize = 65_536;
 /// How long a lost sidecar is reported, unless it returns or is replaced.
 const LOST_TTL: Duration = Duration::from_secs(600);
 /// Maximum number of lost sidecars.
@@ -51,6 +51,8 @@ pub struct SidecarStatuses {
     pub latest: BTreeMap<WorkloadId, Arc<ReportedStatus>>,
     /// Those that were attached to this gateway, oldest first.
     pub lost: Vec<LostSidecar>,
+    /// When the newest sidecar of each identity first reported, if that was recently.
+    started: BTreeMap<SpiffeId, Instant>,
 }
 
 impl SidecarStatuses {
@@ -75,6 +77,9 @@ impl SidecarStatuses {
             self.lost.remove(index);
         }
         if self.latest.len() < MAX_STATUSES || first_at.is_some() {
+            if first_at.is_none() {
+                self.started.insert(identity.clone(), at);
+            }
             let first_at = first_at.unwrap_or(at);
             let reported = ReportedStatus { identity, at, first_at, clock_offset, status };
             self.latest.insert(workload, Arc::new(reported));
@@ -85,19 +90,20 @@ impl SidecarStatuses {
     pub(crate) fn mark_lost(&mut self, since: Instant, workload: WorkloadId) {
         self.lost.retain(|lost| lost.workload != workload);
         let Some(reported) = self.latest.get(&workload).cloned() else { return };
-        let is_replacement = |other: &Arc<ReportedStatus>| {
+        let is_replacement = |&first_at: &Instant| {
             // replicas that start together do not replace each other
-            other.first_at > reported.at.max(reported.first_at + STATUS_INTERVAL)
-                && other.first_at + DETECTION_TIME > since
-                && other.identity == reported.identity
+            first_at > reported.at.max(reported.first_at + STATUS_INTERVAL)
+                && first_at + DETECTION_TIME > since
         };
-        if self.lost.len() < MAX_LOST && !self.latest.values().any(is_replacement) {
+        let is_replaced = self.started.get(&reported.identity).is_some_and(is_replacement);
+        if self.lost.len() < MAX_LOST && !is_replaced {
             self.lost.push(LostSidecar { workload, since, reported });
         }
     }
 
     pub(super) fn expire(&mut self, now: Instant) {
         self.latest.retain(|_, reported| now < reported.at + STATUS_TTL);
+        self.started.retain(|_, at| now < *at + DETECTION_TIME);
         self.lost.retain(|lost| now < lost.since + LOST_TTL);
     }
 }

@@ -15,37 +15,61 @@ pub fn root_id(fingerprint: &[u8; 32]) -> RootId {
 
 /// The latest trust report of each attached sidecar.
 #[derive(Debug, Default)]
-pub(crate) struct TrustReports(BTreeMap<WorkloadId, Option<TrustReport>>);
+pub(crate) struct TrustReports {
+    reports: BTreeMap<WorkloadId, ReportedTrust>,
+    /// How many sidecars have made each report.
+    counts: BTreeMap<ReportedTrust, usize>,
+}
+
+/// The default stands for a sidecar that has not reported.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct ReportedTrust {
+    bundles: Revision,
+    root: Option<RootId>,
+}
 
 impl TrustReports {
     /// Adds a sidecar that has not reported yet.
     pub(super) fn open(&mut self, workload: WorkloadId) {
-        self.0.entry(workload).or_default();
+        if !self.reports.contains_key(&workload) {
+            self.insert(workload, ReportedTrust::default());
+        }
     }
 
     /// Removes a sidecar.
     pub(super) fn close(&mut self, workload: WorkloadId) {
-        self.0.remove(&workload);
+        let Some(report) = self.reports.remove(&workload) else { return };
+        match self.counts.get_mut(&report) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.counts.remove(&report),
+        }
     }
 
-    pub(super) fn report(&mut self, workload: WorkloadId, report: TrustReport) {
-        if let Some(last) = self.0.get_mut(&workload) {
-            *last = Some(report);
+    pub(super) fn report(
+        &mut self,
+        workload: WorkloadId,
+        TrustReport { bundles, root }: TrustReport,
+    ) {
+        if self.reports.contains_key(&workload) {
+            self.close(workload);
+            self.insert(workload, ReportedTrust { bundles, root: Some(root) });
         }
+    }
+
+    fn insert(&mut self, workload: WorkloadId, report: ReportedTrust) {
+        self.reports.insert(workload, report);
+        *self.counts.entry(report).or_default() += 1;
     }
 
     /// The oldest bundle revision of any sidecar, counting 0 for one that has not reported. `None`
     /// if there are no sidecars.
     pub(super) fn min_revision(&self) -> Option<Revision> {
-        self.0
-            .values()
-            .map(|report| report.as_ref().map_or(Revision(0), |report| report.bundles))
-            .min()
+        self.counts.keys().next().map(|report| report.bundles)
     }
 
     /// The roots that their certificates chain to.
     pub(super) fn roots(&self) -> BTreeSet<RootId> {
-        self.0.values().flatten().map(|report| report.root).collect()
+        self.counts.keys().filter_map(|report| report.root).collect()
     }
 }
 

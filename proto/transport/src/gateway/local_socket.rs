@@ -3,6 +3,7 @@
 use super::transit::{TransitExit, envelope_scope, transit_cluster};
 use crate::forward::{EcnCodepoint, ForwardSocket};
 use crate::udp::{canonical, map_to_family, source_towards};
+use causeway_wire::packet::{PacketHeader, PacketType};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use rustc_hash::FxHashMap;
@@ -18,6 +19,8 @@ use std::task::{Context, Poll, Waker};
 const MAX_PACKET_SIZE: usize = 9000;
 /// Maximum number of queued packets. Further ones are dropped, as with a full socket buffer.
 const CAPACITY: usize = 4096;
+/// Initial packets are dropped at this length, which leaves room for established connections.
+const INITIAL_CAPACITY: usize = CAPACITY / 4;
 /// Maximum number of destinations whose source address is cached.
 const MAX_ROUTES: usize = 1024;
 
@@ -67,7 +70,10 @@ impl LocalPacketQueue {
         let mut dropped = 0;
         let mut queue = self.lock();
         for datagram in run.chunks(stride.max(1)) {
-            if queue.packets.len() < CAPACITY && datagram.len() <= MAX_PACKET_SIZE {
+            let is_initial = PacketHeader::parse(datagram)
+                .is_ok_and(|header| header.packet_type == PacketType::Initial);
+            let capacity = if is_initial { INITIAL_CAPACITY } else { CAPACITY };
+            if queue.packets.len() < capacity && datagram.len() <= MAX_PACKET_SIZE {
                 queue.packets.push_back(LocalPacket { from, to, ecn, data: datagram.into() });
             } else {
                 dropped += 1;
@@ -79,6 +85,10 @@ impl LocalPacketQueue {
             waker.wake();
         }
         dropped
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lock().packets.len()
     }
 
     fn lock(&self) -> MutexGuard<'_, LocalQueueState> {

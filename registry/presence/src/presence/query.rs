@@ -50,6 +50,11 @@ impl PresenceTracker {
         self.view.endpoints(service)
     }
 
+    /// A number that changes whenever an endpoint of any service is added, removed or changed.
+    pub fn endpoints_version(&self) -> u64 {
+        self.view.endpoints_version
+    }
+
     /// The healthy and total endpoint counts of a service.
     pub fn counts(&self, service: &ServiceName) -> (usize, usize) {
         self.view.counts(service)

@@ -5,7 +5,9 @@ use causeway_identity::{
 };
 use causeway_model::{ClusterId, GatewayFacts, GatewayRole, HostPort, NodeId};
 use causeway_transport::tunnel::resolve_gateway;
-use causeway_transport::{BootstrapEndpoint, Connection, race_targets};
+use causeway_transport::{
+    BootstrapEndpoint, Connection, HandshakeAttemptError, is_refused_handshake, race_targets,
+};
 use causeway_wire::alpn;
 use causeway_wire::join_token::ClusterPin;
 use std::net::SocketAddr;
@@ -65,6 +67,8 @@ pub(super) struct DialFailures {
     causes: Vec<(String, String)>,
     /// The causes of those that failed because their certificate was refused.
     refusals: Vec<VerifyError>,
+    /// Whether a gateway is shedding new connections.
+    pub(super) is_overloaded: bool,
 }
 
 impl DialFailures {
@@ -137,6 +141,9 @@ pub(super) async fn connect_any(
     Ok(match race_targets(targets, ATTEMPT_DELAY, CONNECT_TIMEOUT, connect).await {
         Ok((DialTarget { peer, addr }, connection)) => Ok(DialedGateway { connection, peer, addr }),
         Err(causes) => {
+            failed.is_overloaded = causes.iter().any(|(_, cause)| {
+                matches!(cause, HandshakeAttemptError::Closed(error) if is_refused_handshake(error))
+            });
             let causes = causes.into_iter().map(|(target, cause)| (target.peer, cause.to_string()));
             failed.causes.extend(causes);
             failed.refusals.extend(refusals.try_iter());
@@ -230,7 +237,11 @@ mod tests {
     fn every_cause_is_named_with_its_address() {
         let cause = |text: &str| ("10.0.0.1:7443".to_owned(), text.to_owned());
         let causes = vec![cause("x wrong-fingerprint: y"), cause("no answer")];
-        let mut both = DialFailures { causes, refusals: vec![VerifyError::NoCertificate] };
+        let mut both = DialFailures {
+            causes,
+            refusals: vec![VerifyError::NoCertificate],
+            is_overloaded: false,
+        };
         assert_eq!(
             both.to_string(),
             "10.0.0.1:7443: x wrong-fingerprint: y; 10.0.0.1:7443: no answer"

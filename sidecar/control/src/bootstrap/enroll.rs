@@ -291,6 +291,9 @@ impl Enroller {
                 }
                 .into())
             }
+            (Err(causes), _) if causes.is_overloaded => {
+                Err(AttemptError::Overloaded(causes.to_string()))
+            }
             (Err(causes), _) => Err(AttemptError::Retry(causes.to_string())),
         }
     }

@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 /// Range of the random delay between isolation and the first attempt. A gateway that merely
 /// restarts is back by then, whereas a replacement gateway can only be found by dialing.
 const INITIAL_DELAY: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_secs(3));
+/// Maximum further delay after a gateway has shed an attempt. Sessions keep trying meanwhile.
+const OVERLOADED_PAUSE: Duration = Duration::from_secs(15);
 /// Minimum and maximum backoff between attempts. An attempt without a response takes 4 s.
 const ATTACH_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
 
@@ -115,7 +117,7 @@ async fn rejoin(
             Err(AttemptError::Fatal(error)) => {
                 return Err(end(&format!(", and rejoining failed: {error}")));
             }
-            Err(AttemptError::Retry(cause)) => last = cause,
+            Err(AttemptError::Retry(cause) | AttemptError::Overloaded(cause)) => last = cause,
         }
         tokio::time::sleep(backoff.next_delay(rand::random())).await;
     }
@@ -171,6 +173,11 @@ async fn attach(shared: &ClientState, enroller: &mut Enroller) {
     match try_attach(shared, enroller).await {
         Ok(()) => {
             tracing::info!(took = ?began.elapsed(), "reattached after losing all gateways")
+        }
+        Err(AttemptError::Overloaded(cause)) => {
+            tracing::warn!(cause, "cannot reattach: the gateways are overloaded");
+            enroller.close();
+            tokio::time::sleep(OVERLOADED_PAUSE.mul_f64(rand::random())).await;
         }
         Err(AttemptError::Retry(cause)) => {
             tracing::warn!(cause, "cannot reattach: no gateway is reachable")

@@ -18,6 +18,8 @@ type LocalEndpoints<'a> = Vec<(EndpointAttributes, LocalEndpoint<'a>)>;
 /// The rules for one client of one service.
 pub(super) struct PlatformRules<'a> {
     inventory: &'a Inventory,
+    /// Changes with the inventory.
+    pub(super) version: u64,
     name: &'a ServiceName,
     client: Option<&'a NamedInstance>,
     /// The client's network policies, if they restrict its calls.
@@ -43,7 +45,13 @@ impl<'a> PlatformRules<'a> {
             is_restricted: false,
         };
         let egress = egress.filter(|egress| egress.is_egress_enforced());
-        Some(Self { inventory, name, client, egress, balancing })
+        Some(Self { inventory, version: table.version, name, client, egress, balancing })
+    }
+
+    /// Whether [`Self::restrict_local`] depends on the client's node or network policies.
+    pub(super) fn is_client_specific(&self) -> bool {
+        let service = self.inventory.service(self.name);
+        self.egress.is_some() || service.is_some_and(|it| it.node_local || !it.hints.is_empty())
     }
 
     /// The endpoints of this cluster that the client may use.

@@ -31,6 +31,15 @@ fn endpoints_are_spread_evenly_over_requesters() {
 }
 
 #[test]
+fn the_subset_has_the_highest_scores_in_order() {
+    for seed in 0..100 {
+        let mut expected: Vec<u64> = (0..200).collect();
+        expected.sort_by_key(|instance| Reverse(rendezvous(seed, *instance)));
+        assert_eq!(subset(some(0, 200, 0, Health::Healthy), seed, MOST), expected[..MOST]);
+    }
+}
+
+#[test]
 fn a_new_endpoint_changes_one_slot() {
     let (mut all, seed) = (some(0, 40, 0, Health::Healthy), 7);
     let before: BTreeSet<u64> = subset(all.clone(), seed, MOST).into_iter().collect();

@@ -1,0 +1,150 @@
+//! Starts handshakes as fast as the gateway keeps up with its open connections, and sheds the rest
+//! before any key exchange.
+
+use super::handshake_queue::{HandshakeClass, HandshakeQueue};
+use causeway_forwarder::SourceClass;
+use causeway_gateway_state::{GatewayState, MAX_ANONYMOUS, MAX_SESSIONS};
+use causeway_transport::Incoming;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::sleep;
+
+/// Number of open connections above which new clients must validate their address (RFC 9000 section
+/// 8.1.2).
+const RETRY_THRESHOLD: usize = 256;
+/// The same for waiting handshakes, so that spoofed ones cannot fill the queue.
+const RETRY_QUEUE_LENGTH: usize = 16;
+/// Connections reserved for other gateways and for handshakes.
+const RESERVED_CONNECTIONS: usize = 10_000;
+/// Maximum number of connections, including those in handshake.
+const MAX_CONNECTIONS: usize = MAX_SESSIONS + MAX_ANONYMOUS + RESERVED_CONNECTIONS;
+/// Number of concurrent handshakes.
+const SLOTS: usize = 64;
+/// A handshake gives up its slot after this time, so that slow clients cannot block others.
+const SLOT_TIME: Duration = Duration::from_millis(100);
+/// With more unread packets, open connections are falling behind, and only gateways are admitted.
+const MAX_UNREAD_PACKETS: usize = 256;
+/// With more registry writes in progress, unknown clients wait, because a join would add one.
+const MAX_PENDING_WRITES: usize = 32;
+/// How often to check whether a waiting handshake can start.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(2);
+/// Maximum number of attempts that are queued or shed between two handshakes.
+const ARRIVAL_BATCH: usize = 64;
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// After this many handshakes and a pause, their memory is returned to the operating system.
+const TRIM_HANDSHAKES: usize = 64;
+const TRIM_PAUSE: Duration = Duration::from_secs(3);
+
+/// The permission to run one handshake.
+pub(super) struct HandshakeSlot(OwnedSemaphorePermit);
+
+impl HandshakeSlot {
+    /// Holds the slot for [`SLOT_TIME`], or until the future is dropped. Never completes.
+    pub(super) async fn hold(self) -> std::convert::Infallible {
+        sleep(SLOT_TIME).await;
+        drop(self.0);
+        std::future::pending().await
+    }
+}
+
+/// Decides when each new connection gets its handshake.
+pub(super) struct HandshakeAdmission<'a> {
+    state: &'a GatewayState,
+    queue: HandshakeQueue<Incoming>,
+    slots: Arc<Semaphore>,
+    logged_at: Option<Instant>,
+    /// Handshakes since memory was last returned.
+    untrimmed: usize,
+}
+
+impl<'a> HandshakeAdmission<'a> {
+    pub(super) fn new(state: &'a GatewayState) -> Self {
+        let slots = Arc::new(Semaphore::new(SLOTS));
+        Self { state, queue: HandshakeQueue::new(), slots, logged_at: None, untrimmed: 0 }
+    }
+
+    /// The next connection whose handshake may start. `None` once the endpoint is closed.
+    pub(super) async fn next(&mut self) -> Option<(Incoming, HandshakeSlot)> {
+        let endpoint = &self.state.endpoint;
+        loop {
+            // Open connections get their turn between any two handshakes.
+            tokio::task::yield_now().await;
+            for _ in 0..ARRIVAL_BATCH {
+                tokio::select! {
+                    biased;
+                    incoming = endpoint.accept() => self.handle_arrival(incoming?),
+                    () = std::future::ready(()) => break,
+                }
+            }
+            let (admitted, waiting) = (self.admit(), self.queue.len());
+            self.state.metrics.handshakes_waiting.set(waiting.try_into().unwrap_or(i64::MAX));
+            if admitted.is_some() {
+                self.untrimmed += 1;
+                return admitted;
+            }
+            // A trim takes longer with more connections, so it must be rarer.
+            let needs_trim = self.untrimmed >= TRIM_HANDSHAKES + endpoint.open_connections() / 8;
+            tokio::select! {
+                incoming = endpoint.accept() => self.handle_arrival(incoming?),
+                () = sleep(RECHECK_INTERVAL), if waiting > 0 => {}
+                () = sleep(TRIM_PAUSE), if needs_trim => {
+                    self.untrimmed = 0;
+                    tokio::task::spawn_blocking(causeway_gateway_admin::trim_memory);
+                }
+            }
+        }
+    }
+
+    fn handle_arrival(&mut self, incoming: Incoming) {
+        let (from, open) = (incoming.remote_address(), self.state.endpoint.open_connections());
+        let class = match self.state.forwarder.source_class(from) {
+            Some(SourceClass::Workload(_)) => HandshakeClass::Sidecar,
+            Some(_) => HandshakeClass::Gateway,
+            None => HandshakeClass::Unknown,
+        };
+        let is_busy = open > RETRY_THRESHOLD || self.queue.len() >= RETRY_QUEUE_LENGTH;
+        match self.queue.place(from, class).filter(|_| open <= MAX_CONNECTIONS) {
+            None => self.shed(incoming),
+            // A real client returns with the retry token. A spoofed address cannot.
+            Some(_) if is_busy && !incoming.remote_address_validated() && incoming.may_retry() => {
+                let _ = incoming.retry();
+            }
+            Some(class) => self.queue.push(Instant::now(), from, class, incoming),
+        }
+    }
+
+    fn admit(&mut self) -> Option<(Incoming, HandshakeSlot)> {
+        while let Some(expired) = self.queue.pop_expired(Instant::now()) {
+            self.shed(expired);
+        }
+        let slot = HandshakeSlot(self.slots.clone().try_acquire_owned().ok()?);
+        let replica = &self.state.replica;
+        // Without a leader no write completes, and sidecars with an identity must still attach.
+        let is_registry_busy = replica.pending_proposals() > MAX_PENDING_WRITES
+            && replica.registry.status().leader.is_some();
+        let last = if self.state.endpoint.unread_packets() > MAX_UNREAD_PACKETS {
+            HandshakeClass::Gateway
+        } else if is_registry_busy {
+            HandshakeClass::Sidecar
+        } else {
+            HandshakeClass::Unknown
+        };
+        Some((self.queue.pop(last)?, slot))
+    }
+
+    fn shed(&mut self, incoming: Incoming) {
+        let total = self.state.metrics.handshakes_shed.inc() + 1;
+        if self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            self.logged_at = Some(Instant::now());
+            tracing::warn!(
+                reason = "overloaded",
+                waiting = self.queue.len(),
+                total,
+                "refusing new connections, which arrive faster than this gateway can accept them; \
+                 open sessions continue and clients retry: if this lasts, add gateways or cores"
+            );
+        }
+        incoming.refuse();
+    }
+}

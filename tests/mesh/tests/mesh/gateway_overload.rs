@@ -1,0 +1,81 @@
+//! A gateway with too many new connections sheds them visibly, and keeps its sessions.
+
+use causeway_identity::{BundleStore, ServerRule, client_config};
+use causeway_model::NodeId;
+use causeway_test_mesh::{Gateway, Mesh, SOON, Service, StoredIdentity, get, loopback, wait_until};
+use causeway_transport::{
+    BootstrapEndpoint, TransportSettings, close_reason_text, is_refused_handshake,
+};
+use causeway_wire::alpn;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Each address has its own rate limit.
+const ADDRESSES: usize = 40;
+/// In all, three times as many as may wait or be in their handshake.
+const CLIENTS_PER_ADDRESS: usize = 15;
+/// Longer than a lease, so that a gateway that neglects its sidecars would lose them.
+const OVERLOAD: Duration = Duration::from_secs(3);
+
+/// Lets clients connect again and again until the runtime ends. Returns the first refusal, after
+/// the overload has lasted a while.
+async fn overload(gateway: &Gateway) -> String {
+    let StoredIdentity { cluster, bundle, .. } = StoredIdentity::from_gateway(&gateway.data_dir);
+    let (bundles, addr, id) = (BundleStore::new(), gateway.overlay(), cluster.id);
+    bundles.set(bundle).unwrap();
+    let rule = ServerRule::GatewayOf(cluster.trust_domain);
+    let tls = client_config(rule, &bundles, None, alpn::CTL).unwrap();
+    let settings = TransportSettings { tcp_fallback: false, ..TransportSettings::default() };
+    let (refused, mut refusal) = watch::channel(String::new());
+    for _ in 0..ADDRESSES {
+        let endpoint = BootstrapEndpoint::bind(loopback().into(), &settings).unwrap();
+        for _ in 0..CLIENTS_PER_ADDRESS {
+            let (endpoint, tls, refused) = (endpoint.clone(), tls.clone(), refused.clone());
+            tokio::spawn(async move {
+                while let Ok(dial) = endpoint.connect(addr, id, NodeId::ANY, tls.clone(), "gateway")
+                {
+                    if let Some(error) = dial.await.err().filter(is_refused_handshake) {
+                        refused.send_replace(close_reason_text(&error));
+                    }
+                }
+            });
+        }
+    }
+    tokio::time::timeout(SOON, refusal.changed()).await.expect("a client is refused").unwrap();
+    let first = refusal.borrow().clone();
+    tokio::time::sleep(OVERLOAD).await;
+    first
+}
+
+#[test]
+fn an_overloaded_gateway_sheds_new_connections_and_keeps_its_sessions() {
+    let mesh = Mesh::new("gateway-overload");
+    let iad = mesh.cluster("iad").start();
+    let (gateway, service) = (&iad.gateways[0], Service::http("pay"));
+    let serve = |name| mesh.sidecar(&iad, name).serve("payments.shop:80/http", service.addr());
+    let (pay, mut leaving) = (serve("pay").start(), serve("leaving").start());
+    let web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
+    mesh.wait_offer("iad", "payments.shop", "iad", 2);
+    let shed = || gateway.scrape().sum("causeway_handshakes_shed_total", "");
+    assert_eq!(shed(), 0.0);
+
+    let clients = causeway_runtime::control_runtime(1).unwrap();
+    let refusal = clients.block_on(overload(gateway));
+    assert!(refusal.contains("overloaded"), "{refusal}");
+    assert!(shed() > 0.0);
+    gateway.process.wait_log("refusing new connections");
+    let updates = || web.scrape().sum("causeway_control_service_updates_total", "");
+    let before = updates();
+    leaving.process.terminate(SOON);
+    wait_until(SOON, "a change arrives during the overload", || updates() > before);
+    assert_eq!(get(web.addr("payments.shop:80"), "/").unwrap().text(), "pay");
+    let mut late = serve("late").spawn();
+    drop(clients);
+
+    late.wait_ready();
+    mesh.wait_offer("iad", "payments.shop", "iad", 2);
+    for sidecar in [&pay, &web] {
+        let metrics = sidecar.scrape();
+        assert!(metrics.text().contains("causeway_control_reconnects_total 0"), "a session ended");
+    }
+}
