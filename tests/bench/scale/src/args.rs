@@ -12,8 +12,9 @@ pub(crate) enum Scenario {
     Gateway,
     /// The presence core
     Workloads,
-    /// Control sessions with one gateway
-    Subscribers,
+    /// Three gateways with many sidecars: a cold start, replacements and a killed gateway
+    #[value(alias = "subscribers")]
+    Sidecars,
     /// Propagation of a change in one cluster to the sidecars of another
     Visibility,
     /// Registry writes
@@ -29,7 +30,7 @@ impl Scenario {
             Self::Imports => "imports",
             Self::Gateway => "gateway",
             Self::Workloads => "workloads",
-            Self::Subscribers => "subscribers",
+            Self::Sidecars => "sidecars",
             Self::Visibility => "visibility",
             Self::Writes => "writes",
             Self::Election => "election",
@@ -64,11 +65,15 @@ pub(crate) struct Args {
         value_parser = clap::value_parser!(u64).range(100..=100_000)
     )]
     pub(crate) workloads: u64,
-    /// Sidecars at one gateway
+    /// Simulated sidecars of one cluster; one run per value
     #[arg(
-        long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=15_000)
+        long, value_delimiter = ',', default_values_t = [100, 1_000, 10_000],
+        value_parser = clap::value_parser!(u32).range(50..=50_000)
     )]
-    pub(crate) sidecars: u32,
+    pub(crate) sidecars: Vec<u32>,
+    /// Duration of each phase in which sidecars are replaced, in seconds
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    pub(crate) churn_seconds: u64,
     /// Changes of each kind to time
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(2..))]
     pub(crate) changes: u32,
@@ -114,6 +119,7 @@ impl Args {
 
     /// The arguments of a child process that runs one scenario and writes its results to `file`.
     pub(crate) fn again(&self, scenario: Scenario, file: &Path) -> Vec<String> {
+        let sidecars: Vec<String> = self.sidecars.iter().map(ToString::to_string).collect();
         let gateways: Vec<String> = self.gateways.iter().map(ToString::to_string).collect();
         [
             ("--clusters", self.clusters.to_string()),
@@ -121,7 +127,8 @@ impl Args {
             ("--gateways", gateways.join(",")),
             ("--spread", self.spread.to_string()),
             ("--workloads", self.workloads.to_string()),
-            ("--sidecars", self.sidecars.to_string()),
+            ("--sidecars", sidecars.join(",")),
+            ("--churn-seconds", self.churn_seconds.to_string()),
             ("--changes", self.changes.to_string()),
             ("--seconds", self.seconds.to_string()),
             ("--kills", self.kills.to_string()),

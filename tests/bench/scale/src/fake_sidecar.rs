@@ -6,7 +6,10 @@ use causeway_identity::{
     BundleStore, KeyPair, ServerRule, Svid, SvidSource, TrustBundle, client_config,
 };
 use causeway_model::{ClusterId, Health, NodeId, ServiceName, TrustDomain, WorkloadId};
-use causeway_transport::{BootstrapEndpoint, Connection, FrameReader, FrameWriter, exporter};
+use causeway_test_chaos::Admin;
+use causeway_transport::{
+    BootstrapEndpoint, Connection, FrameReader, FrameWriter, TransportSettings, exporter,
+};
 use causeway_wire::alpn;
 use causeway_wire::control::{
     Attach, Attached, Hello, Join, Register, ReportHealth, ServedService, Subscribe, ToGateway,
@@ -14,7 +17,8 @@ use causeway_wire::control::{
 };
 use causeway_wire::join_token::{EXPORTER_LABEL, JoinToken, join_proof};
 use causeway_wire::view::{ServiceView, VersionInfo};
-use std::net::SocketAddr;
+use serde_json::json;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::Sender;
@@ -250,4 +254,22 @@ impl User {
 async fn lose(lost: &AtomicU64) {
     lost.fetch_add(1, Relaxed);
     tokio::time::sleep(AGAIN).await;
+}
+
+/// Creates a join token for a workload that serves `services`.
+pub(crate) fn token(admin: &Admin, services: &[ServiceName], account: &str) -> JoinToken {
+    let declared: Vec<String> = services.iter().map(|name| format!("{name}:80/http")).collect();
+    let wanted = json!({
+        "role": "workload", "services": declared, "namespace": "shop", "account": account,
+        "uses": 1000
+    });
+    let made = admin.post("/v1/tokens", &wanted).done();
+    made["token"].as_str().expect("a token").parse().expect("a join token")
+}
+
+/// An endpoint for control connections, with its own loopback address.
+pub(crate) fn endpoint(number: u32) -> BootstrapEndpoint {
+    let octet = |value: u32| u8::try_from(value).expect("less than 256");
+    let ip = Ipv4Addr::new(127, 19, octet(number / 250), octet(1 + number % 250));
+    BootstrapEndpoint::bind(ip.into(), &TransportSettings::default()).expect("a free port")
 }

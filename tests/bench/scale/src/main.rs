@@ -25,7 +25,7 @@ mod probes;
 mod process;
 mod results;
 mod services;
-mod subscribers;
+mod sidecars;
 mod visibility;
 mod workloads;
 mod writes;
@@ -50,7 +50,7 @@ fn inside(args: &Args, scenario: Scenario) -> ExitCode {
         Scenario::Imports => imports::run(args, &mut figures),
         Scenario::Gateway => mesh::run(args, &mut figures),
         Scenario::Workloads => workloads::run(args, &mut figures),
-        Scenario::Subscribers => subscribers::run(args, &mut figures),
+        Scenario::Sidecars => sidecars::run(args, &mut figures),
         Scenario::Visibility => visibility::run(args, &mut figures),
         Scenario::Writes => writes::run(args, &mut figures),
         Scenario::Election => election::run(args, &mut figures),
@@ -71,6 +71,8 @@ fn outside(args: &Args) -> ExitCode {
         command
             .args(args.again(scenario, &file))
             .env("CAUSEWAY_BIN", args.causeway())
+            // Each QUIC endpoint reserves megabytes, which only stay virtual if they are mapped.
+            .env("MALLOC_MMAP_THRESHOLD_", "1048576")
             .env("CAUSEWAY_VOTERS", "1");
         let status = command.status().expect("this executable starts again");
         match Figures::read(&file) {

@@ -23,7 +23,7 @@ impl Figure {
     /// Formats a value with about three significant digits.
     fn shown(value: f64) -> String {
         let digits = match value.abs() {
-            0.0 => 0,
+            whole if whole.fract() == 0.0 => 0,
             small if small < 1.0 => 3,
             small if small < 10.0 => 2,
             small if small < 100.0 => 1,

@@ -1,11 +1,10 @@
 //! Propagation delay from one cluster to a sidecar of another, through two real gateways.
 
 use crate::args::Args;
-use crate::fake_sidecar::{Identity, Session, Update, User};
+use crate::fake_sidecar::{Identity, Session, Update, User, endpoint, token};
 use crate::latencies::Latencies;
 use crate::probes;
 use crate::results::Figures;
-use crate::subscribers::{endpoint, token};
 use causeway_model::{Health, ServiceName};
 use causeway_test_chaos::Admin;
 use causeway_test_mesh::{Cluster, Mesh, loopback};

@@ -1,0 +1,167 @@
+//! Three real gateways with thousands of sidecars: a cold start, steady replacement, and the loss
+//! of the registry's leader, while real sidecars carry requests.
+
+mod population;
+mod simulated;
+mod usage;
+
+use crate::args::Args;
+use crate::latencies::Latencies;
+use crate::results::Figures;
+use causeway_model::Health;
+use causeway_test_chaos::{Admin, Requests};
+use causeway_test_mesh::{Cluster, Mesh, SOON, Service, get, wait_until};
+use population::SidecarPopulation;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
+use tokio::time::{sleep, timeout};
+use usage::GatewayUsage;
+
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long usage settles, and how long idle gateways are measured.
+const QUIET: Duration = Duration::from_secs(10);
+/// The pause before each change of the service that all sidecars use.
+const COMMON_CHANGE_INTERVAL: Duration = Duration::from_secs(3);
+const CHANGE_GOAL_MS: f64 = 1000.0;
+const REATTACH_GOAL_S: f64 = 10.0;
+const REAL_SERVICE: &str = "real.shop:80";
+
+/// Runs once for each number of sidecars.
+pub(crate) fn run(args: &Args, figures: &mut Figures) {
+    let _ = causeway_runtime::limits::raise_nofile();
+    for &count in &args.sidecars {
+        let (needed, limit) = (u64::from(count) * 3 / 2, causeway_runtime::limits::nofile());
+        assert!(needed <= limit, "{count} sidecars need {needed} descriptors: raise `ulimit -Hn`");
+        one(count as usize, Duration::from_secs(args.churn_seconds), figures);
+    }
+}
+
+fn one(count: usize, phase: Duration, figures: &mut Figures) {
+    let mesh = Mesh::new("scale-sidecars");
+    let cluster = mesh.cluster("iad").gateways(3).flag("--log", "warn").start();
+    mesh.wait_voters("iad", 3);
+    let application = Service::http("real");
+    let real = |name| mesh.sidecar(&cluster, name).flag("--log", "warn");
+    let served = format!("{REAL_SERVICE}/http");
+    let _servers = ["one", "two"].map(|it| real(it).serve(&served, application.addr()).start());
+    let client = real("web").listen(REAL_SERVICE).start();
+    let addr = client.addr(REAL_SERVICE);
+    wait_until(SOON, "the first response", || get(addr, "/").is_ok_and(|it| it.status == 200));
+    let admin = Admin::of("iad", &mesh.path("contexts/iad.toml")).within(SOON);
+    let (all, of) = (SidecarPopulation::new(&admin, count), format!("{count} sidecars"));
+    let runtime = Runtime::new().unwrap();
+    let mut run = SidecarScenario { runtime, cluster, all, phase, of, figures };
+
+    // Requests pause while usage is measured, because their bytes would count.
+    let mut requests = Requests::start(addr, 1);
+    run.cold_start();
+    let first = requests.end();
+    let lost = run.all.metrics.reconnects.get();
+    run.measure_idle();
+    run.measure_churn("churn");
+    let mut requests = Requests::start(addr, 1);
+    run.time_changes();
+    let lost = run.all.metrics.reconnects.get() - lost;
+    run.expect_none("sessions lost between the start and the kill", lost as f64);
+    run.kill_leader();
+    let second = requests.end();
+    run.measure_churn("churn, one gateway down");
+    let gone = run.all.metrics.instances_gone.get();
+    run.expect_none("running sidecars declared gone", gone as f64);
+    let failures = [first.failures, second.failures].concat();
+    failures.iter().take(10).for_each(|failure| eprintln!("a request failed {failure}"));
+    run.record("requests of real sidecars, answered", (first.done + second.done) as f64, "");
+    run.expect_none("requests of real sidecars, failed", failures.len() as f64);
+}
+
+struct SidecarScenario<'a> {
+    runtime: Runtime,
+    /// The gateways that are running.
+    cluster: Cluster,
+    all: Arc<SidecarPopulation>,
+    phase: Duration,
+    /// The prefix of all figures.
+    of: String,
+    figures: &'a mut Figures,
+}
+
+impl SidecarScenario<'_> {
+    fn cold_start(&mut self) {
+        let begun = Instant::now();
+        self.runtime.block_on(async {
+            let mut starting = std::pin::pin!(self.all.start_all());
+            while timeout(QUIET, &mut starting).await.is_err() {
+                eprintln!("{} of {} are attached", self.all.attached(), self.of);
+                assert!(begun.elapsed() < START_TIMEOUT, "not all sidecars attached in time");
+            }
+        });
+        self.record("cold start: until all have two sessions", begun.elapsed().as_secs_f64(), "s");
+        let shed = self.cluster.gateways.iter().map(|gateway| gateway.scrape());
+        let shed = shed.map(|it| it.sum("causeway_handshakes_shed_total", "")).sum();
+        self.record("cold start: handshakes shed", shed, "");
+    }
+
+    fn measure_idle(&mut self) {
+        std::thread::sleep(QUIET);
+        let usage = GatewayUsage::start(&self.cluster);
+        std::thread::sleep(QUIET);
+        usage.record(self.figures, &format!("{}: idle", self.of));
+    }
+
+    fn measure_churn(&mut self, name: &str) {
+        let usage = GatewayUsage::start(&self.cluster);
+        self.churn();
+        usage.record(self.figures, &format!("{}: {name}", self.of));
+    }
+
+    fn churn(&self) {
+        self.runtime.block_on(self.all.replace_during(async { sleep(self.phase).await }));
+    }
+
+    fn time_changes(&mut self) {
+        self.churn();
+        let delays = self.all.delays.lock().unwrap().clone();
+        self.record_delays("a replaced endpoint reaches all its subscribers", &delays);
+        let delays = self.runtime.block_on(self.all.replace_during(async {
+            let (begun, mut delays) = (Instant::now(), Latencies::default());
+            while begun.elapsed() < self.phase {
+                for health in [Health::Unhealthy, Health::Healthy] {
+                    sleep(COMMON_CHANGE_INTERVAL).await;
+                    delays.add(self.all.change_common_service(health).await);
+                }
+            }
+            delays
+        }));
+        self.record_delays("a change reaches every sidecar", &delays);
+    }
+
+    fn kill_leader(&mut self) {
+        let leader = self.cluster.leader("iad");
+        let mut gateway = self.cluster.gateways.remove(leader);
+        let dead = gateway.node().parse().expect("a node id");
+        let begun = Instant::now();
+        gateway.process.kill();
+        let took = begun.elapsed()
+            + self.runtime.block_on(self.all.replace_during(self.all.time_reattachment(dead)));
+        let what = format!("{}: leader killed: until all have two sessions again", self.of);
+        self.figures.record_with_goal(what, took.as_secs_f64(), "s", REATTACH_GOAL_S);
+        // The dead gateway's presence expires only now, which must not fail requests either.
+        std::thread::sleep(QUIET);
+    }
+
+    fn record_delays(&mut self, what: &str, delays: &Latencies) {
+        self.record(&format!("{what}, samples"), delays.len() as f64, "");
+        self.record(&format!("{what}, p50"), delays.quantile(0.5), "ms");
+        let what = format!("{}: {what}, p99", self.of);
+        self.figures.record_with_goal(what, delays.quantile(0.99), "ms", CHANGE_GOAL_MS);
+    }
+
+    fn record(&mut self, what: &str, value: f64, unit: &str) {
+        self.figures.record(format!("{}: {what}", self.of), value, unit);
+    }
+
+    fn expect_none(&mut self, what: &str, count: f64) {
+        self.figures.record_with_goal(format!("{}: {what}", self.of), count, "", 1.0);
+    }
+}

@@ -1,0 +1,160 @@
+//! The simulated sidecars of one cluster: starts and replaces them, and times their changes.
+
+use super::simulated::{SimulatedSidecar, SimulatedWorkload};
+use crate::fake_sidecar::token;
+use crate::latencies::Latencies;
+use causeway_control::ClientMetrics;
+use causeway_model::{Health, NodeId, ServiceName, WorkloadId};
+use causeway_test_chaos::Admin;
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+use tokio::time::{interval, timeout};
+
+/// Sidecars per service. A view holds all of them.
+const REPLICAS: usize = 10;
+/// Services that a sidecar uses, besides the first one, which all use.
+const USED: usize = 3;
+/// The time between two sidecars of a cold start.
+const START_INTERVAL: Duration = Duration::from_millis(1);
+/// The time in which as many sidecars are replaced as there are: 1% every 10 s.
+const LIFETIME: Duration = Duration::from_secs(1000);
+/// A change or reattachment that is not complete by then is recorded with this time.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct SidecarPopulation {
+    workloads: Vec<SimulatedWorkload>,
+    /// The sidecar of each workload, once it is attached.
+    running: Mutex<BTreeMap<usize, Arc<SimulatedSidecar>>>,
+    subscribers: BTreeMap<ServiceName, Vec<usize>>,
+    /// The sum over all sidecars.
+    pub(super) metrics: ClientMetrics,
+    /// How long each change of a replacement took to reach its last subscriber.
+    pub(super) delays: Mutex<Latencies>,
+}
+
+impl SidecarPopulation {
+    /// Creates the services and tokens of `count` workloads.
+    pub(super) fn new(admin: &Admin, count: usize) -> Arc<Self> {
+        let name = |number: usize| format!("app{number}.shop").parse::<ServiceName>().unwrap();
+        let services = count.div_ceil(REPLICAS);
+        let tokens: Vec<_> =
+            (0..services).map(|it| token(admin, &[name(it)], &format!("app{it}"))).collect();
+        let (mut workloads, mut subscribers) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (number, ip) in (0..count).zip(Ipv4Addr::new(127, 20, 0, 1).to_bits()..) {
+            let own = number / REPLICAS;
+            let others = (own..own + USED).map(|next| 1 + next % (services - 1));
+            let uses: Vec<_> = others.chain([0]).map(name).collect();
+            uses.iter().for_each(|it| subscribers.entry(it.clone()).or_default().push(number));
+            let (ip, token) = (Ipv4Addr::from_bits(ip).into(), tokens[own].clone());
+            workloads.push(SimulatedWorkload { ip, token, serves: name(own), uses });
+        }
+        let (running, metrics, delays) = Default::default();
+        Arc::new(Self { workloads, running, subscribers, metrics, delays })
+    }
+
+    pub(super) fn attached(&self) -> usize {
+        self.running.lock().unwrap().len()
+    }
+
+    /// Starts all sidecars, and waits until they are attached.
+    pub(super) async fn start_all(self: &Arc<Self>) {
+        let (mut starting, mut tick) = (JoinSet::new(), interval(START_INTERVAL));
+        for number in 0..self.workloads.len() {
+            tick.tick().await;
+            let all = self.clone();
+            starting.spawn(async move { all.start(number).await });
+        }
+        starting.join_all().await;
+    }
+
+    /// Returns when the new sidecar has reported that it is healthy.
+    async fn start(&self, number: usize) -> WorkloadId {
+        let workload = &self.workloads[number];
+        let sidecar = Arc::new(SimulatedSidecar::start(workload, self.metrics.clone()).await);
+        sidecar.wait_attached(None).await;
+        self.running.lock().unwrap().insert(number, sidecar.clone());
+        sidecar.client.report_health(&workload.serves, Health::Healthy);
+        sidecar.client.workload()
+    }
+
+    /// Replaces sidecars at a steady rate until `end` completes, and waits for those replacements.
+    /// The service that all use is left alone.
+    pub(super) async fn replace_during<T>(self: &Arc<Self>, end: impl Future<Output = T>) -> T {
+        let count = self.workloads.len();
+        let mut tick = interval(LIFETIME / u32::try_from(count).unwrap());
+        let (mut replacing, mut end) = (JoinSet::new(), std::pin::pin!(end));
+        let mut position = rand::random_range(0..count);
+        loop {
+            tokio::select! {
+                _ = tick.tick() => {
+                    // A large prime visits every sidecar before it repeats one.
+                    position = (position + 104_729) % (count - REPLICAS);
+                    replacing.spawn(self.clone().replace(REPLICAS + position));
+                }
+                result = &mut end => {
+                    timeout(5 * TIMEOUT, replacing.join_all()).await.expect("replacements attach");
+                    return result;
+                }
+            }
+        }
+    }
+
+    async fn replace(self: Arc<Self>, number: usize) {
+        let Some(old) = self.running.lock().unwrap().remove(&number) else { return };
+        let (removed, ()) =
+            tokio::join!(self.time_change(number, old.client.workload(), None), old.stop());
+        drop(old);
+        let new = self.start(number).await;
+        let added = self.time_change(number, new, Some(Health::Healthy)).await;
+        let mut delays = self.delays.lock().unwrap();
+        delays.add(removed);
+        delays.add(added);
+    }
+
+    /// Changes an endpoint of the service that all use. Returns the time until all see it.
+    pub(super) async fn change_common_service(&self, health: Health) -> Duration {
+        let server = self.running.lock().unwrap()[&0].clone();
+        server.client.report_health(&self.workloads[0].serves, health);
+        self.time_change(0, server.client.workload(), Some(health)).await
+    }
+
+    async fn time_change(
+        &self,
+        of: usize,
+        instance: WorkloadId,
+        health: Option<Health>,
+    ) -> Duration {
+        let service = &self.workloads[of].serves;
+        time(async {
+            for subscriber in self.sidecars(self.subscribers[service].iter().copied()) {
+                subscriber.wait_seen(service, instance, health).await;
+            }
+        })
+        .await
+    }
+
+    /// The time until every sidecar has two sessions without the `dead` gateway.
+    pub(super) async fn time_reattachment(&self, dead: NodeId) -> Duration {
+        time(async {
+            for sidecar in self.sidecars(0..self.workloads.len()) {
+                sidecar.wait_attached(Some(dead)).await;
+            }
+        })
+        .await
+    }
+
+    fn sidecars(&self, numbers: impl Iterator<Item = usize>) -> Vec<Arc<SimulatedSidecar>> {
+        let running = self.running.lock().unwrap();
+        numbers.filter_map(|number| running.get(&number).cloned()).collect()
+    }
+}
+
+async fn time(work: impl Future<Output = ()>) -> Duration {
+    let begun = Instant::now();
+    // Yielding between thousands of checks would add the scheduler's delay to each.
+    let _ = timeout(TIMEOUT, tokio::task::unconstrained(work)).await;
+    begun.elapsed()
+}
