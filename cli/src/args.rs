@@ -81,6 +81,10 @@ enum Command {
     Workloads(commands::workloads::Args),
     /// List, drain or remove the gateways of this cluster
     Gateways(commands::gateways::Args),
+    /// Move traffic away from a zone or cluster, or let it return
+    Evacuate(commands::evacuate::EvacuateArgs),
+    /// List current and recent evacuations
+    Evacuations(commands::evacuate::EvacuationListArgs),
     /// List the endpoints of a service, nearest first
     Resolve(commands::resolve::Args),
     /// Manage admin API credentials and their roles
@@ -146,6 +150,8 @@ impl CausewayCli {
             Command::Services(args) => args.run()?,
             Command::Workloads(args) => args.run()?,
             Command::Gateways(args) => args.run()?,
+            Command::Evacuate(args) => args.run()?,
+            Command::Evacuations(args) => args.run()?,
             Command::Resolve(args) => args.run()?,
             Command::Credential(command) => command.run()?,
             Command::Audit(args) => args.run()?,

@@ -52,6 +52,9 @@ fn table(status: &StatusResponse, now: SystemTime) -> String {
     summary.field("workloads", format!("{} ({} attached here)", status.workloads, status.attached));
     summary.field("services", format!("{} own, {} imported", status.services, status.imports));
     summary.field("links", list(&status.links.iter().map(link).collect::<Vec<_>>()));
+    for evacuation in &status.evacuations {
+        summary.field("evacuation", super::evacuate::summary(evacuation));
+    }
     summary.field("packets", packets(&status.packets));
     summary.field("dropped", dropped(&status.packets));
     summary.field("certificate", format!("until {}", relative(status.svid_expires_at, now)));
@@ -129,6 +132,7 @@ mod tests {
         };
         let dropped = [("bad-mac".to_owned(), 2), ("not-admitted".to_owned(), 9)].into();
         let status = StatusResponse {
+            evacuations: Vec::new(),
             cluster: "iad".into(),
             cluster_id: 7,
             trust_domain: "iad.mesh".into(),

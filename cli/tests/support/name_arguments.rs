@@ -51,6 +51,8 @@ pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("export", "to", existing("export orders.shop --to phx,phz", "phx")),
     ("unexport", "service", existing("unexport orders.shpo", "orders.shop")),
     ("unexport", "from", existing("unexport orders.shop --from phy", "phx")),
+    ("evacuate", "cluster", existing("evacuate --cluster phz", "phx")),
+    ("evacuate", "zone", existing("evacuate --zone AD-l", "AD-1")),
     ("get", "kind", existing("get servcie", "Service")),
     ("get", "name", existing("get service orders.shpo", "orders.shop")),
     ("delete", "kind", existing("delete exprot orders.shop", "Export")),

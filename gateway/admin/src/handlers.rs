@@ -8,6 +8,7 @@ mod certificate_authority;
 mod credentials;
 mod descriptions;
 mod documents;
+mod evacuations;
 mod exports;
 mod gateways;
 mod link_bench;
@@ -79,6 +80,10 @@ operations! {
     get "/v1/exports" => exports::list, "List exports";
     put "/v1/exports/{service}" => exports::put, "Export a service";
     delete "/v1/exports/{service}" => exports::delete, "Remove an export";
+    get "/v1/evacuations" => evacuations::list, "List current and recent evacuations";
+    post "/v1/evacuations" => evacuations::start, "Move traffic away from a zone or cluster";
+    delete "/v1/evacuations" => evacuations::undo, "Undo an evacuation";
+    get "/v1/evacuations/preview" => evacuations::show_preview, "Preview an evacuation";
     get "/v1/backup" => backup::download, "Download a file for `causeway restore`";
     get "/v1/ca" => certificate_authority::show, "Show the certificate authority";
     post "/v1/ca/rotate" => certificate_authority::rotate, "Start a root rotation";

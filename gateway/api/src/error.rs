@@ -20,7 +20,8 @@ pub struct ApiProblem {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiWarning {
     /// Stable code: `name-unknown`, `service-imported` (the service exists only in linked clusters)
-    /// or `protocol-differs` (the port is declared with another protocol).
+    /// or `protocol-differs` (the port is declared with another protocol). Evacuations have
+    /// `older-release`, `cluster-unwatched` and `statistics-incomplete`.
     pub reason: String,
     /// Location in the document or request, such as `spec.service`.
     pub path: String,

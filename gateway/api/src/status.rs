@@ -48,6 +48,9 @@ pub struct StatusResponse {
     pub imports: u64,
     /// Summary of each link.
     pub links: Vec<LinkSummary>,
+    /// The current evacuations, and those that were rolled back in the last hour.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub evacuations: Vec<crate::EvacuationInfo>,
     /// Packet counters.
     pub packets: PacketTotals,
     /// Expiry of this gateway's SVID, in Unix seconds.

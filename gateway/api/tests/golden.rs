@@ -170,6 +170,7 @@ fn a_service_in_detail() {
 #[test]
 fn status() {
     let status = StatusResponse {
+        evacuations: Vec::new(),
         cluster: "iad".into(),
         cluster_id: 9,
         trust_domain: "iad.mesh".into(),
@@ -403,13 +404,15 @@ fn links() {
 
 #[test]
 fn exports_checks_and_problems() {
-    golden(&ExportRequest { to: None }, &json!({"to": null}));
+    golden(&ExportRequest::default(), &json!({"to": null}));
     assert!(serde_json::from_value::<ExportRequest>(json!({})).unwrap().to.is_none());
     let export = ExportInfo {
         service: "payments.shop".into(),
         handle: "00000000000000ff".into(),
         to: vec!["phx".into()],
         not_linked: vec!["phx".into()],
+        selected: vec![],
+        held: false,
         warnings: vec![],
     };
     let mut expected = json!({

@@ -1,6 +1,7 @@
 //! Answers the questions of a linked gateway, which arrive on further streams of its connection.
 
 use crate::bench;
+use causeway_gateway_state::evacuation::report_to_peer;
 use causeway_gateway_state::telemetry::{export_stats, trace_linked_call};
 use causeway_gateway_state::token_bucket::DebtBucket;
 use causeway_gateway_state::{GatewayState, refusal};
@@ -36,7 +37,15 @@ async fn answer(
     let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
     let reply: LinkQuery = match reader.next::<LinkQuery>().await {
         Ok(Some(LinkQuery::AskStats(ask))) => {
-            export_stats(&state.telemetry, asker, ask.seconds).into()
+            let (telemetry, asker) = (state.telemetry.clone(), asker.clone());
+            let add_up = move || export_stats(&telemetry, &asker, ask.seconds);
+            for page in state.telemetry.link_threads.run(add_up).await {
+                if writer.send(&LinkQuery::from(page)).await.is_err() {
+                    return;
+                }
+            }
+            let _ = writer.finish();
+            return;
         }
         Ok(Some(LinkQuery::AskCall(call))) => {
             match trace_linked_call(&state.telemetry, &state.workloads, asker, &call) {
@@ -44,6 +53,7 @@ async fn answer(
                 Err(error) => error.into_refusal(0).into(),
             }
         }
+        Ok(Some(LinkQuery::AskEvacuation(ask))) => report_to_peer(state, asker, ask).await.into(),
         Ok(Some(LinkQuery::StartBench(_))) => {
             let receiving = bench::receive(state.clone(), connection.clone(), writer, reader);
             state.tasks.spawn("link bench", receiving);

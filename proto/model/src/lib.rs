@@ -11,7 +11,11 @@ mod attestor;
 mod bounded;
 pub mod capture;
 mod cluster;
+mod cluster_labels;
+mod cluster_selector;
 mod error;
+mod evacuation;
+pub mod federation;
 pub mod format;
 mod gateway_role;
 mod hash;
@@ -32,9 +36,9 @@ mod vip;
 pub use access::{
     AccessAction, AccessConditions, AccessHeaderName, AccessHostPattern, AccessList, AccessMode,
     AccessPolicy, AccessPort, AccessRule, AccessTarget, AccountPattern, CallerMatch, ClaimName,
-    DomainPattern, DryRunRefusal, GrpcPattern, IpNetwork, IssuerKeys, JwksUri, KeySet, MethodName,
-    NamePattern, OperationMatch, PathPattern, PolicyName, RequestPath, RequestPathError,
-    SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
+    ClusterSelection, DomainPattern, DryRunRefusal, GrpcPattern, IpNetwork, IssuerKeys, JwksUri,
+    KeySet, MethodName, NamePattern, OperationMatch, PathPattern, PolicyName, RequestPath,
+    RequestPathError, SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
 };
 pub use address::HostPort;
 pub use attestor::{
@@ -43,7 +47,10 @@ pub use attestor::{
 };
 pub use bounded::{BoundedU32, BoundedVec, OutOfBoundsError};
 pub use cluster::{ClusterFacts, GatewayFacts};
+pub use cluster_labels::ClusterLabels;
+pub use cluster_selector::ClusterSelector;
 pub use error::ParseError;
+pub use evacuation::{EvacuatedShare, EvacuatedShares, EvacuationScope};
 pub use format::Since;
 pub use gateway_role::GatewayRole;
 pub use hash::splitmix64;

@@ -2,8 +2,8 @@
 
 use crate::cid::Cid;
 use causeway_model::{
-    ClusterFacts, Epoch, Health, Locality, PortSet, Revision, Revocation, RouteName, ServiceHandle,
-    ServiceName, SpiffeId, TrustDomain, WorkloadId,
+    ClusterFacts, Epoch, EvacuatedShares, Health, Locality, PortSet, Revision, Revocation,
+    RouteName, ServiceHandle, ServiceName, Since, SpiffeId, TrustDomain, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;
@@ -51,6 +51,9 @@ pub struct Offer {
     pub stale_for: Option<u32>,
     /// Up to [`MAX_ENDPOINTS`] endpoints; empty until the service has been in use for a round trip.
     pub endpoints: Vec<EndpointView>,
+    /// The evacuations of the cluster and its zones.
+    #[serde(default, with = "Since::<4>")]
+    pub evacuated: EvacuatedShares,
 }
 
 /// Everything a sidecar needs to call a service: the offers of every cluster that has it, nearest

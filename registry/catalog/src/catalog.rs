@@ -1,18 +1,19 @@
 //! The state machine: its state and command dispatch.
 
 use crate::limits::{MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES, TOMBSTONE_SECS, truncate};
+use crate::link_map::LinkMap;
 use crate::persistent_map::PersistentMap;
 use crate::validation::check_actor;
 use crate::vip::VipTable;
 use crate::{
-    AuditEntry, CatalogEvent, ClusterState, Command, CommandBody, CommandRefusal, ExportRecord,
-    InviteId, InviteRecord, LinkRecord, RevocationRecord, RouteRecord, ServiceRecord, TokenId,
-    TokenKind, TokenRecord, TokenUser,
+    AuditEntry, CatalogEvent, ClusterState, Command, CommandBody, CommandRefusal, EvacuationRecord,
+    ExportRecord, ExportTo, FederationRecord, InviteId, InviteRecord, RevocationRecord,
+    RouteRecord, ServiceRecord, TokenId, TokenKind, TokenRecord, TokenUser,
 };
 use causeway_model::{
-    AccessPolicy, AccessTarget, Attestor, ClusterName, GatewayFacts, GatewayName, Label, NodeId,
-    PolicyName, Revision, RevokedSubject, RouteName, ServiceHandle, ServiceName, Since, SpiffeId,
-    Vip,
+    AccessPolicy, AccessTarget, Attestor, ClusterName, EvacuationScope, GatewayFacts, GatewayName,
+    Label, NodeId, PolicyName, Revision, RevokedSubject, RouteName, ServiceHandle, ServiceName,
+    Since, SpiffeId, Vip,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,7 +41,7 @@ pub struct Catalog {
     pub(crate) exports: PersistentMap<ServiceName, ExportRecord>,
     /// Reverse index of [`ExportRecord::handle`].
     pub(crate) by_handle: PersistentMap<ServiceHandle, ServiceName>,
-    pub(crate) links: PersistentMap<ClusterName, LinkRecord>,
+    pub(crate) links: LinkMap,
     pub(crate) tokens: PersistentMap<TokenId, TokenRecord>,
     pub(crate) invites: PersistentMap<InviteId, InviteRecord>,
     /// Revision of the last change to any trusted roots or revocations, local or linked.
@@ -75,6 +76,15 @@ pub struct Catalog {
     /// Human-readable gateway names.
     #[serde(with = "Since::<3>")]
     pub(crate) gateway_names: BTreeMap<NodeId, GatewayName>,
+    /// The federation that the cluster is in or was last in.
+    #[serde(with = "Since::<4>")]
+    pub(crate) federation: Option<Arc<FederationRecord>>,
+    /// The targets that exports had when the cluster joined a federation, until they are shared.
+    #[serde(with = "Since::<4>")]
+    pub(crate) held_targets: PersistentMap<ServiceName, ExportTo>,
+    /// Current and recent evacuations.
+    #[serde(with = "Since::<4>")]
+    pub(crate) evacuations: BTreeMap<EvacuationScope, EvacuationRecord>,
 }
 
 /// The result of a successful command.
@@ -190,6 +200,7 @@ impl Catalog {
             CommandBody::DeclarePorts(c) => self.declare_ports(context, c),
             CommandBody::RemoveService(c) => self.remove_service(&c.name),
             CommandBody::Export(c) => self.export(context, c),
+            CommandBody::ShareExports(c) => self.share_exports(context, c),
             CommandBody::Unexport(c) => self.unexport(context, c),
             CommandBody::CreateInvite(c) => self.create_invite(context, c),
             CommandBody::RevokeInvite(c) => self.revoke_invite(c.id),
@@ -200,6 +211,11 @@ impl Catalog {
             CommandBody::DropKeys(c) => self.drop_keys(c),
             CommandBody::DrainGateway(c) => self.drain_gateway(c),
             CommandBody::NameGateway(c) => self.name_gateway(c),
+            CommandBody::EnterFederation(c) => self.enter_federation(context, c),
+            CommandBody::RecordStatements(c) => self.record_statements(context, c),
+            CommandBody::RefuseMember(c) => self.refuse_member(context, c),
+            CommandBody::InviteMembers(c) => self.invite_members(context, c),
+            CommandBody::SetFederationMerge(c) => self.set_federation_merge(context, c),
             CommandBody::PauseLink(c) => self.pause_link(context, c),
             CommandBody::SetLinkPolicy(c) => self.set_link_policy(context, c),
             CommandBody::StageRoot(c) => self.stage_root(context, c),
@@ -219,6 +235,9 @@ impl Catalog {
             CommandBody::RemoveAttestor(c) => c.apply(self),
             CommandBody::AdmitWorkload(c) => self.admit_workload(context, c),
             CommandBody::DefineService(c) => self.define_service(context, c),
+            CommandBody::Evacuate(c) => self.evacuate(context, c),
+            CommandBody::AdvanceEvacuation(c) => self.advance_evacuation(c),
+            CommandBody::UndoEvacuation(c) => self.undo_evacuation(context, c),
         }
     }
 
@@ -265,6 +284,16 @@ impl Catalog {
         if !body.is_audited() && !refused_as_a_whole {
             return;
         }
+        self.push_audit(context, body.name(), &body.subject(), refused);
+    }
+
+    pub(crate) fn push_audit(
+        &mut self,
+        context: CommandContext<'_>,
+        command: &str,
+        subject: &str,
+        refused: Option<&CommandRefusal>,
+    ) {
         while self.audit.len() >= MAX_AUDIT_ENTRIES {
             self.audit.pop_front();
         }
@@ -272,8 +301,8 @@ impl Catalog {
             revision: context.revision,
             at: context.at,
             by: truncate(context.by, MAX_ACTOR_LEN).to_owned(),
-            command: body.name().to_owned(),
-            subject: truncate(&body.subject(), 256).to_owned(),
+            command: command.to_owned(),
+            subject: truncate(subject, 256).to_owned(),
             refused: refused.cloned(),
         }));
     }

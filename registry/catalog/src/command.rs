@@ -4,6 +4,8 @@ mod attestor;
 mod cluster;
 mod conditional;
 pub(crate) mod documents;
+mod evacuation;
+pub(crate) mod federation;
 mod link;
 mod service;
 mod token;
@@ -16,19 +18,26 @@ pub use cluster::{
     UpdateGateway,
 };
 pub use conditional::{ChangeAll, ChangeIf, LinkPrecondition, Precondition};
+pub use evacuation::{
+    AdvanceEvacuation, ErrorBaseline, Evacuate, ServiceBaseline, UndoCause, UndoEvacuation,
+};
 pub use link::{
     CreateInvite, EstablishLink, MergeRule, PauseLink, RemoveLink, RevokeInvite, SetLinkPolicy,
     UpdateLinkPeer,
 };
-pub use service::{DeclarePorts, DefineService, Export, ExportTo, RemoveService, Unexport};
+pub use service::{
+    DeclarePorts, DefineService, Export, ExportTo, RemoveService, ShareExports, Unexport,
+};
 pub use token::{
     CreateToken, OperatorRole, RevokeToken, ServiceDeclaration, TokenKind, TokenUser, UseToken,
 };
 pub use trust::{ActivateRoot, ConfirmRoots, DropRoot, Reinstate, Revoke, StageRoot};
 pub use vip::AllocateVips;
 
+use causeway_model::federation::StatementBody;
 use causeway_model::{PortSet, Protocol, Route, format};
 use documents::*;
+use federation::*;
 use serde::{Deserialize, Serialize};
 
 /// A log entry: an operation with its actor and time.
@@ -155,6 +164,24 @@ bodies! {
     ChangeAll = 38, "change-all";
     /// Sets a gateway's human-readable name.
     NameGateway = 39, "name-gateway";
+    /// Creates a federation or starts to join one.
+    EnterFederation = 40, "enter-federation";
+    /// Adds statements to the federation's roster.
+    RecordStatements = 41, "record-statements";
+    /// Refuses or accepts a member of the federation.
+    RefuseMember = 42, "refuse-member";
+    /// Creates an invitation to the federation.
+    InviteMembers = 43, "invite-members";
+    /// Sets the merge rule of the federation's links.
+    SetFederationMerge = 44, "set-federation-merge";
+    /// Moves traffic away from a zone or cluster.
+    Evacuate = 40, "evacuate";
+    /// Takes a step of an evacuation's ramp.
+    AdvanceEvacuation = 41, "advance-evacuation";
+    /// Lets evacuated traffic return.
+    UndoEvacuation = 42, "undo-evacuation";
+    /// Lets held exports reach the federation.
+    ShareExports = 43, "share-exports";
 }
 
 macro_rules! changes {
@@ -309,7 +336,13 @@ impl CommandBody {
     /// Whether a successful command gets its own audit entry. A batch is audited change by change
     /// instead.
     pub fn is_audited(&self) -> bool {
-        !matches!(self, Self::AllocateVips(_) | Self::ChangeAll(_))
+        !matches!(
+            self,
+            Self::AllocateVips(_)
+                | Self::RecordStatements(_)
+                | Self::AdvanceEvacuation(_)
+                | Self::ChangeAll(_)
+        )
     }
 
     /// The command's subject in the audit log.
@@ -325,6 +358,7 @@ impl CommandBody {
             Self::DeclarePorts(c) => format!("{} {}", c.service, c.ports),
             Self::RemoveService(c) => c.name.to_string(),
             Self::Export(c) => format!("{} to {}", c.service, c.to),
+            Self::ShareExports(c) => c.to_string(),
             Self::Unexport(c) => c.service.to_string(),
             Self::CreateInvite(c) => c.id.to_string(),
             Self::RevokeInvite(c) => c.id.to_string(),
@@ -333,6 +367,16 @@ impl CommandBody {
             Self::RemoveLink(c) => c.cluster.to_string(),
             Self::RotateKeys(c) => c.to_string(),
             Self::DropKeys(c) => c.to_string(),
+            Self::EnterFederation(c) => match &c.founding.content.body {
+                StatementBody::Found { name, .. } => name.to_string(),
+                _ => String::new(),
+            },
+            Self::RecordStatements(c) => format!("{} statements", c.statements.len()),
+            Self::RefuseMember(c) => {
+                format!("{}: {}", c.cluster, if c.refused { "refuse" } else { "accept" })
+            }
+            Self::InviteMembers(c) => format!("{} for {} clusters", c.invite.id, c.terms.uses),
+            Self::SetFederationMerge(_) => "federation".to_owned(),
             Self::NameGateway(c) => format!("{}: {}", c.node, c.name),
             Self::DrainGateway(c) => {
                 format!("{}: {}", c.node, if c.draining { "drain" } else { "serve" })
@@ -356,6 +400,9 @@ impl CommandBody {
             Self::RemoveAccessPolicy(c) => c.name.to_string(),
             Self::SetRoute(c) => c.name.to_string(),
             Self::RemoveRoute(c) => c.name.to_string(),
+            Self::Evacuate(c) => c.to_string(),
+            Self::AdvanceEvacuation(c) => c.scope.to_string(),
+            Self::UndoEvacuation(c) => c.to_string(),
             Self::SetAttestor(c) => c.name.to_string(),
             Self::RemoveAttestor(c) => c.name.to_string(),
             Self::AdmitWorkload(c) => format!("{} by attestor {}", c.identity, c.attestor),

@@ -20,13 +20,16 @@ mod command_support;
 mod document_kinds;
 mod event;
 mod event_log;
+mod export_scope;
 mod id;
 mod limits;
+mod link_map;
 mod persistent_map;
 mod query;
 mod rebase;
 mod record;
 mod refusal;
+mod roster;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -36,14 +39,16 @@ mod vip;
 pub use apply::CatalogDocument;
 pub use catalog::{AppliedCommand, Catalog, CommandOutcome};
 pub use command::documents::*;
+pub use command::federation::*;
 pub use command::{
-    ActivateRoot, AddGateway, AdmitWorkload, AllocateVips, ChangeAll, ChangeIf, Command,
-    CommandBody, ConfirmRoots, CreateInvite, CreateToken, DeclarePorts, DefineService,
-    DrainGateway, DropKeys, DropRoot, EstablishLink, Export, ExportTo, InitCluster,
-    LinkPrecondition, MergeRule, NameGateway, OperatorRole, PauseLink, Precondition, Reinstate,
-    RemoveGateway, RemoveLink, RemoveService, ResourceChange, Revoke, RevokeInvite, RevokeToken,
-    RotateKeys, ServiceDeclaration, SetLinkPolicy, StageRoot, TokenKind, TokenUser, Unexport,
-    UpdateGateway, UpdateLinkPeer, UseToken,
+    ActivateRoot, AddGateway, AdmitWorkload, AdvanceEvacuation, AllocateVips, ChangeAll, ChangeIf,
+    Command, CommandBody, ConfirmRoots, CreateInvite, CreateToken, DeclarePorts, DefineService,
+    DrainGateway, DropKeys, DropRoot, ErrorBaseline, EstablishLink, Evacuate, Export, ExportTo,
+    InitCluster, LinkPrecondition, MergeRule, NameGateway, OperatorRole, PauseLink, Precondition,
+    Reinstate, RemoveGateway, RemoveLink, RemoveService, ResourceChange, Revoke, RevokeInvite,
+    RevokeToken, RotateKeys, ServiceBaseline, ServiceDeclaration, SetLinkPolicy, ShareExports,
+    StageRoot, TokenKind, TokenUser, UndoCause, UndoEvacuation, Unexport, UpdateGateway,
+    UpdateLinkPeer, UseToken,
 };
 pub use command_support::{CommandSupport, SupportVerdict};
 pub use event::CatalogEvent;
@@ -54,8 +59,13 @@ pub use limits::{
     MAX_VIP_BATCH, MAX_VIPS, TOMBSTONE_SECS,
 };
 pub use record::{
-    AuditEntry, CaState, ClusterState, ExportRecord, InviteRecord, InviteState, LinkRecord,
-    RevocationRecord, RouteRecord, ServiceRecord, StagedCa, TokenRecord,
+    AuditEntry, CaState, ClusterState, EvacuationRecord, ExportRecord, FederationRecord,
+    InviteRecord, InviteState, LinkRecord, MemberStanding, RevocationRecord, RouteRecord,
+    ServiceRecord, StagedCa, TokenRecord,
 };
 pub use refusal::CommandRefusal;
+pub use roster::{
+    FederationMember, MemberChange, MemberDeparture, Roster, StatementError, StatementLog,
+    StatementSource,
+};
 pub use secret::{LinkKey, ProbeKey, StoredCidKey, TokenVerifier};

@@ -2,6 +2,8 @@
 
 mod audit;
 mod cluster;
+mod evacuation;
+mod federation;
 mod link;
 mod route;
 mod service;
@@ -10,6 +12,8 @@ mod trust;
 
 pub use audit::AuditEntry;
 pub use cluster::{CaState, ClusterState, StagedCa};
+pub use evacuation::EvacuationRecord;
+pub use federation::{FederationRecord, MemberStanding};
 pub use link::{InviteRecord, InviteState, LinkRecord};
 pub use route::RouteRecord;
 pub use service::{ExportRecord, ServiceRecord};

@@ -4,6 +4,7 @@ mod access;
 mod attestors;
 mod bounds;
 mod commands;
+mod evacuations;
 mod fixture;
 mod random;
 mod refusals;

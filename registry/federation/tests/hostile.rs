@@ -344,6 +344,7 @@ fn told(cluster: &ClusterFacts, healthy: u32, port: &str) -> Offer {
         total: healthy,
         stale_for: None,
         endpoints: Vec::new(),
+        evacuated: Default::default(),
     }
 }
 

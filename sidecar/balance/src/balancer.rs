@@ -64,6 +64,8 @@ pub struct Balancer<K> {
     settings: BalancerSettings,
     endpoints: BTreeMap<K, EndpointStats>,
     spillover: Spillover,
+    /// The same for calls that avoid endpoints, by the number of evacuations that they follow.
+    evacuation_spillovers: BTreeMap<u8, Spillover>,
     pruned_at: Option<Instant>,
 }
 
@@ -75,6 +77,7 @@ impl<K: Copy + Ord> Balancer<K> {
             settings,
             endpoints: BTreeMap::new(),
             spillover: Spillover::new(&settings, jitter),
+            evacuation_spillovers: BTreeMap::new(),
             pruned_at: None,
         }
     }
@@ -94,6 +97,36 @@ impl<K: Copy + Ord> Balancer<K> {
             return Some(choice);
         }
         self.choose_weighted(candidates, now, random)
+    }
+
+    /// Like [`choose`](Self::choose), for a call whose `candidates` lack the endpoints of a number
+    /// of `evacuations`. During a ramp, such calls alternate with others, which must neither see a
+    /// tier fail nor make up for the calls that an endpoint has missed.
+    pub fn choose_evacuated(
+        &mut self,
+        evacuations: u8,
+        candidates: &[EndpointCandidate<K>],
+        now: Instant,
+        random: [f64; 3],
+    ) -> Option<BalancerChoice<K>> {
+        if evacuations == 0 {
+            return self.choose(candidates, now, random);
+        }
+        let own = self.evacuation_spillovers.remove(&evacuations);
+        let own = own.unwrap_or_else(|| self.spillover.reset());
+        let usual = std::mem::replace(&mut self.spillover, own);
+        let choice = self.choose(candidates, now, random);
+        let own = std::mem::replace(&mut self.spillover, usual);
+        self.evacuation_spillovers.insert(evacuations, own);
+        let tier = choice?.tier;
+        let shared = candidates.iter().filter(|one| one.tier == tier && one.healthy);
+        let weight: f64 = shared.map(|one| f64::from(one.weight)).sum();
+        for (key, endpoint) in &mut self.endpoints {
+            if candidates.iter().all(|one| one.key != *key) {
+                endpoint.served += 1.0 / weight.max(1.0);
+            }
+        }
+        choice
     }
 
     fn choose_weighted(

@@ -75,6 +75,11 @@ impl Spillover {
         }
     }
 
+    /// The initial state with the same settings.
+    pub(crate) fn reset(&self) -> Self {
+        Self { entries: BTreeMap::new(), last: None, ..*self }
+    }
+
     /// Updates and returns the shares of `tiers`, which are ordered nearest first. The shares sum
     /// to 1, or are all 0 if no tier has capacity.
     pub fn step(&mut self, tiers: &[TierLoad], now: Instant) -> Vec<f64> {

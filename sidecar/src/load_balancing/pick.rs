@@ -49,13 +49,14 @@ pub(crate) struct EndpointPick {
 }
 
 impl EndpointPick {
-    /// Picks among `candidates`.
+    /// Picks among `candidates`, which a number of `evacuations` have reduced.
     pub(crate) fn new(
         balancer: &Arc<PortBalancer>,
         candidates: &[EndpointCandidate<PeerTarget>],
+        evacuations: u8,
         counting: ByteCounting,
     ) -> Option<Self> {
-        let choice = balancer.choose(candidates)?;
+        let choice = balancer.choose(candidates, evacuations)?;
         let timed = counting == ByteCounting::Live;
         let (responded, closed_early, failed) = Default::default();
         let (balancer, began, first_byte_sent) =

@@ -116,10 +116,11 @@ impl PortBalancer {
     pub(super) fn choose(
         &self,
         candidates: &[EndpointCandidate<PeerTarget>],
+        evacuations: u8,
     ) -> Option<BalancerChoice<PeerTarget>> {
         let random = [rand::random(), rand::random(), rand::random()];
         let mut balancer = self.balancer.lock();
-        let choice = balancer.choose(candidates, Instant::now(), random)?;
+        let choice = balancer.choose_evacuated(evacuations, candidates, Instant::now(), random)?;
         let ejected = balancer.ejected();
         drop(balancer);
         self.counts.set_ejected(ejected);

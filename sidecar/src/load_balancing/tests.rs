@@ -39,7 +39,7 @@ fn line(balances: &LoadBalancers, port: u16, targets: &[PeerTarget]) -> Arc<Port
         tried: false,
     };
     let candidates: Vec<_> = targets.iter().map(candidate).collect();
-    drop(EndpointPick::new(&line, &candidates, ByteCounting::Live).unwrap());
+    drop(EndpointPick::new(&line, &candidates, 0, ByteCounting::Live).unwrap());
     line
 }
 

@@ -101,6 +101,7 @@ fn view(service: &str, offers: &[&str]) -> ServiceView {
         total: 1,
         stale_for: None,
         endpoints: Vec::new(),
+        evacuated: Default::default(),
     };
     ServiceView { name: service.parse().unwrap(), offers: (1..).zip(offers).map(offer).collect() }
 }

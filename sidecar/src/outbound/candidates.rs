@@ -6,7 +6,7 @@
 
 use crate::peer::PeerTarget;
 use causeway_balance::LocalityTier;
-use causeway_model::{ClusterId, Health, Locality, PortKey, WorkloadId};
+use causeway_model::{ClusterId, EvacuatedShares, Health, Locality, PortKey, WorkloadId};
 use causeway_transport::OverlayDestination;
 use causeway_wire::addresses::BalancingRules;
 use causeway_wire::cid::rendezvous;
@@ -30,6 +30,8 @@ pub(crate) struct OfferCandidate<'a> {
     pub(crate) tier: LocalityTier,
     /// Whether its cluster reports it as healthy.
     pub(crate) healthy: bool,
+    /// See [`EvacuatedShares::avoidance`].
+    pub(crate) avoidance: u8,
 }
 
 /// Selects this sidecar's subset of endpoints.
@@ -53,13 +55,21 @@ impl CandidateSelector {
         port: PortKey,
         path: impl Fn(ClusterId) -> u8,
     ) -> Vec<OfferCandidate<'a>> {
-        self.candidates_under(BalancingRules::default(), view, port, path)
+        self.candidates_under(
+            BalancingRules::default(),
+            EvacuatedShares::LAST_DRAW,
+            view,
+            port,
+            path,
+        )
     }
 
-    /// Like [`Self::candidates`], under the platform's `rules`.
+    /// Like [`Self::candidates`], under the platform's `rules`, for a call with the evacuation
+    /// `draw`. The endpoints that it avoids come last, and take no place in the others' subset.
     pub(crate) fn candidates_under<'a>(
         &self,
         rules: BalancingRules,
+        draw: u8,
         view: &'a ServiceView,
         port: PortKey,
         path: impl Fn(ClusterId) -> u8,
@@ -67,8 +77,9 @@ impl CandidateSelector {
         let serves =
             |offer: &&Offer| offer.ports.protocol(port).is_some() && !offer.identities.is_empty();
         let all = view.offers.iter().filter(serves);
-        let mut found: Vec<OfferCandidate<'a>> =
-            all.flat_map(|offer| self.offer_candidates(offer, path(offer.cluster.id))).collect();
+        let mut found: Vec<OfferCandidate<'a>> = all
+            .flat_map(|offer| self.offer_candidates(offer, path(offer.cluster.id), draw))
+            .collect();
         if rules.ignores_zones {
             let local = found.iter_mut().filter(|candidate| candidate.offer.handle.is_none());
             local.for_each(|candidate| (candidate.tier.distance, candidate.tier.path) = (0, 0));
@@ -79,10 +90,13 @@ impl CandidateSelector {
             return found;
         }
         found.sort_by_key(|candidate| {
-            (candidate.tier, !candidate.healthy, std::cmp::Reverse(self.rank(candidate.target)))
+            let rank = std::cmp::Reverse(self.rank(candidate.target));
+            (candidate.avoidance, candidate.tier, !candidate.healthy, rank)
         });
         let mut kept = Vec::with_capacity(found.len());
-        for tier in found.chunk_by(|one, next| one.tier == next.tier) {
+        for tier in
+            found.chunk_by(|one, next| one.tier == next.tier && one.avoidance == next.avoidance)
+        {
             let healthy = tier.iter().take_while(|candidate| candidate.healthy).count();
             let (available, unhealthy) = tier.split_at(healthy);
             let subset_size = healthy.min(most);
@@ -120,12 +134,16 @@ impl CandidateSelector {
         &self,
         offer: &'a Offer,
         path: u8,
+        draw: u8,
     ) -> impl Iterator<Item = OfferCandidate<'a>> {
         let cluster = offer.cluster.id;
         let tier = move |locality: &Locality| LocalityTier {
             stale: offer.stale_for.is_some(),
             ..LocalityTier::new(&self.locality, locality, path)
         };
+        let whole = u8::from(offer.evacuated.avoids(None, draw));
+        let avoidance =
+            move |one: &EndpointView| offer.evacuated.avoidance(&one.locality.zone, draw);
         let known = !offer.endpoints.is_empty();
         let all = offer.healthy.saturating_mul(DEFAULT_WEIGHT);
         let any = offer.handle.filter(|_| offer.healthy > 0).map(|handle| OfferCandidate {
@@ -135,6 +153,8 @@ impl CandidateSelector {
             weight: if known { 1 } else { u16::try_from(all).unwrap_or(u16::MAX) },
             tier: LocalityTier { last_resort: known, ..tier(&offer.cluster.locality) },
             healthy: true,
+            // the gateway may pick any of its endpoints
+            avoidance: offer.endpoints.iter().map(avoidance).fold(whole, u8::max),
         });
         let not_draining =
             offer.endpoints.iter().filter(|endpoint| endpoint.health != Health::Draining);
@@ -145,6 +165,7 @@ impl CandidateSelector {
             weight: endpoint.weight.max(1),
             tier: tier(&endpoint.locality),
             healthy: endpoint.health == Health::Healthy,
+            avoidance: avoidance(endpoint),
         });
         endpoints.chain(any)
     }

@@ -12,7 +12,7 @@ use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
 use crate::routing::OutboundRoute;
 use causeway_balance::{LocalityTier, TrafficClass};
 use causeway_control::BalancingWatch;
-use causeway_model::{ClusterId, Protocol};
+use causeway_model::{ClusterId, EvacuatedShares, Protocol};
 use causeway_policy::route::weighted_rendezvous;
 use causeway_wire::addresses::BalancingRules;
 use causeway_wire::view::ServiceView;
@@ -63,6 +63,30 @@ fn previous_endpoint(
     (found.healthy && found.reachable && !found.tried).then_some(*found)
 }
 
+/// How many of the first candidates a call may use. It only gets evacuated ones if no other works.
+fn count_least_avoided(
+    found: &[PooledCandidate<'_>],
+    offered: &[BalancerCandidate],
+    balancer: &PortBalancer,
+) -> usize {
+    if found.last().is_none_or(|(last, _)| last.avoidance == 0) {
+        return found.len();
+    }
+    let works = |one: &BalancerCandidate| {
+        let is_known = !one.tier.stale && !one.tier.last_resort;
+        is_known && one.healthy && one.reachable && !one.tried && balancer.may_connect(one.key)
+    };
+    let first = offered.iter().position(works).and_then(|at| found.get(at));
+    let least = first.map_or(u8::MAX, |(first, _)| first.avoidance);
+    found.partition_point(|(one, _)| one.avoidance <= least)
+}
+
+/// How many evacuations a call with `draw` follows.
+fn count_evacuations(view: &ServiceView, draw: u8) -> u8 {
+    let followed = view.offers.iter().flat_map(|offer| offer.evacuated.followed(draw));
+    u8::try_from(followed.count()).unwrap_or(u8::MAX)
+}
+
 /// Decides which endpoint of a service gets a stream, or why there is none.
 pub(super) struct EndpointPicker {
     pool: PeerPool,
@@ -109,9 +133,10 @@ impl EndpointPicker {
         view: &'a ServiceView,
         route: &OutboundRoute,
         rules: BalancingRules,
+        draw: u8,
     ) -> Vec<OfferCandidate<'a>> {
         let path = |cluster| self.balancers.path_class(cluster);
-        self.selector.candidates_under(rules, view, route.port, path)
+        self.selector.candidates_under(rules, draw, view, route.port, path)
     }
 
     /// The endpoints that may be dialed, nearest first.
@@ -120,7 +145,8 @@ impl EndpointPicker {
         view: &'a ServiceView,
         route: &OutboundRoute,
     ) -> Vec<OfferCandidate<'a>> {
-        let mut found = self.candidates(view, route, self.balancing_rules(route));
+        let mut found =
+            self.candidates(view, route, self.balancing_rules(route), EvacuatedShares::LAST_DRAW);
         let balancer = self.balancer(route);
         found.retain(|candidate| {
             candidate.healthy
@@ -158,6 +184,25 @@ impl EndpointPicker {
         next
     }
 
+    /// The [draw](EvacuatedShares) of an attempt. Calls with affinity keep theirs, so that they
+    /// move only once. An authenticated connection and a last attempt follow no evacuation.
+    fn evacuation_draw(
+        &self,
+        view: &ServiceView,
+        round: &AttemptRound,
+        session: Option<u64>,
+        rules: BalancingRules,
+    ) -> u8 {
+        if view.offers.iter().all(|offer| offer.evacuated.is_empty())
+            || round.pinned.is_some()
+            || round.started >= self.balancers.config.attempts.max(2)
+        {
+            return u8::MAX;
+        }
+        let client = (rules.affinity_seconds > 0).then_some(self.selector.instance.0);
+        EvacuatedShares::stable_draw(session.or(client).unwrap_or_else(rand::random))
+    }
+
     /// Selects an untried endpoint, honoring `session` affinity, and preconnects to equally near
     /// ones. Records the pick in `access`.
     fn select_endpoint(
@@ -172,7 +217,8 @@ impl EndpointPicker {
         let view = route.view.borrow().clone()?;
         self.balancers.measure(|| self.pool.peers());
         let rules = self.balancing_rules(route);
-        let found = self.candidates(&view, route, rules);
+        let draw = self.evacuation_draw(&view, round, session, rules);
+        let found = self.candidates(&view, route, rules, draw);
         let class = balancer.class();
         let mut found = self.pool.with_connections(found, class);
         let has_gateway = self.balancers.has_gateway();
@@ -188,15 +234,19 @@ impl EndpointPicker {
             connected: peer.is_some(),
             tried: tried.contains(&candidate.target),
         };
-        let offered: Vec<_> = found.iter().map(offer).collect();
-        let bound = session.and_then(|session| session_endpoint(session, &offered, balancer));
+        let all: Vec<_> = found.iter().map(offer).collect();
+        let kept = count_least_avoided(&found, &all, balancer);
+        let evacuations = if kept < all.len() { count_evacuations(&view, draw) } else { 0 };
+        let (found, offered) = (&found[..kept], &all[..kept]);
+        let bound = session.and_then(|session| session_endpoint(session, offered, balancer));
         let affinity = Duration::from_secs(rules.affinity_seconds.into());
         let has_affinity = !affinity.is_zero() && session.is_none();
         let previous = round.pinned.or_else(|| has_affinity.then(|| balancer.affinity())?);
-        let bound = previous_endpoint(previous, &offered, balancer).or(bound);
+        let bound = previous_endpoint(previous, offered, balancer).or(bound);
         let pick = EndpointPick::new(
             balancer,
-            bound.as_ref().map_or(&offered[..], std::slice::from_ref),
+            bound.as_ref().map_or(offered, std::slice::from_ref),
+            evacuations,
             counting,
         )?;
         let choice = pick.choice();
@@ -209,7 +259,7 @@ impl EndpointPicker {
                 && !candidate.tried
                 && candidate.key != choice.key
         };
-        let is_only_choice = !offered.iter().any(is_alternative);
+        let is_only_choice = !all.iter().any(is_alternative);
         let (chosen, peer) = found.iter().find(|(candidate, _)| candidate.target == choice.key)?;
         let protocol = chosen.offer.ports.protocol(route.port).unwrap_or_default();
         let peer_access = match peer {
@@ -217,7 +267,7 @@ impl EndpointPicker {
                 if class == TrafficClass::Bulk && has_gateway && !self.pool.has(choice.key, class) {
                     self.pool.warm(DialPlan::new(chosen, &route.service), class);
                 }
-                self.warm(&found, choice.tier, balancer, route);
+                self.warm(found, choice.tier, balancer, route);
                 PeerAccess::Connected(Arc::clone(peer))
             }
             None => PeerAccess::Dial(DialPlan::new(chosen, &route.service), class),

@@ -88,6 +88,7 @@ mod tests {
             total: 1,
             stale_for: None,
             endpoints: Vec::new(),
+            evacuated: Default::default(),
         };
         let offers = (1..).zip(clusters).map(offer).collect();
         Some(Arc::new(ServiceView { name: "pay.shop".parse().unwrap(), offers }))

@@ -3,7 +3,9 @@
 use axum::http::Method;
 
 /// Request prefixes and their descriptions. `{}` is replaced by the rest of the path.
-const DESCRIPTIONS: [(&str, &str); 26] = [
+const DESCRIPTIONS: [(&str, &str); 28] = [
+    ("POST /v1/evacuations", "starting an evacuation"),
+    ("DELETE /v1/evacuations", "undoing an evacuation"),
     ("GET /v1/backup", "taking a backup"),
     ("POST /v1/tokens", "creating a token"),
     ("DELETE /v1/tokens/", "revoking token {}"),

@@ -41,6 +41,7 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusRespon
         services: catalog.services().len() as u64,
         imports: imports as u64,
         links: catalog.links().map(|link| link_summary(&state, link)).collect(),
+        evacuations: super::evacuations::current(&state),
         packets: packets(&state.forwarder.totals()),
         svid_expires_at: unix_secs(node.svid().current().not_after()),
     })

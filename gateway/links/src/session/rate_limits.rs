@@ -64,7 +64,7 @@ impl LinkRateLimits {
     /// Charges for `message`. Returns whether the next message must wait.
     pub(super) fn charge(&mut self, now: Instant, message: &LinkMessage) -> bool {
         let (bucket, cost) = match message {
-            LinkMessage::Facts(_) => (&mut self.facts, 1),
+            LinkMessage::Facts(_) | LinkMessage::Evacuations(_) => (&mut self.facts, 1),
             LinkMessage::UseServices(uses) => {
                 (&mut self.demand, units(uses.handles.len(), DEMAND_PER_UNIT))
             }
@@ -78,6 +78,12 @@ impl LinkRateLimits {
                 let hops = received.paths.iter().map(|path| path.clusters.len()).sum();
                 (&mut self.health, units(hops, HOPS_PER_UNIT))
             }
+            LinkMessage::MemberRoutes(_) => (&mut self.routes, 1),
+            // It can make this side announce all its statements.
+            LinkMessage::StatementDigest(_) => (&mut self.facts, 10),
+            LinkMessage::Statements(batch) => (&mut self.demand, units(batch.statements.len(), 1)),
+            LinkMessage::WantStatements(want) => (&mut self.demand, units(want.ids.len(), 1)),
+            LinkMessage::HaveStatements(have) => (&mut self.updates, units(have.ids.len(), 1)),
             LinkMessage::PairReports(received) => {
                 (&mut self.health, units(received.reports.len(), REPORTS_PER_UNIT))
             }
@@ -95,6 +101,7 @@ impl LinkRateLimits {
             | LinkMessage::Endpoints(_)
             | LinkMessage::Hello(_)
             | LinkMessage::Pair(_)
+            | LinkMessage::JoinFederation(_)
             | LinkMessage::Paired(_)
             | LinkMessage::Refused(_)
             | LinkMessage::FactsTaken(_)

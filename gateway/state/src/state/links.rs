@@ -4,12 +4,13 @@ use super::demand::RemoteDemand;
 use super::descriptions::DescriptionStore;
 use super::{ChangeFeed, ClusterReplica, DescriptionMap, StateChange};
 use crate::link_health::{LinkMonitor, PairReportBus};
+use crate::statement_inbox::StatementInbox;
 use crate::token_bucket::DebtBucket;
 use causeway_catalog::{Catalog, LinkRecord};
 use causeway_federation::{
     EndpointCache, Exporter, ImportChange, ImportRules, PeerImports, RefusedOffer,
 };
-use causeway_model::{ClusterId, Epoch, NodeId, ServiceName};
+use causeway_model::{ClusterId, Epoch, EvacuatedShares, NodeId, Revision, ServiceName};
 use causeway_wire::link::{Descriptions, UseServices};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,6 +41,8 @@ pub struct LinkTable {
     pub demand: Arc<RemoteDemand>,
     /// Link health reports for the other gateways of this cluster.
     pub pair_reports: PairReportBus,
+    /// Statements of the federation that are not in the registry yet.
+    pub statements: StatementInbox,
 }
 
 impl LinkTable {
@@ -49,6 +52,7 @@ impl LinkTable {
             descriptions: Mutex::default(),
             demand: Arc::new(RemoteDemand::new(changes.clone())),
             pair_reports: PairReportBus::default(),
+            statements: StatementInbox::default(),
             replica,
             changes,
         }
@@ -96,6 +100,26 @@ impl LinkTable {
         drop(peers);
         self.changes.notify_services(services);
         Some(result)
+    }
+
+    /// Replaces the evacuations of `cluster`, unless the known ones are newer. `version` has the
+    /// revision that created the link, and that of the peer's registry.
+    pub fn set_evacuated(
+        &self,
+        cluster: ClusterId,
+        version: Option<(Revision, Revision)>,
+        shares: EvacuatedShares,
+    ) {
+        self.update_imports(cluster, |peer| {
+            let mut change = ImportChange::default();
+            if version.is_none() || version > peer.evacuated_version {
+                if peer.evacuated != shares {
+                    change.changed.extend(peer.imports.imports().map(|import| import.name()));
+                }
+                (peer.evacuated, peer.evacuated_version) = (shares, version);
+            }
+            ((), change)
+        });
     }
 
     /// Whether sidecars may still be reconnecting after a restart. Until then, what `cluster`
@@ -187,6 +211,8 @@ impl LinkTable {
             exporter: Exporter::new(Epoch(self.replica.node.incarnation())),
             sessions: BTreeMap::new(),
             linked_at_startup,
+            evacuated: EvacuatedShares::default(),
+            evacuated_version: None,
             clock_skew: None,
             release: None,
             refused: RefusedOffers::default(),
@@ -213,6 +239,9 @@ pub struct LinkedCluster {
     pub imports: PeerImports,
     /// The endpoints of those in use here.
     pub endpoints: EndpointCache,
+    /// Its own evacuations.
+    pub evacuated: EvacuatedShares,
+    evacuated_version: Option<(Revision, Revision)>,
     /// The services offered to it.
     pub exporter: Exporter,
     /// Number of open control connections to each of its gateways.

@@ -3,6 +3,7 @@
 //! endpoints.
 
 mod candidate_cache;
+mod evacuated_subset;
 mod platform_answers;
 mod platform_rules;
 mod scan;
@@ -17,7 +18,8 @@ use causeway_federation::{
     MergedOffers, PeerImports, PeerOffer, SkippedExport, merge_by_link_order,
 };
 use causeway_model::{
-    ClusterFacts, ClusterName, Health, Locality, ServiceHandle, ServiceName, WorkloadId,
+    ClusterFacts, ClusterName, EvacuatedShares, Health, Locality, ServiceHandle, ServiceName,
+    WorkloadId,
 };
 use causeway_presence::{PresenceTracker, WorkloadRow};
 use causeway_wire::addresses::BalancingRules;
@@ -25,6 +27,7 @@ use causeway_wire::cid::rendezvous;
 use causeway_wire::link::MAX_LINK_ENDPOINTS;
 use causeway_wire::view::{EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, Offer};
 use causeway_wire::{Cid, CidKeys};
+use evacuated_subset::evacuated_subset;
 use platform_rules::PlatformRules;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,7 +156,8 @@ impl ServiceViews {
     ) -> MergedOffers {
         let local = self.local_offer(catalog, sources.presence, keys, name, requester, rules);
         let shared = catalog.links().filter(|link| !link.paused && !link.peer_paused);
-        let peers = shared.filter_map(|link| peer_offer(sources.peers, link, name, requester));
+        let peers =
+            shared.filter_map(|link| peer_offer(catalog, sources.peers, link, name, requester));
         merge_by_link_order(name, self.replica.node.cluster(), local, peers, requester.locality)
     }
 
@@ -168,9 +172,12 @@ impl ServiceViews {
     ) -> Option<Offer> {
         let service = catalog.service(name)?;
         let (healthy, total) = presence.counts(name);
+        let stays = rules.as_deref().is_some_and(PlatformRules::is_node_local);
+        let evacuated = if stays { EvacuatedShares::default() } else { self.evacuated(catalog) };
         let shared = self.local_candidates(catalog, presence, service, requester.locality, rules);
         let candidates = shared.endpoints.iter().map(|(it, row)| (*it, (it.health, row))).collect();
-        let selected = subset(candidates, requester.workload.0, MAX_ENDPOINTS);
+        let selected =
+            evacuated_subset(candidates, requester.workload.0, MAX_ENDPOINTS, &evacuated, zone_of);
         Some(Offer {
             cluster: self.replica.node.cluster().clone(),
             handle: None,
@@ -180,8 +187,18 @@ impl ServiceViews {
             total: count(total),
             stale_for: None,
             endpoints: endpoint_views(keys, selected),
-            evacuated: Default::default(),
+            evacuated,
         })
+    }
+
+    /// The evacuations of this cluster.
+    fn evacuated(&self, catalog: &Catalog) -> EvacuatedShares {
+        catalog.evacuated(&self.replica.node.cluster().name).collect()
+    }
+
+    /// Whether the platform keeps the calls to `name` on the caller's node.
+    pub(super) fn is_node_local(&self, name: &ServiceName) -> bool {
+        PlatformRules::new(&self.platform.read(), name, None).is_some_and(|it| it.is_node_local())
     }
 
     /// What a requester in `locality` may use. Requesters of a large service share the result.
@@ -205,7 +222,7 @@ impl ServiceViews {
         let build = || {
             let mut all = local_endpoints(presence, name, |other| locality.distance(other));
             if let Some(rules) = rules {
-                all = rules.restrict_local(all);
+                all = rules.restrict_evacuated(all, &self.evacuated(catalog));
             }
             all.sort_unstable_by_key(|(attributes, _)| attributes.rank());
             Arc::new(ServiceCandidates {
@@ -274,7 +291,11 @@ impl ServiceViews {
         if let Some(mut rules) = PlatformRules::new(&platform, &export.service, None) {
             candidates = rules.restrict_local(candidates);
         }
-        endpoint_views(&keys, subset(candidates, seed, MAX_LINK_ENDPOINTS))
+        let evacuated = self.evacuated(&catalog);
+        endpoint_views(
+            &keys,
+            evacuated_subset(candidates, seed, MAX_LINK_ENDPOINTS, &evacuated, zone_of),
+        )
     }
 }
 
@@ -309,6 +330,7 @@ fn count(n: usize) -> u32 {
 }
 
 fn peer_offer(
+    catalog: &Catalog,
     peers: &LinkedClusterMap,
     link: &LinkRecord,
     name: &ServiceName,
@@ -318,10 +340,10 @@ fn peer_offer(
     let import = peer.imports.by_name(name)?;
     let stale = peer.imports.stale_for(Instant::now());
     let endpoints = peer.endpoints.get(import.handle()).unwrap_or_default();
-    let offer = Offer {
-        cluster: link.peer.clone(),
-        ..import.offer(stale, &select_endpoints(endpoints, requester))
-    };
+    let evacuated =
+        catalog.evacuated(&link.peer.name).chain(peer.evacuated.iter().cloned()).collect();
+    let endpoints = select_endpoints(endpoints, requester, &evacuated);
+    let offer = Offer { cluster: link.peer.clone(), evacuated, ..import.offer(stale, &endpoints) };
     let may_merge = match &link.merge_namespaces {
         MergeRule::All => true,
         MergeRule::None => false,
@@ -331,18 +353,28 @@ fn peer_offer(
 }
 
 /// The subset of a linked cluster's endpoints for `requester`.
-fn select_endpoints(endpoints: &[EndpointView], requester: ViewRequester<'_>) -> Vec<EndpointView> {
+fn select_endpoints(
+    endpoints: &[EndpointView],
+    requester: ViewRequester<'_>,
+    evacuated: &EvacuatedShares,
+) -> Vec<EndpointView> {
     let attributes = |endpoint: &EndpointView| EndpointAttributes {
         instance: endpoint.instance,
         health: endpoint.health,
         distance: requester.locality.distance(&endpoint.locality),
     };
-    let all = endpoints.iter().map(|endpoint| (attributes(endpoint), endpoint)).collect();
-    subset(all, requester.workload.0, MAX_ENDPOINTS).into_iter().cloned().collect()
+    let all: Vec<_> = endpoints.iter().map(|endpoint| (attributes(endpoint), endpoint)).collect();
+    let seed = requester.workload.0;
+    let kept = evacuated_subset(all, seed, MAX_ENDPOINTS, evacuated, |it| &it.locality.zone);
+    kept.into_iter().cloned().collect()
 }
 
 /// An endpoint of this cluster, and its health for one service.
 type LocalEndpoint<'a> = (Health, &'a Arc<WorkloadRow>);
+
+fn zone_of((_, row): LocalEndpoint<'_>) -> &String {
+    &row.locality.zone
+}
 
 /// All endpoints of a service in this cluster.
 fn local_endpoints<'a>(

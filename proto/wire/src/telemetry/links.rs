@@ -4,6 +4,7 @@
 
 use super::TrafficCounts;
 use crate::codec::{at_most, messages};
+use crate::evacuation::{AskEvacuationReport, EvacuationReport};
 use crate::view::{Refusal, VersionInfo};
 use causeway_model::{PortKey, ServiceName, SpiffeId, WorkloadId};
 use serde::{Deserialize, Serialize};
@@ -12,10 +13,15 @@ use serde::{Deserialize, Serialize};
 pub const LINK_QUERIES: u16 = 2;
 /// Maximum number of services in [`ExportStats`].
 pub const MAX_EXPORT_STATS: usize = 4096;
+/// Maximum number of [`ExportStats`] with services in one answer. Older gateways read only one.
+///
+/// An answer of several, or of one with [`MAX_EXPORT_STATS`] services, is only complete if an empty
+/// one follows.
+pub const MAX_STATS_PAGES: usize = 4;
 
 /// The version that this release sends in the hello of a link.
 pub fn link_version() -> VersionInfo {
-    VersionInfo { protocol: LINK_QUERIES, ..VersionInfo::current() }
+    VersionInfo { protocol: crate::evacuation::LINK_EVACUATIONS, ..VersionInfo::current() }
 }
 
 /// Requests [`ExportStats`].
@@ -30,7 +36,7 @@ pub struct AskStats {
 pub struct ExportStats {
     /// The time covered.
     pub seconds: u32,
-    /// The busiest services; at most [`MAX_EXPORT_STATS`].
+    /// Services with failures first, then the busiest; at most [`MAX_EXPORT_STATS`].
     #[serde(deserialize_with = "at_most::<_, _, MAX_EXPORT_STATS>")]
     pub services: Vec<(ServiceName, TrafficCounts)>,
 }
@@ -109,5 +115,9 @@ messages! {
         6 = StartBench(StartBench),
         /// Its progress.
         7 = BenchProgress(BenchProgress),
+        /// Asks how calls fare before or during an evacuation.
+        20 = AskEvacuation(AskEvacuationReport),
+        /// How they fare.
+        21 = Evacuation(EvacuationReport),
     }
 }

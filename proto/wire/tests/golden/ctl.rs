@@ -171,6 +171,7 @@ fn access() -> ServiceAccess {
         service: parsed("payments.shop"),
         policies: vec![(parsed("callers.shop"), std::sync::Arc::new(policy))],
         clusters: vec![(parsed("iad.mesh"), parsed("iad")), (parsed("phx.mesh"), parsed("phx"))],
+        selections: Vec::new(),
     }
 }
 
@@ -199,6 +200,7 @@ fn the_largest_service_access_message_fits_in_a_frame() {
     let policy = std::sync::Arc::new(serde_json::from_value::<AccessPolicy>(policy).unwrap());
     let long = |n: usize| format!("{n:0>63}");
     let access = ServiceAccess {
+        selections: Vec::new(),
         service: parsed("payments.shop"),
         policies: (0..AccessPolicy::MAX_PER_SERVICE)
             .map(|n| (parsed(&format!("{0}.{0}", long(n))), policy.clone()))
@@ -240,6 +242,7 @@ fn service() -> ServiceView {
         total: 3,
         stale_for: None,
         endpoints: endpoints(),
+        evacuated: Default::default(),
     };
     let imported = Offer {
         cluster: facts("phx", 2),

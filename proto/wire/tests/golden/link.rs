@@ -3,6 +3,7 @@
 use crate::messages::Examples;
 use crate::values::*;
 use causeway_model::{Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
+use causeway_wire::evacuation::PeerEvacuations;
 use causeway_wire::link::*;
 
 pub(crate) fn messages() -> Examples<LinkMessage> {
@@ -41,6 +42,13 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
         .with("pair-reports", pair_reports())
         .with("routes", routes())
         .with("descriptions", descriptions())
+        .with("evacuations", evacuations())
+}
+
+fn evacuations() -> PeerEvacuations {
+    let shares = [(None, 30), (Some("AD-1".to_owned()), 100)];
+    let shares = shares.map(|(zone, percent)| causeway_model::EvacuatedShare { zone, percent });
+    PeerEvacuations { revision: Revision(300), shares: shares.into_iter().collect() }
 }
 
 fn descriptions() -> Descriptions {

@@ -3,6 +3,7 @@
 use crate::messages::Examples;
 use crate::values::*;
 use causeway_model::{PortKey, WorkloadId};
+use causeway_wire::evacuation::*;
 use causeway_wire::telemetry::details::*;
 use causeway_wire::telemetry::links::*;
 use causeway_wire::telemetry::siblings::*;
@@ -144,7 +145,16 @@ pub(crate) fn link_queries() -> Examples<LinkQuery> {
         uses_tcp: false,
     });
     let services = vec![(parsed("payments.shop"), counts())];
+    let outcomes = ServiceOutcomes {
+        callers: CallOutcomes { calls: 300, failed: 20, failed_elsewhere: 10 },
+        servers: CallOutcomes { calls: 9, failed: 2, failed_elsewhere: 1 },
+        other_copy: OtherCopy::Available,
+        is_pinned: true,
+    };
+    let ask = AskEvacuationReport { leaves_asker: true, zone: Some("AD-1".into()), seconds: 20 };
     Examples::of("link-query")
+        .with("ask-evacuation", ask)
+        .with("evacuation", EvacuationReport { services: vec![(parsed("pay.shop"), outcomes)] })
         .with("refused", refusal())
         .with("ask-stats", AskStats { seconds: 3600 })
         .with("stats", ExportStats { seconds: 60, services })

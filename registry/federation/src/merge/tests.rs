@@ -25,6 +25,7 @@ fn offer(id: u32, at: &str, list: &[&str]) -> Offer {
         total: 1,
         stale_for: None,
         endpoints: Vec::new(),
+        evacuated: Default::default(),
     }
 }
 

@@ -297,6 +297,12 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
         "jwt": [{ "issuer": "https://login.example", "jwksUri": "https://login.example/keys" }],
         "rules": [{ "action": "allow", "when": { "claims": { "realm_access[roles]": ["admin"] } } }]
     }"#;
+    let selecting = r#"{
+        "service": "payments.shop",
+        "rules": [{ "action": "deny", "from": [{ "clusterSelector": "!pci" }, { "cluster": "a" }] }]
+    }"#;
+    let to = ExportTo::new([parsed("phx")].into(), Some(parsed("env=prod")));
+    let by_label = Export { service: parsed("payments.shop"), handle: ServiceHandle(8), to };
     let set = |policy| {
         let policy = Arc::new(serde_json::from_str(policy).unwrap());
         SetAccessPolicy { name: parsed("callers.shop"), policy }.into()
@@ -315,9 +321,16 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
             .into(),
         },
     ];
+    let [evacuate, advance, undo] = evacuations();
     let named = [
+        ("share-exports", causeway_catalog::ShareExports { services: None }.into()),
+        ("export-by-label", by_label.into()),
+        ("set-access-policy-with-a-selector", set(selecting)),
         ("name-gateway", NameGateway { node: NodeId(2), name: parsed("iad-2") }.into()),
         ("change-all", ChangeAll { changes }.into()),
+        evacuate,
+        advance,
+        undo,
         ("set-access-policy-with-an-issuer", set(written)),
         ("set-access-policy-with-published-keys", set(published)),
         ("declare-ports-opaque", DeclarePorts { service: parsed("payments.shop"), ports }.into()),
@@ -435,5 +448,32 @@ fn attestors() -> Vec<Named> {
         ("admit-workload", admit.into()),
         ("set-attestor", set("other", open).into()),
         ("remove-attestor", RemoveAttestor { name: parsed("other") }.into()),
+    ]
+}
+
+fn evacuations() -> [Named; 3] {
+    let scope = || EvacuationScope { cluster: parsed("iad"), zone: Some("AD-1".into()) };
+    let (phx, generation) = (facts("phx", 2).id, Revision(300));
+    let callers = vec![(phx, 20)].try_into().unwrap();
+    let service = ServiceBaseline { service: parsed("payments.shop"), highest: 300, callers };
+    let services = vec![service].try_into().unwrap();
+    let evacuate = Evacuate {
+        scope: scope(),
+        ramp_seconds: 30,
+        expires_at: Some(1_700_003_600),
+        max_error_increase: Some(5),
+        baseline: ErrorBaseline { services, others: 1, unknown: [phx].into() }.into(),
+    };
+    let advance = AdvanceEvacuation { scope: scope(), generation, percent: 10 };
+    let undo = UndoEvacuation {
+        scope: scope(),
+        generation: Some(generation),
+        ramp_seconds: Some(0),
+        cause: UndoCause::RolledBack("errors rose".into()),
+    };
+    [
+        ("evacuate", evacuate.into()),
+        ("advance-evacuation", advance.into()),
+        ("undo-evacuation", undo.into()),
     ]
 }

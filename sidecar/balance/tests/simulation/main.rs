@@ -2,6 +2,7 @@
 //! test prints its seed.
 
 mod ejection;
+mod evacuation;
 mod spill;
 mod steady;
 mod world;

@@ -79,6 +79,7 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
         total: 1,
         stale_for: Some(3),
         endpoints: vec![endpoint],
+        evacuated: Default::default(),
     };
     let gateway = GatewayFacts {
         node: NodeId(u64::MAX - 1),

@@ -137,6 +137,7 @@ fn view(service: &str) -> ServiceView {
         total: 1,
         stale_for: None,
         endpoints: Vec::new(),
+        evacuated: Default::default(),
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }

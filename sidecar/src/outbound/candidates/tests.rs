@@ -38,6 +38,7 @@ fn offer(id: u32, place: &str, endpoints: Vec<EndpointView>) -> Offer {
         total: healthy,
         stale_for: None,
         endpoints,
+        evacuated: Default::default(),
     }
 }
 
@@ -229,5 +230,18 @@ proptest! {
         ).map(score).min();
         let first = candidates.iter().find(|candidate| candidate.healthy);
         prop_assert_eq!(first.map(|candidate| score(candidate.offer)), best);
+    }
+}
+
+#[test]
+fn evacuated_endpoints_take_no_place_in_the_subset() {
+    let zone = |instance| if instance == 0 { "east/3" } else { "east/2" };
+    let all = (0..16).map(|instance| endpoint(instance, zone(instance), 1, Health::Healthy));
+    let share = causeway_model::EvacuatedShare { zone: Some("2".into()), percent: 100 };
+    let evacuated = [share].into_iter().collect();
+    let view = view(vec![Offer { evacuated, ..offer(1, "east/1", all.collect()) }]);
+    for own in 0..50 {
+        let found = chooser(own).candidates(&view, PortKey::tcp(80), unknown);
+        assert_eq!((number(found[0].target), found[0].avoidance, found.len()), (0, 0, 9));
     }
 }

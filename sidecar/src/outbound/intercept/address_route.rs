@@ -106,6 +106,7 @@ fn view_of(
         total: 1,
         stale_for: None,
         endpoints: endpoint.into_iter().cloned().collect(),
+        evacuated: Default::default(),
     };
     Some(Arc::new(ServiceView { name: target.service.clone(), offers: vec![offer] }))
 }

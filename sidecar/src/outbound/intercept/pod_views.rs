@@ -155,6 +155,7 @@ mod tests {
                 total: 9,
                 stale_for: None,
                 endpoints: others.iter().copied().map(of_instance).collect(),
+                evacuated: Default::default(),
             };
             let handle = Some(causeway_model::ServiceHandle(7));
             let far = Offer { handle, ..own.clone() };

@@ -69,6 +69,7 @@ impl Cluster {
             total: 1,
             stale_for: None,
             endpoints: Vec::new(),
+            evacuated: Default::default(),
         }
     }
 

@@ -37,6 +37,7 @@ mod documents;
 mod drains;
 mod ejections;
 mod end_user_tokens;
+mod evacuation;
 mod failure_modes;
 mod first_starts;
 mod forwarders;

@@ -151,7 +151,7 @@ fn anew(presence: &PresenceTracker, keys: CidKeys) -> ForwarderInputs {
     inputs.replace_workloads(workloads(presence));
     for name in [0, 1].map(service) {
         let (handle, exported_to) = offered(&name).unwrap();
-        inputs.set_service(handle, service_route(presence, &name, exported_to));
+        inputs.set_service(handle, service_route(presence, &name, exported_to, &[]));
     }
     inputs
 }
@@ -167,7 +167,7 @@ proptest! {
             cluster.take(&step);
             let presence = &mut cluster.cores[0];
             let events: Vec<PresenceEvent> = std::iter::from_fn(|| presence.poll_event()).collect();
-            write(&mut inputs, presence, offered, &events);
+            write(&mut inputs, presence, offered, &[], &events);
             if let Step::Keys(new) = step {
                 epoch = new;
                 if inputs.set_keys(keys(epoch)) {

@@ -2,8 +2,9 @@
 
 use crate::GatewayState;
 use crate::disk::DiskSpace;
+use causeway_catalog::UndoCause;
 use causeway_identity::{CertificateDer, not_after};
-use causeway_model::{ClusterId, NodeId};
+use causeway_model::{ClusterId, ClusterName, NodeId};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -27,7 +28,9 @@ impl fmt::Debug for GatewayCollector {
 impl Collector for GatewayCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut gauges = GaugeSet::default();
-        for read in [identity, registry, disk, certificates, paths, link_pairs, statistics] {
+        for read in
+            [identity, registry, disk, certificates, paths, link_pairs, evacuations, statistics]
+        {
             read(&self.0, &mut gauges);
         }
         for ((name, help), series) in &gauges.0 {
@@ -167,6 +170,32 @@ fn link_pairs(state: &GatewayState, gauges: &mut GaugeSet) {
         if let Some(age) = age.flatten() {
             let help = "Time since the last heartbeat from a connected linked gateway";
             gauges.set_for(&labels, "link_pair_heartbeat_age_seconds", help, age.as_secs_f64());
+        }
+    }
+}
+
+fn evacuations(state: &GatewayState, gauges: &mut GaugeSet) {
+    let labels = |cluster: &ClusterName, zone: &Option<String>, origin: &ClusterName| {
+        // Label values are not escaped, and a linked cluster chooses its zones' names.
+        let is_special = |c: char| c.is_control() || matches!(c, '"' | '\\');
+        let zone = zone.as_deref().unwrap_or_default().replace(is_special, "?");
+        vec![("cluster", cluster.to_string()), ("zone", zone), ("origin", origin.to_string())]
+    };
+    let help = "Share of new calls that avoid a zone or cluster";
+    for record in state.replica.catalog().evacuations() {
+        let scope = &record.settings.scope;
+        let labels = labels(&scope.cluster, &scope.zone, &state.replica.node.cluster().name);
+        gauges.set_for(&labels, "evacuation_ratio", help, f64::from(record.percent) / 100.0);
+        if let Some((at, UndoCause::RolledBack(_))) = record.undone {
+            let help = "When an evacuation was undone because of errors";
+            gauges.set_for(&labels, "evacuation_rollback_timestamp_seconds", help, at as f64);
+        }
+    }
+    for peer in state.links.read().values() {
+        let name = &peer.imports.peer().name;
+        for share in peer.evacuated.iter() {
+            let ratio = f64::from(share.percent) / 100.0;
+            gauges.set_for(&labels(name, &share.zone, name), "evacuation_ratio", help, ratio);
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::state::platform::PlatformTable;
 use causeway_inventory::{
     Inventory, LocalCandidate, NamedInstance, NetworkAccess, select_endpoints,
 };
-use causeway_model::{PortSet, ServiceName};
+use causeway_model::{EvacuatedShares, Health, PortSet, ServiceName};
 use causeway_presence::WorkloadRow;
 use causeway_wire::addresses::BalancingRules;
 use causeway_wire::view::ServiceView;
@@ -52,6 +52,33 @@ impl<'a> PlatformRules<'a> {
     pub(super) fn is_client_specific(&self) -> bool {
         let service = self.inventory.service(self.name);
         self.egress.is_some() || service.is_some_and(|it| it.node_local || !it.hints.is_empty())
+    }
+
+    /// Whether calls may not leave the client's node.
+    pub(super) fn is_node_local(&self) -> bool {
+        self.inventory.service(self.name).is_some_and(|it| it.meshed && it.node_local)
+    }
+
+    /// Like [`Self::restrict_local`]. If topology hints lead only to evacuated zones, the sidecar
+    /// gets all zones instead, and prefers its own for the calls that have not moved yet.
+    pub(super) fn restrict_evacuated<'e>(
+        &mut self,
+        all: LocalEndpoints<'e>,
+        evacuated: &EvacuatedShares,
+    ) -> LocalEndpoints<'e> {
+        let has_hints = self.inventory.service(self.name).is_some_and(|it| !it.hints.is_empty());
+        if evacuated.is_empty() || !has_hints || self.is_node_local() {
+            return self.restrict_local(all);
+        }
+        let hinted = self.restrict_local(all.clone());
+        if hinted.iter().any(|(_, (health, row))| {
+            *health == Health::Healthy
+                && !evacuated.avoids(Some(&row.locality.zone), EvacuatedShares::FIRST_DRAW)
+        }) {
+            return hinted;
+        }
+        (self.client, self.balancing.ignores_zones) = (None, false);
+        self.restrict_local(all)
     }
 
     /// The endpoints of this cluster that the client may use.

@@ -104,3 +104,20 @@ proptest! {
         );
     }
 }
+
+#[test]
+fn an_evacuated_zone_leaves_its_slots_to_the_others() {
+    let zones = ["AD-1".to_owned(), "AD-2".to_owned()];
+    let slots = |percent, others, seed| {
+        let share = causeway_model::EvacuatedShare { zone: Some(zones[0].clone()), percent };
+        let all = [some(0, 90, 0, Health::Healthy), others].concat();
+        let zone = |instance: u64| &zones[usize::from(instance >= 100)];
+        hundreds(&evacuated_subset(all, seed, MOST, &[share].into_iter().collect(), zone))
+    };
+    for seed in 0..50 {
+        assert_eq!(slots(10, some(100, 1, 0, Health::Healthy), seed), [15, 1, 0]);
+        assert_eq!(slots(50, some(100, 40, 1, Health::Healthy), seed), [6, 10, 0]);
+        assert_eq!(slots(100, some(100, 40, 1, Health::Healthy), seed), [4, 12, 0]);
+        assert_eq!(slots(100, some(100, 40, 1, Health::Unhealthy), seed), [16, 0, 0]);
+    }
+}

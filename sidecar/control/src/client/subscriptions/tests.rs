@@ -25,6 +25,7 @@ pub(super) fn view(service: &str, healthy: u32) -> ServiceView {
         total: healthy,
         stale_for: None,
         endpoints: Vec::new(),
+        evacuated: Default::default(),
     };
     ServiceView { name: name(service), offers: vec![offer] }
 }

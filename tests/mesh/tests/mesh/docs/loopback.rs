@@ -68,6 +68,11 @@ fn end_user_tokens() {
 }
 
 #[test]
+fn evacuation() {
+    follow("docs/evacuation.md");
+}
+
+#[test]
 fn http() {
     follow("docs/http.md");
 }

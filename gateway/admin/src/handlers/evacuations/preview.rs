@@ -1,0 +1,148 @@
+//! Shows which load an evacuation moves, and why the rest stays.
+
+use super::MAX_NAMES;
+use causeway_api::text::{join_limited, pluralize};
+use causeway_api::{ApiWarning, EvacuatedService, EvacuationPreview};
+use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::evacuation::{
+    FleetObservation, ServicePlacement, locate_services, observe_fleet,
+};
+use causeway_gateway_state::telemetry::link_queries::LinkQueryError;
+use causeway_model::{EvacuationScope, ServiceName};
+use causeway_wire::evacuation::OtherCopy;
+use causeway_wire::view::VersionInfo;
+use std::collections::BTreeMap;
+
+/// The load is that of this many seconds.
+const WINDOW: u32 = 10;
+/// Statistics of fewer seconds say nothing about earlier errors.
+const MIN_WINDOW: u32 = 4;
+/// What the releases without evacuations call themselves.
+const OLDER_RELEASE: &str = "0.1.0";
+const PINNED: &str = "calls that a route or a name pins to the cluster stay";
+
+pub(super) async fn build(state: &GatewayState, scope: &EvacuationScope) -> EvacuationPreview {
+    let observed = observe_fleet(state, scope, WINDOW).await;
+    let names = service_names(state, scope);
+    let places = locate_services(&state.services, scope, &names).await;
+    let mut services: Vec<_> =
+        places.iter().map(|(name, place)| describe(state, name, place, &observed)).collect();
+    services.sort_by(|a, b| {
+        let moves = (a.effect == "moves").cmp(&(b.effect == "moves"));
+        moves.then(b.calls_per_second.total_cmp(&a.calls_per_second))
+    });
+    EvacuationPreview {
+        cluster: scope.cluster.to_string(),
+        zone: scope.zone.clone(),
+        services,
+        evacuation: None,
+        warnings: warnings(state, scope, &observed),
+    }
+}
+
+fn service_names(state: &GatewayState, scope: &EvacuationScope) -> Vec<ServiceName> {
+    let Some(peer) = state.replica.catalog().link(&scope.cluster).map(|link| link.peer.id) else {
+        return state.workloads.read().presence.services().cloned().collect();
+    };
+    let names =
+        state.links.with_peer(peer, |it| it.imports.imports().map(|it| it.name()).collect());
+    names.unwrap_or_default()
+}
+
+fn obstacle(other_copy: OtherCopy) -> Option<&'static str> {
+    match other_copy {
+        OtherCopy::Available => None,
+        OtherCopy::Missing => Some("no other copy"),
+        OtherCopy::NotMerged => Some("may not leave its cluster: the other copy is not merged"),
+        OtherCopy::Unhealthy => Some("the other copies are unhealthy or unreachable"),
+        OtherCopy::Evacuated => Some("the other copies are evacuated too"),
+    }
+}
+
+fn describe(
+    state: &GatewayState,
+    name: &ServiceName,
+    place: &ServicePlacement,
+    observed: &FleetObservation,
+) -> EvacuatedService {
+    let node_local = place.is_node_local.then_some("may not leave the caller's node");
+    let own_obstacle = node_local.or(obstacle(place.other_copy));
+    let own_note = own_obstacle.or(place.is_pinned.then_some(PINNED));
+    let mut moves = own_obstacle.is_none();
+    let mut notes: Vec<String> = own_note.iter().map(ToString::to_string).collect();
+    if moves {
+        notes
+            .extend(place.missing_ports.iter().map(|port| format!("no other copy of port {port}")));
+    }
+    let mut remote: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (&cluster, seen) in observed.services.get(name).into_iter().flatten() {
+        if cluster != state.replica.node.cluster().id && seen.callers.calls > 0 {
+            moves |= seen.other_copy == OtherCopy::Available;
+            let note = obstacle(seen.other_copy).or(seen.is_pinned.then_some(PINNED));
+            if note != own_note {
+                let callers = remote.entry(note.unwrap_or("moves")).or_default();
+                callers.push(state.replica.cluster_name(cluster));
+            }
+        }
+    }
+    for (note, callers) in remote {
+        notes.push(format!("from {}: {note}", join_limited(callers, MAX_NAMES, ", ")));
+    }
+    let effect = match moves {
+        false => "stays",
+        true if notes.is_empty() => "moves",
+        true => "partly",
+    };
+    let load = observed.load.get(name);
+    let rate = |count: Option<u64>| count.unwrap_or(0) as f64 / f64::from(observed.seconds);
+    EvacuatedService {
+        service: name.to_string(),
+        effect: effect.to_owned(),
+        endpoints: place.inside,
+        other_endpoints: place.replacements,
+        destinations: place.destinations.iter().map(ToString::to_string).collect(),
+        calls_per_second: rate(load.map(|load| load.calls_inside)),
+        bytes_per_second: rate(load.map(|load| load.bytes_inside)),
+        notes,
+    }
+}
+
+fn warnings(
+    state: &GatewayState,
+    scope: &EvacuationScope,
+    observed: &FleetObservation,
+) -> Vec<ApiWarning> {
+    let (own, mut all) = (&state.replica.node.cluster().name, Vec::new());
+    let mut warn = |reason: &str, name: &str, message| {
+        let (reason, path, name) = (reason.to_owned(), "cluster".to_owned(), name.to_owned());
+        all.push(ApiWarning { reason, path, name, closest: None, message });
+    };
+    for (cluster, error) in &observed.missing {
+        let name = state.replica.cluster_name(*cluster);
+        let (reason, callers) = match error {
+            LinkQueryError::Unsupported => ("older-release", "move each service in one step"),
+            _ => ("cluster-unwatched", "follow once the link works"),
+        };
+        let mut message = format!("errors in cluster {name} cannot undo the evacuation: {error}");
+        if scope.cluster == *own {
+            message += &format!("; its callers {callers}");
+        }
+        warn(reason, &name, message);
+    }
+    let live = state.workloads.read();
+    let older = live.presence.workloads().filter(|it| it.row.release == OLDER_RELEASE).count();
+    if older > 0 && VersionInfo::current().release != OLDER_RELEASE {
+        let sidecars = pluralize(older, "sidecar");
+        let message = format!(
+            "this cluster has {sidecars} of release {OLDER_RELEASE}, which move their calls in one \
+             step: upgrade them for a gradual ramp"
+        );
+        warn("older-release", own.as_str(), message);
+    }
+    if observed.seconds < MIN_WINDOW {
+        let message = "this gateway has just started and knows no earlier load or errors: if calls \
+            already fail, use another gateway or --no-rollback";
+        warn("statistics-incomplete", own.as_str(), message.to_owned());
+    }
+    all
+}

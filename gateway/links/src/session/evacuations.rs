@@ -1,0 +1,63 @@
+//! Exchanges the evacuations of the two clusters.
+
+use super::LinkedGateway;
+use super::close_reason::{LinkCloseReason, check_limit};
+use causeway_gateway_state::{ClusterReplica, LinkTable};
+use causeway_model::{EvacuatedShares, EvacuationScope, Locality, Revision};
+use causeway_wire::evacuation::{LINK_EVACUATIONS, PeerEvacuations};
+
+/// What one connection has sent about this cluster's evacuations.
+#[derive(Default)]
+pub(super) struct EvacuationUpdates {
+    /// The peer's link protocol version.
+    pub(super) protocol: u16,
+    current: Option<(EvacuatedShares, Option<Revision>)>,
+    pending: Option<PeerEvacuations>,
+}
+
+impl EvacuationUpdates {
+    /// Reads the registry. Returns whether the evacuations have changed.
+    pub(super) fn refresh(&mut self, replica: &ClusterReplica) -> bool {
+        let catalog = replica.catalog();
+        let shares: EvacuatedShares = catalog.evacuated(&replica.node.cluster().name).collect();
+        // An evacuation that began and ended in between may have come from another gateway.
+        let generation = catalog.evacuations().map(|record| record.generation).max();
+        let current = Some((shares.clone(), generation));
+        if self.current == current {
+            return false;
+        }
+        self.current = current;
+        self.pending = Some(PeerEvacuations { revision: catalog.revision(), shares });
+        true
+    }
+
+    pub(super) fn next(&mut self) -> Option<PeerEvacuations> {
+        self.pending.take().filter(|_| self.protocol >= LINK_EVACUATIONS)
+    }
+
+    /// The evacuations that the peer can only learn from the endpoints.
+    pub(super) fn unsupported(&self) -> Option<&EvacuatedShares> {
+        let (shares, _) = self.current.as_ref()?;
+        (self.protocol < LINK_EVACUATIONS).then_some(shares)
+    }
+}
+
+/// Stores the evacuations of `peer`. An error ends the connection.
+pub(super) fn receive(
+    links: &LinkTable,
+    peer: &LinkedGateway,
+    received: PeerEvacuations,
+) -> Result<(), LinkCloseReason> {
+    check_limit("evacuations", received.shares.iter().count(), EvacuationScope::MAX_PER_CLUSTER)?;
+    for share in received.shares.iter() {
+        let zone = share.zone.as_ref().map_or(0, String::len);
+        check_limit("bytes in an evacuated zone", zone, Locality::MAX_LEN)?;
+        check_limit("percent evacuated", share.percent.into(), 100)?;
+    }
+    links.set_evacuated(
+        peer.cluster.id,
+        Some((peer.established, received.revision)),
+        received.shares,
+    );
+    Ok(())
+}

@@ -1,0 +1,233 @@
+//! Collects how the calls that an evacuation affects fare, here and in linked clusters.
+
+use super::placement::{ServicePlacement, cluster_id, locate_services};
+use crate::state::GatewayState;
+use crate::state::telemetry::QueryThreads;
+use crate::state::telemetry::link_queries::LinkQueryError;
+use causeway_model::{ClusterFacts, ClusterId, EvacuationScope, ServiceName};
+use causeway_wire::evacuation::{
+    AskEvacuationReport, CallOutcomes, EvacuationReport, LINK_EVACUATIONS, MAX_REPORTED_SERVICES,
+    ServiceOutcomes,
+};
+use causeway_wire::telemetry::links::LinkQuery;
+use causeway_wire::telemetry::{ResponsibleParty, TrafficCounts};
+use futures_util::future::join_all;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Statistics by endpoint are kept for this many seconds.
+const MAX_WINDOW: u32 = 60;
+
+/// The traffic of one service, as this cluster sees it.
+#[derive(Debug, Default)]
+pub struct ObservedService {
+    /// The number of calls in the evacuated zone or cluster.
+    pub calls_inside: u64,
+    /// Their bytes.
+    pub bytes_inside: u64,
+    outcomes: ServiceOutcomes,
+    /// Whether any call entered or left this cluster.
+    crosses_links: bool,
+}
+
+/// The services that have traffic, and endpoints in the evacuated zone or cluster.
+#[derive(Debug, Default)]
+pub struct FleetObservation {
+    /// The time that this gateway's statistics cover.
+    pub seconds: u32,
+    /// The load, from those statistics.
+    pub load: BTreeMap<ServiceName, ObservedService>,
+    /// The outcomes, as each cluster sees them.
+    pub services: BTreeMap<ServiceName, BTreeMap<ClusterId, ServiceOutcomes>>,
+    /// The linked clusters that did not answer.
+    pub missing: BTreeMap<ClusterId, LinkQueryError>,
+}
+
+/// Observes the last `seconds` in this cluster, and in the linked ones outside `scope`.
+pub async fn observe_fleet(
+    state: &GatewayState,
+    scope: &EvacuationScope,
+    seconds: u32,
+) -> FleetObservation {
+    let (catalog, own) = (state.replica.catalog(), state.replica.node.cluster());
+    let leaves_asker = scope.cluster == own.name;
+    let zone = scope.zone.clone().filter(|_| leaves_asker);
+    let question = AskEvacuationReport { leaves_asker, zone, seconds };
+    let peers: Vec<ClusterId> = catalog
+        .links()
+        .filter(|link| !link.paused && !link.peer_paused && link.peer.name != scope.cluster)
+        .map(|link| link.peer.id)
+        .collect();
+    let questions: Vec<_> = peers.iter().map(|peer| ask(state, *peer, question.clone())).collect();
+    let answers = join_all(questions).await;
+    let mut fleet = FleetObservation {
+        load: observe(state, &state.telemetry.threads, Some(scope), seconds).await,
+        seconds: state.telemetry.store().span(seconds, state.telemetry.now()).seconds(),
+        ..FleetObservation::default()
+    };
+    for (name, observed) in &fleet.load {
+        fleet.services.entry(name.clone()).or_default().insert(own.id, observed.outcomes);
+    }
+    for (peer, answer) in peers.into_iter().zip(answers) {
+        match answer {
+            Ok(report) => add_report(state, &mut fleet, peer, report),
+            Err(error) => drop(fleet.missing.insert(peer, error)),
+        }
+    }
+    let names: Vec<ServiceName> = fleet.services.keys().cloned().collect();
+    let affected = locate_services(&state.services, scope, &names).await;
+    fleet.services.retain(|name, _| affected.contains_key(name));
+    fleet
+}
+
+async fn ask(
+    state: &GatewayState,
+    peer: ClusterId,
+    question: AskEvacuationReport,
+) -> Result<EvacuationReport, LinkQueryError> {
+    let link = state.telemetry.links.link_connection(peer)?;
+    if link.protocol < LINK_EVACUATIONS {
+        return Err(LinkQueryError::Unsupported);
+    }
+    match link.ask(question.into()).await? {
+        LinkQuery::Evacuation(report) => Ok(report),
+        _ => Err(LinkQueryError::Unsupported),
+    }
+}
+
+/// A linked cluster only has a say about the services that it shares with this one.
+fn add_report(
+    state: &GatewayState,
+    fleet: &mut FleetObservation,
+    peer: ClusterId,
+    report: EvacuationReport,
+) {
+    for (name, outcomes) in report.services {
+        let offers = state.links.with_peer(peer, |it| it.imports.by_name(&name).is_some());
+        if offers == Some(true) || is_exported(state, &name, peer) {
+            fleet.services.entry(name).or_default().insert(peer, outcomes);
+        }
+    }
+}
+
+fn is_exported(state: &GatewayState, service: &ServiceName, to: ClusterId) -> bool {
+    let catalog = state.replica.catalog();
+    let link = catalog.link_by_id(to).filter(|link| !link.paused);
+    let export = catalog.export_of(service).zip(link);
+    export.is_some_and(|(export, link)| catalog.is_exported_to(export, &link.peer.name))
+}
+
+/// Answers `asker`, with totals for the services that one of the two exports to the other.
+pub async fn report_to_peer(
+    state: &GatewayState,
+    asker: &ClusterFacts,
+    question: AskEvacuationReport,
+) -> EvacuationReport {
+    let scope = EvacuationScope { cluster: asker.name.clone(), zone: question.zone };
+    let scope = question.leaves_asker.then_some(&scope);
+    let is_far = asker.locality.region != state.replica.node.cluster().locality.region;
+    let mut services = Vec::new();
+    let threads = &state.telemetry.link_threads;
+    for (name, observed) in observe(state, threads, scope, question.seconds.min(MAX_WINDOW)).await {
+        let mut outcomes = observed.outcomes;
+        if !is_exported(state, &name, asker.id) {
+            outcomes.servers = CallOutcomes::default();
+        }
+        if is_far && !observed.crosses_links {
+            // These calls would have stayed here anyway.
+            (outcomes.callers.failed_elsewhere, outcomes.servers.failed_elsewhere) = (0, 0);
+        }
+        if outcomes.callers.calls > 0 || outcomes.servers.calls > 0 {
+            services.push((name, outcomes));
+        }
+    }
+    services.sort_by_key(|(_, it)| Reverse(it.callers.failed.max(it.servers.failed)));
+    services.truncate(MAX_REPORTED_SERVICES);
+    EvacuationReport { services }
+}
+
+/// This cluster's traffic in the last `seconds`. Without a `scope`, only its endpoints count.
+async fn observe(
+    state: &GatewayState,
+    threads: &QueryThreads,
+    scope: Option<&EvacuationScope>,
+    seconds: u32,
+) -> BTreeMap<ServiceName, ObservedService> {
+    let (own, telemetry) = (state.replica.node.cluster().id, state.telemetry.clone());
+    let sums = threads.run(move || telemetry.edges(seconds)).await;
+    let names: BTreeSet<_> = sums.edges.iter().map(|(key, ..)| key.service.clone()).collect();
+    let names: Vec<ServiceName> = names.into_iter().collect();
+    let places = match scope {
+        Some(scope) => locate_services(&state.services, scope, &names).await,
+        None => BTreeMap::new(),
+    };
+    let evacuated = scope.and_then(|scope| cluster_id(&state.services, scope));
+    let mut all: BTreeMap<ServiceName, ObservedService> = BTreeMap::new();
+    for (key, _, counts) in &sums.edges {
+        let service = all.entry(key.service.clone()).or_default();
+        service.crosses_links |= key.cluster.is_some_and(|it| it != key.caller_cluster);
+        if key.caller_cluster == own && places.contains_key(&key.service) {
+            let is_elsewhere = key.cluster.is_some() && key.cluster != evacuated;
+            add_calls(&mut service.outcomes.callers, counts, is_elsewhere);
+        }
+    }
+    for (name, service) in &mut all {
+        service.add_endpoints(state, name, seconds, evacuated, places.get(name));
+        tokio::task::consume_budget().await;
+    }
+    all
+}
+
+impl ObservedService {
+    /// Local endpoints count as their own sidecars saw them, and remote ones as their callers did.
+    fn add_endpoints(
+        &mut self,
+        state: &GatewayState,
+        name: &ServiceName,
+        seconds: u32,
+        evacuated: Option<ClusterId>,
+        place: Option<&ServicePlacement>,
+    ) {
+        if let Some(place) = place {
+            (self.outcomes.other_copy, self.outcomes.is_pinned) =
+                (place.other_copy, place.is_pinned);
+        }
+        let store = state.telemetry.store();
+        for (key, counts) in store.endpoints(name, &store.span(seconds, state.telemetry.now())) {
+            let in_cluster = Some(key.cluster) == evacuated;
+            let in_other_zone = place.is_some_and(|it| it.other_zones.contains(&key.workload));
+            let is_inside = in_cluster && !in_other_zone;
+            if is_inside {
+                let bytes = counts.bytes_to_client.saturating_add(counts.bytes_to_server);
+                self.calls_inside = self.calls_inside.saturating_add(calls(&counts));
+                self.bytes_inside = self.bytes_inside.saturating_add(bytes);
+            }
+            if key.cluster == state.replica.node.cluster().id {
+                add_calls(&mut self.outcomes.servers, &counts, !is_inside);
+            } else if in_cluster && in_other_zone {
+                let failed = &mut self.outcomes.callers.failed_elsewhere;
+                *failed = failed.saturating_add(failures(&counts));
+            }
+        }
+    }
+}
+
+fn calls(counts: &TrafficCounts) -> u64 {
+    counts.requests.saturating_add(counts.connections.max(counts.failed_connections))
+}
+
+/// The failures that are not the caller's own fault.
+fn failures(counts: &TrafficCounts) -> u64 {
+    let all = counts.failed_requests.saturating_add(counts.failed_connections);
+    let by_reason = counts.failures.iter();
+    let own = by_reason.filter(|it| ResponsibleParty::of(&it.reason) == ResponsibleParty::Client);
+    own.fold(all, |left, failure| left.saturating_sub(failure.count))
+}
+
+fn add_calls(total: &mut CallOutcomes, counts: &TrafficCounts, is_elsewhere: bool) {
+    total.calls = total.calls.saturating_add(calls(counts));
+    total.failed = total.failed.saturating_add(failures(counts));
+    if is_elsewhere {
+        total.failed_elsewhere = total.failed_elsewhere.saturating_add(failures(counts));
+    }
+}
