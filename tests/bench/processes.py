@@ -3,6 +3,7 @@
 Each child has its own process group and exits with this script, even if the script is killed.
 """
 
+import contextlib
 import ctypes
 import os
 import resource
@@ -49,6 +50,14 @@ class Process:
         # The command name may contain spaces, so count fields from the last closing parenthesis.
         fields = self._proc("stat").rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / TICKS_PER_SECOND
+
+    def thread_cpu(self):
+        """The CPU seconds of each running thread, to the nanosecond."""
+        times = {}
+        for thread in Path(f"/proc/{self._child.pid}/task").glob("*"):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                times[thread.name] = int((thread / "schedstat").read_text().split()[0]) / 1e9
+        return times
 
     def memory(self):
         """Memory in KiB: `pss` with this process's share of the binary's pages, `anon` without."""
