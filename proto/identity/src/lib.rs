@@ -13,6 +13,7 @@ mod cloud_instance;
 mod config;
 mod error;
 mod key;
+mod member_key;
 mod seal;
 mod svid;
 mod timestamp;
@@ -36,6 +37,7 @@ pub use config::{
 };
 pub use error::IdentityError;
 pub use key::KeyPair;
+pub use member_key::MemberKey;
 pub use rustls_pki_types::CertificateDer;
 pub use seal::{SealKey, Sealed};
 pub use svid::{Svid, SvidSource, certificate_pem};

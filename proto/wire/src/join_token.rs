@@ -1,14 +1,17 @@
 //! Join tokens, link tokens and cluster pins, and proofs of token possession.
 //!
-//! The text form is a prefix (`cwj1_` join, `cwl1_` link, `cwp1_` pin) followed by the base64url
-//! (RFC 4648 section 5) of the encoded content and 4 bytes of its SHA-256. The checksum
-//! distinguishes a truncated copy from an invalid token. Gateways store only the SHA-256 of the
+//! The text form is a prefix (`cwj1_` join, `cwl1_` link, `cwf1_` federation, `cwp1_` pin) followed
+//! by the base64url (RFC 4648 section 5) of the encoded content and 4 bytes of its SHA-256. The
+//! checksum tells a truncated copy from an invalid token. Gateways store only the SHA-256 of the
 //! secret. That hash is the key for proofs, which are bound to the TLS session through its exporter
 //! (RFC 8446 section 7.5).
 
 use crate::codec::{self, CodecError};
 use crate::mac::{mac_tag, verify_tag};
-use causeway_model::{ClusterId, ClusterName, GatewayRole, HostPort, ServiceName, TrustDomain};
+use causeway_model::federation::StatementId;
+use causeway_model::{
+    ClusterId, ClusterName, GatewayRole, HostPort, Label, ServiceName, TrustDomain,
+};
 use data_encoding::BASE64URL_NOPAD;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -97,6 +100,17 @@ pub struct LinkToken {
     pub for_cluster: Option<ClusterName>,
 }
 
+/// A token for joining a federation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FederationToken {
+    /// The common fields, which name the admitter.
+    pub core: TokenCore,
+    /// The federation's name.
+    pub name: Label,
+    /// Its founding statement.
+    pub federation: StatementId,
+}
+
 /// A cluster's addresses and root fingerprints, as in a token but without a secret or expiry. Used
 /// by workloads that authenticate by attestation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,6 +182,7 @@ struct TokenFormat {
 
 const JOIN: TokenFormat = TokenFormat { kind: "join", prefix: "cwj1_" };
 const LINK: TokenFormat = TokenFormat { kind: "link", prefix: "cwl1_" };
+const FEDERATION: TokenFormat = TokenFormat { kind: "federation", prefix: "cwf1_" };
 const PIN: TokenFormat = TokenFormat { kind: "pin", prefix: "cwp1_" };
 
 fn print<T: Serialize>(prefix: &str, token: &T) -> String {
@@ -190,6 +205,10 @@ fn parse<T: DeserializeOwned>(format: TokenFormat, text: &str) -> Result<T, Toke
             "this one is for `causeway sidecar --token` or `causeway gateway --join`"
         } else if text.starts_with(PIN.prefix) {
             "this one is for `causeway sidecar --pin`"
+        } else if text.starts_with(FEDERATION.prefix) {
+            "this one is for `causeway federation join`"
+        } else if prefix == FEDERATION.prefix {
+            "create one with `causeway federation invite` in a cluster that can admit members"
         } else if prefix == PIN.prefix {
             "`causeway ca pin` prints it"
         } else if prefix == LINK.prefix {
@@ -229,6 +248,7 @@ macro_rules! token_text {
 
 token_text!(JoinToken, JOIN);
 token_text!(LinkToken, LINK);
+token_text!(FederationToken, FEDERATION);
 token_text!(ClusterPin, PIN);
 
 /// Proves possession of a join token, with a MAC over the TLS exporter value and the CSR.

@@ -4,12 +4,23 @@ use crate::messages::Examples;
 use crate::values::*;
 use causeway_model::{Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
 use causeway_wire::evacuation::PeerEvacuations;
+use causeway_wire::federation::*;
 use causeway_wire::link::*;
 
 pub(crate) fn messages() -> Examples<LinkMessage> {
     let handle = ServiceHandle(0x1122_3344_5566_7788);
     let instances = vec![WorkloadId(9), WorkloadId(u64::MAX)];
+    let statements = crate::statements::statements(gateways());
+    let (id, profile, labels) = (statements[0].id, statements[2].clone(), parsed("site=a"));
+    let join = JoinFederation { token: [1; 8], proof: [2; 32], profile, labels, preview: true };
+    let member_routes = MemberRoutes { wanted: vec![cluster_id(2)], offered: vec![cluster_id(3)] };
     Examples::of("link")
+        .with("join-federation", join)
+        .with("statements", StatementBatch { statements })
+        .with("statement-digest", StatementDigest { federation: id, digest: [3; 32] })
+        .with("have-statements", HaveStatements { ids: vec![id] })
+        .with("want-statements", WantStatements { ids: vec![id] })
+        .with("member-routes", member_routes)
         .with("pair", Pair { token: [1; 8], proof: [2; 32], introduction: introduction() })
         .with("paired", Paired { proof: [3; 32], introduction: introduction(), key: [4; 32] })
         .with("refused", refusal())

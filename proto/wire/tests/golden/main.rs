@@ -19,6 +19,7 @@ mod link;
 mod messages;
 mod packets;
 mod peer;
+mod statements;
 mod telemetry;
 mod tokens;
 mod values;
