@@ -175,13 +175,13 @@ bodies! {
     /// Sets the merge rule of the federation's links.
     SetFederationMerge = 44, "set-federation-merge";
     /// Moves traffic away from a zone or cluster.
-    Evacuate = 40, "evacuate";
+    Evacuate = 45, "evacuate";
     /// Takes a step of an evacuation's ramp.
-    AdvanceEvacuation = 41, "advance-evacuation";
+    AdvanceEvacuation = 46, "advance-evacuation";
     /// Lets evacuated traffic return.
-    UndoEvacuation = 42, "undo-evacuation";
+    UndoEvacuation = 47, "undo-evacuation";
     /// Lets held exports reach the federation.
-    ShareExports = 43, "share-exports";
+    ShareExports = 48, "share-exports";
 }
 
 macro_rules! changes {

@@ -66,6 +66,5 @@ pub use record::{
 pub use refusal::CommandRefusal;
 pub use roster::{
     FederationMember, MemberChange, MemberDeparture, Roster, StatementError, StatementLog,
-    StatementSource,
 };
 pub use secret::{LinkKey, ProbeKey, StoredCidKey, TokenVerifier};

@@ -71,12 +71,12 @@ impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
     pub(crate) fn update_where(
         &mut self,
         concerned: impl Fn(&V) -> bool,
-        change: impl Fn(&mut V),
+        mut change: impl FnMut(&mut V),
     ) -> bool {
         let keys: Vec<K> =
             self.iter().filter(|(_, value)| concerned(value)).map(|(key, _)| key.clone()).collect();
         for key in &keys {
-            self.entries.get_mut(key).map(&change);
+            self.entries.get_mut(key).map(&mut change);
         }
         !keys.is_empty()
     }

@@ -114,14 +114,14 @@ impl Catalog {
 
     /// The exports to `cluster`, whether or not it is linked.
     pub fn exports_to(&self, cluster: &ClusterName) -> impl Iterator<Item = &ExportRecord> {
-        self.exports.values().filter(move |export| export.to.includes(cluster))
+        self.exports.values().filter(move |export| self.is_exported_to(export, cluster))
     }
 
     /// The trust domains of the linked clusters to which `service` is exported. Their workloads may
     /// use it.
     pub fn export_domains(&self, service: &ServiceName) -> BTreeSet<TrustDomain> {
         let Some(export) = self.exports.get(service) else { return BTreeSet::new() };
-        let linked = self.links.values().filter(|link| export.to.includes(&link.peer.name));
+        let linked = self.links.values().filter(|link| self.is_exported_over(export, link));
         linked.map(|link| link.peer.trust_domain.clone()).collect()
     }
 
@@ -147,7 +147,7 @@ impl Catalog {
 
     /// The link to the cluster of that id.
     pub fn link_by_id(&self, id: ClusterId) -> Option<&LinkRecord> {
-        self.links.values().find(|link| link.peer.id == id)
+        self.links.by_id(id)
     }
 
     /// All tokens, including recently expired, revoked or exhausted ones.

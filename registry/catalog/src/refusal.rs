@@ -518,6 +518,39 @@ refusals! {
         /// Evidence issued up to this time is refused, in seconds since the Unix epoch.
         issued_before: u64,
     }
+
+    /// The cluster is not in a federation.
+    "this cluster is not a member of a federation: use `causeway federation create` or `causeway \
+     federation join`" =>
+    "federation-unknown" NoFederation
+
+    /// The cluster is already in a federation.
+    "this cluster is already a member of federation {name}: first run `causeway federation \
+     leave`" =>
+    "federation-exists" FederationExists {
+        /// The federation.
+        name: Label,
+    }
+
+    /// The cluster may not decide about members.
+    "this cluster is not an admitter of its federation: use one that `causeway federation list` \
+     shows as an admitter" =>
+    "not-admitter" NotAdmitter
+
+    /// A change contradicts the federation's roster.
+    "the federation cannot accept this change: {cause}" =>
+    "membership-conflict" MembershipConflict {
+        /// Why not.
+        cause: String,
+    }
+
+    /// Only the federation removes its links.
+    "the link with {cluster} belongs to the federation: use `causeway federation refuse {cluster}` \
+     for this cluster, or `causeway federation remove {cluster}` for all members" =>
+    "link-federated" LinkFederated {
+        /// The member.
+        cluster: ClusterName,
+    }
 }
 
 impl CommandRefusal {

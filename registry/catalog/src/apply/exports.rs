@@ -18,12 +18,7 @@ impl Catalog {
         if !self.services.contains_key(&c.service) {
             return Err(CommandRefusal::ServiceUnknown { service: c.service.clone() });
         }
-        let unlinked = match &c.to {
-            ExportTo::All => Vec::new(),
-            ExportTo::Clusters(named) => {
-                named.iter().filter(|name| !self.links.contains_key(*name)).cloned().collect()
-            }
-        };
+        let unlinked = self.unlinked_targets(&c.to).cloned().collect();
         let (handle, changed) = match self.exports.get_mut(&c.service) {
             Some(existing) => {
                 let to = merge(&existing.to, &c.to)?;
@@ -47,8 +42,10 @@ impl Catalog {
     /// Refuses an export to no cluster, to too many or to this one.
     fn check_targets(&self, c: &Export) -> Result<(), CommandRefusal> {
         let own = self.require_facts()?;
-        let ExportTo::Clusters(named) = &c.to else { return Ok(()) };
-        check_named(named)?;
+        let named = c.to.named();
+        if matches!(c.to, ExportTo::Clusters(_)) || !named.is_empty() {
+            check_named(named)?;
+        }
         if named.contains(&own.name) {
             return Err(CommandRefusal::ExportToSelf {
                 service: c.service.clone(),
@@ -81,17 +78,32 @@ impl Catalog {
     ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let not_exported = || CommandRefusal::NotExported { service: c.service.clone() };
+        self.check_not_selected(c)?;
         let existing = self.exports.get_mut(&c.service).ok_or_else(not_exported)?;
         let Some(from) = &c.from else { return Ok(self.withdraw(&c.service)) };
         check_named(from)?;
         match &mut existing.to {
             ExportTo::All => Err(CommandRefusal::ExportedToAll { service: c.service.clone() }),
-            ExportTo::Clusters(named) if named.is_disjoint(from) => Err(not_exported()),
+            to if to.named().is_disjoint(from) => Err(not_exported()),
             ExportTo::Clusters(named) if named.is_subset(from) => Ok(self.withdraw(&c.service)),
-            ExportTo::Clusters(named) => {
+            ExportTo::Clusters(named) | ExportTo::Selected { clusters: named, .. } => {
                 named.retain(|name| !from.contains(name));
                 existing.changed = context.revision;
                 Ok(done([CatalogEvent::ExportChanged(c.service.clone())]))
+            }
+        }
+    }
+
+    /// Refuses to withdraw an export from a cluster that would keep it through its labels.
+    fn check_not_selected(&self, c: &Unexport) -> Result<(), CommandRefusal> {
+        let export = self.exports.get(&c.service);
+        let Some(export) = export else { return Ok(()) };
+        match c.from.iter().flatten().find(|cluster| self.is_selected_by(export, cluster)) {
+            None => Ok(()),
+            Some(cluster) => {
+                let rule = "the export selects it by its labels: export the service with a \
+                    selector that excludes it";
+                Err(CommandRefusal::invalid("cluster", cluster.as_str(), rule))
             }
         }
     }

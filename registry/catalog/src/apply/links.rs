@@ -44,6 +44,7 @@ impl Catalog {
             state: InviteState::Open,
             created_at: context.at,
             created_by: context.by.to_owned(),
+            federation: None,
         };
         self.invites.insert(c.id, invite);
         Ok(done([CatalogEvent::TokensChanged]))
@@ -69,7 +70,8 @@ impl Catalog {
     ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if let Some(id) = c.invite {
-            let invite = self.invites.get(&id).ok_or(CommandRefusal::InviteUnknown { id })?;
+            let invite = self.invites.get(&id).filter(|invite| invite.federation.is_none());
+            let invite = invite.ok_or(CommandRefusal::InviteUnknown { id })?;
             invite.check_for(&c.peer.name, context.at)?;
         }
         check_locality(&c.peer.locality)?;
@@ -90,12 +92,13 @@ impl Catalog {
         }
         self.links.insert(c.peer.name.clone(), new_link(context, c));
         self.trust_changed = context.revision;
+        events.extend(self.follow_pairwise_change(context));
         Ok((CommandOutcome::Link { replaced }, events))
     }
 
     /// Refuses a peer that shares its trust domain, ID or name with this cluster or another linked
     /// one.
-    fn check_peer_conflict(&self, peer: &ClusterFacts) -> Result<(), CommandRefusal> {
+    pub(super) fn check_peer_conflict(&self, peer: &ClusterFacts) -> Result<(), CommandRefusal> {
         let own = self.require_facts()?;
         let same = |o: &ClusterFacts| {
             o.name == peer.name && o.id == peer.id && o.trust_domain == peer.trust_domain
@@ -204,15 +207,28 @@ impl Catalog {
         cluster: &ClusterName,
     ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
+        if self.links.get(cluster).is_some_and(|link| link.federated) {
+            return Err(CommandRefusal::LinkFederated { cluster: cluster.clone() });
+        }
         if self.links.remove(cluster).is_none() {
             return Err(CommandRefusal::LinkUnknown { cluster: cluster.clone() });
         }
         self.trust_changed = context.revision;
-        Ok(done([CatalogEvent::LinkRemoved(cluster.clone())]))
+        let mut events = vec![CatalogEvent::LinkRemoved(cluster.clone())];
+        events.extend(self.follow_pairwise_change(context));
+        Ok(done(events))
+    }
+
+    /// A pairwise link takes the place of the federation's link with the same member.
+    fn follow_pairwise_change(&mut self, context: CommandContext<'_>) -> Vec<CatalogEvent> {
+        if self.federation().is_some() {
+            self.access_changed = context.revision;
+        }
+        self.sync_member_links(context)
     }
 }
 
-fn new_link(context: CommandContext<'_>, c: &EstablishLink) -> LinkRecord {
+pub(super) fn new_link(context: CommandContext<'_>, c: &EstablishLink) -> LinkRecord {
     LinkRecord {
         peer: c.peer.clone(),
         roots: c.roots.clone(),
@@ -230,9 +246,11 @@ fn new_link(context: CommandContext<'_>, c: &EstablishLink) -> LinkRecord {
         established_at: context.at,
         established: context.revision,
         changed: context.revision,
+        federated: false,
+        member: None,
     }
 }
 
-fn by_node(gateways: &[GatewayFacts]) -> BTreeMap<NodeId, GatewayFacts> {
+pub(super) fn by_node(gateways: &[GatewayFacts]) -> BTreeMap<NodeId, GatewayFacts> {
     gateways.iter().map(|gateway| (gateway.node, gateway.clone())).collect()
 }

@@ -1,8 +1,9 @@
 //! Links and link invites.
 
-use crate::{CommandRefusal, InviteId, LinkKey, MergeRule, TokenVerifier};
+use crate::{AdmissionTerms, CommandRefusal, InviteId, LinkKey, MergeRule, TokenVerifier};
+use causeway_model::federation::MemberId;
 use causeway_model::{
-    ClusterFacts, ClusterName, GatewayFacts, NodeId, Revision, Revocation, StalePolicy,
+    ClusterFacts, ClusterName, GatewayFacts, NodeId, Revision, Revocation, Since, StalePolicy,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -35,6 +36,9 @@ pub struct InviteRecord {
     pub created_at: u64,
     /// Who created it.
     pub created_by: String,
+    /// Set if it admits clusters to the federation, instead of creating a pairwise link.
+    #[serde(with = "Since::<4>")]
+    pub federation: Option<AdmissionTerms>,
 }
 
 impl InviteRecord {
@@ -101,4 +105,10 @@ pub struct LinkRecord {
     pub established: Revision,
     /// The revision at which it last changed.
     pub changed: Revision,
+    /// Whether the federation made the link. If not, it is pairwise.
+    #[serde(with = "Since::<4>")]
+    pub federated: bool,
+    /// Set while the peer is a member of this cluster's federation, and not refused.
+    #[serde(with = "Since::<4>")]
+    pub member: Option<MemberId>,
 }

@@ -250,6 +250,7 @@ fn every_refusal_has_its_reason_and_changes_nothing() {
         seen.push(refusal);
     }
     seen.extend(special());
+    seen.extend(super::federation::refusals());
     // Triggering this takes 1,000,000 names. The VIP table tests cover it with a smaller space.
     seen.push(CommandRefusal::VipExhausted { name: parsed("web.shop") });
     let reasons: BTreeSet<&str> = seen.iter().map(CommandRefusal::reason).collect();
@@ -331,7 +332,7 @@ fn numbers_and_names_of_commands_are_stable() {
     for (number, body) in first {
         assert_eq!(body.number(), number);
     }
-    assert_eq!(CommandBody::KNOWN, (1..=39).collect::<Vec<u16>>());
+    assert_eq!(CommandBody::KNOWN, (1..=48).collect::<Vec<u16>>());
     let names: BTreeSet<&str> = refused().iter().map(|(_, body)| body.name()).collect();
     assert!(names.contains("establish-link") && names.contains("use-token"), "{names:?}");
 }

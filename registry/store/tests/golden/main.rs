@@ -14,9 +14,12 @@
 )]
 
 mod commands;
+mod federation;
 #[path = "../../../../proto/wire/tests/golden/folder.rs"]
 mod folder;
 mod presence;
+#[path = "../../../../proto/wire/tests/golden/statements.rs"]
+mod statements;
 mod values;
 
 use causeway_catalog::{Catalog, Command, CommandBody, CommandRefusal};
@@ -88,11 +91,13 @@ fn samples() -> Vec<Sample> {
     let mut samples: Vec<Sample> = commands::all()
         .into_iter()
         .chain(commands::later())
+        .chain(federation::commands())
         .chain([commands::client_limit(), commands::cloud()])
         .map(|(name, command)| stored(format!("command.{name}"), command))
         .collect();
     samples.push(snapshot("catalog", &catalog()));
     samples.push(snapshot("catalog-with-a-named-gateway", &named()));
+    samples.push(snapshot("catalog-in-a-federation", &federation::catalog()));
     // The audit log stores a refusal starting with its index in this list.
     let refusals: Vec<String> = CommandRefusal::REASONS.iter().map(ToString::to_string).collect();
     samples.push(Sample::list("refusals", &refusals));
@@ -120,7 +125,7 @@ fn the_golden_files_of_every_release_are_read() {
 
 #[test]
 fn every_command_has_a_sample() {
-    let all = [commands::all(), commands::later()].concat();
+    let all = [commands::all(), commands::later(), federation::commands()].concat();
     let sampled: BTreeSet<u16> = all.iter().map(|(_, command)| command.body.number()).collect();
     assert_eq!(sampled, CommandBody::KNOWN.iter().copied().collect(), "commands without a sample");
 }

@@ -1,0 +1,81 @@
+//! Builds the statements that a member signs.
+
+use super::Roster;
+use super::verdict::StatementError;
+use causeway_model::federation::{
+    DecisionIds, MAX_DECISIONS, MemberDecision, MemberId, Statement, StatementBody, StatementId,
+};
+use causeway_model::{ClusterFacts, ClusterLabels};
+
+/// What an admitter wants to do with a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberChange {
+    /// Admit it.
+    Admit {
+        /// Its cluster.
+        cluster: ClusterFacts,
+        /// Its first labels.
+        labels: ClusterLabels,
+        /// The ID of the invitation that it used.
+        invite: [u8; 8],
+    },
+    /// Replace its labels.
+    Relabel(ClusterLabels),
+    /// Make it an admitter.
+    Promote,
+    /// Withdraw its right to admit.
+    Demote,
+    /// Remove it.
+    Remove,
+}
+
+impl Roster {
+    /// A statement of `signer` at `at`, in Unix seconds.
+    pub fn draft(&self, signer: MemberId, at: u64, body: StatementBody) -> Statement {
+        Statement { federation: self.id, signer, nonce: self.log.end(), at, body }
+    }
+
+    /// The statement with which `signer` leaves.
+    pub fn draft_leave(&self, signer: MemberId, at: u64) -> Statement {
+        self.draft(signer, at, StatementBody::Leave { keeps: self.decisions_of(signer) })
+    }
+
+    /// The statement with which `signer` applies `change` to `member`.
+    pub fn draft_change(
+        &self,
+        signer: MemberId,
+        at: u64,
+        member: MemberId,
+        change: MemberChange,
+    ) -> Result<Statement, StatementError> {
+        let grant = self.member(&signer).and_then(|signer| signer.grants.first());
+        let authority = *grant.ok_or(StatementError::NotAdmitter)?;
+        let subject = self.member(&member).ok_or(StatementError::NotMember);
+        let decision = match change {
+            MemberChange::Admit { cluster, labels, invite } => {
+                MemberDecision::Admit { cluster, labels, invite }
+            }
+            MemberChange::Relabel(labels) => {
+                let version = subject?.labels_version.checked_add(1).ok_or(StatementError::Full)?;
+                MemberDecision::Relabel { version, labels }
+            }
+            MemberChange::Promote => MemberDecision::Promote,
+            MemberChange::Demote => MemberDecision::Demote {
+                grants: bounded(subject?.grants.iter().copied()),
+                keeps: self.decisions_of(member),
+            },
+            MemberChange::Remove => MemberDecision::Remove { keeps: self.decisions_of(member) },
+        };
+        Ok(self.draft(signer, at, StatementBody::Decide { authority, member, decision }))
+    }
+
+    fn decisions_of(&self, member: MemberId) -> DecisionIds {
+        let signed = self.log.iter().filter(|it| it.content.signer == member);
+        bounded(signed.filter(|it| it.content.decision().is_some()).map(|it| it.id))
+    }
+}
+
+/// Only removals exceed the limit, and those stay valid without being listed.
+fn bounded(ids: impl Iterator<Item = StatementId>) -> DecisionIds {
+    ids.take(MAX_DECISIONS).collect::<Vec<_>>().try_into().unwrap_or_default()
+}
