@@ -67,6 +67,29 @@ pub enum LinkError {
          new one with `causeway link invite` and copy all of it"
     )]
     TokenRefused,
+    /// Like [`LinkError::TokenRefused`], for an invitation to a federation.
+    #[error(
+        "the token is not from this cluster, expired long ago, or has the wrong secret: create a \
+         new one with `causeway federation invite` and copy all of it"
+    )]
+    FederationTokenRefused,
+    /// The admitter may have admitted this cluster, which has not recorded that.
+    #[error(
+        "cannot complete joining through cluster {cluster}: {cause}; repeat the command with the \
+         same token"
+    )]
+    JoinIncomplete {
+        /// The admitter.
+        cluster: ClusterName,
+        /// What happened.
+        cause: String,
+    },
+    /// The federation has no such member.
+    #[error("{cluster} is not a member of the federation: see `causeway federation list`")]
+    MemberUnknown {
+        /// The name.
+        cluster: ClusterName,
+    },
     /// The peer's introduction is invalid.
     #[error("invalid introduction from cluster {cluster}: {what}")]
     Introduction {
@@ -123,10 +146,11 @@ impl LinkError {
             Self::Forwarder => CloseCode::WrongRole.reason(),
             Self::Invite(error) => error.reason(),
             Self::Unreachable { .. } | Self::Proxy { .. } => "link-unreachable",
-            Self::TokenRefused => CloseCode::TokenRefused.reason(),
+            Self::MemberUnknown { .. } => "member-unknown",
+            Self::TokenRefused | Self::FederationTokenRefused => CloseCode::TokenRefused.reason(),
             Self::Introduction { .. } => "link-introduction",
             Self::PeerRefused { reason, .. } => reason,
-            Self::Unconfirmed { .. } => "link-unconfirmed",
+            Self::Unconfirmed { .. } | Self::JoinIncomplete { .. } => "link-unconfirmed",
             Self::PartiallyEstablished { .. } => "link-half-made",
         }
     }

@@ -8,6 +8,7 @@
 mod bench;
 mod dial;
 mod error;
+pub mod federation;
 #[cfg(test)]
 #[allow(dead_code, reason = "each crate uses a part of it")]
 #[path = "../../state/src/tests/fixture.rs"]
@@ -35,9 +36,10 @@ use causeway_gateway_state::GatewayState;
 /// Placeholder TLS server name. It is neither sent nor checked, because identities are SPIFFE IDs.
 const SERVER_NAME: &str = "causeway";
 
-/// Starts the dialer, health monitoring and transit routing.
+/// Starts the dialer, health monitoring, transit routing and the federation's tasks.
 pub fn start(state: &GatewayState) {
     dial::start(state);
+    federation::start(state);
     health::start(state);
     transit::start(state);
 }

@@ -2,9 +2,11 @@
 
 mod precheck;
 
+pub(crate) use precheck::check_inviter;
+
 use crate::timeouts::CONNECT_TIMEOUT;
 use crate::{LinkError, SERVER_NAME, introduction};
-use causeway_catalog::{CreateInvite, EstablishLink, LinkKey, MergeRule};
+use causeway_catalog::{CreateInvite, EstablishLink, InviteId, InviteRecord, LinkKey, MergeRule};
 use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_identity::{ServerRule, client_config, fingerprint};
 use causeway_model::{ClusterName, GatewayRole, HostPort, NodeId};
@@ -30,6 +32,9 @@ use tokio::time::timeout;
 const MAX_TOKEN_ADDRESSES: usize = 16;
 /// Maximum number of resolved addresses tried per name.
 const MAX_RESOLVED: usize = 4;
+/// How long to wait for an invite to reach this replica. It may have just been created on another
+/// gateway.
+const INVITE_WAIT: Duration = Duration::from_millis(500);
 /// How long the peer may take to create the link.
 const PAIRING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the local replica to apply the link.
@@ -43,6 +48,17 @@ pub async fn invite(
     for_cluster: Option<ClusterName>,
     ttl: Duration,
 ) -> Result<LinkToken, LinkError> {
+    let (core, command) = new_invitation(replica, for_cluster.clone(), ttl)?;
+    replica.propose(by, command).await?;
+    Ok(LinkToken { core, for_cluster })
+}
+
+/// A new secret, and the command that records it.
+pub(crate) fn new_invitation(
+    replica: &ClusterReplica,
+    for_cluster: Option<ClusterName>,
+    ttl: Duration,
+) -> Result<(TokenCore, CreateInvite), LinkError> {
     let catalog = replica.catalog();
     let cluster = catalog.cluster().ok_or(LinkError::NotReady)?;
     let root = cluster.ca.active_root_der().ok_or(LinkError::NotReady)?;
@@ -67,11 +83,20 @@ pub async fn invite(
             .mask_verifier(&core.id, core.verifier())
             .map_err(|_| LinkError::Forwarder)?
             .into(),
-        for_cluster: for_cluster.clone(),
+        for_cluster,
         expires_at: core.expires_at,
     };
-    replica.propose(by, command).await?;
-    Ok(LinkToken { core, for_cluster })
+    Ok((core, command))
+}
+
+/// Waits briefly for the invite to appear in this replica.
+pub(crate) async fn wait_for_invite(
+    replica: &ClusterReplica,
+    id: InviteId,
+) -> Option<InviteRecord> {
+    let mut watch = replica.registry.watch();
+    let known = timeout(INVITE_WAIT, watch.wait_for(|catalog| catalog.invite(id).is_some())).await;
+    known.ok()?.ok()?.invite(id).cloned()
 }
 
 /// This cluster's link addresses, this gateway's first.
@@ -128,7 +153,7 @@ pub async fn accept(
 
 /// Connects to any of the token's gateways, falling back to transit, and verifies it against the
 /// token's root.
-async fn connect_to_inviter(
+pub(crate) async fn connect_to_inviter(
     state: &GatewayState,
     core: &TokenCore,
 ) -> Result<Connection, LinkError> {
@@ -165,7 +190,7 @@ async fn connect_to_inviter(
             Ok(connection) => return Ok(connection),
             Err(cause) => tried.push(format!("through other clusters: {cause}")),
         }
-    } else if state.replica.catalog().links().any(|link| link.transit) {
+    } else if state.replica.catalog().links().any(|link| link.transit && !link.federated) {
         tried.push(
             "through other clusters: no known path, transit must be on at both ends of each link"
                 .to_owned(),

@@ -1,9 +1,11 @@
 //! Accepts link connections, from token holders and from gateways of linked clusters.
 
+use crate::federation::admission;
+use crate::pairing::wait_for_invite;
 use crate::session::{self, LinkedGateway};
 use crate::timeouts::{CLOSE_TIMEOUT, HELLO_TIMEOUT};
 use crate::{LinkError, introduction};
-use causeway_catalog::{EstablishLink, InviteId, InviteRecord, LinkKey, MergeRule};
+use causeway_catalog::{EstablishLink, InviteId, LinkKey, MergeRule};
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable};
 use causeway_model::{GatewayRole, NodeId, SpiffeId, SpiffeRole};
 use causeway_runtime::clock::unix_now;
@@ -17,12 +19,8 @@ use causeway_wire::join_token::{
 use causeway_wire::link::{LinkMessage, Pair, Paired};
 use causeway_wire::view::Refusal;
 use causeway_wire::{CloseCode, alpn};
-use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long to wait for an invite to reach this replica. It may have just been created on another
-/// gateway.
-const INVITE_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of connections per gateway of a linked cluster.
 const MAX_SESSIONS_PER_NODE: usize = 4;
 /// Maximum number of connections per linked cluster.
@@ -36,7 +34,7 @@ type LinkRejection = (CloseCode, String);
 pub async fn serve(state: GatewayState, connection: Connection, client: Option<SpiffeId>) {
     let remote = connection.remote_address();
     let served = match &client {
-        None => serve_pairing(&state.replica, &connection).await,
+        None => serve_pairing(&state, &connection).await,
         Some(id) => serve_gateway(&state, &connection, id).await,
     };
     if let Err((code, message)) = served {
@@ -131,14 +129,15 @@ async fn first_stream(connection: &Connection) -> Result<(SendStream, RecvStream
 }
 
 /// Handles one pairing attempt and then closes the connection.
-async fn serve_pairing(
-    replica: &ClusterReplica,
-    connection: &Connection,
-) -> Result<(), LinkRejection> {
+async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<(), LinkRejection> {
     let (send, recv) = first_stream(connection).await?;
     let message = timeout(HELLO_TIMEOUT, FrameReader::new(recv).next::<LinkMessage>()).await;
     let pair = match message {
         Ok(Ok(Some(LinkMessage::Pair(pair)))) => pair,
+        Ok(Ok(Some(LinkMessage::JoinFederation(request)))) => {
+            Box::pin(admission::serve(state, connection, send, &request)).await;
+            return Ok(());
+        }
         Ok(Ok(_)) => {
             let what =
                 "a connection without a certificate may only present a link token".to_owned();
@@ -154,7 +153,7 @@ async fn serve_pairing(
     };
     let token = token_id_text(&pair.token);
     let cluster = pair.introduction.cluster.name.clone();
-    let (reply, rejection) = match handle_pair_request(replica, connection, pair).await {
+    let (reply, rejection) = match handle_pair_request(&state.replica, connection, pair).await {
         Ok(paired) => {
             tracing::info!(
                 %cluster, token, remote = %connection.remote_address(),
@@ -231,13 +230,6 @@ async fn handle_pair_request(
     };
     replica.propose(&by, command).await?;
     Ok(Paired { proof, introduction: own, key: link_key })
-}
-
-/// Waits briefly for the invite to appear in this replica.
-async fn wait_for_invite(replica: &ClusterReplica, id: InviteId) -> Option<InviteRecord> {
-    let mut watch = replica.registry.watch();
-    let known = timeout(INVITE_WAIT, watch.wait_for(|catalog| catalog.invite(id).is_some())).await;
-    known.ok()?.ok()?.invite(id).cloned()
 }
 
 #[cfg(test)]

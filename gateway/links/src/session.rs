@@ -16,6 +16,7 @@ mod outgoing;
 mod rate_limits;
 mod registry_updates;
 mod service_updates;
+mod statement_exchange;
 mod transit_announcer;
 
 use crate::timeouts::{CLOSE_TIMEOUT, HELLO_TIMEOUT, WRITE_TIMEOUT};
@@ -36,6 +37,7 @@ use incoming::IncomingHandler;
 use outgoing::OutgoingQueue;
 use rate_limits::LinkRateLimits;
 use service_updates::ServiceUpdates;
+use statement_exchange::StatementExchange;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast::Receiver;
@@ -64,6 +66,8 @@ pub(crate) struct LinkedGateway {
     pub(crate) cluster: ClusterFacts,
     /// The revision that created the link. Distinguishes a recreated link.
     pub(crate) established: Revision,
+    /// Whether the federation made the link.
+    pub(crate) federated: bool,
     pub(crate) node: NodeId,
     /// Whether this side dialed.
     pub(crate) dialled: bool,
@@ -72,7 +76,13 @@ pub(crate) struct LinkedGateway {
 impl LinkedGateway {
     /// Gateway `node` of `link`, which dialed this one.
     pub(crate) fn accepted(link: &LinkRecord, node: NodeId) -> Self {
-        Self { cluster: link.peer.clone(), established: link.established, node, dialled: false }
+        Self {
+            cluster: link.peer.clone(),
+            established: link.established,
+            federated: link.federated,
+            node,
+            dialled: false,
+        }
     }
 
     /// Gateway `node` of `link`, which this one dialed.
@@ -223,12 +233,21 @@ async fn session(
         announcer,
         relayed,
         services,
+        statements: StatementExchange::new(state, peer),
         outgoing,
         incoming,
         limits,
         meter,
     };
     let end = session.run(&mut frames, changes).await;
+    let end = match end {
+        // A message may arrive between the removal of the link and its notification.
+        LinkCloseReason::Inconsistent => session.check_link().err().unwrap_or(end),
+        end => end,
+    };
+    if matches!(end, LinkCloseReason::RemovedLocally) {
+        session.send_unlink().await;
+    }
     session.meter.skipped(frames.skipped());
     end
 }
@@ -331,6 +350,7 @@ struct LinkSession<'h> {
     /// Set on a connection through transit.
     relayed: Option<RelayedSession>,
     services: ServiceUpdates<'h>,
+    statements: StatementExchange<'h>,
     outgoing: OutgoingQueue<'h>,
     incoming: IncomingHandler<'h>,
     limits: LinkRateLimits,
@@ -386,9 +406,10 @@ impl LinkSession<'_> {
                     }
                 }
                 () = self.heartbeat.changed() => {}
+                () = self.statements.changed() => {}
                 () = announcer_changed(&mut self.announcer) => {}
                 change = changes.recv() => {
-                    if let Err(end) = self.handle_changes(change, &mut changes).await {
+                    if let Err(end) = self.handle_changes(change, &mut changes) {
                         return end;
                     }
                 }
@@ -411,6 +432,7 @@ impl LinkSession<'_> {
         self.state.links.update_imports(self.peer.cluster.id, |linked| {
             ((), linked.imports.handle_activity(now))
         });
+        self.statements.handle_message(&message)?;
         match self.services.handle_message(now, message, &mut self.outgoing)? {
             Some(other) => self.incoming.handle_message(now, other, &mut self.outgoing),
             None => Ok(()),
@@ -428,6 +450,8 @@ impl LinkSession<'_> {
                 .map(LinkMessage::from);
             let next = routes
                 .or_else(|| self.heartbeat.next())
+                .or_else(|| Some(self.announcer.as_mut()?.next_for_member(now)?.into()))
+                .or_else(|| self.statements.next())
                 .or_else(|| self.outgoing.next(now))
                 .or_else(|| self.services.next(now))
                 .or_else(|| self.outgoing.next_descriptions(now));
@@ -452,7 +476,7 @@ impl LinkSession<'_> {
     }
 
     /// Handles this change and any others already queued.
-    async fn handle_changes(
+    fn handle_changes(
         &mut self,
         change: Result<StateChange, RecvError>,
         changes: &mut Receiver<StateChange>,
@@ -480,19 +504,27 @@ impl LinkSession<'_> {
             }
             next = changes.try_recv();
         }
-        if catalog { self.check_link().await } else { Ok(()) }
+        if catalog { self.check_link() } else { Ok(()) }
     }
 
     /// Checks that the link has not been removed or replaced.
-    async fn check_link(&mut self) -> Result<(), LinkCloseReason> {
+    fn check_link(&self) -> Result<(), LinkCloseReason> {
         let catalog = self.state.replica.catalog();
         match catalog.link_by_id(self.peer.cluster.id) {
             Some(link) if link.established == self.peer.established => Ok(()),
-            Some(_) => Err(LinkCloseReason::LinkReplaced),
-            None => {
-                let _ = timeout(CLOSE_TIMEOUT, self.queue.send(Unlink {}.into())).await;
+            // The federation took over a removed pairwise link. The peer must remove its own too.
+            Some(link) if link.federated && !self.peer.federated => {
                 Err(LinkCloseReason::RemovedLocally)
             }
+            Some(_) => Err(LinkCloseReason::LinkReplaced),
+            None => Err(LinkCloseReason::RemovedLocally),
+        }
+    }
+
+    /// Tells the peer that this cluster removed the link, and which statements led to that.
+    async fn send_unlink(&mut self) {
+        for message in self.statements.finish().into_iter().chain([Unlink {}.into()]) {
+            let _ = timeout(CLOSE_TIMEOUT, self.queue.send(message)).await;
         }
     }
 }

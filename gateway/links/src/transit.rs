@@ -1,13 +1,15 @@
 //! Routes to clusters through other clusters. Passes session and probe state to the gateway's
 //! `TransitRouter` and installs its plan in the forwarder.
 
-use causeway_federation::transit::{BestPath, TransitPlan, TransitSessionId};
+use causeway_catalog::{Catalog, FederationMember};
+use causeway_federation::transit::{BestPath, MemberReach, TransitPlan, TransitSessionId};
 use causeway_forwarder::{Forwarder, TransitRoutes};
 use causeway_gateway_state::transit_router::{LinkedGatewayId, SiblingReachKind, TransitRouter};
 use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_model::{ClusterId, NodeId};
 use causeway_transport::gateway::envelope_scope;
 use causeway_wire::envelope::EnvelopeScope;
+use causeway_wire::federation::MemberRoutes;
 use causeway_wire::link::Routes;
 use causeway_wire::peer::{MAX_REACHED, Reaches, ReachesDirectly};
 use std::collections::BTreeSet;
@@ -45,6 +47,11 @@ impl DirectSession {
     /// Handles the paths that the neighbor announced.
     pub(crate) fn handle_routes(&self, routes: &Routes) {
         self.transit.handle_routes(self.cluster, self.id, routes);
+    }
+
+    /// Handles the requests and offers of a member of the federation.
+    pub(crate) fn handle_member_routes(&self, routes: MemberRoutes) {
+        self.transit.handle_member_routes(self.cluster, self.id, routes);
     }
 }
 
@@ -119,14 +126,18 @@ fn update_plan(state: &GatewayState, now: Instant) {
     });
     state.forwarder.set_sibling_reachability(via_siblings, direct);
     // Pausing a link stops sharing services but does not affect transit.
-    let on: BTreeSet<ClusterId> =
-        catalog.links().filter(|link| link.transit).map(|link| link.peer.id).collect();
+    let on: BTreeSet<ClusterId> = catalog
+        .links()
+        .filter(|link| link.transit && !link.federated)
+        .map(|link| link.peer.id)
+        .collect();
     let up = responsive
         .iter()
         .filter(|(_, responsive)| **responsive)
         .map(|((cluster, _), _)| *cluster)
         .chain(relayed)
         .collect();
+    state.transit.set_members(now, member_reach(&catalog, &up));
     let Some(plan) = state.transit.replan(now, on, up) else { return };
     let before = state.transit.plan();
     if *before == plan {
@@ -136,6 +147,22 @@ fn update_plan(state: &GatewayState, now: Instant) {
     let routes = Arc::new(tables(&plan));
     state.forwarder.update(|inputs| inputs.transit = routes);
     state.transit.set_plan(plan);
+}
+
+fn member_reach(catalog: &Catalog, up: &BTreeSet<ClusterId>) -> MemberReach {
+    let mut reach = MemberReach::default();
+    let Some(federation) = catalog.federation() else { return reach };
+    for link in catalog.links() {
+        let (Some(member), id) = (&link.member, link.peer.id) else { continue };
+        let is_admitter =
+            federation.roster.member(member).is_some_and(FederationMember::is_admitter);
+        let is_wanted = link.federated && !up.contains(&id) && !catalog.is_refused_by(link);
+        reach.linked.insert(id);
+        reach.transit.extend(link.transit.then_some(id));
+        reach.admitters.extend(is_admitter.then_some(id));
+        reach.wanted.extend(is_wanted.then_some(id));
+    }
+    reach
 }
 
 fn tables(plan: &TransitPlan) -> TransitRoutes {

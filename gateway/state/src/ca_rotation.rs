@@ -129,12 +129,13 @@ pub fn rotation_blockers(
     renewals.then_some(RotationBlocker::Renewals).into_iter().chain(time).collect()
 }
 
-/// Links whose cluster has not confirmed the current roots.
+/// Links whose cluster has not confirmed the current roots. A member that refuses this cluster
+/// gets them through the federation instead.
 fn unconfirmed_links<'a>(
     catalog: &'a Catalog,
     ca: &'a CaState,
 ) -> impl Iterator<Item = &'a LinkRecord> {
-    catalog.links().filter(|link| link.confirmed < ca.roots_changed)
+    catalog.links().filter(|link| link.confirmed < ca.roots_changed && !catalog.is_refused_by(link))
 }
 
 /// Whether the active root is the only one in use.

@@ -19,6 +19,7 @@ pub mod revalidation;
 mod sibling_connections;
 pub mod sibling_status;
 mod state;
+pub mod statement_inbox;
 pub mod throttle;
 pub mod token_bucket;
 pub mod transit_router;

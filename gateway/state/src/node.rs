@@ -392,6 +392,16 @@ impl LocalNode {
         Ok(std::array::from_fn(|i| verifier[i] ^ pad[i]))
     }
 
+    /// The cluster's keys in a federation. They are derived from the seal key, so they survive CA
+    /// rotations and restores. Forwarders have none.
+    pub fn member_key(&self) -> Option<causeway_identity::MemberKey> {
+        let seal = hex32(&self.seal()?.to_hex())?;
+        let domain = self.cluster().trust_domain.as_str().as_bytes();
+        let [signing, exchange] = ["causeway member signing", "causeway member exchange"]
+            .map(|purpose| causeway_wire::derive_key(&seal, purpose, domain));
+        causeway_identity::MemberKey::from_seeds(&signing, &exchange).ok()
+    }
+
     /// A per-process secret for cookies.
     pub fn random_secret() -> [u8; 32] {
         rand::random()

@@ -4,9 +4,12 @@
 //! depends on itself.
 
 use crate::throttle::UpdateThrottle;
-use causeway_federation::transit::{RoutesChange, TransitPlan, TransitRib, TransitSessionId};
+use causeway_federation::transit::{
+    MemberReach, RoutesChange, TransitPlan, TransitRib, TransitSessionId,
+};
 use causeway_forwarder::SiblingReachability;
 use causeway_model::{ClusterId, NodeId};
+use causeway_wire::federation::MemberRoutes;
 use causeway_wire::link::Routes;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +22,8 @@ const WITHDRAW_INTERVAL: Duration = Duration::from_millis(20);
 /// Minimum time between plans when paths were added. Nothing depends on them yet, and a neighbor
 /// may announce any number.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a member is unreachable before others are asked for a path. A new link needs less.
+const REQUEST_PATH_AFTER: Duration = Duration::from_secs(2);
 /// How long a sibling's reachability report is valid. Siblings send one twice a second.
 pub const SIBLING_REPORT_TTL: Duration = Duration::from_secs(2);
 
@@ -51,6 +56,9 @@ struct TransitState {
     relayed: BTreeMap<LinkedGatewayId, usize>,
     /// The transit-enabled links and the responsive clusters, as of the last plan.
     planned_for: (BTreeSet<ClusterId>, BTreeSet<ClusterId>),
+    members: MemberReach,
+    /// Since when each member of the federation has needed a path.
+    unreached: BTreeMap<ClusterId, Instant>,
     replan: UpdateThrottle,
     /// The linked clusters that each sibling reaches, and when it reported them.
     sibling_reach: BTreeMap<(SiblingReachKind, NodeId), (BTreeSet<ClusterId>, Instant)>,
@@ -74,6 +82,8 @@ impl TransitRouter {
             direct: BTreeMap::new(),
             relayed: BTreeMap::new(),
             planned_for: Default::default(),
+            members: MemberReach::default(),
+            unreached: BTreeMap::new(),
             replan: UpdateThrottle::new(Duration::ZERO, Duration::ZERO),
             sibling_reach: BTreeMap::new(),
         };
@@ -92,6 +102,32 @@ impl TransitRouter {
     /// Handles the paths that a neighbor announced over a direct connection.
     pub fn handle_routes(&self, cluster: ClusterId, session: TransitSessionId, routes: &Routes) {
         self.change_routes(|routing| routing.handle_routes(cluster, session, routes));
+    }
+
+    /// Handles the requests and offers that a member sent over a direct connection.
+    pub fn handle_member_routes(
+        &self,
+        cluster: ClusterId,
+        session: TransitSessionId,
+        routes: MemberRoutes,
+    ) {
+        self.change_routes(|routing| routing.handle_member_routes(cluster, session, routes));
+    }
+
+    /// Records the links with members. `members.wanted` lists those that do not respond.
+    pub fn set_members(&self, now: Instant, mut members: MemberReach) {
+        let inner = &mut *self.inner.lock();
+        inner.unreached.retain(|cluster, _| members.wanted.contains(cluster));
+        members.wanted.retain(|cluster| {
+            now >= *inner.unreached.entry(*cluster).or_insert(now) + REQUEST_PATH_AFTER
+        });
+        // A connection needs its path until a direct one replaces it.
+        let relayed = inner.relayed.keys().map(|(cluster, _)| *cluster);
+        members.wanted.extend(relayed.filter(|cluster| members.linked.contains(cluster)));
+        if inner.members != members {
+            inner.members = members;
+            schedule_plan(&mut inner.replan, now, RoutesChange::Withdrawn);
+        }
     }
 
     /// Withdraws the paths of a direct connection that ended.
@@ -166,7 +202,8 @@ impl TransitRouter {
         if !inner.replan.take(now) {
             return None;
         }
-        let plan = inner.routing.plan(&current.0, &current.1);
+        let mut plan = inner.routing.plan(&current.0, &current.1);
+        plan.add_members(&inner.routing, &inner.members, &current.1);
         inner.planned_for = current;
         Some(plan)
     }

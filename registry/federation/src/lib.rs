@@ -8,13 +8,15 @@
 //! [`EndpointCache`] holds the endpoints of its services in use. [`merge_by_link_order`] combines
 //! all clusters' offers for one name. [`PeerInstanceWatch`] and [`UsedServices`] aggregate local
 //! sidecars' subscriptions. [`path_health`] detects which directions between gateways work, and
-//! [`transit`] computes routes through other clusters.
+//! [`transit`] computes routes through other clusters. [`StatementGossip`] exchanges the statements
+//! that define a federation's members.
 //!
 //! Connections, clocks, links, tokens and trust bundles belong to other crates.
 
 mod digest;
 mod endpoints;
 mod export;
+mod gossip;
 mod import;
 mod interest;
 mod merge;
@@ -30,6 +32,7 @@ pub use endpoints::{EndpointCache, EndpointChange};
 pub use export::{
     ExportCursor, ExportOutcome, Exporter, MAX_LOG, SNAPSHOT_INTERVAL, SkippedExport,
 };
+pub use gossip::StatementGossip;
 pub use import::{
     DigestAction, ImportChange, ImportError, ImportRules, ImportedOffer, MAX_PEER_NODES,
     SnapshotFetch,

@@ -8,11 +8,14 @@
 //!
 //! This module has no links, sessions or clocks; the caller supplies the neighbors.
 
+mod members;
 mod plan;
 
+pub use members::MemberReach;
 pub use plan::{BestPath, TransitPlan};
 
 use causeway_model::{ClusterId, NodeId};
+use causeway_wire::federation::MemberRoutes;
 use causeway_wire::link::{MAX_PATH, MAX_PATHS, Routes, TransitPath};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,13 +63,14 @@ impl ReceivedRoutes {
 pub struct TransitRib {
     own: ClusterId,
     neighbors: BTreeMap<ClusterId, BTreeMap<TransitSessionId, ReceivedRoutes>>,
+    member_routes: BTreeMap<(ClusterId, TransitSessionId), MemberRoutes>,
     refused: u64,
 }
 
 impl TransitRib {
     /// An empty table for the cluster `own`.
     pub fn new(own: ClusterId) -> Self {
-        Self { own, neighbors: BTreeMap::new(), refused: 0 }
+        Self { own, neighbors: BTreeMap::new(), member_routes: BTreeMap::new(), refused: 0 }
     }
 
     /// Records a new connection to a gateway of `cluster`.
@@ -78,6 +82,7 @@ impl TransitRib {
     pub fn close(&mut self, cluster: ClusterId, session: TransitSessionId) {
         let Some(sessions) = self.neighbors.get_mut(&cluster) else { return };
         sessions.remove(&session);
+        self.member_routes.remove(&(cluster, session));
         if sessions.is_empty() {
             self.neighbors.remove(&cluster);
         }
@@ -119,6 +124,22 @@ impl TransitRib {
         }
         self.refused += routes.paths.len().saturating_sub(MAX_PATHS) as u64;
         received.diff(&before)
+    }
+
+    /// Handles the requests and offers of a member of the federation.
+    pub fn handle_member_routes(
+        &mut self,
+        cluster: ClusterId,
+        session: TransitSessionId,
+        routes: MemberRoutes,
+    ) -> RoutesChange {
+        if !self.neighbors.get(&cluster).is_some_and(|sessions| sessions.contains_key(&session)) {
+            return RoutesChange::Unchanged;
+        }
+        let offered: BTreeSet<ClusterId> = routes.offered.iter().copied().collect();
+        let before = self.member_routes.insert((cluster, session), routes).unwrap_or_default();
+        let is_retained = before.offered.iter().all(|to| offered.contains(to));
+        if is_retained { RoutesChange::Added } else { RoutesChange::Withdrawn }
     }
 
     /// The number of refused paths.

@@ -4,7 +4,7 @@ use crate::LinkError;
 use causeway_catalog::{Catalog, CommandRefusal};
 use causeway_model::ClusterFacts;
 use causeway_wire::InviteError;
-use causeway_wire::join_token::LinkToken;
+use causeway_wire::join_token::{LinkToken, TokenCore};
 
 /// Checks that cluster `own` may accept `token` at `now` (seconds since the Unix epoch). A token
 /// from an already linked cluster is accepted and replaces the link.
@@ -19,15 +19,23 @@ pub(super) fn precheck(
         return Err(InviteError::OwnToken { id: core.id_text(), cluster: own.name.clone() }.into());
     }
     token.check_invites(&own.name, now)?;
+    check_inviter(core, own, catalog)
+}
+
+/// Checks that the cluster that created a token can be linked with cluster `own`.
+pub(crate) fn check_inviter(
+    core: &TokenCore,
+    own: &ClusterFacts,
+    catalog: &Catalog,
+) -> Result<(), LinkError> {
     let linked = catalog.links().map(|link| &link.peer);
     std::iter::once(own)
         .chain(linked)
-        .try_for_each(|other| check_conflict(token, other))
+        .try_for_each(|other| check_conflict(core, other))
         .map_err(LinkError::Refused)
 }
 
-fn check_conflict(token: &LinkToken, other: &ClusterFacts) -> Result<(), CommandRefusal> {
-    let core = &token.core;
+fn check_conflict(core: &TokenCore, other: &ClusterFacts) -> Result<(), CommandRefusal> {
     let same = (
         core.cluster == other.name,
         core.cluster_id == other.id,

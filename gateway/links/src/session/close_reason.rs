@@ -40,6 +40,9 @@ pub(super) enum LinkCloseReason {
     /// The peer read nothing for too long.
     #[error("write timeout: the other gateway stopped reading link messages")]
     WriteTimeout,
+    /// The next connection announces the dropped statements again.
+    #[error("the peer sends federation statements faster than they can be recorded; reconnecting")]
+    StatementBacklog,
     /// The stream or the connection failed.
     #[error("{0}")]
     Lost(FrameError),
@@ -78,6 +81,7 @@ impl LinkCloseReason {
             Self::Stopping | Self::DirectAvailable | Self::IdleTimeout | Self::WriteTimeout => {
                 CloseCode::GoingAway
             }
+            Self::StatementBacklog => CloseCode::Overloaded,
             Self::HelloTimeout => CloseCode::HelloTimeout,
             Self::WrongPeer(_) => CloseCode::WrongIdentity,
             Self::Violation(_) => CloseCode::ProtocolViolation,

@@ -57,7 +57,7 @@ impl<'h> DescriptionUpdates<'h> {
             !is_paused
                 && catalog
                     .export_of(service)
-                    .is_some_and(|export| export.to.includes(&cluster.name))
+                    .is_some_and(|export| catalog.is_exported_to(export, &cluster.name))
         };
         let descriptions = self.links.descriptions();
         let Some((revision, own)) = descriptions.own() else { return };

@@ -105,11 +105,24 @@ impl<'h> IncomingHandler<'h> {
                 }
             }
             LinkMessage::Descriptions(received) => self.handle_descriptions(received),
+            LinkMessage::MemberRoutes(routes) => {
+                if let Some(direct) = &self.direct {
+                    direct.handle_member_routes(routes);
+                }
+            }
+            // The session passes these to `StatementExchange`.
+            LinkMessage::Statements(_)
+            | LinkMessage::StatementDigest(_)
+            | LinkMessage::HaveStatements(_)
+            | LinkMessage::WantStatements(_) => {}
             LinkMessage::Unlink(_) => return Err(LinkCloseReason::RemovedByPeer),
             LinkMessage::Hello(_) => {
                 return Err(LinkCloseReason::Violation("it sent a second hello".to_owned()));
             }
-            LinkMessage::Pair(_) | LinkMessage::Paired(_) | LinkMessage::Refused(_) => {
+            LinkMessage::JoinFederation(_)
+            | LinkMessage::Pair(_)
+            | LinkMessage::Paired(_)
+            | LinkMessage::Refused(_) => {
                 let what = "it sent a pairing message on an established link";
                 return Err(LinkCloseReason::Violation(what.to_owned()));
             }

@@ -133,8 +133,10 @@ pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
     });
 }
 
-/// Whether the connection's link still exists and was not replaced.
+/// Whether the connection's link still exists, was not replaced, and is pairwise.
 fn link_exists(replica: &ClusterReplica, peer: &LinkedGateway) -> bool {
     let catalog = replica.catalog();
-    catalog.link_by_id(peer.cluster.id).is_some_and(|link| link.established == peer.established)
+    catalog
+        .link_by_id(peer.cluster.id)
+        .is_some_and(|link| link.established == peer.established && !link.federated)
 }

@@ -3,6 +3,7 @@ use crate::fixture::cluster_facts as facts;
 
 fn peer() -> LinkedGateway {
     LinkedGateway {
+        federated: false,
         cluster: facts("phx", 2),
         established: Revision(5),
         node: NodeId(7),

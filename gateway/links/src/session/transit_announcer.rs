@@ -3,6 +3,7 @@
 use causeway_federation::transit::TransitPlan;
 use causeway_gateway_state::throttle::UpdateThrottle;
 use causeway_model::ClusterId;
+use causeway_wire::federation::MemberRoutes;
 use causeway_wire::link::Routes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,9 @@ pub(super) struct TransitAnnouncer {
     plan: watch::Receiver<Arc<TransitPlan>>,
     throttle: UpdateThrottle,
     sent: Routes,
+    /// Counts only messages that were sent, because most plans change nothing for most members.
+    members_throttle: UpdateThrottle,
+    members_sent: MemberRoutes,
 }
 
 impl TransitAnnouncer {
@@ -28,13 +32,25 @@ impl TransitAnnouncer {
     ) -> Self {
         let mut throttle = UpdateThrottle::new(Duration::ZERO, MIN_INTERVAL);
         throttle.schedule(now);
-        Self { peer, plan, throttle, sent: Routes::default() }
+        let mut announcer = Self {
+            peer,
+            plan,
+            throttle,
+            sent: Routes::default(),
+            members_throttle: UpdateThrottle::new(Duration::ZERO, MIN_INTERVAL),
+            members_sent: MemberRoutes::default(),
+        };
+        announcer.schedule_members(now);
+        announcer
     }
 
     /// Waits for a new plan and schedules an announcement.
     pub(super) async fn changed(&mut self) {
         match self.plan.changed().await {
-            Ok(()) => self.throttle.schedule(Instant::now()),
+            Ok(()) => {
+                self.throttle.schedule(Instant::now());
+                self.schedule_members(Instant::now());
+            }
             // The process is shutting down.
             Err(_) => std::future::pending().await,
         }
@@ -45,8 +61,7 @@ impl TransitAnnouncer {
         if !self.throttle.take(now) {
             return None;
         }
-        let routes =
-            self.plan.borrow_and_update().advertised.get(&self.peer).cloned().unwrap_or_default();
+        let routes = self.plan.borrow().advertised.get(&self.peer).cloned().unwrap_or_default();
         if routes == self.sent {
             return None;
         }
@@ -54,9 +69,27 @@ impl TransitAnnouncer {
         Some(routes)
     }
 
+    fn member_routes(&self) -> MemberRoutes {
+        self.plan.borrow().member_routes.get(&self.peer).cloned().unwrap_or_default()
+    }
+
+    fn schedule_members(&mut self, now: Instant) {
+        if self.member_routes() != self.members_sent {
+            self.members_throttle.schedule(now);
+        }
+    }
+
+    /// The next requests and offers for a member of the federation, if they are due.
+    pub(super) fn next_for_member(&mut self, now: Instant) -> Option<MemberRoutes> {
+        self.members_throttle.take(now).then(|| {
+            self.members_sent = self.member_routes();
+            self.members_sent.clone()
+        })
+    }
+
     /// The next timer deadline.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.throttle.due()
+        self.throttle.due().into_iter().chain(self.members_throttle.due()).min()
     }
 }
 

@@ -2,11 +2,12 @@
 
 use super::TransitRib;
 use causeway_model::{ClusterId, NodeId};
+use causeway_wire::federation::MemberRoutes;
 use causeway_wire::link::{MAX_PATH, MAX_PATHS, Routes, TransitPath};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of detours to one cluster. Each is probed.
-const MAX_DETOURS: usize = 3;
+pub(super) const MAX_DETOURS: usize = 3;
 
 /// The best path to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub struct TransitPlan {
     pub origins: BTreeMap<ClusterId, BTreeSet<ClusterId>>,
     /// By neighbor with transit enabled: the routes to advertise to it.
     pub advertised: BTreeMap<ClusterId, Routes>,
+    /// By member of the federation: the requests and offers to send to it.
+    pub member_routes: BTreeMap<ClusterId, MemberRoutes>,
 }
 
 impl TransitPlan {

@@ -1,0 +1,174 @@
+//! The admitter's side of an admission.
+
+use super::profile;
+use super::recording::record_own;
+use super::signing::{MemberSigner, is_authentic};
+use crate::LinkError;
+use crate::pairing::wait_for_invite;
+use crate::timeouts::WRITE_TIMEOUT;
+use causeway_catalog::{
+    AdmissionTerms, CommandRefusal, FederationRecord, InviteId, InviteState, MemberChange, Roster,
+    StatementCause, StatementError,
+};
+use causeway_gateway_state::{ClusterReplica, GatewayState, refusal};
+use causeway_model::ClusterLabels;
+use causeway_runtime::clock::unix_now;
+use causeway_transport::{Connection, FrameError, FrameWriter, SendStream, close, exporter};
+use causeway_wire::CloseCode;
+use causeway_wire::federation::{JoinFederation, StatementBatch, batch_len};
+use causeway_wire::join_token::{EXPORTER_LABEL, token_id_text, verify_join_proof};
+use causeway_wire::link::LinkMessage;
+use tokio::time::timeout;
+
+/// Answers `request` and closes the connection.
+pub(crate) async fn serve(
+    state: &GatewayState,
+    connection: &Connection,
+    send: SendStream,
+    request: &JoinFederation,
+) {
+    let (token, remote) = (token_id_text(&request.token), connection.remote_address());
+    let outcome = match verify(&state.replica, connection, request).await {
+        Ok(()) => admit(&state.replica, request).await,
+        Err(error) => Err(error),
+    };
+    // A large roster needs more acknowledgments than an unknown source may send.
+    let _admitted = outcome.is_ok().then(|| state.forwarder.admit_control(remote));
+    let (reply, code) = match outcome {
+        Ok(roster) => (messages(&roster), CloseCode::Done),
+        Err(error) => {
+            let (reason, error) = (error.reason(), explain(&error));
+            tracing::warn!(%remote, token, reason, "federation token refused: {error}");
+            (vec![refusal(0, reason, error).into()], CloseCode::TokenRefused)
+        }
+    };
+    // If the reply is lost, the other cluster reports that and can ask again.
+    let _ = timeout(WRITE_TIMEOUT, send_all(send, &reply)).await;
+    close(connection, code, "");
+}
+
+/// The catalog's messages about invitations assume a pairwise link.
+fn explain(error: &LinkError) -> String {
+    let problem = match error.reason() {
+        "invite-used" => "has no uses left",
+        "invite-revoked" => {
+            "was revoked, by an operator or because a member that used it was removed"
+        }
+        "invite-expired" => "has expired, by the admitter's clock",
+        _ => return error.to_string(),
+    };
+    format!("the invitation {problem}: create a new one there with `causeway federation invite`")
+}
+
+fn messages(roster: &Roster) -> Vec<LinkMessage> {
+    let mut pending: Vec<_> = roster.log().iter().cloned().collect();
+    let mut messages = Vec::new();
+    loop {
+        let count = batch_len(&pending);
+        messages.push(StatementBatch { statements: pending.drain(..count).collect() }.into());
+        if count == 0 {
+            return messages;
+        }
+    }
+}
+
+async fn send_all(send: SendStream, messages: &[LinkMessage]) -> Result<(), FrameError> {
+    let mut writer = FrameWriter::new(send);
+    for message in messages {
+        writer.send(message).await?;
+    }
+    writer.finish()?;
+    let _ = writer.get_mut().stopped().await;
+    Ok(())
+}
+
+/// Checks that the sender has the token, before it learns anything else.
+async fn verify(
+    replica: &ClusterReplica,
+    connection: &Connection,
+    request: &JoinFederation,
+) -> Result<(), LinkError> {
+    let invite = wait_for_invite(replica, InviteId(request.token)).await;
+    let is_proven = || {
+        let invite = invite.filter(|invite| invite.federation.is_some())?;
+        let verifier = replica.node.mask_verifier(&request.token, invite.verifier.0).ok()?;
+        let key = exporter(connection, EXPORTER_LABEL, &[]).ok()?;
+        verify_join_proof(&verifier, &key, &request.profile.id.0, &request.proof).then_some(())
+    };
+    is_proven().ok_or(LinkError::FederationTokenRefused)
+}
+
+/// Admits the sender, unless it only wants a preview or was admitted in an earlier attempt.
+async fn admit(replica: &ClusterReplica, request: &JoinFederation) -> Result<Roster, LinkError> {
+    let (invite, content) = (InviteId(request.token), &request.profile.content);
+    let joining = content.profile().filter(|_| is_authentic(&request.profile));
+    let cluster = &joining.ok_or_else(|| CommandRefusal::from(StatementError::Invalid))?.cluster;
+    profile::publish(replica).await?;
+    let catalog = replica.registry.current().await?;
+    let FederationRecord { roster, own, .. } = catalog.require_federation()?;
+    let known = roster.member(&content.signer);
+    if known.is_some_and(|member| member.is_current() && member.invite == Some(invite.0))
+        && catalog.invite(invite).is_some_and(|it| it.state != InviteState::Revoked)
+    {
+        return Ok(roster.clone());
+    }
+    let terms = catalog.check_admission(invite, cluster, unix_now())?;
+    let labels = labels(terms, &request.labels)?;
+    if request.preview {
+        return Ok(roster.clone());
+    }
+    let signer = MemberSigner::of(replica)?;
+    let decide = |change| {
+        let draft = roster.draft_change(*own, unix_now(), content.signer, change);
+        signer.sign(draft.map_err(CommandRefusal::from)?)
+    };
+    let admission = MemberChange::Admit { cluster: cluster.clone(), labels, invite: invite.0 };
+    let mut statements = vec![decide(admission)?, request.profile.clone()];
+    if terms.admitter {
+        statements.push(decide(MemberChange::Promote)?);
+    }
+    let by = format!("cluster {} with invite {invite}", cluster.name);
+    record_own(replica, &by, StatementCause::Invite(invite), statements).await?;
+    tracing::info!(cluster = %cluster.name, token = %invite, "admitted a member to the federation");
+    let catalog = replica.registry.current().await?;
+    Ok(catalog.require_federation()?.roster.clone())
+}
+
+/// The invitation's labels, with those that it lets the member choose.
+fn labels(terms: &AdmissionTerms, asked: &ClusterLabels) -> Result<ClusterLabels, CommandRefusal> {
+    let conflict = |cause| CommandRefusal::MembershipConflict { cause };
+    let mut labels = terms.labels.as_map().clone();
+    for (key, value) in asked.as_map() {
+        if labels.get(key) != Some(value) && !terms.own_labels.contains(key) {
+            return Err(conflict(format!(
+                "the invitation does not allow the label {key}={value}; join without it, or ask \
+                 for an invitation that allows it"
+            )));
+        }
+        labels.insert(key.clone(), value.clone());
+    }
+    ClusterLabels::try_from(labels).map_err(|error| conflict(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_chooses_only_the_labels_that_its_invitation_allows() {
+        let terms = AdmissionTerms {
+            labels: "env=test".parse().unwrap(),
+            own_labels: ["site".to_owned()].into(),
+            ..AdmissionTerms::default()
+        };
+        for (asked, expected) in [
+            ("", Some("env=test")),
+            ("env=test,site=a", Some("env=test,site=a")),
+            ("env=prod", None),
+            ("pci=true", None),
+        ] {
+            let granted = labels(&terms, &asked.parse().unwrap()).ok().map(|it| it.to_string());
+            assert_eq!(granted.as_deref(), expected, "{asked}");
+        }
+    }
+}

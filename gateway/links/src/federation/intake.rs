@@ -1,0 +1,125 @@
+//! Verifies the statements that link sessions receive, and records the new ones.
+
+use super::recording::record_received;
+use super::signing::{MemberSigner, is_authentic};
+use crate::LinkError;
+use causeway_catalog::{Roster, VerifiedStatement};
+use causeway_gateway_state::ClusterReplica;
+use causeway_gateway_state::statement_inbox::{SenderStatements, StatementInbox};
+use causeway_gateway_state::token_bucket::DebtBucket;
+use causeway_model::ClusterName;
+use causeway_model::federation::SignedStatement;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, sleep_until};
+
+/// The time between writes while statements keep arriving, and between attempts without a quorum.
+const WRITE_INTERVAL: Duration = Duration::from_millis(500);
+const WRITE_BURST: u32 = 4;
+/// How long a follower waits for the leader, which usually receives the same statements.
+const FOLLOWER_DELAY: Duration = Duration::from_millis(250);
+
+/// Runs until it is dropped.
+pub(super) async fn run(replica: &ClusterReplica, inbox: &StatementInbox) {
+    let mut writes = DebtBucket::new(WRITE_INTERVAL, WRITE_BURST);
+    loop {
+        inbox.wait().await;
+        if !replica.is_leader() {
+            sleep(FOLLOWER_DELAY).await;
+        }
+        while let Err(due) = writes.try_take(Instant::now()) {
+            sleep_until(due.into()).await;
+        }
+        let received = inbox.take();
+        let mut has_failed = false;
+        // Peers do not send a statement twice.
+        while let Err(error) = record(replica, &received).await {
+            if !std::mem::replace(&mut has_failed, true) {
+                tracing::warn!(
+                    reason = error.reason(),
+                    "cannot record a change of the federation's members; retrying: {error}"
+                );
+            }
+            sleep(WRITE_INTERVAL).await;
+        }
+    }
+}
+
+async fn record(
+    replica: &ClusterReplica,
+    received: &BTreeMap<ClusterName, SenderStatements>,
+) -> Result<(), LinkError> {
+    let catalog = replica.catalog();
+    let Some(federation) = catalog.federation() else { return Ok(()) };
+    let (signer, mut roster) = (MemberSigner::of(replica)?, federation.roster.clone());
+    let mut new = Vec::new();
+    for (sender, queue) in received {
+        new.extend(select(&mut roster, &signer, sender, &queue.statements).await);
+    }
+    record_received(replica, "federation", &new).await
+}
+
+/// Applies the authentic `statements` to `roster`, and returns those that change it.
+pub(super) async fn select(
+    roster: &mut Roster,
+    signer: &MemberSigner,
+    sender: &ClusterName,
+    statements: &[Arc<SignedStatement>],
+) -> Vec<VerifiedStatement> {
+    let mut new = Vec::new();
+    for statement in statements {
+        if roster.log().get(&statement.id).is_some() {
+            continue;
+        }
+        if !is_authentic(statement) {
+            tracing::warn!(cluster = %sender, "invalid statement from a member; update ignored");
+            break;
+        }
+        match roster.accept(statement) {
+            Ok(()) => new.push(signer.prepare(statement.clone())),
+            Err(error) => tracing::debug!(id = ?statement.id, "statement ignored: {error}"),
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    new
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::cluster_facts;
+    use causeway_catalog::MemberChange;
+    use causeway_identity::MemberKey;
+    use causeway_model::ClusterLabels;
+    use causeway_model::federation::{MemberId, Statement, StatementBody, StatementId};
+
+    #[tokio::test]
+    async fn only_what_its_signer_signed_is_recorded() {
+        let [founder, other] = [1, 2]
+            .map(|n| MemberSigner { key: MemberKey::from_seeds(&[n; 32], &[9; 32]).unwrap() });
+        let own = MemberId { key: founder.key.public, incarnation: 1 };
+        let body = StatementBody::Found {
+            name: "fleet".parse().unwrap(),
+            cluster: cluster_facts("iad", 1),
+            labels: ClusterLabels::default(),
+        };
+        let founding =
+            Statement { federation: StatementId::default(), signer: own, nonce: 0, at: 1, body };
+        let mut roster = Roster::found(&founder.sign(founding).unwrap()).unwrap();
+        let [prod, test] = ["env=prod", "env=test"].map(|labels| {
+            roster
+                .draft_change(own, 2, own, MemberChange::Relabel(labels.parse().unwrap()))
+                .unwrap()
+        });
+        let sender = "iad".parse().unwrap();
+        let genuine = founder.sign(prod.clone()).unwrap();
+        let altered = Arc::new(SignedStatement { content: test, ..(*genuine).clone() });
+        for (statement, expected) in
+            [(other.sign(prod).unwrap(), 0), (altered, 0), (genuine.clone(), 1), (genuine, 0)]
+        {
+            assert_eq!(select(&mut roster, &other, &sender, &[statement]).await.len(), expected);
+        }
+        assert_eq!(roster.member(&own).unwrap().labels.get("env"), Some("prod"));
+    }
+}

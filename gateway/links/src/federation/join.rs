@@ -1,0 +1,144 @@
+//! The joining cluster's side of an admission.
+
+use super::recording::{commit, record_received};
+use super::signing::{MemberSigner, is_authentic};
+use super::{intake, profile};
+use crate::LinkError;
+use crate::pairing::{check_inviter, connect_to_inviter};
+use causeway_catalog::{Catalog, CommandRefusal, EnterFederation, Roster, VerifiedStatement};
+use causeway_gateway_state::GatewayState;
+use causeway_model::federation::{MemberId, SignedStatement, Statement, StatementBody};
+use causeway_model::{ClusterLabels, ClusterName, splitmix64};
+use causeway_runtime::clock::unix_now;
+use causeway_transport::{Connection, FrameReader, FrameWriter, close, exporter};
+use causeway_wire::CloseCode;
+use causeway_wire::federation::{JoinFederation, statement_len};
+use causeway_wire::join_token::{EXPORTER_LABEL, FederationToken, join_proof};
+use causeway_wire::link::LinkMessage;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long the admitter may take to send its roster.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum size of that roster, in bytes.
+const MAX_ROSTER_BYTES: usize = 64 << 20;
+
+/// The verified reply of an admitter.
+struct FetchedRoster {
+    own: MemberId,
+    roster: Roster,
+    founding: Arc<SignedStatement>,
+    statements: Vec<VerifiedStatement>,
+}
+
+/// Checks that this cluster could join with `labels`, and returns the members. Changes nothing.
+pub async fn preview(
+    state: &GatewayState,
+    token: &FederationToken,
+    labels: ClusterLabels,
+) -> Result<Roster, LinkError> {
+    Ok(Box::pin(fetch(state, token, labels, true)).await?.roster)
+}
+
+/// Joins the federation without linking with the `refused` members. After a failure, it can be
+/// repeated with the same token.
+pub async fn join(
+    state: &GatewayState,
+    by: &str,
+    token: &FederationToken,
+    labels: ClusterLabels,
+    refused: BTreeSet<ClusterName>,
+) -> Result<(), LinkError> {
+    let FetchedRoster { own, roster, founding, statements } =
+        Box::pin(fetch(state, token, labels, false)).await?;
+    let admitted = roster.member(&own).filter(|member| member.is_current());
+    if admitted.is_none_or(|member| member.cluster != *state.replica.node.cluster()) {
+        return Err(incomplete(token, "its reply does not admit this cluster"));
+    }
+    let entered = commit(&state.replica, by, EnterFederation { own, founding, refused }).await;
+    entered.map_err(|error| incomplete(token, error))?;
+    record_received(&state.replica, by, &statements).await.map_err(|error| incomplete(token, error))
+}
+
+fn incomplete(token: &FederationToken, cause: impl std::fmt::Display) -> LinkError {
+    LinkError::JoinIncomplete { cluster: token.core.cluster.clone(), cause: cause.to_string() }
+}
+
+/// The same for each attempt to join with `token`, and different after a membership has ended.
+fn incarnation(catalog: &Catalog, token: &FederationToken) -> u64 {
+    let invite = u64::from_be_bytes(token.core.id);
+    // The upper half identifies the token, and the lower half counts memberships.
+    let count = catalog
+        .last_federation()
+        .map_or(0, |last| last.own.incarnation.wrapping_add(last.own_member().is_some().into()));
+    (splitmix64(invite) << 32) | (count & 0xffff_ffff)
+}
+
+async fn fetch(
+    state: &GatewayState,
+    token: &FederationToken,
+    labels: ClusterLabels,
+    preview: bool,
+) -> Result<FetchedRoster, LinkError> {
+    let (replica, core) = (&state.replica, &token.core);
+    let signer = MemberSigner::of(replica)?;
+    let catalog = replica.registry.current().await?;
+    catalog.require_no_federation()?;
+    let cluster = crate::introduction::own(replica)?.cluster;
+    if cluster.name == core.cluster {
+        let cause = format!("the token is from {}, which is this cluster's name", core.cluster);
+        return Err(CommandRefusal::MembershipConflict { cause }.into());
+    }
+    check_inviter(core, &cluster, &catalog)?;
+    let own = MemberId { key: signer.key.public, incarnation: incarnation(&catalog, token) };
+    let profile = signer.sign(Statement {
+        federation: token.federation,
+        signer: own,
+        nonce: 0,
+        at: unix_now(),
+        body: StatementBody::Profile(profile::current(replica, &catalog, &signer)),
+    })?;
+    let connection = connect_to_inviter(state, core).await?;
+    let key = exporter(&connection, EXPORTER_LABEL, &[]).map_err(|it| incomplete(token, it))?;
+    let proof = join_proof(&core.verifier(), &key, &profile.id.0);
+    let request = JoinFederation { token: core.id, proof, profile, labels, preview };
+    let reply = timeout(REPLY_TIMEOUT, exchange(&connection, token, request)).await;
+    close(&connection, CloseCode::Done, "");
+    let received = reply.map_err(|_| incomplete(token, "its reply did not arrive in time"))??;
+    let founding = received.first().filter(|it| it.id == token.federation && is_authentic(it));
+    let (founding, mut roster) = founding
+        .and_then(|founding| Some((founding.clone(), Roster::found(founding)?)))
+        .ok_or_else(|| incomplete(token, "its reply is not about the token's federation"))?;
+    let statements = intake::select(&mut roster, &signer, &core.cluster, &received).await;
+    Ok(FetchedRoster { own, roster, founding, statements })
+}
+
+async fn exchange(
+    connection: &Connection,
+    token: &FederationToken,
+    request: JoinFederation,
+) -> Result<Vec<Arc<SignedStatement>>, LinkError> {
+    let (send, recv) = connection.open_bi().await.map_err(|error| incomplete(token, error))?;
+    let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(recv));
+    writer.send(&LinkMessage::from(request)).await.map_err(|error| incomplete(token, error))?;
+    let (mut received, mut bytes) = (Vec::new(), 0);
+    while bytes <= MAX_ROSTER_BYTES {
+        match reader.next::<LinkMessage>().await.map_err(|error| incomplete(token, error))? {
+            Some(LinkMessage::Statements(batch)) if batch.statements.is_empty() => {
+                return Ok(received);
+            }
+            Some(LinkMessage::Statements(batch)) => {
+                bytes += batch.statements.iter().map(|it| statement_len(it)).sum::<usize>();
+                received.extend(batch.statements);
+            }
+            Some(LinkMessage::Refused(refusal)) => {
+                let cluster = &token.core.cluster;
+                return Err(LinkError::refused_by(cluster, &refusal.reason, &refusal.message));
+            }
+            _ => return Err(incomplete(token, "its reply ended early")),
+        }
+    }
+    Err(incomplete(token, "its reply is too large"))
+}

@@ -1,0 +1,75 @@
+//! Exchanges the federation's statements while the peer is a member.
+
+use super::LinkedGateway;
+use super::close_reason::LinkCloseReason;
+use causeway_catalog::Catalog;
+use causeway_federation::StatementGossip;
+use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::statement_inbox::StatementInbox;
+use causeway_model::federation::MemberId;
+use causeway_wire::link::LinkMessage;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Connects a [`StatementGossip`] to the registry.
+pub(super) struct StatementExchange<'h> {
+    inbox: &'h StatementInbox,
+    peer: &'h LinkedGateway,
+    catalog: watch::Receiver<Arc<Catalog>>,
+    gossip: StatementGossip,
+    /// The peer's ID and this cluster's. On a pairwise link, they can change.
+    members: Option<(MemberId, MemberId)>,
+}
+
+impl<'h> StatementExchange<'h> {
+    pub(super) fn new(state: &'h GatewayState, peer: &'h LinkedGateway) -> Self {
+        Self {
+            inbox: &state.links.statements,
+            peer,
+            catalog: state.replica.registry.watch(),
+            gossip: StatementGossip::default(),
+            members: None,
+        }
+    }
+
+    /// Waits until there may be new statements. Those that change no link cause no other event.
+    pub(super) async fn changed(&mut self) {
+        if self.members.is_none() || self.catalog.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    /// Handles `message` if it is about statements.
+    pub(super) fn handle_message(&mut self, message: &LinkMessage) -> Result<(), LinkCloseReason> {
+        self.gossip.handle_message(message);
+        if let LinkMessage::Statements(batch) = message
+            && self.members.is_some()
+            && !self.inbox.push(self.peer.cluster.name.clone(), batch.statements.clone())
+        {
+            return Err(LinkCloseReason::StatementBacklog);
+        }
+        Ok(())
+    }
+
+    /// The next message to send.
+    pub(super) fn next(&mut self) -> Option<LinkMessage> {
+        let catalog = self.catalog.borrow_and_update().clone();
+        let federation = catalog.last_federation()?;
+        let link = catalog.link(&self.peer.cluster.name);
+        let link = link.filter(|link| link.established == self.peer.established);
+        let Some(member) = link.and_then(|link| link.member) else { return self.finish() };
+        let members = (member, federation.own);
+        if self.members.replace(members) != Some(members) {
+            self.gossip.restart();
+        }
+        self.gossip.poll_message(&federation.roster)
+    }
+
+    /// Ends the exchange. The message tells the peer if either cluster is no longer a member.
+    pub(super) fn finish(&mut self) -> Option<LinkMessage> {
+        let (_, own) = self.members.take()?;
+        let catalog = self.catalog.borrow().clone();
+        let federation = catalog.last_federation().filter(|federation| federation.own == own)?;
+        Some(StatementGossip::final_message(&federation.roster))
+    }
+}
