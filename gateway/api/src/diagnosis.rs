@@ -14,6 +14,15 @@ pub struct Diagnosis {
     pub checks: usize,
     /// Most important first. Empty if everything is healthy.
     pub causes: Vec<DiagnosedCause>,
+    /// The number of less important causes that are not listed.
+    #[serde(default)]
+    pub omitted: usize,
+    /// How many of those are critical.
+    #[serde(default)]
+    pub omitted_critical: usize,
+    /// What was not examined because a limit was reached.
+    #[serde(default)]
+    pub gaps: Vec<String>,
 }
 
 /// One cause.
@@ -41,6 +50,12 @@ pub struct DiagnosedCause {
     /// The other observations that it explains.
     #[serde(default)]
     pub symptoms: Vec<CauseSymptom>,
+    /// The number of affected callers that are not listed.
+    #[serde(default)]
+    pub omitted_affected: usize,
+    /// The number of symptoms that are not listed.
+    #[serde(default)]
+    pub omitted_symptoms: usize,
 }
 
 /// Something that would be a cause of its own if no other explained it.

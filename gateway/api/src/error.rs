@@ -22,6 +22,7 @@ pub struct ApiWarning {
     /// Stable code: `name-unknown`, `service-imported` (the service exists only in linked clusters)
     /// or `protocol-differs` (the port is declared with another protocol). Evacuations have
     /// `older-release`, `cluster-unwatched` and `statistics-incomplete`.
+    /// Federations have `labels-differ`, `link-remains` and `members-unreachable`.
     pub reason: String,
     /// Location in the document or request, such as `spec.service`.
     pub path: String,

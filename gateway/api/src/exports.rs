@@ -8,8 +8,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ExportRequest {
-    /// Target clusters; `None` means every linked cluster.
+    /// Target clusters; `None` means every linked cluster, unless there is a selector.
     pub to: Option<Vec<String>>,
+    /// The labels of federation members that are targets too, such as `env=prod,region!=eu`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_selector: Option<String>,
+    /// Lets a held export reach the federation. If no targets are given, it keeps those it has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub share: bool,
 }
 
 /// Query parameters for listing exports.
@@ -35,10 +41,17 @@ pub struct ExportInfo {
     pub service: String,
     /// Its handle.
     pub handle: String,
-    /// Target clusters; `*` means every linked cluster.
+    /// Target clusters; `*` means every linked cluster, and `{SELECTOR}` those with these labels.
     pub to: Vec<String>,
     /// Target clusters that are not linked yet.
     pub not_linked: Vec<String>,
+    /// The linked clusters that the export reaches through its selector.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub selected: Vec<String>,
+    /// Whether it has targets from before this cluster joined its federation, which do not reach
+    /// the members until it is shared.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
     /// Warnings about names in the request; only set in responses to export requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,

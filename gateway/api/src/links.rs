@@ -44,6 +44,9 @@ pub struct LinkInfo {
     pub stale_for: Option<u64>,
     /// When the link was established, in Unix seconds.
     pub established_at: u64,
+    /// Whether the federation made the link.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub federated: bool,
     /// Number of services imported from the peer.
     pub imports: u64,
     /// Number of services exported to the peer.

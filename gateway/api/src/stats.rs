@@ -15,6 +15,8 @@ pub struct StatsQuery {
     pub service: Option<String>,
     /// Only services in this cluster.
     pub cluster: Option<String>,
+    /// For edges only: at most this many. Failing ones are kept first, then the busiest.
+    pub limit: Option<usize>,
 }
 
 /// Rates, success and latency of some traffic.
@@ -88,6 +90,9 @@ pub struct StatsResponse {
     pub clusters: Vec<ClusterStats>,
     /// One entry per service and cluster.
     pub services: Vec<ServiceStats>,
+    /// What is missing because a limit was reached.
+    #[serde(default)]
+    pub gaps: Vec<String>,
 }
 
 /// A cluster in [`StatsResponse`].
@@ -131,6 +136,12 @@ pub struct EdgesResponse {
     pub window_seconds: u32,
     /// Ordered by service, cluster and caller.
     pub edges: Vec<EdgeStats>,
+    /// The number of further edges, beyond the query's `limit`.
+    #[serde(default)]
+    pub omitted: usize,
+    /// As in [`StatsResponse`].
+    #[serde(default)]
+    pub gaps: Vec<String>,
 }
 
 /// The calls of one identity to one service.
@@ -179,6 +190,9 @@ pub struct ServiceActivity {
     pub history: Vec<TrafficPoint>,
     /// The sum of `callers` for every two seconds of the last minute.
     pub recent: Vec<TrafficPoint>,
+    /// As in [`StatsResponse`].
+    #[serde(default)]
+    pub gaps: Vec<String>,
 }
 
 /// The requests to a service that have one route rule or path.

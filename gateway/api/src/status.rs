@@ -48,6 +48,9 @@ pub struct StatusResponse {
     pub imports: u64,
     /// Summary of each link.
     pub links: Vec<LinkSummary>,
+    /// The federation that the cluster is in, or was removed from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub federation: Option<crate::FederationSummary>,
     /// The current evacuations, and those that were rolled back in the last hour.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub evacuations: Vec<crate::EvacuationInfo>,
@@ -96,4 +99,7 @@ pub struct LinkSummary {
     pub state: String,
     /// How long the link has been stale, in seconds.
     pub stale_for: Option<u64>,
+    /// Whether the federation made the link.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub federated: bool,
 }

@@ -47,7 +47,7 @@ pub struct CreatedToken {
 pub struct TokenInfo {
     /// Token ID.
     pub id: String,
-    /// `workload`, `gateway`, `forwarder` or `link`.
+    /// `workload`, `gateway`, `forwarder`, `link` or `federation`.
     pub role: String,
     /// The SPIFFE ID it grants, for a workload token.
     pub identity: Option<String>,

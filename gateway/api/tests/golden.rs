@@ -197,7 +197,9 @@ fn status() {
         workloads: 2,
         services: 3,
         imports: 4,
+        federation: None,
         links: vec![LinkSummary {
+            federated: false,
             cluster: "phx".into(),
             state: "stale".into(),
             stale_for: Some(9),
@@ -336,6 +338,7 @@ fn links() {
         &json!({"token": "cwl1_x", "merge_namespaces": ["shop"]}),
     );
     let link = LinkInfo {
+        federated: false,
         cluster: "phx".into(),
         cluster_id: 9,
         trust_domain: "phx.mesh".into(),

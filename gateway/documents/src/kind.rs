@@ -2,14 +2,14 @@
 
 use crate::decode::{DocumentEnvelope, decode};
 use crate::diff::diff_fields;
-use crate::plan::{DocumentPlan, PlanContext, PlanStep};
+use crate::plan::{DocumentPlan, PlanContext, PlanStep, ResourceDeletion};
 use crate::schema;
 use crate::validation::FieldErrors;
 use causeway_api::{
     API_VERSION, AppliedDocument, ApplyAction, ApplyProgress, KindInfo, ResourceDocument,
     ResourceMetadata,
 };
-use causeway_catalog::{Catalog, CatalogDocument, CommandBody, CommandRefusal};
+use causeway_catalog::{Catalog, CatalogDocument, CommandRefusal};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -71,6 +71,12 @@ pub(crate) trait ResourceKind: KindStorage + 'static {
         serde_json::to_value(spec)
     }
 
+    /// Returns what `to` is compared with. It replaces the fields of `stored` that only matter when
+    /// the resource is created.
+    fn baseline(stored: Self::Spec, _to: &Self::Spec) -> Self::Spec {
+        stored
+    }
+
     /// Returns the observed state of `name`.
     fn status(_catalog: &Catalog, _name: &Self::Name) -> Map<String, Value> {
         Map::new()
@@ -101,8 +107,8 @@ pub(crate) trait KindStorage {
     /// Returns the current spec of `name`, or `None` if the resource does not exist.
     fn read(catalog: &Catalog, name: &Self::Name) -> Option<Self::Spec>;
 
-    /// Returns the command that deletes the resource.
-    fn delete_command(name: Self::Name) -> CommandBody;
+    /// Returns how to delete the resource.
+    fn deletion(name: Self::Name) -> ResourceDeletion;
 
     /// Returns the refusal for a resource that does not exist.
     fn not_found(name: Self::Name) -> CommandRefusal;
@@ -120,8 +126,8 @@ impl<T: CatalogDocument + DeserializeOwned + Serialize + JsonSchema> KindStorage
         T::get(catalog, name).cloned()
     }
 
-    fn delete_command(name: Self::Name) -> CommandBody {
-        T::removal(name)
+    fn deletion(name: Self::Name) -> ResourceDeletion {
+        T::removal(name).into()
     }
 
     fn not_found(name: Self::Name) -> CommandRefusal {
@@ -146,8 +152,8 @@ pub trait StoredKind: Sync {
     ) -> Result<Vec<String>, ResourceError>;
     /// The resource `name`.
     fn read(&self, catalog: &Catalog, name: &str) -> Result<ResourceDocument, ResourceError>;
-    /// The command that deletes the resource `name`.
-    fn delete_command(&self, name: &str) -> Result<CommandBody, ResourceError>;
+    /// How to delete the resource `name`.
+    fn deletion(&self, name: &str) -> Result<ResourceDeletion, ResourceError>;
 }
 
 /// Type-erased [`ResourceKind`], for the table of kinds.
@@ -211,8 +217,8 @@ impl<K: ResourceKind> StoredKind for KindAdapter<K> {
         })
     }
 
-    fn delete_command(&self, name: &str) -> Result<CommandBody, ResourceError> {
-        Ok(K::delete_command(parse_name("name", name)?))
+    fn deletion(&self, name: &str) -> Result<ResourceDeletion, ResourceError> {
+        Ok(K::deletion(parse_name("name", name)?))
     }
 }
 
@@ -238,7 +244,7 @@ impl<K: ResourceKind> DynResourceKind for KindAdapter<K> {
         errors: &mut FieldErrors,
     ) -> Option<(DocumentPlan, Value)> {
         let (name, to) = read::<K>(envelope, errors)?;
-        let from = K::read(&context.catalog, &name);
+        let from = K::read(&context.catalog, &name).map(|stored| K::baseline(stored, &to));
         let before = from.as_ref().map(|spec| value::<K>(spec, errors)).transpose().ok()?;
         let after = value::<K>(&to, errors).ok()?;
         let action = required_action(before.as_ref(), &after);
@@ -251,8 +257,9 @@ impl<K: ResourceKind> DynResourceKind for KindAdapter<K> {
 
     fn compare(&self, catalog: &Catalog, envelope: &DocumentEnvelope) -> Option<AppliedDocument> {
         let name: K::Name = envelope.name.parse().ok()?;
-        let before = K::read(catalog, &name).as_ref().map(K::to_json).transpose().ok()?;
         let spec: K::Spec = decode(&envelope.spec, "spec", &mut FieldErrors::new(0))?;
+        let before = K::read(catalog, &name).map(|stored| K::baseline(stored, &spec));
+        let before = before.as_ref().map(K::to_json).transpose().ok()?;
         let after = K::to_json(&spec).ok()?;
         Some(AppliedDocument {
             kind: K::NAME.to_owned(),

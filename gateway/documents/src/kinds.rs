@@ -4,6 +4,7 @@
 mod access_policy;
 mod attestor;
 mod export;
+mod federation;
 mod link;
 mod route;
 mod service;
@@ -22,6 +23,7 @@ pub(crate) static KINDS: &[&dyn DynResourceKind] = &[
     &KindAdapter::<causeway_model::Route>::NEW,
     &KindAdapter::<export::ExportKind>::NEW,
     &KindAdapter::<link::LinkKind>::NEW,
+    &KindAdapter::<federation::FederationKind>::NEW,
     &KindAdapter::<causeway_model::Attestor>::NEW,
 ];
 

@@ -7,6 +7,7 @@
 mod decode;
 mod diff;
 mod encoded;
+mod federation_entry;
 mod format_hints;
 mod json_size;
 mod kind;
@@ -19,11 +20,12 @@ mod string_values;
 mod validation;
 
 pub use encoded::EncodedDocument;
+pub use federation_entry::{CONSENT_REQUIRED, FederationEntry};
 pub use json_size::JsonSize;
 pub use kind::{KindScope, ResourceError, StoredKind};
 pub use kinds::{
     ALL_CLUSTERS, kinds, stored_kind, stored_kinds, target_clusters, unknown_kind_message,
 };
-pub use plan::{DocumentPlan, PlanContext, PlanStep, StepAction};
+pub use plan::{DocumentPlan, PlanContext, PlanStep, ResourceDeletion, StepAction};
 pub use planner::{DocumentBatch, apply_order, check_documents};
 pub use validation::ValidationReport;

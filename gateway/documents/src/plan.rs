@@ -1,10 +1,11 @@
 //! The plan for a document: the steps that apply it, and the state it is planned against.
 
+use crate::federation_entry::FederationEntry;
 use causeway_api::ApplyAction;
 use causeway_catalog::{
-    Catalog, CatalogDocument, ChangeIf, MergeRule, Precondition, ResourceChange,
+    Catalog, CatalogDocument, ChangeIf, CommandBody, MergeRule, Precondition, ResourceChange,
 };
-use causeway_model::ClusterName;
+use causeway_model::{ClusterName, Label};
 use causeway_wire::join_token::LinkToken;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -54,6 +55,10 @@ pub enum StepAction {
         /// Namespaces in which the peer's services merge with local ones.
         merge: MergeRule,
     },
+    /// Creates or joins a federation.
+    Enter(Box<FederationEntry>),
+    /// An idempotent registry command without a precondition.
+    Propose(Box<CommandBody>),
 }
 
 impl PlanStep {
@@ -89,4 +94,19 @@ pub struct DocumentPlan {
     pub action: ApplyAction,
     /// The steps, in order.
     pub steps: Vec<PlanStep>,
+}
+
+/// How a resource is deleted.
+#[derive(Clone, Debug)]
+pub enum ResourceDeletion {
+    /// With a registry command.
+    Command(Box<CommandBody>),
+    /// By leaving the federation with this name.
+    LeaveFederation(Label),
+}
+
+impl<T: Into<CommandBody>> From<T> for ResourceDeletion {
+    fn from(command: T) -> Self {
+        Self::Command(Box::new(command.into()))
+    }
 }

@@ -11,6 +11,7 @@ mod apply;
 mod conditions;
 mod gateway_api;
 mod grants;
+mod invitations;
 mod object_status;
 mod ownership;
 mod proxy_admission;
@@ -34,7 +35,6 @@ use crate::list_tracker::{CacheChange, ListTracker};
 use crate::object_key::ObjectKey;
 use crate::pods::DeclaredSnapshot;
 use crate::reconcile::{LeaderContext, ReconcileError};
-use causeway_api::LinkInfo;
 use conditions::{ObjectOutcome, status};
 use futures_util::StreamExt;
 use futures_util::stream::select_all;
@@ -71,8 +71,6 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 const RESYNC_SHARDS: u32 = 12;
 /// How long to wait for the initial list of exports.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
-/// The default Secret key for a Link's invitation.
-const INVITATION_KEY: &str = "invitation";
 
 /// The index of an object's kind in [`SOURCES`], and its name.
 type KubeObjectId = (usize, ObjectKey);
@@ -253,6 +251,8 @@ impl ResourceReconciler {
                 let version = |object: &DynamicObject| (object.uid(), object.metadata.generation);
                 if let Some(stored) = self.objects.get_mut(&id)
                     && version(&stored.object) == version(&object)
+                    && translate::selector_annotations(&stored.object)
+                        .eq(translate::selector_annotations(&object))
                 {
                     // The generation is unchanged, so only status or metadata changed.
                     stored.object = object;
@@ -381,10 +381,11 @@ impl ResourceReconciler {
         &self,
         mut documents: Vec<PendingDocument>,
     ) -> Result<Vec<(KubeObjectId, ObjectOutcome)>, ReconcileError> {
+        let secrets = self.install.api::<Secret>(&self.client);
         for PendingDocument { object, id, spec } in &mut documents {
-            if id.kind == "Link"
+            if matches!(&*id.kind, "Link" | "Federation")
                 && let Some(stored) = self.objects.get(object)
-                && let Some(token) = self.invitation(&stored.object).await?
+                && let Some(token) = invitations::token(&secrets, &stored.object).await?
             {
                 spec.insert("token".to_owned(), token.into());
             }
@@ -395,8 +396,8 @@ impl ResourceReconciler {
         for (PendingDocument { object: (source, key), id, .. }, outcome) in
             documents.iter().zip(&mut outcomes)
         {
-            if id.kind == "Link" && outcome.rejection.is_none() {
-                outcome.pending = self.link_pending(&id.name).await?;
+            if outcome.rejection.is_none() {
+                outcome.pending = invitations::pending(&self.admin, id).await?;
             }
             if SOURCES[*source].form == SourceForm::ServiceExport {
                 outcome.pending = self.unavailable_reason(key);
@@ -405,27 +406,6 @@ impl ResourceReconciler {
             }
         }
         Ok(documents.into_iter().map(|pending| pending.object).zip(outcomes).collect())
-    }
-
-    /// Why a link is not up, if it is not.
-    async fn link_pending(&self, cluster: &str) -> Result<Option<String>, GatewayAdminError> {
-        match self.admin.get::<LinkInfo>(&format!("/v1/links/{cluster}")).await {
-            Ok(link) => Ok((link.state != "up").then(|| format!("the link is {}", link.state))),
-            Err(GatewayAdminError::Refused { message, .. }) => Ok(Some(message)),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Reads the token from a Link's Secret. It is not needed once the link exists.
-    async fn invitation(&self, link: &DynamicObject) -> Result<Option<String>, ReconcileError> {
-        let text = |field: &str| {
-            link.data.pointer(&format!("/spec/invitation/{field}")).and_then(Value::as_str)
-        };
-        let Some(name) = text("secretName") else { return Ok(None) };
-        let secret = self.install.api::<Secret>(&self.client).get_opt(name).await?;
-        let token =
-            secret.and_then(|secret| secret.data?.remove(text("key").unwrap_or(INVITATION_KEY)));
-        Ok(token.map(|token| String::from_utf8_lossy(&token.0).trim().to_owned()))
     }
 
     /// Writes the outcome to the object's status and records events for problems. Returns false if
@@ -495,8 +475,8 @@ impl ResourceReconciler {
         if gone.is_empty() {
             return Ok(());
         }
-        let mut kept = BTreeSet::new();
-        for DocumentId { kind, name } in &gone {
+        let (mut kept, mut refusal) = (BTreeSet::new(), None);
+        for id @ DocumentId { kind, name } in &gone {
             match self
                 .admin
                 .send(Method::DELETE, &format!("/v1/resources/{kind}/{name}"), Vec::new())
@@ -512,16 +492,22 @@ impl ResourceReconciler {
                 Err(GatewayAdminError::Refused { reason, .. }) if reason == "resource-unknown" => {}
                 // The service is deleted after its export.
                 Err(GatewayAdminError::Refused { reason, .. }) if reason == "service-exported" => {
-                    kept.insert(name.clone());
+                    kept.insert(id);
+                }
+                // A link that the federation made outlives an object that configured it.
+                Err(error) if error.reason() == "link-federated" => {}
+                // This is retried until there is another admitter, and must not block the rest.
+                Err(error) if error.reason() == "last-admitter" => {
+                    kept.insert(id);
+                    refusal = Some(error);
                 }
                 Err(error) => return Err(error.into()),
             }
         }
         let mut left: DocumentOrigins = self.record.read().await?;
-        left.retain(|id, _| {
-            !gone.contains(id) || (id.kind == SERVICE.kind && kept.contains(&id.name))
-        });
-        Ok(self.record.write(left).await?)
+        left.retain(|id, _| !gone.contains(id) || kept.contains(id));
+        self.record.write(left).await?;
+        refusal.map_or(Ok(()), |error| Err(error.into()))
     }
 }
 

@@ -13,7 +13,7 @@ use http::Method;
 use kube::core::DynamicObject;
 use serde_json::{Value, json};
 
-/// A Link's token comes from a Secret and is not validated here.
+/// An invitation's token comes from a Secret and is not validated here.
 const TOKEN_PATH: &str = "spec.token";
 
 /// Builds the response to an admission review.

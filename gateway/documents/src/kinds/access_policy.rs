@@ -128,7 +128,7 @@ mod tests {
                 "action": "deny",
                 "from": [{ "cidr": "10.0.0.0/8" }, {
                     "spiffeId": "spiffe://iad.mesh/*", "trustDomain": "*", "cluster": "iad",
-                    "namespace": "shop", "serviceAccount": "web"
+                    "namespace": "shop", "serviceAccount": "web", "clusterSelector": "env=dev"
                 }],
                 "to": [{
                     "ports": [80], "hosts": ["a.org"], "methods": ["GET"], "paths": ["/*"],

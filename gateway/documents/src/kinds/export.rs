@@ -1,14 +1,13 @@
 //! The `Export` kind: the clusters that a service is offered to.
 
 use crate::kind::{KindScope, KindStorage, ResourceKind};
-use crate::plan::{PlanContext, PlanStep};
+use crate::plan::{PlanContext, PlanStep, ResourceDeletion};
 use crate::string_values::AsString;
 use crate::validation::FieldErrors;
 use causeway_catalog::{
-    Catalog, CatalogLimit, CommandBody, CommandRefusal, DefineService, ExportTo, Precondition,
-    Unexport,
+    Catalog, CatalogLimit, CommandRefusal, DefineService, ExportTo, Precondition, Unexport,
 };
-use causeway_model::{ClusterName, PortSet, ServiceHandle, ServiceName};
+use causeway_model::{ClusterName, ClusterSelector, PortSet, ServiceHandle, ServiceName};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -21,33 +20,70 @@ pub(super) struct ExportKind;
 /// Wildcard for every linked cluster.
 pub const ALL_CLUSTERS: &str = "*";
 
-/// Returns the cluster names in `to`; `*` means every linked cluster.
+/// Returns the targets in `to`: cluster names, `*` for every linked cluster, and `{SELECTOR}`.
 pub fn target_clusters(to: &ExportTo) -> Vec<String> {
-    match to {
-        ExportTo::All => vec![ALL_CLUSTERS.to_owned()],
-        ExportTo::Clusters(named) => named.iter().map(ToString::to_string).collect(),
+    if *to == ExportTo::All {
+        return vec![ALL_CLUSTERS.to_owned()];
     }
+    let selector = to.selector().map(|selector| format!("{{{selector}}}"));
+    to.named().iter().map(ToString::to_string).chain(selector).collect()
 }
 
 /// Spec of an export.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct ExportSpec {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "ExportSpecFields", into = "ExportSpecFields")]
+#[schemars(with = "ExportSpecFields")]
+pub(super) struct ExportSpec(ExportTo);
+
+/// Spec of an export.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+struct ExportSpecFields {
     /// The clusters to offer the service to, which need not be linked yet; ["*"] means all current
-    /// and future linked clusters.
-    #[schemars(schema_with = "targets_schema")]
-    to: ExportTargets,
+    /// and future linked clusters. With a clusterSelector, the default does not apply.
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "targets_schema", extend("default" = [ALL_CLUSTERS]))]
+    to: Option<ExportTargets>,
+    /// Offers the service to the federation members with these labels, such as env=prod,region!=eu,
+    /// in addition to the clusters named in `to`.
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    cluster_selector: Option<ClusterSelector>,
 }
 
-/// Export targets in document form.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct ExportTargets(ExportTo);
+/// Refuses an empty field, which would export to every cluster.
+fn not_null<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de>,
+{
+    T::deserialize(deserializer).map(Some)
+}
 
-impl Default for ExportTargets {
-    fn default() -> Self {
-        Self(ExportTo::All)
+impl TryFrom<ExportSpecFields> for ExportSpec {
+    type Error = &'static str;
+
+    fn try_from(fields: ExportSpecFields) -> Result<Self, Self::Error> {
+        let to = fields.to.map(|targets| targets.0);
+        if to == Some(ExportTo::All) && fields.cluster_selector.is_some() {
+            return Err("\"*\" means every linked cluster: remove it or the clusterSelector");
+        }
+        let named = to.map(|to| to.named().clone()).unwrap_or_default();
+        Ok(Self(ExportTo::new(named, fields.cluster_selector)))
     }
 }
+
+impl From<ExportSpec> for ExportSpecFields {
+    fn from(ExportSpec(to): ExportSpec) -> Self {
+        let has_list = to.selector().is_none() || !to.named().is_empty();
+        Self {
+            to: has_list.then(|| ExportTargets(ExportTo::new(to.named().clone(), None))),
+            cluster_selector: to.selector().cloned(),
+        }
+    }
+}
+
+/// The list of targets in document form.
+struct ExportTargets(ExportTo);
 
 /// One cluster, or all of them.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
@@ -128,16 +164,11 @@ spec:
 
     fn status(catalog: &Catalog, name: &ServiceName) -> Map<String, Value> {
         let Some(export) = catalog.export_of(name) else { return Map::new() };
-        let not_linked: Vec<&str> = match &export.to {
-            ExportTo::All => Vec::new(),
-            ExportTo::Clusters(named) => named
-                .iter()
-                .filter(|cluster| catalog.link(cluster).is_none())
-                .map(ClusterName::as_str)
-                .collect(),
-        };
-        let handle = json!(export.handle.to_string());
-        Map::from_iter([("handle".to_owned(), handle), ("notLinked".to_owned(), json!(not_linked))])
+        let not_linked = Vec::from_iter(catalog.unlinked_targets(&export.to));
+        let fields =
+            [("handle", json!(export.handle.to_string())), ("notLinked", json!(not_linked))];
+        let held = catalog.is_held(export).then_some(("held", Value::Bool(true)));
+        fields.into_iter().chain(held).map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
     fn steps(
@@ -156,8 +187,8 @@ spec:
                 causeway_catalog::Export { service: name.clone(), handle, to },
             )
         };
-        let known = from.map(|from| &from.to.0);
-        let (Some(ExportTo::Clusters(from)), ExportTo::Clusters(to)) = (known, &to.to.0) else {
+        let known = from.map(|from| &from.0);
+        let (Some(ExportTo::Clusters(from)), ExportTo::Clusters(to)) = (known, &to.0) else {
             // Documents can come in any order, so exporting an unknown service creates a
             // placeholder without ports.
             let service = || DefineService { service: name.clone(), ports: PortSet::default() };
@@ -165,7 +196,7 @@ spec:
                 && !context.batch_contains("Service", &name.to_string());
             let placeholder = placeholder
                 .then(|| PlanStep::change("metadata.name", Precondition::Service(None), service()));
-            return placeholder.into_iter().chain([export(was(known), to.to.0.clone())]).collect();
+            return placeholder.into_iter().chain([export(was(known), to.0.clone())]).collect();
         };
         // An export command adds to the existing clusters. The handle is kept as long as one
         // cluster remains.
@@ -205,10 +236,10 @@ impl KindStorage for ExportKind {
     }
 
     fn read(catalog: &Catalog, name: &ServiceName) -> Option<ExportSpec> {
-        catalog.export_of(name).map(|export| ExportSpec { to: ExportTargets(export.to.clone()) })
+        catalog.export_of(name).map(|export| ExportSpec(export.to.clone()))
     }
 
-    fn delete_command(service: ServiceName) -> CommandBody {
+    fn deletion(service: ServiceName) -> ResourceDeletion {
         Unexport { service, from: None }.into()
     }
 

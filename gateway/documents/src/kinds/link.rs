@@ -2,12 +2,12 @@
 //! new link.
 
 use crate::kind::{KindScope, KindStorage, ResourceKind};
-use crate::plan::{PlanContext, PlanStep, StepAction};
+use crate::plan::{PlanContext, PlanStep, ResourceDeletion, StepAction};
 use crate::string_values::{AsString, WholeSeconds};
 use crate::validation::FieldErrors;
 use causeway_catalog::{
-    Catalog, CatalogLimit, CommandBody, CommandRefusal, LinkPrecondition, MergeRule, PauseLink,
-    Precondition, RemoveLink, SetLinkPolicy,
+    Catalog, CatalogLimit, CommandRefusal, LinkPrecondition, MergeRule, PauseLink, Precondition,
+    RemoveLink, SetLinkPolicy,
 };
 use causeway_model::{ClusterName, Label, StalePolicy};
 use causeway_wire::InviteError;
@@ -22,7 +22,7 @@ use std::fmt;
 pub(super) struct LinkKind;
 
 /// Path of the token in a document.
-const TOKEN_PATH: &str = "spec.token";
+pub(super) const TOKEN_PATH: &str = "spec.token";
 /// Wildcard for all namespaces.
 const ALL_NAMESPACES: &str = "*";
 
@@ -52,7 +52,7 @@ pub(super) struct LinkSpec {
 
 /// The merge rule in document form.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct MergeSpec(MergeRule);
+pub(super) struct MergeSpec(pub(super) MergeRule);
 
 impl Default for MergeSpec {
     fn default() -> Self {
@@ -113,7 +113,7 @@ impl<'de> Deserialize<'de> for MergeSpec {
     }
 }
 
-fn merge_schema(generator: &mut SchemaGenerator) -> Schema {
+pub(super) fn merge_schema(generator: &mut SchemaGenerator) -> Schema {
     let namespace = AsString::<Label>::json_schema(generator);
     let most = CatalogLimit::MergeNamespaces.limit();
     json_schema!({
@@ -329,7 +329,7 @@ impl KindStorage for LinkKind {
         })
     }
 
-    fn delete_command(cluster: ClusterName) -> CommandBody {
+    fn deletion(cluster: ClusterName) -> ResourceDeletion {
         RemoveLink { cluster }.into()
     }
 

@@ -3,11 +3,11 @@
 
 use super::export::target_clusters;
 use crate::kind::{KindScope, KindStorage, ResourceKind};
-use crate::plan::{PlanContext, PlanStep};
+use crate::plan::{PlanContext, PlanStep, ResourceDeletion};
 use crate::string_values::AsString;
 use crate::validation::FieldErrors;
 use causeway_catalog::{
-    Catalog, CommandBody, CommandRefusal, DeclarePorts, DefineService, Precondition, RemoveService,
+    Catalog, CommandRefusal, DeclarePorts, DefineService, Precondition, RemoveService,
 };
 use causeway_model::{PortSet, ServiceName, ServicePort};
 use schemars::JsonSchema;
@@ -111,7 +111,7 @@ impl KindStorage for ServiceKind {
         catalog.service(name).map(|service| ServiceSpec { ports: PortsSpec(service.ports.clone()) })
     }
 
-    fn delete_command(name: ServiceName) -> CommandBody {
+    fn deletion(name: ServiceName) -> ResourceDeletion {
         RemoveService { name }.into()
     }
 

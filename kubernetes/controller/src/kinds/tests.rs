@@ -104,7 +104,7 @@ fn definition(info: &KindInfo) -> Value {
                 all services there.";
             spec["properties"]["service"]["description"] = about.into();
         }
-        "Link" => {
+        "Link" | "Federation" => {
             let fields = spec["properties"].as_object_mut().unwrap();
             fields.remove("token").unwrap();
             let secret = json!({
@@ -115,8 +115,13 @@ fn definition(info: &KindInfo) -> Value {
                 "type": "string",
                 "description": "The key that holds the invitation. Defaults to \"invitation\"."
             });
-            let about = "The Secret with the output of `causeway link invite` from the other \
-                cluster. It is used only to create the link.";
+            let about = if info.name == "Link" {
+                "The Secret with the output of `causeway link invite` from the other cluster. It \
+                 is used only to create the link."
+            } else {
+                "The Secret with the output of `causeway federation invite`. It is used only to \
+                 join."
+            };
             fields.insert(
                 "invitation".to_owned(),
                 json!({

@@ -8,9 +8,13 @@ use super::route_spec::{callers, items, label};
 use crate::install_scope::{POD_ATTESTOR, PROXY_ATTESTOR};
 use crate::kinds::{SourceForm, SourceKind};
 use causeway_api::API_VERSION;
+use causeway_runtime::suggest::is_typo;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::{Map, Value, json};
+
+/// The annotation that limits a `ServiceExport` to the clusters with certain labels.
+const CLUSTER_SELECTOR: &str = "causeway.mesh/cluster-selector";
 
 /// A document of the registry, by kind and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,13 +66,33 @@ pub(crate) fn spec(
     let namespace = object.namespace().unwrap_or_default();
     let given = object.data.get("spec").and_then(Value::as_object).cloned().unwrap_or_default();
     match source.form {
-        SourceForm::ServiceExport => Ok(Some(Map::from_iter([("to".to_owned(), json!(["*"]))]))),
+        SourceForm::ServiceExport => export_spec(object).map(Some),
         SourceForm::GatewayRoute => Ok(gateway_api::route(&given, &namespace)),
         SourceForm::Service => Ok(Some(given)),
         SourceForm::Document => {
             causeway_spec(source.kind, &object.name_any(), &namespace, given).map(Some)
         }
     }
+}
+
+/// The annotations of `object` that are, or resemble, [`CLUSTER_SELECTOR`].
+pub(crate) fn selector_annotations(
+    object: &DynamicObject,
+) -> impl Iterator<Item = (&String, &String)> {
+    object.annotations().iter().filter(|(key, _)| is_typo(key, CLUSTER_SELECTOR))
+}
+
+fn export_spec(object: &DynamicObject) -> Result<Map<String, Value>, ObjectRejection> {
+    let (field, value) = match selector_annotations(object).next() {
+        None => ("to", json!(["*"])),
+        Some((key, selector)) if key == CLUSTER_SELECTOR => ("clusterSelector", json!(selector)),
+        // Ignoring it would export the service to every cluster.
+        Some((key, _)) => {
+            let message = format!("unknown annotation {key}: rename it to {CLUSTER_SELECTOR}");
+            return Err(ObjectRejection::new("invalid", message));
+        }
+    };
+    Ok(Map::from_iter([(field.to_owned(), value)]))
 }
 
 /// Builds the complete document.
@@ -103,8 +127,16 @@ fn causeway_spec(
                 }
             }
         }
-        // The Secret is read when the link is applied.
-        "Link" => drop(spec.remove("invitation")),
+        // Otherwise a Secret that does not exist yet would lead to a second federation.
+        "Federation"
+            if spec.contains_key("invitation")
+                && spec.get("create") == Some(&Value::Bool(true)) =>
+        {
+            let message = "a cluster either creates a federation or has an invitation: remove one";
+            return Err(ObjectRejection::new("invalid-value", message.to_owned()));
+        }
+        // The Secret is read when the document is applied.
+        "Link" | "Federation" => drop(spec.remove("invitation")),
         "Attestor" if name == POD_ATTESTOR || name == PROXY_ATTESTOR => {
             let message =
                 format!("the attestor name {name} is reserved by Causeway: choose another name");
@@ -292,6 +324,17 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn an_annotation_limits_a_service_export() {
+        let annotated = |key: &str| {
+            let object = json!({ "metadata": { "annotations": { key: "env=prod" } } });
+            export_spec(&serde_json::from_value(object).unwrap()).map(Value::Object)
+        };
+        assert_eq!(annotated(CLUSTER_SELECTOR), Ok(json!({ "clusterSelector": "env=prod" })));
+        assert_eq!(annotated("causeway.mesh/config"), Ok(json!({ "to": ["*"] })));
+        assert!(annotated("causeway.mesh/clusterSelector").is_err());
+    }
+
+    #[test]
     fn cluster_scoped_objects_keep_their_names() {
         let link = translated(
             "Link",
@@ -304,6 +347,10 @@ pub(crate) mod tests {
             (&link["metadata"]["name"], &link["spec"]),
             (&json!("iad"), &json!({ "paused": true }))
         );
+        let mut spec = json!({ "invitation": { "secretName": "fleet" } });
+        assert_eq!(translated("Federation", None, "fleet", &spec).unwrap()["spec"], json!({}));
+        spec["create"] = json!(true);
+        assert!(translated("Federation", None, "fleet", &spec).is_err());
         let rejection = translated("Attestor", None, "kubernetes", &json!({})).unwrap_err();
         assert_eq!(rejection.reason, "name-reserved");
         let export = translated("ServiceExport", Some("shop"), "orders", &Value::Null).unwrap();
