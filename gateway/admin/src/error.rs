@@ -62,7 +62,7 @@ impl ApiError {
 /// Maps a reason code to a status. Unlisted codes are conflicts with the registry's state.
 fn status_for_reason(reason: &str) -> StatusCode {
     match reason {
-        "not-revoked" | "not-exported" => StatusCode::NOT_FOUND,
+        "not-revoked" | "not-exported" | "member-unknown" => StatusCode::NOT_FOUND,
         _ if reason.ends_with("-unknown") && CommandRefusal::REASONS.contains(&reason) => {
             StatusCode::NOT_FOUND
         }

@@ -9,6 +9,7 @@ mod attestors;
 mod certificates;
 mod dial_advice;
 mod disk;
+pub(crate) mod federation;
 pub(crate) mod findings;
 pub(crate) mod gateway_names;
 pub(crate) mod host;
@@ -96,6 +97,7 @@ fn check_state(state: &GatewayState, current: &Result<(), ProposeError>) -> Chec
     for check in check_attestors(&state.replica, &state.attestors) {
         found.add(Reason::AttestorUnavailable, &here, check);
     }
+    federation::check(&state.replica.catalog(), &mut found);
     check_import_limits(&state.replica, &state.links, &mut found);
     found.add(Reason::MixedReleases, &cluster, check_releases(state, now));
     check_lost_sidecars(&state.replica, &state.workloads, now, &mut found);
@@ -348,6 +350,7 @@ fn check_services(state: &GatewayState, found: &mut CheckFindings) {
     }
     drop(live);
     found.checks.push(service_health::local(&down));
+    found.gaps.extend(down.gap());
     for one in down.each() {
         let Some(service) = one.first() else { continue };
         let at = local(&state.replica, "service", &service.name);

@@ -4,8 +4,10 @@
 //! produces an [`ApiWarning`] for them. `name_check/fields.rs` lists the document fields that hold
 //! names, and `name_check/known.rs` looks up existing names.
 
+pub(crate) mod federation;
 mod fields;
 mod known;
+mod selectors;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -27,7 +29,7 @@ const MAX_COMPARISONS: u32 = 50;
 const MAX_COMPARED_LEN: usize = 512;
 
 /// The kind of object that a field or argument refers to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NameKind {
     /// An object that is created by naming it, or that is external to the mesh.
     New,
@@ -37,6 +39,8 @@ pub(crate) enum NameKind {
     LocalService,
     /// This cluster or a linked one. May contain one `*` wildcard.
     Cluster,
+    /// The labels of this cluster or a linked one.
+    Selector,
     /// A service namespace.
     Namespace,
     /// The namespace in a caller's identity. May contain one `*` wildcard.
@@ -73,6 +77,7 @@ impl NameKind {
             Self::Service | Self::LocalService => "service",
             Self::Cluster => "cluster",
             Self::Namespace | Self::CallerNamespace => "namespace",
+            Self::Selector => "cluster with the labels",
             Self::Account => "service account",
             Self::Identity => "workload with the identity",
             Self::TrustDomain => "trust domain",
@@ -132,6 +137,12 @@ impl NameChecker {
                 warnings.extend(self.check_field(field, path, value, parent));
             });
         }
+        if kind == "Federation" {
+            warnings.extend(federation::check_spec(&self.state.replica.catalog(), spec));
+        }
+        if kind == "AccessPolicy" {
+            warnings.extend(self.check_denied_outsiders(spec));
+        }
         warnings
     }
 
@@ -174,6 +185,7 @@ impl NameChecker {
         };
         let domain = name.strip_prefix("spiffe://").and_then(|id| id.split('/').next());
         may_be("cluster", own.name.as_str())
+            && caller.is_none_or(|caller| caller.get("clusterSelector").is_none())
             && may_be("trustDomain", own.trust_domain.as_str())
             && domain.is_none_or(|domain| domain == own.trust_domain.as_str())
     }
@@ -187,6 +199,9 @@ impl NameChecker {
         name: &str,
         effect: &str,
     ) -> Option<ApiWarning> {
+        if name_kind == NameKind::Selector {
+            return self.check_selector(path, name, effect);
+        }
         if self.known.contains(name_kind, name) {
             return None;
         }

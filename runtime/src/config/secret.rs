@@ -7,7 +7,7 @@ use std::str::FromStr;
 /// The text displayed in place of a secret.
 const MASK: &str = "***";
 /// How join tokens, link tokens and admin credentials start.
-const TOKEN_PREFIXES: [&str; 3] = ["cwj1_", "cwl1_", "cwo1_"];
+const TOKEN_PREFIXES: [&str; 4] = ["cwf1_", "cwj1_", "cwl1_", "cwo1_"];
 
 /// Masks the tokens in an error message, which may quote one that was given in the wrong place,
 /// such as instead of a file name. The prefix stays, to show what kind it was.

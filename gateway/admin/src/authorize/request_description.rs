@@ -3,7 +3,7 @@
 use axum::http::Method;
 
 /// Request prefixes and their descriptions. `{}` is replaced by the rest of the path.
-const DESCRIPTIONS: [(&str, &str); 28] = [
+const DESCRIPTIONS: [(&str, &str); 34] = [
     ("POST /v1/evacuations", "starting an evacuation"),
     ("DELETE /v1/evacuations", "undoing an evacuation"),
     ("GET /v1/backup", "taking a backup"),
@@ -22,6 +22,12 @@ const DESCRIPTIONS: [(&str, &str); 28] = [
     ("PUT /v1/log-level", "changing a log filter"),
     ("PUT /v1/links/", "changing a link"),
     ("DELETE /v1/links/", "removing the link with {}"),
+    ("POST /v1/federation/invite", "inviting clusters to the federation"),
+    ("POST /v1/federation", "creating or joining a federation"),
+    ("PUT /v1/federation/", "changing the federation"),
+    ("DELETE /v1/federation/members/", "removing member {}"),
+    ("DELETE /v1/federation/refusals/", "accepting member {}"),
+    ("DELETE /v1/federation", "leaving the federation"),
     ("POST /v1/ca/rotate", "rotating the certificate authority"),
     ("POST /v1/ca/activate", "changing the certificate authority"),
     ("DELETE /v1/ca/roots/", "dropping a root certificate"),

@@ -28,8 +28,8 @@ use causeway_api::{
 };
 use causeway_catalog::OperatorRole;
 use causeway_documents::{
-    DocumentBatch, DocumentPlan, EncodedDocument, KindScope, PlanContext, StoredKind,
-    ValidationReport, stored_kind, unknown_kind_message,
+    DocumentBatch, DocumentPlan, EncodedDocument, KindScope, PlanContext, ResourceDeletion,
+    StoredKind, ValidationReport, stored_kind, unknown_kind_message,
 };
 use causeway_gateway_state::GatewayState;
 use execute::PartialApply;
@@ -90,8 +90,15 @@ pub(super) async fn remove(
     let kind = require_kind(&kind)?;
     operator
         .require_role(role_for_kind(kind.name()), &format!("deleting {} {name}", kind.name()))?;
-    let command = kind.delete_command(&name)?;
-    propose_change(&state.replica, &actor, command).await.map_err(normalize_not_found)?;
+    let deleted = match kind.deletion(&name)? {
+        ResourceDeletion::Command(command) => {
+            propose_change(&state.replica, &actor, *command).await.map(drop)
+        }
+        ResourceDeletion::LeaveFederation(name) => {
+            super::federation::leave_named(&state, &actor, &name).await
+        }
+    };
+    deleted.map_err(normalize_not_found)?;
     tracing::info!(kind = kind.name(), name, by = actor.0, "resource deleted");
     Ok(Json(EmptyResponse {}))
 }

@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Default lifetime of an invite.
-const DEFAULT_INVITE_TTL_SECS: u64 = 900;
+pub(super) const DEFAULT_INVITE_TTL_SECS: u64 = 900;
 /// Maximum eject timeout for the services of an unresponsive cluster.
 const MAX_EJECT_SECS: u32 = 86_400;
 /// Maximum number of refused offers listed.
@@ -127,7 +127,7 @@ fn check_stale_policy(policy: StalePolicy) -> Result<StalePolicy, ApiError> {
     }
 }
 
-fn merge_rule_to_api(rule: &MergeRule) -> Vec<String> {
+pub(super) fn merge_rule_to_api(rule: &MergeRule) -> Vec<String> {
     match rule {
         MergeRule::None => Vec::new(),
         MergeRule::All => vec!["*".to_owned()],
@@ -179,7 +179,7 @@ pub(super) async fn accept(
 }
 
 /// Builds the merge rule: all namespaces if the list is absent, none if it is empty.
-fn merge_rule(namespaces: Option<&[String]>) -> Result<MergeRule, ApiError> {
+pub(super) fn merge_rule(namespaces: Option<&[String]>) -> Result<MergeRule, ApiError> {
     let Some(namespaces) = namespaces else { return Ok(MergeRule::All) };
     if namespaces.is_empty() {
         return Ok(MergeRule::None);
@@ -195,6 +195,7 @@ pub(super) fn link_summary(gateway_state: &GatewayState, link: &LinkRecord) -> L
     LinkSummary {
         cluster: link.peer.name.to_string(),
         state: state.to_owned(),
+        federated: link.federated,
         stale_for: stale_for.map(|silent| silent.as_secs()),
     }
 }
@@ -217,6 +218,7 @@ fn link_to_api(
         state: summary.state,
         stale_for: summary.stale_for,
         established_at: link.established_at,
+        federated: link.federated,
         imports: live.imports,
         exports: state.replica.catalog().exports_to(&peer.name).count() as u64,
         refused,
@@ -247,7 +249,10 @@ fn link_to_api(
 }
 
 /// Returns warnings for unknown merge namespaces.
-fn namespace_warnings(state: &GatewayState, namespaces: Option<&[String]>) -> Vec<ApiWarning> {
+pub(super) fn namespace_warnings(
+    state: &GatewayState,
+    namespaces: Option<&[String]>,
+) -> Vec<ApiWarning> {
     let names = NameChecker::new(state);
     let named = namespaces.unwrap_or_default().iter().filter(|name| *name != "*");
     let warn = |name: &String| {

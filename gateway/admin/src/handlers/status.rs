@@ -42,6 +42,7 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusRespon
         imports: imports as u64,
         links: catalog.links().map(|link| link_summary(&state, link)).collect(),
         evacuations: super::evacuations::current(&state),
+        federation: super::federation::view::describe(&state).summary(),
         packets: packets(&state.forwarder.totals()),
         svid_expires_at: unix_secs(node.svid().current().not_after()),
     })

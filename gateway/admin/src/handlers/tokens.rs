@@ -183,12 +183,13 @@ fn join_token(token: &TokenRecord, now: u64) -> Option<TokenInfo> {
 
 fn link_token(invite: &InviteRecord, now: u64) -> TokenInfo {
     let validity = invite.check(now);
+    let is_used = matches!(validity, Err(CommandRefusal::InviteUsed { .. }));
     TokenInfo {
         id: invite.id.to_string(),
-        role: "link".into(),
+        role: if invite.federation.is_some() { "federation" } else { "link" }.into(),
         identity: None,
         services: Vec::new(),
-        uses_left: u32::from(!matches!(validity, Err(CommandRefusal::InviteUsed { .. }))),
+        uses_left: invite.federation.as_ref().map_or(u32::from(!is_used), |terms| terms.uses),
         expires_at: invite.expires_at,
         state: token_state(&validity),
     }
@@ -271,6 +272,7 @@ mod tests {
         );
         assert_eq!(join_token(&fresh, 1500).unwrap().role, "forwarder");
         let invite = |token_state| InviteRecord {
+            federation: None,
             id: InviteId([2; 8]),
             verifier: TokenVerifier([0; 32]),
             for_cluster: None,

@@ -48,3 +48,18 @@ pub(super) fn apply(check: &mut CheckResult, cluster: &ClusterName, failure: &Li
     };
     (check.cause, check.fix) = (Some(cause), Some(fix));
 }
+
+/// Replaces the advice to link again, which does not apply to a link that the federation made.
+pub(super) fn apply_for_member(
+    check: &mut CheckResult,
+    cluster: &ClusterName,
+    failure: &LinkDialFailure,
+) {
+    if matches!(failure.fault, LinkDialFault::ForeignCluster | LinkDialFault::NotLinked) {
+        check.fix = Some(format!(
+            "run `causeway federation list` in {cluster}. If it has left or was rebuilt, run \
+             `causeway federation remove {cluster}` in an admitter. If no member lists this \
+             cluster, it was removed: run `causeway federation leave`"
+        ));
+    }
+}

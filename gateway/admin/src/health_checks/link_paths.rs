@@ -21,6 +21,8 @@ pub(super) const HEAVY_LOSS_PERCENT: u8 = 10;
 /// The state of a link as observed by this gateway.
 pub(super) struct LinkObservation<'a> {
     pub(super) cluster: &'a ClusterName,
+    /// Whether the federation made the link.
+    pub(super) is_federated: bool,
     /// `up`, `stale`, `down`, `one-way` or `paused`.
     pub(super) state: &'a str,
     /// How long the peer has been unresponsive.
@@ -151,6 +153,9 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, C
         && let Some(failure) = observed.dial_failure
     {
         dial_advice::apply(&mut check, observed.cluster, failure);
+        if observed.is_federated {
+            dial_advice::apply_for_member(&mut check, observed.cluster, failure);
+        }
     }
     (reason, check)
 }

@@ -48,7 +48,8 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
     let own = GatewayId { cluster: state.replica.node.cluster().id, node: state.replica.node.id() };
     let reached_by = state.forwarder.sibling_reachability();
     let is_alive = |node: &NodeId| state.siblings.read().dead_for(now, *node).is_none();
-    for link in catalog.links() {
+    // The check of the federation reports a refusal, which is no fault of the network.
+    for link in catalog.links().filter(|link| !catalog.is_refused_by(link)) {
         let (cluster, (link_state, stale_for)) = (link.peer.id, links::link_state(state, link));
         let control = state.links.with_peer(cluster, |peer| LinkControlView::new(peer, own, now));
         let control = control.unwrap_or_default();
@@ -65,6 +66,7 @@ pub(super) fn check(state: &GatewayState, now: Instant, found: &mut CheckFinding
         let choice = state.forwarder.path_choice(cluster);
         let observed = LinkObservation {
             cluster: &link.peer.name,
+            is_federated: link.federated,
             state: link_state,
             stale_for,
             policy: link.stale,

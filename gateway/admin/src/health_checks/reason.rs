@@ -46,6 +46,8 @@ reasons! {
     CutOffGateway = "cut-off-gateway", Network, "cannot reach a linked cluster";
     LinkPaused = "link-paused", Policy, "is paused";
     StaleImport = "stale-import", Network, "delivers no updates, so its services are out of date";
+    RemovedFromFederation = "removed-from-federation", Policy, "was removed from its federation";
+    UnlinkedMember = "unlinked-member", Policy, "is a member of the federation but is not linked";
     UnlinkedCluster = "unlinked-cluster", Policy, "is not linked";
     DirectPathDown = "direct-path-down", Network,
         "uses transit because its direct path has failed";
@@ -79,6 +81,10 @@ reasons! {
     ServiceConflict = "service-conflict", Policy, "excludes conflicting service definitions";
     ImportLimit = "import-limit", Mesh, "offers more services than can be imported";
     PolicyBypass = "policy-bypass", Policy, "has access policies that can be bypassed";
+    RemovedMemberLinked = "removed-member-linked", Policy,
+        "was removed from the federation but is still linked";
+    DisputedMember = "disputed-member", Policy, "may be a member in only part of the federation";
+    NoAdmitter = "no-admitter", Policy, "is in a federation without an admitter";
     StalledRotation = "stalled-rotation", Mesh, "has a root rotation that makes no progress";
     SmallSocketBuffers = "small-socket-buffers", Mesh, "has small socket buffers";
     DrainedGateway = "drained-gateway", Mesh, "has been drained for a long time";

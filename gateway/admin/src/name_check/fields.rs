@@ -36,6 +36,7 @@ pub(super) static FIELDS: &[NameField] = &[
     field(POLICY, "spec.rules[].from[].spiffeId", NameKind::Identity, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].trustDomain", NameKind::TrustDomain, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].cluster", NameKind::Cluster, RULE_MATCHES_NOTHING),
+    field(POLICY, "spec.rules[].from[].clusterSelector", NameKind::Selector, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].namespace", NameKind::CallerNamespace, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].serviceAccount", NameKind::Account, RULE_MATCHES_NOTHING),
     field(ROUTE, "spec.parentRefs[].name", NameKind::Service, "the route has no effect"),
@@ -84,7 +85,22 @@ pub(super) static FIELDS: &[NameField] = &[
         NameKind::Cluster,
         "the service is not offered to that cluster until it is linked",
     ),
+    field(
+        "Export",
+        "spec.clusterSelector",
+        NameKind::Selector,
+        "the service is offered to no cluster by its labels",
+    ),
     field("Link", "spec.mergeNamespaces[]", NameKind::Namespace, "no services are merged in it"),
+    field(
+        "Federation",
+        "spec.mergeNamespaces[]",
+        NameKind::Namespace,
+        "no services are merged in it",
+    ),
+    // `federation.rs` checks these, because the members are only known after joining.
+    field("Federation", "spec.refuse[]", NameKind::New, ""),
+    field("Federation", "spec.labels", NameKind::New, ""),
     // Platform names, which are not known here.
     field("Attestor", "spec.allow[].namespace", NameKind::New, ""),
     field("Attestor", "spec.allow[].serviceAccount", NameKind::New, ""),

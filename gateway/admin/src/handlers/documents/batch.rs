@@ -14,6 +14,13 @@ pub(super) struct BatchOutcome {
     pub(super) error: Option<ApiError>,
 }
 
+impl BatchOutcome {
+    /// The outcome of a single step.
+    pub(super) fn of_step(error: Option<ApiError>) -> Self {
+        Self { completed: usize::from(error.is_none()), error }
+    }
+}
+
 /// Proposes as many leading `changes` as fit in one command, and stores the resulting revision in
 /// `last`.
 pub(super) async fn propose(

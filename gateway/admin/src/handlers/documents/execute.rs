@@ -3,7 +3,8 @@
 use super::batch::{self, BatchOutcome};
 use crate::error::ApiError;
 use crate::extract::AuditActor;
-use crate::propose::REPLICA_WAIT_TIMEOUT;
+use crate::handlers::federation;
+use crate::propose::{REPLICA_WAIT_TIMEOUT, propose_change};
 use causeway_api::{ApplyAction, ApplyProgress};
 use causeway_catalog::ChangeIf;
 use causeway_documents::{DocumentPlan, PlanStep, StepAction, apply_order};
@@ -35,10 +36,14 @@ pub(super) async fn execute(
         let outcome = match &step.action {
             StepAction::Accept { token, merge } => {
                 let accepted = Box::pin(links::accept(state, &by.0, token, merge.clone())).await;
-                BatchOutcome {
-                    completed: usize::from(accepted.is_ok()),
-                    error: accepted.err().map(ApiError::from),
-                }
+                BatchOutcome::of_step(accepted.err().map(ApiError::from))
+            }
+            StepAction::Enter(entry) => BatchOutcome::of_step(
+                Box::pin(federation::entry::execute(state, by, entry)).await.err(),
+            ),
+            StepAction::Propose(command) => {
+                let proposed = propose_change(&state.replica, by, (**command).clone()).await;
+                BatchOutcome::of_step(proposed.err())
             }
             StepAction::Change(_) => {
                 batch::propose(&state.replica, &by.0, leading_changes(&steps[done..]), &mut last)
@@ -65,7 +70,7 @@ pub(super) async fn execute(
 fn leading_changes<'a>(steps: &'a [(usize, &'a PlanStep)]) -> impl Iterator<Item = &'a ChangeIf> {
     steps.iter().map_while(|(_, step)| match &step.action {
         StepAction::Change(change) => Some(&**change),
-        StepAction::Accept { .. } => None,
+        _ => None,
     })
 }
 

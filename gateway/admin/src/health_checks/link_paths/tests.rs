@@ -46,6 +46,7 @@ fn check_with_pairs(
     let paths = paths.each_ref();
     let mut observed = LinkObservation {
         cluster: &cluster,
+        is_federated: false,
         state: "up",
         stale_for: None,
         policy: StalePolicy::ServeLast,
