@@ -38,6 +38,9 @@ enum Command {
     /// Manage links to other clusters
     #[command(subcommand)]
     Link(commands::link::Command),
+    /// Link many clusters with one command each
+    #[command(subcommand)]
+    Federation(commands::federation::Command),
     /// Back up the cluster's registry to a file
     Backup(commands::backup::BackupArgs),
     /// Create a new gateway's data directory from a backup
@@ -130,6 +133,7 @@ impl CausewayCli {
             Command::Sidecar(args) => return args.run(),
             Command::Token(command) => command.run()?,
             Command::Link(command) => command.run()?,
+            Command::Federation(command) => command.run()?,
             Command::Backup(args) => args.run()?,
             Command::Restore(args) => args.run()?,
             Command::Ca(command) => command.run()?,

@@ -16,6 +16,7 @@ pub(crate) mod edges;
 pub(crate) mod evacuate;
 pub(crate) mod explain;
 pub(crate) mod export;
+pub(crate) mod federation;
 #[cfg(target_os = "linux")]
 pub(crate) mod gateway;
 pub(crate) mod gateways;

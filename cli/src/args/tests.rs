@@ -14,6 +14,7 @@ const PROCESSES: &[&str] = &["gateway", "sidecar", "restore", "demo"];
 /// The value names of arguments that do not refer to something in a mesh.
 const VALUES: &[&str] = &[
     "AUDIENCE",
+    "CHOICE",
     "CONFIGMAP",
     "CONTEXT",
     "DIR",

@@ -23,9 +23,9 @@ use std::time::{Duration, Instant, SystemTime};
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time to wait for a new link to come up: several round trips between the clusters and one round
 /// of probes.
-const LINK_UP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LINK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Poll interval while waiting for a new link.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The state of a working link.
 const STATE_UP: &str = "up";
 
@@ -184,7 +184,7 @@ fn wait_until_up(api: &AdminClient, mut link: LinkInfo) -> LinkInfo {
 }
 
 /// Reads a token from a file or pipe.
-fn read_token(input: impl Read) -> Result<String> {
+pub(super) fn read_token(input: impl Read) -> Result<String> {
     let mut text = String::new();
     // Allow for surrounding whitespace.
     let limit = MAX_TOKEN as u64 + 1024;
@@ -203,12 +203,13 @@ const LIST_HELP: &str = "STATE is up (with \"via\" if it goes through other clus
     causeway link list -o json";
 
 fn table(links: &[LinkInfo]) -> String {
-    let mut table = TextTable::new([
-        "CLUSTER", "STATE", "STALE", "REGION", "GATEWAYS", "IMPORTS", "EXPORTS", "RELEASE",
-    ]);
+    let header =
+        ["CLUSTER", "STATE", "STALE", "REGION", "GATEWAYS", "IMPORTS", "EXPORTS", "RELEASE"];
+    let has_kinds = links.iter().any(|link| link.federated);
+    let mut table = TextTable::with_header(header.into_iter().chain(has_kinds.then_some("KIND")));
     for link in links {
         let answering = link.gateways.iter().filter(|gateway| gateway.ports.0 > 0).count();
-        table.row([
+        let cells: [&dyn std::fmt::Display; 8] = [
             &link.cluster,
             &state(link),
             &seconds(link.stale_for),
@@ -217,7 +218,9 @@ fn table(links: &[LinkInfo]) -> String {
             &link.imports,
             &link.exports,
             &link.release.clone().unwrap_or_default(),
-        ]);
+        ];
+        let kind = has_kinds.then_some(if link.federated { "federation" } else { "pairwise" });
+        table.add(cells.iter().map(ToString::to_string).chain(kind.map(str::to_owned)));
     }
     table.to_string()
 }
@@ -264,6 +267,9 @@ fn details(link: &LinkInfo) -> String {
     summary.field("trust domain", &link.trust_domain);
     summary.field("region", &link.region);
     summary.field("state", &link.state);
+    if link.federated {
+        summary.field("kind", "federation");
+    }
     summary.field("via", link.via.join(", "));
     summary.field("path choice", &link.path_choice);
     summary.field("silent for", seconds(link.stale_for));
@@ -346,6 +352,7 @@ Examples:
 const REMOVE_HELP: &str = "Connections to that cluster are closed and its services are removed \
     immediately. The other cluster is notified and removes the link as well. If it is unreachable, \
     it shows the link as down until the link is removed there. There is no confirmation prompt.\n\n\
+    For a member of the federation, see `causeway federation refuse`.\n\n\
     Examples:\n  causeway link remove phx";
 
 #[derive(Debug, clap::Args)]
@@ -367,7 +374,15 @@ impl LinkArgs {
     }
 
     fn remove(&self) -> Result<()> {
-        AdminClient::for_target(&self.target)?.delete(&format!("/v1/links/{}", self.cluster))?;
+        let (api, cluster) = (AdminClient::for_target(&self.target)?, &self.cluster);
+        let path = format!("/v1/links/{cluster}");
+        api.delete(&path)?;
+        if api.get::<LinkInfo>(&path).is_ok_and(|link| link.federated) {
+            return output::print(&format!(
+                "the pairwise link to {cluster} is removed, but it stays linked as a member of the \
+                 federation: `causeway federation refuse {cluster}` ends that"
+            ));
+        }
         output::print(&format!("the link to {} is removed", self.cluster))
     }
 }
@@ -479,6 +494,7 @@ mod tests {
             verdict: rtt_us.map(|_| "up".into()),
         };
         LinkInfo {
+            federated: false,
             paths: Vec::new(),
             path_choice: String::new(),
             cluster: "phx".into(),

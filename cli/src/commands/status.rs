@@ -51,7 +51,10 @@ fn table(status: &StatusResponse, now: SystemTime) -> String {
     summary.field("learners", members(status, &status.registry.learners));
     summary.field("workloads", format!("{} ({} attached here)", status.workloads, status.attached));
     summary.field("services", format!("{} own, {} imported", status.services, status.imports));
-    summary.field("links", list(&status.links.iter().map(link).collect::<Vec<_>>()));
+    if let Some(federation) = &status.federation {
+        summary.field("federation", super::federation::members::summary(federation));
+    }
+    summary.field("links", links(&status.links));
     for evacuation in &status.evacuations {
         summary.field("evacuation", super::evacuate::summary(evacuation));
     }
@@ -94,6 +97,16 @@ fn registry(status: &StatusResponse) -> String {
         "{}, {leader}, {changes}, term {}, revision {}",
         registry.role, registry.term, registry.revision
     )
+}
+
+/// Lists the links, but only counts the federation's that are up, which can be hundreds.
+fn links(all: &[LinkSummary]) -> String {
+    let named = all.iter().filter(|link| !link.federated || link.state != "up");
+    let mut parts: Vec<_> = named.map(link).collect();
+    if parts.len() < all.len() {
+        parts.push(format!("{} up in the federation", all.len() - parts.len()));
+    }
+    list(&parts)
 }
 
 fn link(link: &LinkSummary) -> String {
@@ -151,7 +164,9 @@ mod tests {
             workloads: 3,
             services: 4,
             imports: 5,
+            federation: None,
             links: vec![LinkSummary {
+                federated: false,
                 cluster: "phx".into(),
                 state: "stale".into(),
                 stale_for: Some(9),

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The parts that take one request, with their paths.
-const PARTS: [(&str, &str); 13] = [
+const PARTS: [(&str, &str); 14] = [
     ("checks", "/v1/check"),
     ("diagnosis", "/v1/diagnose"),
     ("stats", "/v1/stats"),
@@ -29,6 +29,7 @@ const PARTS: [(&str, &str); 13] = [
     ("sidecars", "/v1/sidecars"),
     ("gateways", "/v1/gateways"),
     ("links", "/v1/links"),
+    ("federation", "/v1/federation"),
     ("exports", "/v1/exports"),
     ("ca", "/v1/ca"),
     ("revocations", "/v1/revocations"),

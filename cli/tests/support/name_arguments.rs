@@ -23,7 +23,7 @@ const fn existing(misspelled: &'static str, meant: &'static str) -> Argument {
 
 /// The command, argument id and kind of each name argument. A test runs the command lines in order
 /// against a cluster `iad` that is linked to `phx`, exports the service `orders.shop` and has a
-/// credential for `ana`.
+/// credential for `ana`. Both clusters are in a federation.
 pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("credential create", "name", New),
     ("credential revoke", "name", existing("credential revoke anna", "ana")),
@@ -45,6 +45,19 @@ pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("link set", "cluster", existing("link set phz --transit on", "phx")),
     ("link set", "merge", existing("link set phx --merge shpo", "shop")),
     ("link remove", "cluster", existing("link remove phz", "phx")),
+    ("federation create", "name", New),
+    ("federation create", "refuse", New),
+    ("federation create", "merge", New),
+    ("federation invite", "for_cluster", New),
+    ("federation join", "refuse", New),
+    ("federation join", "merge", New),
+    ("federation set", "merge", existing("federation set --merge shpo", "shop")),
+    ("federation label", "cluster", existing("federation label phz env=prod", "phx")),
+    ("federation promote", "cluster", existing("federation promote phz", "phx")),
+    ("federation demote", "cluster", existing("federation demote phz", "phx")),
+    ("federation accept", "cluster", existing("federation accept phz", "phx")),
+    ("federation refuse", "cluster", existing("federation refuse phz", "phx")),
+    ("federation remove", "cluster", existing("federation remove phz", "phx")),
     ("revoke", "identity", existing("revoke shop/oders", "shop/orders")),
     ("reinstate", "subject", existing("reinstate shop/oder", "/ns/shop/sa/oders\"")),
     ("export", "service", existing("export orders.shpo", "orders.shop")),

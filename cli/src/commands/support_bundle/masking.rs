@@ -8,7 +8,7 @@ const SECRET_FIELDS: [&str; 6] = ["value", "token", "credential", "secret", "pas
 /// Fields that map names to values which may be secret.
 const SECRET_MAPS: [&str; 2] = ["headers", "claims"];
 /// How join tokens, link tokens, credentials and JWTs start.
-const SECRET_PREFIXES: [&str; 5] = ["cwj1_", "cwl1_", "cwo1_", "cwp1_", "eyJ"];
+const SECRET_PREFIXES: [&str; 6] = ["cwf1_", "cwj1_", "cwl1_", "cwo1_", "cwp1_", "eyJ"];
 
 /// Masks the fields that may hold secrets, and in all other text `credential`, anything that looks
 /// like a token, and the user and query of URLs.
