@@ -10,11 +10,13 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import federation
 import generated
 import path_choice
 from system import Failure, run
 
 TIMEOUT_SECONDS = 900
+SCENARIOS = {**path_choice.SCENARIOS, **federation.SCENARIOS}
 
 
 def run_inside(scenario: str) -> int:
@@ -23,7 +25,7 @@ def run_inside(scenario: str) -> int:
         if scenario.isdigit():
             generated.test(int(scenario))
         else:
-            path_choice.SCENARIOS[scenario]()
+            SCENARIOS[scenario]()
     except Failure as failure:
         print(failure)
         return 1
@@ -52,9 +54,9 @@ def run_isolated(scenario: str) -> bool:
 
 
 def main() -> int:
-    names = ", ".join(path_choice.SCENARIOS)
+    names = ", ".join(SCENARIOS)
     parser = argparse.ArgumentParser(prog="tests/networks/run")
-    parser.add_argument("scenario", nargs="*", help=f"a seed, or one of {names} [default: those]")
+    parser.add_argument("scenario", nargs="*", help=f"a seed, or one of {names} [default: paths]")
     parser.add_argument("--random", type=int, default=0, metavar="N", help="run N random seeds")
     parser.add_argument("--jobs", type=int, default=3, help="seeds at the same time")
     parser.add_argument("--inside", help=argparse.SUPPRESS)
@@ -62,7 +64,7 @@ def main() -> int:
     if args.inside:
         return run_inside(args.inside)
     for name in args.scenario:
-        if not name.isdigit() and name not in path_choice.SCENARIOS:
+        if not name.isdigit() and name not in SCENARIOS:
             parser.error(f"unknown scenario {name}, expected a seed or one of: {names}")
     seeds = [str(random.getrandbits(24)) for _ in range(args.random)]
     scenarios = args.scenario + seeds or list(path_choice.SCENARIOS)

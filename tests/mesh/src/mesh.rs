@@ -237,6 +237,35 @@ impl Mesh {
         }
     }
 
+    /// Creates a federation in the first cluster, joins the others with one invitation, and waits
+    /// until all links are up.
+    #[track_caller]
+    pub fn federate(&self, clusters: &[&Cluster]) {
+        let (first, uses) = (clusters[0].name(), (clusters.len() - 1).to_string());
+        self.ok(&["federation", "create", "--context", first]);
+        let token = self.ok(&["federation", "invite", "--uses", &uses, "--context", first]);
+        for cluster in &clusters[1..] {
+            self.ok(&["federation", "join", &token, "--context", cluster.name()]);
+        }
+        for cluster in clusters {
+            wait_for(SOON, &format!("{} is connected to all members", cluster.name()), || {
+                let status = self.json(&["status", "--context", cluster.name()]);
+                (status["federation"]["connected"] == clusters.len() - 1).then_some(())
+            });
+        }
+    }
+
+    /// Waits until cluster `at` lists `member` of its federation in `state`, and returns that row.
+    #[track_caller]
+    pub fn wait_member(&self, at: &str, member: &str, state: &str) -> Value {
+        wait_for(SOON, &format!("{at} lists {member} as {state}"), || {
+            let federation = self.json(&["federation", "list", "--context", at]);
+            let mut members = federation["members"].as_array()?.iter();
+            members.find(|row| row["cluster"] == member && row["state"] == state).cloned()
+        })
+        .0
+    }
+
     /// Waits until cluster `at` sees `healthy` endpoints of `service` in cluster `of`, and returns
     /// that offer.
     #[track_caller]

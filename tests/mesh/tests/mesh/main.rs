@@ -39,6 +39,7 @@ mod ejections;
 mod end_user_tokens;
 mod evacuation;
 mod failure_modes;
+mod federation;
 mod first_starts;
 mod forwarders;
 mod gateway_failover;

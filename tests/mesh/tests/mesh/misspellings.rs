@@ -19,6 +19,7 @@ fn revoke_suggests_the_closest_name() {
 fn every_command_suggests_the_closest_name() {
     let mesh = Mesh::new("misspelled");
     let (iad, phx) = mesh.pair(1);
+    mesh.federate(&[&iad, &phx]);
     let service = Service::http("orders");
     let _orders = mesh.sidecar(&iad, "orders").serve("orders.shop:80", service.addr()).start();
     mesh.ok(&["export", "orders.shop", "--context", iad.name()]);

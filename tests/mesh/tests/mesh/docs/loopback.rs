@@ -88,6 +88,16 @@ fn links() {
 }
 
 #[test]
+fn federation() {
+    follow("docs/federation.md");
+}
+
+#[test]
+fn federation_documents() {
+    follow("docs/federation-documents.md");
+}
+
+#[test]
 fn operations() {
     follow("docs/operations.md");
 }
