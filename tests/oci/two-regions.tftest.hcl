@@ -33,6 +33,11 @@ variables {
 run "instances_over_the_internet" {
   state_key = "instances_over_the_internet"
 
+  variables {
+    federation            = { merge_namespaces = ["*"] }
+    federation_invitation = "an-invitation\n"
+  }
+
   assert {
     condition = output.gateways.iad == tomap({
       iad-1 = "203.0.113.7", iad-2 = "203.0.113.7", iad-3 = "203.0.113.7"
@@ -70,6 +75,9 @@ run "kubernetes" {
   state_key = "kubernetes"
 
   variables {
+    federation            = { name = "shops", merge_namespaces = ["shop"] }
+    federation_invitation = "an-invitation"
+
     platform       = "oke"
     registry_login = { username = "tenancy/ana", password = "test" }
     instances      = null

@@ -21,6 +21,8 @@ module "first" {
   instances      = var.instances
   oke            = var.oke
   registry_login = var.registry_login
+
+  federation = var.federation == null ? null : merge(var.federation, { create = true })
 }
 
 module "second" {
@@ -46,6 +48,9 @@ module "second" {
   instances      = var.instances
   oke            = var.oke
   registry_login = var.registry_login
+
+  federation            = var.federation
+  federation_invitation = var.federation_invitation
 }
 
 module "peering" {

@@ -24,6 +24,17 @@ output "link" {
   )
 }
 
+output "invite" {
+  description = "With federation: the command that prints the invitation for the second cluster."
+  value = var.federation == null ? null : format(
+    var.platform == "instances" ? "${local.ssh[var.first.cluster]} %s" : join(" ", [
+      "terraform output -raw kubeconfig >kubeconfig &&",
+      "KUBECONFIG=kubeconfig causeway %s --kube-context ${var.first.cluster}",
+    ]),
+    "federation invite --for ${var.second.cluster} --admitter --ttl 1h",
+  )
+}
+
 output "gateways" {
   description = "With platform = \"instances\": the address of each gateway."
   value       = { for name, region in local.clusters : name => region.addresses }

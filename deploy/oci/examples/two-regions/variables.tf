@@ -84,3 +84,20 @@ variable "registry_login" {
   default     = null
   sensitive   = true
 }
+
+variable "federation" {
+  description = "A federation that the first cluster creates and the second joins."
+  type = object({
+    name             = optional(string, "fleet")
+    existing_exports = optional(string, "hold")
+    merge_namespaces = optional(list(string), [])
+  })
+  default = null
+}
+
+variable "federation_invitation" {
+  description = "The output of `causeway federation invite`."
+  type        = string
+  default     = null
+  sensitive   = true
+}

@@ -12,6 +12,7 @@ locals {
       HAS_PUBLIC_ADDRESS = var.public_addresses
       SEAL_KEY_SECRET    = local.seal_key_secret_id
       CREDENTIAL_SECRET  = oci_vault_secret.credential.id
+      FEDERATION_SECRET  = oci_vault_secret.federation.id
       NAMESPACE          = oci_objectstorage_bucket.backups.namespace
       BUCKET             = oci_objectstorage_bucket.backups.name
       PACKAGE_URL        = var.package.url
@@ -20,7 +21,10 @@ locals {
     }
   }
 
-  units = ["causeway-setup.service", "causeway-maintain.service", "causeway-maintain.timer"]
+  units = [
+    "causeway-setup.service", "causeway-maintain.service", "causeway-maintain.timer",
+    "causeway-federate.service", "causeway-federate.timer",
+  ]
 
   cloud_config = {
     for name, settings in local.settings : name => {
@@ -49,7 +53,7 @@ locals {
         ["systemctl", "daemon-reload"],
         [
           "systemctl", "enable", "--now", "--no-block",
-          "causeway-setup.service", "causeway-maintain.timer",
+          "causeway-setup.service", "causeway-maintain.timer", "causeway-federate.timer",
         ],
       ]
     }

@@ -27,6 +27,7 @@ resource "oci_identity_policy" "gateways" {
     join(" ", [
       "${local.subject} read secret-bundles ${local.scope}",
       "any {target.secret.id = '${local.seal_key_secret_id}',",
+      "target.secret.id = '${oci_vault_secret.federation.id}',",
       "target.secret.id = '${oci_vault_secret.credential.id}'}",
     ]),
     join(" ", [

@@ -136,3 +136,16 @@ variable "registry_login" {
   default     = null
   sensitive   = true
 }
+
+variable "federation" {
+  description = "The name and spec of the cluster's Federation document, without the token."
+  type        = object({ name = string, spec = any })
+  default     = null
+}
+
+variable "federation_invitation" {
+  description = "The output of `causeway federation invite`."
+  type        = string
+  default     = null
+  sensitive   = true
+}

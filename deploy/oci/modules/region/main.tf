@@ -1,5 +1,21 @@
 locals {
   is_public = var.interconnect == "internet"
+
+  federation = var.federation == null ? null : {
+    name = var.federation.name
+    spec = {
+      create          = var.federation.create
+      labels          = var.federation.labels
+      existingExports = var.federation.existing_exports
+      refuse          = var.federation.refuse
+      # "*" is not a list in a document, and both results of a conditional need the same type.
+      mergeNamespaces = jsondecode(
+        contains(var.federation.merge_namespaces, "*")
+        ? jsonencode("*")
+        : jsonencode(var.federation.merge_namespaces)
+      )
+    }
+  }
 }
 
 module "network" {
@@ -41,6 +57,9 @@ module "instances" {
   image_id           = var.instances.image_id
   vault              = var.instances.vault
   seal_key_secret_id = var.instances.seal_key_secret_id
+
+  federation            = local.federation
+  federation_invitation = var.federation_invitation
 }
 
 module "oke" {
@@ -70,4 +89,7 @@ module "oke" {
   shape              = var.oke.shape
   ocpus              = var.oke.ocpus
   memory_in_gbs      = var.oke.memory_in_gbs
+
+  federation            = local.federation
+  federation_invitation = var.federation_invitation
 }

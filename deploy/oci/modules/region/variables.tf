@@ -173,3 +173,45 @@ variable "registry_login" {
   default     = null
   sensitive   = true
 }
+
+variable "federation" {
+  description = <<-EOT
+    The federation that the cluster creates, or joins with federation_invitation. The attributes
+    are the fields of a Federation document. merge_namespaces = ["*"] means all.
+  EOT
+  type = object({
+    name             = optional(string, "fleet")
+    create           = optional(bool, false)
+    labels           = optional(map(string), {})
+    existing_exports = optional(string, "hold")
+    merge_namespaces = optional(list(string), [])
+    refuse           = optional(list(string), [])
+  })
+  default = null
+
+  validation {
+    condition     = contains(["share", "hold"], try(var.federation.existing_exports, "hold"))
+    error_message = "Expected \"share\" or \"hold\" for existing_exports."
+  }
+
+  validation {
+    condition = can(
+      regex("^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$", try(var.federation.name, "fleet"))
+    )
+    error_message = "Expected a name of lower-case letters, digits and hyphens, such as fleet."
+  }
+}
+
+variable "federation_invitation" {
+  description = <<-EOT
+    The output of `causeway federation invite`. It is only needed until the cluster has joined.
+  EOT
+  type        = string
+  default     = null
+  sensitive   = true
+
+  validation {
+    condition     = var.federation_invitation == null || !try(var.federation.create, true)
+    error_message = "An invitation needs the variable federation, without create."
+  }
+}
