@@ -6,12 +6,13 @@ use crate::context::ClusterArgs;
 use crate::output::{self, TextTable, list};
 use anyhow::Result;
 use causeway_api::{ExportInfo as Exported, ExportRequest};
-use causeway_model::{ClusterName, ServiceName};
+use causeway_model::{ClusterName, ClusterSelector, ServiceName};
 
 const EXPORT_HELP: &str = "This replaces any earlier export of the same service. It also applies \
     to clusters that are linked later. Access is checked again for each connection and stream.\n\n\
     Examples:\n  causeway export payments.shop                # to every linked cluster\n  \
-    causeway export payments.shop --to phx,fra   # to these only";
+    causeway export payments.shop --to phx,fra   # to these only\n  \
+    causeway export payments.shop -l env=prod    # to federation members with this label";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXPORT_HELP)]
@@ -22,6 +23,12 @@ pub(crate) struct ExportArgs {
     /// A cluster to export it to; repeatable or comma-separated [default: every linked cluster]
     #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
     to: Vec<ClusterName>,
+    /// Export it to the federation members with these labels, such as env=prod,region!=eu
+    #[arg(long, short = 'l', value_name = "SELECTOR")]
+    selector: Option<ClusterSelector>,
+    /// Let an export from before joining the federation reach its members; alone, keeps the targets
+    #[arg(long)]
+    share: bool,
     #[command(flatten)]
     query: QueryArgs,
 }
@@ -29,10 +36,17 @@ pub(crate) struct ExportArgs {
 impl ExportArgs {
     pub(crate) fn run(&self) -> Result<()> {
         let to: Vec<_> = self.to.iter().map(ToString::to_string).collect();
-        let body = ExportRequest { to: (!to.is_empty()).then_some(to) };
+        let body = ExportRequest {
+            to: (!to.is_empty()).then_some(to),
+            cluster_selector: self.selector.as_ref().map(ToString::to_string),
+            share: self.share,
+        };
         let request = AdminRequest::put(&format!("/v1/exports/{}", self.service), &body)?;
         let export: Exported = self.query.api()?.send(&request)?;
         self.query.output.show(&export, |export| table(std::slice::from_ref(export)))?;
+        if !export.selected.is_empty() {
+            output::note(&format!("# selected now: {}", list(&export.selected)));
+        }
         if !export.not_linked.is_empty() {
             output::note(&format!(
                 "# not linked yet: {}; see `causeway link`",
@@ -73,8 +87,9 @@ impl UnexportArgs {
 
 const EXPORTS_HELP: &str = "* means every linked cluster. NOT-LINKED lists clusters named in the \
     export that are not linked yet. HANDLE identifies the service in traffic between gateways and \
-    in their logs; no command accepts it.\n\nExamples:\n  causeway exports\n  causeway exports -o \
-    yaml";
+    in their logs; no command accepts it. Braces enclose a label selector. A held export is older \
+    than this cluster's membership in a federation, and reaches the members only after `causeway \
+    export SERVICE --share`.\n\nExamples:\n  causeway exports\n  causeway exports -o yaml";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXPORTS_HELP)]
@@ -92,7 +107,8 @@ impl ExportListArgs {
 fn table(exports: &[Exported]) -> String {
     let mut table = TextTable::new(["SERVICE", "TO", "NOT-LINKED", "HANDLE"]);
     for export in exports {
-        table.row([&export.service, &list(&export.to), &list(&export.not_linked), &export.handle]);
+        let to = list(&export.to) + if export.held { " (held)" } else { "" };
+        table.row([&export.service, &to, &list(&export.not_linked), &export.handle]);
     }
     table.to_string()
 }
@@ -108,6 +124,8 @@ mod tests {
             handle: "00ff".into(),
             to: to.iter().map(ToString::to_string).collect(),
             not_linked: not_linked.iter().map(ToString::to_string).collect(),
+            selected: vec![],
+            held: false,
             warnings: vec![],
         };
         let expected = "\

@@ -15,6 +15,7 @@ mod network;
 mod operation;
 mod path;
 mod pattern;
+mod selection;
 mod stored;
 
 pub use caller::{CallerMatch, SpiffePattern};
@@ -28,6 +29,7 @@ pub use network::IpNetwork;
 pub use operation::{AccessHostPattern, AccessPort, MethodName, OperationMatch};
 pub use path::{GrpcPattern, PathPattern, RequestPath, RequestPathError};
 pub use pattern::{AccountPattern, DomainPattern, NamePattern};
+pub use selection::ClusterSelection;
 
 use crate::ParseError;
 use derive_more::Display;
@@ -174,6 +176,7 @@ impl AccessPolicy {
     pub fn matches_on_cluster(&self) -> bool {
         let callers = self.0.rules.iter().filter_map(|rule| rule.from.as_deref()).flatten();
         callers.into_iter().any(|caller| caller.cluster().is_some())
+            || self.cluster_selectors().next().is_some()
     }
 
     /// Whether a deny rule matches on a [nested](ClaimName::is_nested) claim. Earlier releases

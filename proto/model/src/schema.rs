@@ -31,6 +31,8 @@ schemas! {
     AccessTarget, ServiceName => text("service");
     AccountPattern => text("service account");
     ClusterName => text("cluster");
+    ClusterSelector => text("cluster selector");
+    ClusterLabels => json_schema!({ "type": "object", "additionalProperties": text("value") });
     DomainPattern => text("trust domain");
     Label, NamePattern => text("name");
     SpiffePattern => text("SPIFFE ID");

@@ -26,8 +26,8 @@ pub use claims::{Claims, flatten_claims};
 pub use request::{AccessRequest, Operation};
 
 use causeway_model::{
-    AccessAction, AccessMode, AccessPolicy, ClusterName, PolicyName, ServiceName, SpiffeId,
-    SpiffeRole, TrustDomain,
+    AccessAction, AccessMode, AccessPolicy, ClusterName, ClusterSelection, PolicyName, ServiceName,
+    SpiffeId, SpiffeRole, TrustDomain,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -182,6 +182,10 @@ impl AccessDecision {
 pub struct AccessRules {
     policies: Vec<(PolicyName, Arc<AccessPolicy>)>,
     clusters: Arc<ClustersByDomain>,
+    /// Sorted by action and selector.
+    selections: Vec<ClusterSelection>,
+    /// The keys of `clusters`, if there are selections.
+    domains: Vec<TrustDomain>,
     reads_paths: bool,
 }
 
@@ -210,7 +214,18 @@ impl AccessRules {
         let rules = enforced.flat_map(|(_, policy)| policy.rules());
         let mut operations = rules.filter_map(|rule| rule.to.as_deref()).flatten();
         let reads_paths = operations.any(|to| to.paths().is_some() || to.grpc().is_some());
-        Self { policies, clusters, reads_paths }
+        Self { policies, clusters, reads_paths, selections: Vec::new(), domains: Vec::new() }
+    }
+
+    /// Sets the clusters that the policies' selectors match. A selector without a selection matches
+    /// in deny rules but not in allow rules.
+    #[must_use]
+    pub fn with_selections(self, mut selections: Vec<ClusterSelection>) -> Self {
+        if selections.is_empty() {
+            return self;
+        }
+        selections.sort_by(|a, b| (a.action, &a.selector).cmp(&(b.action, &b.selector)));
+        Self { selections, domains: self.clusters.keys().cloned().collect(), ..self }
     }
 
     /// Whether an enforced rule matches on paths. If so, requests must be forwarded with
@@ -240,7 +255,11 @@ impl AccessRules {
     /// Decides whether `caller` may perform `operation`.
     pub fn decide(&self, caller: &Caller, operation: &Operation<'_>) -> AccessDecision {
         let (mut enforced, mut all) = (RuleMatches::default(), RuleMatches::default());
-        let cluster = self.clusters.get(caller.id.trust_domain());
+        let cluster = &matching::CallerCluster {
+            name: self.clusters.get(caller.id.trust_domain()),
+            position: self.domains.binary_search(caller.id.trust_domain()).ok(),
+            selections: &self.selections,
+        };
         let mut has_dry_run = false;
         for (name, policy) in &self.policies {
             let is_enforced = policy.mode() == AccessMode::Enforce;

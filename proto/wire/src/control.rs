@@ -17,9 +17,9 @@ use crate::view::{
     VersionInfo,
 };
 use causeway_model::{
-    AccessPolicy, ClusterFacts, ClusterId, ClusterName, DryRunRefusal, GatewayFacts, Health,
-    Locality, NodeId, PolicyName, PortSet, Revision, ServiceName, ServicePort, TrustDomain, Vip,
-    VipName, WorkloadId, format,
+    AccessPolicy, ClusterFacts, ClusterId, ClusterName, ClusterSelection, DryRunRefusal,
+    GatewayFacts, Health, Locality, NodeId, PolicyName, PortSet, Revision, ServiceName,
+    ServicePort, Since, TrustDomain, Vip, VipName, WorkloadId, format,
 };
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
@@ -72,6 +72,9 @@ pub const TELEMETRY: u16 = 7;
 
 /// The first protocol version in which gateways resolve addresses and policies can name networks.
 pub const ADDRESSES: u16 = 8;
+
+/// The first protocol version in which sidecars support cluster selectors in access policies.
+pub const CLUSTER_SELECTORS: u16 = 9;
 
 /// From [`ADDRESSES`] on, the protocol version and the format version advance together.
 const FORMAT_OFFSET: u16 = ADDRESSES - format::BASELINE;
@@ -425,6 +428,9 @@ pub struct ServiceAccess {
     /// This cluster and all linked clusters by trust domain, if there is a link or a rule matches
     /// on clusters; at most [`MAX_BUNDLES`].
     pub clusters: Vec<(TrustDomain, ClusterName)>,
+    /// Which of these clusters each selector in the policies matches.
+    #[serde(default, with = "Since::<4>")]
+    pub selections: Vec<ClusterSelection>,
 }
 
 /// Commits the access policies sent so far for these services. It is sent before the registration

@@ -52,6 +52,7 @@ impl ServedPolicies {
                 service: service.clone(),
                 policies: Vec::new(),
                 clusters: Vec::new(),
+                selections: Vec::new(),
             };
             self.services.entry(service).or_insert_with(|| Arc::new(default_open));
         }
@@ -91,6 +92,7 @@ mod tests {
             service: service.parse().unwrap(),
             policies: Vec::new(),
             clusters: (0..clusters).map(cluster).collect(),
+            selections: Vec::new(),
         }
     }
 

@@ -88,7 +88,8 @@ fn rules<'a>(
         let entry = access.get(service)?;
         let policies = entry.policies.iter().map(|(name, policy)| (name, policy));
         let clusters = Arc::new(entry.clusters.iter().cloned().collect());
-        Some((service.clone(), AccessRules::for_service(service, policies, clusters)))
+        let rules = AccessRules::for_service(service, policies, clusters);
+        Some((service.clone(), rules.with_selections(entry.selections.clone())))
     });
     known.collect()
 }

@@ -9,11 +9,15 @@ use crate::name_check::{NameChecker, NameKind};
 use crate::propose::propose_change;
 use axum::Json;
 use axum::extract::State;
-use causeway_api::{ConsistencyQuery, EmptyResponse, ExportInfo, ExportRequest, UnexportQuery};
-use causeway_catalog::{Catalog, CommandOutcome, ExportRecord, ExportTo, Unexport};
+use causeway_api::{
+    ApiWarning, ConsistencyQuery, EmptyResponse, ExportInfo, ExportRequest, UnexportQuery,
+};
+use causeway_catalog::{
+    Catalog, CommandOutcome, CommandRefusal, ExportRecord, ExportTo, ShareExports, Unexport,
+};
 use causeway_documents::{ALL_CLUSTERS, target_clusters};
 use causeway_gateway_state::GatewayState;
-use causeway_model::{ClusterName, ServiceHandle, ServiceName};
+use causeway_model::{ClusterName, ClusterSelector, ServiceHandle, ServiceName};
 use std::collections::BTreeSet;
 
 pub(super) async fn list(
@@ -37,11 +41,17 @@ pub(super) async fn put(
     let command =
         export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
     let (service, to) = (command.service.clone(), command.to.clone());
+    if request.share && request.to.is_none() && request.cluster_selector.is_none() {
+        return Ok(Json(share(&state, &actor, service).await?));
+    }
     let proposed = propose_change(&state.replica, &actor, command).await?;
     tracing::info!(%service, %to, by = actor.0, "service exported");
     let CommandOutcome::Exported { handle, unlinked } = proposed.outcome else {
         return Err(ApiError::from_reason("internal", "unexpected registry response to an export"));
     };
+    if request.share {
+        share(&state, &actor, service.clone()).await?;
+    }
     let catalog = state.replica.catalog();
     // The result includes clusters from earlier exports. A lagging replica falls back to those in
     // this request.
@@ -52,16 +62,64 @@ pub(super) async fn put(
             handle: handle.to_string(),
             to: target_clusters(&to),
             not_linked: to_strings(&unlinked),
+            selected: Vec::new(),
+            held: false,
             warnings: Vec::new(),
         },
         |export| export_to_api(&catalog, export),
     );
+    Ok(Json(ExportInfo { warnings: warnings(&state, &export, &to, &unlinked), ..export }))
+}
+
+/// The reasons why `export` does not reach all the targets `to` of a request.
+fn warnings(
+    state: &GatewayState,
+    export: &ExportInfo,
+    to: &ExportTo,
+    unlinked: &[ClusterName],
+) -> Vec<ApiWarning> {
     let effect = "the service will be offered once that cluster is linked";
-    let known = NameChecker::new(&state);
-    let warnings = unlinked
+    let known = NameChecker::new(state);
+    let names = unlinked
         .iter()
         .filter_map(|name| known.check(NameKind::Cluster, "to", name.as_str(), effect));
-    Ok(Json(ExportInfo { warnings: warnings.collect(), ..export }))
+    let selector = to.selector().and_then(|selector| {
+        let effect = "the service is offered to no cluster by its labels";
+        known.check(NameKind::Selector, "cluster_selector", &selector.to_string(), effect)
+    });
+    let service = &export.service;
+    let held = export.held.then(|| ApiWarning {
+        reason: "export-held".to_owned(),
+        path: "to".to_owned(),
+        name: service.clone(),
+        closest: None,
+        message: format!(
+            "the targets that {service} had before this cluster joined its federation do not \
+             include the members: run `causeway export {service} --share` to include them"
+        ),
+    });
+    names.chain(selector).chain(held).collect()
+}
+
+/// Shares the export of `service`, and returns it with the targets that it has.
+async fn share(
+    state: &GatewayState,
+    actor: &AuditActor,
+    service: ServiceName,
+) -> Result<ExportInfo, ApiError> {
+    current_export(state, &service).await?;
+    let services = Some(BTreeSet::from([service.clone()]));
+    propose_change(&state.replica, actor, ShareExports { services }).await?;
+    current_export(state, &service).await
+}
+
+async fn current_export(
+    state: &GatewayState,
+    service: &ServiceName,
+) -> Result<ExportInfo, ApiError> {
+    let catalog = state.replica.registry.current().await?;
+    let export = catalog.export_of(service).map(|export| export_to_api(&catalog, export));
+    export.ok_or_else(|| CommandRefusal::NotExported { service: service.clone() }.into())
 }
 
 pub(super) async fn delete(
@@ -98,36 +156,39 @@ fn export_command(
     handle: ServiceHandle,
 ) -> Result<causeway_catalog::Export, ApiError> {
     let service = parse_field("service", service)?;
+    let selector: Option<ClusterSelector> = request
+        .cluster_selector
+        .as_deref()
+        .map(|text| parse_field("cluster_selector", text))
+        .transpose()?;
     let to = match request.to.as_deref() {
-        None => ExportTo::All,
+        None => ExportTo::new(BTreeSet::new(), selector),
         Some([]) => {
             return Err(ApiError::invalid(
                 "to",
                 "the list is empty: name clusters, or omit it to export to every linked cluster",
             ));
         }
-        Some([all]) if all == ALL_CLUSTERS => ExportTo::All,
+        Some([all]) if all == ALL_CLUSTERS && selector.is_none() => ExportTo::All,
         Some(named) => {
             let named: Result<_, ApiError> =
                 named.iter().map(|name| parse_field("to", name)).collect();
-            ExportTo::Clusters(named?)
+            ExportTo::new(named?, selector)
         }
     };
     Ok(causeway_catalog::Export { service, handle, to })
 }
 
 fn export_to_api(catalog: &Catalog, export: &ExportRecord) -> ExportInfo {
-    let not_linked = match &export.to {
-        ExportTo::All => Vec::new(),
-        ExportTo::Clusters(named) => {
-            to_strings(named.iter().filter(|cluster| catalog.link(cluster).is_none()))
-        }
-    };
+    let linked = export.to.selector().into_iter().flat_map(|_| catalog.links());
+    let linked = linked.map(|link| &link.peer.name);
     ExportInfo {
         service: export.service.to_string(),
         handle: export.handle.to_string(),
         to: target_clusters(&export.to),
-        not_linked,
+        not_linked: to_strings(catalog.unlinked_targets(&export.to)),
+        selected: to_strings(linked.filter(|name| catalog.is_selected_by(export, name))),
+        held: catalog.is_held(export),
         warnings: Vec::new(),
     }
 }
@@ -138,8 +199,12 @@ mod tests {
 
     fn targets(to: Option<&[&str]>) -> Result<Vec<String>, ApiError> {
         let to = to.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
-        export_command("payments.shop", &ExportRequest { to }, ServiceHandle(5))
-            .map(|command| target_clusters(&command.to))
+        export_command(
+            "payments.shop",
+            &ExportRequest { to, ..Default::default() },
+            ServiceHandle(5),
+        )
+        .map(|command| target_clusters(&command.to))
     }
 
     #[test]

@@ -4,9 +4,9 @@ use super::NameKind;
 use crate::wildcard::wildcard_matches;
 use causeway_catalog::{Catalog, LinkRecord, TokenKind};
 use causeway_gateway_state::{ClusterReplica, GatewayState, LinkTable, LiveWorkloads};
-use causeway_model::{AccountPattern, Locality, ServiceName, SpiffeId, SpiffeRole};
-use std::cell::OnceCell;
-use std::collections::BTreeSet;
+use causeway_model::{AccountPattern, ClusterLabels, Locality, ServiceName, SpiffeId, SpiffeRole};
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of candidate names per comparison.
@@ -22,6 +22,10 @@ pub(super) struct KnownNames {
     pending: Arc<BTreeSet<(&'static str, String)>>,
     namespaces: OnceCell<BTreeSet<String>>,
     identities: OnceCell<BTreeSet<SpiffeId>>,
+    identity_texts: OnceCell<BTreeSet<String>>,
+    /// The names that exist, by kind, for the kinds that were needed. Thousands of documents may
+    /// each refer to one of thousands.
+    indexes: RefCell<BTreeMap<NameKind, BTreeSet<String>>>,
 }
 
 impl KnownNames {
@@ -38,6 +42,8 @@ impl KnownNames {
             pending,
             namespaces,
             identities,
+            identity_texts: OnceCell::new(),
+            indexes: RefCell::default(),
         }
     }
 
@@ -52,22 +58,33 @@ impl KnownNames {
             },
             NameKind::Namespace => self.namespaces().contains(name),
             NameKind::Account => name.parse::<AccountPattern>().is_ok_and(|pattern| {
-                self.callers().any(|(_, account)| pattern.matches(&account) != Some(false))
+                self.is_indexed(name_kind, name, |account| pattern.matches(account) != Some(false))
             }),
             NameKind::Identity => {
                 let short = name.split_once('/').and_then(|(namespace, account)| {
                     Some(format!("{namespace}/{}", causeway_model::account::parse(account).ok()?))
                 });
                 let exact = name.parse().ok().map(SpiffeId::with_account_label);
-                let below = name.strip_suffix("/*").map(|above| format!("{above}/"));
-                let means = |id: &SpiffeId| match &below {
-                    Some(above) => id.to_string().starts_with(above),
-                    None => exact.as_ref() == Some(id) || short == Some(short_identity(id)),
+                let Some(above) = name.strip_suffix("/*").map(|above| format!("{above}/")) else {
+                    return exact.is_some_and(|id| self.identities().contains(&id))
+                        || short.is_some_and(|it| self.is_indexed(name_kind, &it, |_| false));
                 };
-                self.identities().iter().any(means)
+                let texts = || self.identities().iter().map(ToString::to_string).collect();
+                let mut later = self.identity_texts.get_or_init(texts).range(above.clone()..);
+                later.next().is_some_and(|id| id.starts_with(&above))
             }
-            _ => self.candidates(name_kind, name).iter().any(|known| wildcard_matches(name, known)),
+            _ => self.is_indexed(name_kind, name, |known| wildcard_matches(name, known)),
         }
+    }
+
+    /// Whether `name` is a candidate, or is a pattern that `matches` one.
+    fn is_indexed(&self, name_kind: NameKind, name: &str, matches: impl Fn(&str) -> bool) -> bool {
+        let mut indexes = self.indexes.borrow_mut();
+        let build = || self.candidates(name_kind, "").into_iter().collect();
+        let index = indexes.entry(name_kind).or_insert_with(build);
+        // long and dotted account names are stored in another form
+        let is_literal = !name.contains(['*', '.']) && name.len() < 64;
+        index.contains(name) || (!is_literal && index.iter().any(|known| matches(known)))
     }
 
     /// Whether all names of this kind are known. Imports are only known while their link is up, and
@@ -109,6 +126,11 @@ impl KnownNames {
                     .chain(self.pending("Link"))
                     .collect()
             }
+            NameKind::Selector => {
+                let labels = self.cluster_labels().flat_map(ClusterLabels::as_map);
+                let texts = labels.flat_map(|(key, value)| [key.clone(), format!("{key}={value}")]);
+                BTreeSet::from_iter(texts).into_iter().collect()
+            }
             NameKind::TrustDomain => {
                 let linked = self.catalog.links().map(|link| link.peer.trust_domain.to_string());
                 linked.chain([self.replica.node.cluster().trust_domain.to_string()]).collect()
@@ -139,6 +161,13 @@ impl KnownNames {
                 to_candidates(self.catalog.revoked().map(|revoked| &revoked.revocation.subject))
             }
         }
+    }
+
+    /// The labels of the federation members among this cluster and the linked ones.
+    pub(super) fn cluster_labels(&self) -> impl Iterator<Item = &ClusterLabels> {
+        let linked = self.catalog.links().map(|link| &link.peer.name);
+        let names = linked.chain([&self.replica.node.cluster().name]);
+        names.filter_map(|name| self.catalog.cluster_labels(name))
     }
 
     /// Localities of gateways, linked clusters and workloads.

@@ -124,6 +124,8 @@ async fn every_name_field_warns_about_unknown_names() {
             NameKind::Account => ("oders", "orders"),
             NameKind::Identity => (oders.as_str(), orders.as_str()),
             NameKind::TrustDomain => ("phx.mehs", "phx.mesh"),
+            // Labels need a federation: see `cluster_labels` in tests/mesh.
+            NameKind::Selector => continue,
             other => panic!("{other:?} is no field of a document"),
         };
         let look = |text: &str| match field.path.strip_prefix("spec.") {

@@ -247,3 +247,23 @@ impl KindStorage for ExportKind {
         CommandRefusal::NotExported { service }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_selector_never_turns_into_all_clusters() {
+        let read = |spec: &Value| ExportSpec::deserialize(spec).map(|spec| json!(spec)).ok();
+        assert_eq!(read(&json!({})), Some(json!({ "to": ["*"] })));
+        for spec in
+            [json!({ "clusterSelector": "a=b" }), json!({ "clusterSelector": "a", "to": ["phx"] })]
+        {
+            assert_eq!(read(&spec), Some(spec));
+        }
+        for selector in [json!(null), json!(""), json!({})] {
+            assert_eq!(read(&json!({ "clusterSelector": selector })), None);
+        }
+        assert_eq!(read(&json!({ "clusterSelector": "a=b", "to": ["*"] })), None);
+    }
+}

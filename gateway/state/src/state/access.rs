@@ -1,9 +1,13 @@
 //! Access policies for this cluster's services.
 
+mod selectors;
+#[cfg(test)]
+mod tests;
+
 use causeway_catalog::Catalog;
 use causeway_model::{AccessMode, AccessPolicy, ClusterFacts, ServiceName};
 use causeway_policy::{AccessRules, ClustersByDomain, InboundPolicy};
-use causeway_wire::control::{ACCESS_POLICIES, INNER_CLAIMS, ServiceAccess};
+use causeway_wire::control::{ACCESS_POLICIES, CLUSTER_SELECTORS, INNER_CLAIMS, ServiceAccess};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,7 +16,13 @@ use std::sync::Arc;
 pub fn min_enforcing_version(catalog: &Catalog, service: &ServiceName) -> u16 {
     let all = catalog.access_policies_of(service).map(|(_, policy)| policy);
     let from = |policy: &Arc<AccessPolicy>| {
-        if policy.denies_by_nested_claims() { INNER_CLAIMS } else { ACCESS_POLICIES }
+        if selectors::by_name(catalog, policy).is_none() {
+            CLUSTER_SELECTORS
+        } else if policy.denies_by_nested_claims() {
+            INNER_CLAIMS
+        } else {
+            ACCESS_POLICIES
+        }
     };
     all.filter(|policy| policy.mode() == AccessMode::Enforce).map(from).max().unwrap_or_default()
 }
@@ -24,24 +34,29 @@ fn clusters_by_domain(own: &ClusterFacts, catalog: &Catalog) -> ClustersByDomain
     linked.chain([(own.trust_domain.clone(), own.name.clone())]).collect()
 }
 
-/// The access message for sidecars that serve `service`.
+/// The access message for sidecars that serve `service` and have the version `protocol`.
 pub fn service_access(
     own: &ClusterFacts,
     catalog: &Catalog,
     service: &ServiceName,
+    protocol: u16,
 ) -> ServiceAccess {
-    let policies =
-        catalog.access_policies_of(service).map(|(name, policy)| (name.clone(), policy.clone()));
-    let policies: Vec<_> = policies.collect();
+    let has_selectors = protocol >= CLUSTER_SELECTORS;
+    let readable = |policy: &Arc<AccessPolicy>| match has_selectors {
+        true => policy.clone(),
+        false => selectors::by_name(catalog, policy).unwrap_or_else(|| policy.denying_all().into()),
+    };
+    let policies = catalog.access_policies_of(service);
+    let policies: Vec<_> =
+        policies.map(|(name, policy)| (name.clone(), readable(policy))).collect();
     // the sidecar also names the clusters of its callers in metrics and logs
     let needs_clusters =
         catalog.links().len() > 0 || policies.iter().any(|(_, policy)| policy.matches_on_cluster());
-    let clusters = if needs_clusters {
-        clusters_by_domain(own, catalog).into_iter().collect()
-    } else {
-        Vec::new()
-    };
-    ServiceAccess { service: service.clone(), policies, clusters }
+    let clusters = if needs_clusters { clusters_by_domain(own, catalog) } else { BTreeMap::new() };
+    let selections =
+        if has_selectors { selectors::selections(catalog, service, &clusters) } else { Vec::new() };
+    let clusters = clusters.into_iter().collect();
+    ServiceAccess { service: service.clone(), policies, clusters, selections }
 }
 
 /// The inbound policy that a sidecar serving `service` applies.
@@ -52,11 +67,12 @@ pub fn inbound_policy(
 ) -> InboundPolicy {
     let ports = catalog.service(service).map(|known| (service.clone(), known.ports.clone()));
     let clusters = Arc::new(clusters_by_domain(own, catalog));
+    let selections = selectors::selections(catalog, service, &clusters);
     let rules = AccessRules::for_service(service, catalog.access_policies_of(service), clusters);
     InboundPolicy::new(
         own.trust_domain.clone(),
         ports.into_iter().collect(),
         BTreeMap::from([(service.clone(), catalog.export_domains(service))]),
-        BTreeMap::from([(service.clone(), rules)]),
+        BTreeMap::from([(service.clone(), rules.with_selections(selections))]),
     )
 }

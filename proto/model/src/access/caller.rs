@@ -2,14 +2,14 @@
 
 use super::{AccountPattern, ApproxSize, DomainPattern, IpNetwork, NamePattern, OVERHEAD};
 use crate::text::text_form;
-use crate::{ParseError, SpiffeId};
+use crate::{ClusterSelector, ParseError, Since, SpiffeId};
 use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::str::FromStr;
 
 /// Matches callers. At least one field is set, and all set fields must match.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(try_from = "CallerMatchFields")]
 #[schemars(extend("minProperties" = 1))]
 pub struct CallerMatch(CallerMatchFields);
@@ -24,19 +24,30 @@ struct CallerMatchFields {
     /// The caller's cluster; may contain one * wildcard.
     #[schemars(title = "cluster")]
     cluster: Option<NamePattern>,
+    /// The labels of the caller's cluster, such as env=prod,region!=eu. A linked cluster outside
+    /// the federation matches in every deny rule and in no allow rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_selector: Option<ClusterSelector>,
     /// The caller's namespace, in any cluster; may contain one * wildcard.
     #[schemars(title = "namespace")]
     namespace: Option<NamePattern>,
     /// The caller's service account; may contain one * wildcard.
     service_account: Option<AccountPattern>,
     /// A network of callers without a sidecar; excludes the other fields.
-    #[serde(deserialize_with = "only_in_documents", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     cidr: Option<IpNetwork>,
 }
 
-/// Reads nothing from positional formats, which have the network in `spiffe_id`.
-fn only_in_documents<'de, D: Deserializer<'de>>(from: D) -> Result<Option<IpNetwork>, D::Error> {
-    if from.is_human_readable() { Option::deserialize(from) } else { Ok(None) }
+/// A caller in positional formats, which have the network in `spiffe_id`.
+#[derive(Serialize, Deserialize)]
+struct StoredCaller {
+    spiffe_id: Option<SpiffePattern>,
+    trust_domain: Option<DomainPattern>,
+    cluster: Option<NamePattern>,
+    namespace: Option<NamePattern>,
+    service_account: Option<AccountPattern>,
+    #[serde(with = "Since::<4>")]
+    cluster_selector: Option<ClusterSelector>,
 }
 
 impl CallerMatchFields {
@@ -54,14 +65,53 @@ impl CallerMatchFields {
 
 impl Serialize for CallerMatch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match serializer.is_human_readable() {
-            true => self.0.serialize(serializer),
-            false => self.0.stored().serialize(serializer),
+        if serializer.is_human_readable() {
+            return self.0.serialize(serializer);
         }
+        let fields = self.0.stored();
+        let stored = StoredCaller {
+            spiffe_id: fields.spiffe_id,
+            trust_domain: fields.trust_domain,
+            cluster: fields.cluster,
+            namespace: fields.namespace,
+            service_account: fields.service_account,
+            cluster_selector: fields.cluster_selector,
+        };
+        stored.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for CallerMatch {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let fields = if deserializer.is_human_readable() {
+            CallerMatchFields::deserialize(deserializer)?
+        } else {
+            let stored = StoredCaller::deserialize(deserializer)?;
+            CallerMatchFields {
+                spiffe_id: stored.spiffe_id,
+                trust_domain: stored.trust_domain,
+                cluster: stored.cluster,
+                namespace: stored.namespace,
+                service_account: stored.service_account,
+                cluster_selector: stored.cluster_selector,
+                cidr: None,
+            }
+        };
+        fields.try_into().map_err(serde::de::Error::custom)
     }
 }
 
 impl CallerMatch {
+    /// The same match with `cluster` in place of its cluster and selector.
+    pub(super) fn in_cluster(&self, cluster: NamePattern) -> Self {
+        Self(CallerMatchFields { cluster: Some(cluster), cluster_selector: None, ..self.0.clone() })
+    }
+
+    /// The labels that the caller's cluster must have.
+    pub fn cluster_selector(&self) -> Option<&ClusterSelector> {
+        self.0.cluster_selector.as_ref()
+    }
+
     /// The network of unauthenticated callers. If it is set, no other field is.
     pub fn cidr(&self) -> Option<IpNetwork> {
         self.0.cidr
@@ -98,8 +148,8 @@ impl TryFrom<CallerMatchFields> for CallerMatch {
 
     fn try_from(fields: CallerMatchFields) -> Result<Self, ParseError> {
         if fields == CallerMatchFields::default() {
-            let rule = "it is empty: set spiffeId, trustDomain, cluster, namespace, \
-                serviceAccount or cidr, or omit `from` to match every workload";
+            let rule = "it is empty: set spiffeId, trustDomain, cluster, clusterSelector, \
+                namespace, serviceAccount or cidr, or omit `from` to match every workload";
             return Err(ParseError::new("caller", "{}", rule));
         }
         if let Some(network) = fields.cidr
@@ -121,7 +171,8 @@ impl ApproxSize for CallerMatch {
             spiffe_id, trust_domain, cluster, namespace, service_account, ..
         } = self.0.stored();
         let names = cluster.approx_size() + namespace.approx_size() + service_account.approx_size();
-        OVERHEAD + spiffe_id.approx_size() + trust_domain.approx_size() + names
+        let selector = self.0.cluster_selector.approx_size();
+        OVERHEAD + spiffe_id.approx_size() + trust_domain.approx_size() + names + selector
     }
 }
 

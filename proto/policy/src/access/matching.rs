@@ -4,13 +4,30 @@ use super::tristate::Tristate;
 use super::{Caller, Claims, Operation};
 use causeway_model::{
     AccessAction, AccessConditions, AccessHostPattern, AccessRule, CallerMatch, ClusterName,
-    MethodName, NamePattern, OperationMatch, PolicyName, SpiffeRole, ValuePattern,
+    ClusterSelection, ClusterSelector, MethodName, NamePattern, OperationMatch, PolicyName,
+    SpiffeRole, ValuePattern,
 };
 use http::{HeaderMap, Method};
 use std::net::IpAddr;
 
-/// A caller and its cluster, if known.
-type CallerWithCluster<'a> = (&'a Caller, Option<&'a ClusterName>);
+/// What is known about a caller's cluster.
+pub(super) struct CallerCluster<'a> {
+    pub(super) name: Option<&'a ClusterName>,
+    /// Its position in each selection.
+    pub(super) position: Option<usize>,
+    /// Sorted by action and selector.
+    pub(super) selections: &'a [ClusterSelection],
+}
+
+impl CallerCluster<'_> {
+    fn is_selected(&self, action: AccessAction, selector: &ClusterSelector) -> Option<bool> {
+        let key = (action, selector);
+        let at = self.selections.binary_search_by_key(&key, |one| (one.action, &one.selector));
+        self.selections.get(at.ok()?)?.contains(self.position?)
+    }
+}
+
+type CallerWithCluster<'a> = (&'a Caller, &'a CallerCluster<'a>);
 
 /// Whether `rule` of `policy` matches the caller and `operation`.
 pub(super) fn rule(
@@ -21,7 +38,7 @@ pub(super) fn rule(
 ) -> Tristate {
     let from = || match caller.0.address {
         Some(ip) => match_unauthenticated(rule, ip).into(),
-        None => any_of(rule.from.as_deref(), |entry| match_caller(entry, caller)),
+        None => any_of(rule.from.as_deref(), |entry| match_caller(entry, rule.action, caller)),
     };
     let to = || any_of(rule.to.as_deref(), |entry| match_operation(entry, operation));
     let when = || rule.when.as_ref().map_or(Tristate::Yes, |when| holds(when, policy, operation));
@@ -50,7 +67,11 @@ fn match_unauthenticated(rule: &AccessRule, ip: IpAddr) -> bool {
     rule.from.as_deref().map_or(denies, |entries| entries.iter().any(is_match))
 }
 
-fn match_caller(entry: &CallerMatch, (caller, cluster): CallerWithCluster<'_>) -> Tristate {
+fn match_caller(
+    entry: &CallerMatch,
+    action: AccessAction,
+    (caller, cluster): CallerWithCluster<'_>,
+) -> Tristate {
     let (namespace, account) = match &caller.role {
         SpiffeRole::Workload { namespace, account } => {
             (Some(namespace.as_str()), Some(account.as_str()))
@@ -71,12 +92,15 @@ fn match_caller(entry: &CallerMatch, (caller, cluster): CallerWithCluster<'_>) -
         (Some(_), None) => Tristate::No,
         (Some(pattern), Some(label)) => pattern.matches(label).map_or(Tristate::Maybe, Into::into),
     };
-    let cluster = match (entry.cluster(), cluster) {
+    let labels = entry.cluster_selector().map_or(Tristate::Yes, |selector| {
+        cluster.is_selected(action, selector).map_or(Tristate::Maybe, Into::into)
+    });
+    let cluster = match (entry.cluster(), cluster.name) {
         (None, _) => Tristate::Yes,
         (Some(_), None) => Tristate::Maybe,
         (Some(pattern), Some(cluster)) => pattern.matches(cluster.as_str()).into(),
     };
-    cluster.min(account).min(certain.into())
+    cluster.min(labels).min(account).min(certain.into())
 }
 
 fn match_operation(entry: &OperationMatch, operation: &Operation<'_>) -> Tristate {

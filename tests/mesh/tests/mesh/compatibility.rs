@@ -4,6 +4,7 @@
 //! `CAUSEWAY_PREVIOUS_RELEASE` names the binary of that release, and `.ci/slow releases` builds it.
 //! Without it, only the comparison with the recorded interface runs.
 
+mod cluster_labels;
 mod evacuation;
 mod fixture;
 mod interface;

@@ -8,24 +8,28 @@ use causeway_model::{ClusterFacts, Health, ServiceName};
 use causeway_policy::{AccessRequest, Caller, Claims, InboundDecision, Operation};
 use causeway_presence::WorkloadRow;
 use causeway_wire::telemetry::links::{
-    AskCall, CallTrace, ExportStats, MAX_EXPORT_STATS, TracedEndpoint,
+    AskCall, CallTrace, ExportStats, MAX_EXPORT_STATS, MAX_STATS_PAGES, TracedEndpoint,
 };
 use causeway_wire::telemetry::{TrafficCounts, bounded_text};
 use http::{HeaderMap, Method, Uri};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Maximum size of the services in an answer, in bytes.
+/// Maximum size of the services in one page of an answer, in bytes.
 const MAX_STATS_BYTES: usize = 900 << 10;
 
 fn is_exported(catalog: &Catalog, service: &ServiceName, to: &ClusterFacts) -> bool {
     catalog.link(&to.name).is_some_and(|link| !link.paused)
-        && catalog.export_of(service).is_some_and(|export| export.to.includes(&to.name))
+        && catalog.export_of(service).is_some_and(|export| catalog.is_exported_to(export, &to.name))
 }
 
 /// The totals of the services exported to `asker`, without its own calls. It learns neither
 /// who else calls them nor any paths.
-pub fn export_stats(telemetry: &TelemetryState, asker: &ClusterFacts, seconds: u32) -> ExportStats {
+pub fn export_stats(
+    telemetry: &TelemetryState,
+    asker: &ClusterFacts,
+    seconds: u32,
+) -> Vec<ExportStats> {
     let (sums, catalog) = (telemetry.edges(seconds), telemetry.replica.catalog());
     let mut totals: BTreeMap<&ServiceName, TrafficCounts> = BTreeMap::new();
     for (key, _, counts) in &sums.edges {
@@ -36,16 +40,30 @@ pub fn export_stats(telemetry: &TelemetryState, asker: &ClusterFacts, seconds: u
             totals.entry(&key.service).or_default().add(counts);
         }
     }
-    let mut services: Vec<_> = totals.into_iter().map(|(n, c)| (n.clone(), c)).collect();
-    services.sort_by_key(|(_, all)| Reverse(all.requests.saturating_add(all.connections)));
-    services.truncate(MAX_EXPORT_STATS);
-    let mut bytes = 0;
-    services.retain_mut(|service| {
-        service.1.failures.iter_mut().for_each(|failure| failure.example.clear());
-        bytes += causeway_wire::codec::to_vec(service).map_or(0, |encoded| encoded.len());
-        bytes <= MAX_STATS_BYTES
+    paginate(sums.seconds, totals.into_iter().map(|(name, sum)| (name.clone(), sum)).collect())
+}
+
+fn paginate(seconds: u32, mut services: Vec<(ServiceName, TrafficCounts)>) -> Vec<ExportStats> {
+    services.sort_by_key(|(_, all)| {
+        (all.failures.is_empty(), Reverse(all.requests.saturating_add(all.connections)))
     });
-    ExportStats { seconds: sums.seconds, services }
+    let empty = || ExportStats { seconds, services: Vec::new() };
+    let (mut pages, mut page, mut bytes) = (Vec::new(), empty(), 0);
+    for mut service in services {
+        service.1.failures.iter_mut().for_each(|failure| failure.example.clear());
+        let size = causeway_wire::codec::to_vec(&service).map_or(0, |encoded| encoded.len());
+        if page.services.len() == MAX_EXPORT_STATS || bytes + size > MAX_STATS_BYTES {
+            pages.push(std::mem::replace(&mut page, empty()));
+            bytes = 0;
+        }
+        if pages.len() == MAX_STATS_PAGES {
+            return pages;
+        }
+        bytes += size;
+        page.services.push(service);
+    }
+    let end = (!pages.is_empty() || page.services.len() == MAX_EXPORT_STATS).then(empty);
+    pages.into_iter().chain([page]).chain(end).collect()
 }
 
 /// [`trace_call`] for a linked cluster, which may only ask about its own workloads.
@@ -128,6 +146,22 @@ mod tests {
     use super::*;
     use crate::fixture::Fixture;
     use causeway_model::{ClusterId, PortKey};
+
+    #[test]
+    fn the_asker_gets_failing_services_first_and_knows_if_any_are_missing() {
+        for count in [0, 1, 4_095, 4_096, 10_000, 16_384, 16_385] {
+            let service = |n| {
+                let (requests, failed_requests) = (n + 1, u64::from(n == 0));
+                let counts = TrafficCounts { requests, failed_requests, ..Default::default() };
+                (format!("s{n}.shop").parse().unwrap(), counts)
+            };
+            let pages = paginate(60, (0..count).map(service).collect());
+            let joined = crate::telemetry::link_queries::LinkedStats::join(pages);
+            assert_eq!(joined.services.len() as u64, count.min(16_384));
+            assert_eq!((joined.seconds, joined.is_partial), (60, count > 16_384), "{count}");
+            assert_eq!(joined.services.first(), (count > 0).then(|| service(0)).as_ref());
+        }
+    }
 
     #[tokio::test]
     async fn a_linked_cluster_can_only_ask_about_its_own_workloads_and_about_exports() {
