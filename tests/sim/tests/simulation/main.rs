@@ -12,6 +12,7 @@
 )]
 
 mod coverage;
+mod fleet;
 mod invariants;
 mod oracle;
 mod rng;
