@@ -2,17 +2,20 @@
 
 use super::query::QueryArgs;
 use crate::api::{AdminRequest, LiveClient};
-use crate::output::{Palette, Tone, duration, instant, labeled, printable, with_progress};
+use crate::output::{self, Palette, Tone, duration, instant, labeled, printable, with_progress};
 use anyhow::Result;
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause, Diagnosis};
 use causeway_api::text::{join_limited, pluralize};
 use causeway_model::WorkloadId;
+use std::iter::repeat_n;
 use std::process::ExitCode;
 
 /// Affected callers that are named before the rest are only counted.
 const MAX_LISTED_CALLERS: usize = 10;
 /// The same for symptoms.
 const MAX_LISTED_SYMPTOMS: usize = 5;
+/// Causes that are described in full before the rest get one line each.
+const MAX_DESCRIBED: usize = 10;
 
 const AFTER_HELP: &str = "Examines this cluster, its links and the services that it uses, and \
     lists the most important cause first. A cause is critical if traffic or changes fail. The exit \
@@ -23,6 +26,9 @@ const AFTER_HELP: &str = "Examines this cluster, its links and the services that
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
+    /// Describe every listed cause in full, not only the first 10
+    #[arg(long)]
+    all: bool,
     #[command(flatten)]
     query: QueryArgs,
 }
@@ -32,7 +38,9 @@ impl Args {
         let diagnosis: Diagnosis = with_progress("examining the cluster", || {
             LiveClient::for_target(&self.query.target)?.get(&AdminRequest::get("/v1/diagnose"))
         })?;
-        self.query.output.show(&diagnosis, |diagnosis| report(diagnosis, Palette::for_stdout()))?;
+        let described = if self.all { usize::MAX } else { MAX_DESCRIBED };
+        self.query.output.show(&diagnosis, |it| report(it, described, Palette::for_stdout()))?;
+        diagnosis.gaps.iter().for_each(|gap| output::warn(gap));
         let has_critical = diagnosis.causes.iter().any(is_critical);
         Ok(if has_critical { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
@@ -42,7 +50,7 @@ fn is_critical(cause: &DiagnosedCause) -> bool {
     cause.severity == "critical"
 }
 
-fn report(diagnosis: &Diagnosis, palette: Palette) -> String {
+fn report(diagnosis: &Diagnosis, described: usize, palette: Palette) -> String {
     let (cluster, causes) = (printable(&diagnosis.cluster), &diagnosis.causes);
     if causes.is_empty() {
         let checks = pluralize(diagnosis.checks, "check");
@@ -50,30 +58,47 @@ fn report(diagnosis: &Diagnosis, palette: Palette) -> String {
             .paint(Tone::Good, &format!("{cluster} is healthy: {checks} found no problem"));
     }
     let critical = causes.iter().filter(|cause| is_critical(cause)).count();
-    let mut parts =
-        vec![format!("{cluster}: {}, {critical} critical", pluralize(causes.len(), "problem"))];
+    let (all, critical) = (causes.len() + diagnosis.omitted, critical + diagnosis.omitted_critical);
+    let mut parts = vec![format!("{cluster}: {}, {critical} critical", pluralize(all, "problem"))];
     // Ages are relative to the gateway's clock, which may differ from this one.
-    let now = diagnosis.at;
-    parts.extend((1..).zip(causes).map(|(rank, cause)| describe(rank, cause, now, palette)));
+    let (now, mut ranked) = (diagnosis.at, (1..).zip(causes));
+    let first = ranked.by_ref().take(described);
+    parts.extend(first.map(|(rank, cause)| describe(rank, cause, now, palette)));
+    let titles: Vec<_> = ranked.map(|(rank, cause)| title(rank, cause, palette)).collect();
+    if !titles.is_empty() {
+        parts.push(format!("{}\n`causeway diagnose --all` describes these.", titles.join("\n")));
+    }
+    if diagnosis.omitted > 0 {
+        let more = pluralize(diagnosis.omitted, "more problem");
+        parts.push(format!("Not listed: {more}. `causeway stat` shows every service."));
+    }
     parts.join("\n\n")
 }
 
-fn describe(rank: usize, cause: &DiagnosedCause, now: u64, palette: Palette) -> String {
+fn title(rank: usize, cause: &DiagnosedCause, palette: Palette) -> String {
     let tone = if is_critical(cause) { Tone::Bad } else { Tone::Warning };
     let title = printable(&format!("{rank}. {}: {}", cause.severity, cause.summary));
+    palette.paint(tone, &title.replace('\n', " "))
+}
+
+fn describe(rank: usize, cause: &DiagnosedCause, now: u64, palette: Palette) -> String {
     let since = |at| format!("{} ({} ago)", instant(at), duration(now.saturating_sub(at)));
-    let symptoms: Vec<_> = cause.symptoms.iter().map(|symptom| symptom.summary.clone()).collect();
+    // The omitted ones are only counted.
+    let symptoms = cause.symptoms.iter().map(|symptom| symptom.summary.as_str());
+    let symptoms = symptoms.chain(repeat_n("", cause.omitted_symptoms));
+    let affected = cause.affected.iter().map(String::as_str);
+    let affected = affected.chain(repeat_n("", cause.omitted_affected));
     let fields = [
         ("where", place(&cause.location)),
         ("party", cause.party.clone()),
         ("since", cause.since.map(since).unwrap_or_default()),
-        ("affects", join_limited(&cause.affected, MAX_LISTED_CALLERS, ", ")),
+        ("affects", join_limited(affected, MAX_LISTED_CALLERS, ", ")),
         ("cause", cause.detail.clone()),
-        ("effects", join_limited(&symptoms, MAX_LISTED_SYMPTOMS, "\n")),
+        ("effects", join_limited(symptoms, MAX_LISTED_SYMPTOMS, "\n")),
         ("reason", cause.reason.clone()),
         ("try", cause.remedy.clone()),
     ];
-    let mut lines = vec![palette.paint(tone, &title.replace('\n', " "))];
+    let mut lines = vec![title(rank, cause, palette)];
     for (name, text) in fields.iter().filter(|(_, text)| !text.is_empty()) {
         lines.push(labeled(&format!("   {:9}", format!("{name}:")), text));
     }
@@ -117,10 +142,10 @@ iad: 1 problem, 1 critical
    cause:   GET /?[2J
    reason:  failing-service
    try:     read its log";
-        assert_eq!(report(&diagnosis, Palette::default()), expected);
+        assert_eq!(report(&diagnosis, 10, Palette::default()), expected);
         diagnosis.causes.clear();
         let healthy = "iad is healthy: 12 checks found no problem";
-        assert_eq!(report(&diagnosis, Palette::default()), healthy);
+        assert_eq!(report(&diagnosis, 10, Palette::default()), healthy);
     }
 
     #[test]

@@ -38,6 +38,7 @@ impl Args {
         self.query
             .output
             .show(&found, |found| tables::edges(&found.edges).paint(Palette::for_stdout()))?;
+        found.gaps.iter().for_each(|gap| output::warn(gap));
         if found.edges.is_empty() {
             self.filter.warn_of_unknown_namespace(&api);
         }

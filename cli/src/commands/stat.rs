@@ -5,9 +5,14 @@ use super::traffic::cells::{TrafficState, per_second};
 use super::traffic::{self, TrafficFilter, TrafficOrder, tables};
 use crate::api::{AdminRequest, LiveClient};
 use crate::output::{self, OutputFormat, Palette, TextTable, optional, with_progress};
+use crate::value_parsers::integer_in;
 use anyhow::Result;
 use causeway_api::stats::{EndpointTraffic, ServiceActivity, ServiceStats, StatsResponse};
 use causeway_model::ServiceName;
+use std::io::IsTerminal;
+
+/// A longer table is cut on a terminal, where its first rows would scroll out of reach.
+const TERMINAL_ROWS: usize = 100;
 
 const AFTER_HELP: &str = "Shows the services of this cluster and those that linked clusters export \
     to it. RATE counts requests, and connections that carry no HTTP. Latency is the time until the \
@@ -35,6 +40,10 @@ pub(crate) struct Args {
     /// The order of the services
     #[arg(long, value_enum, value_name = "KEY", default_value_t)]
     sort: TrafficOrder,
+    /// Show only the first N services; 0 is all [default: 100 in a table on a terminal, else 0]
+    #[arg(long, value_name = "N", value_parser = integer_in::<u32>(0..=u32::MAX))]
+    #[arg(conflicts_with = "service")]
+    limit: Option<u32>,
     #[command(flatten)]
     query: QueryArgs,
 }
@@ -53,14 +62,32 @@ impl Args {
         let mut stats: StatsResponse =
             with_progress("collecting statistics", || api.get(&request))?;
         self.sort.sort(&mut stats.services);
+        let summary = self.shorten(&mut stats.services);
         let palette = Palette::for_stdout();
         self.query.output.show(&stats, |stats| tables::services(&stats.services).paint(palette))?;
         tables::warnings(&stats).for_each(|warning| output::warn(&warning));
         if stats.services.is_empty() {
             self.filter.warn_of_unknown_namespace(api);
         }
+        summary.iter().for_each(|summary| output::note(summary));
         self.note_window(stats.window_seconds);
         Ok(())
+    }
+
+    /// Applies the limit. For a long or shortened list, returns a note that counts all of it.
+    fn shorten(&self, services: &mut Vec<ServiceStats>) -> Option<String> {
+        let is_table = self.query.output.format == OutputFormat::Table;
+        let limit = match self.limit {
+            None if is_table && std::io::stdout().is_terminal() => TERMINAL_ROWS,
+            None | Some(0) => usize::MAX,
+            Some(limit) => limit as usize,
+        };
+        let summary = format!("# {} services: {}", services.len(), tables::states(services));
+        if services.len() <= limit {
+            return (is_table && services.len() > TERMINAL_ROWS).then_some(summary);
+        }
+        services.truncate(limit);
+        Some(format!("{summary}; showing the first {limit} (all: --limit 0)"))
     }
 
     fn show_one(&self, api: &LiveClient, service: &ServiceName) -> Result<()> {
@@ -70,6 +97,7 @@ impl Args {
             with_progress("collecting statistics", || api.get(&request))?;
         self.sort.sort(&mut activity.clusters);
         self.query.output.show(&activity, |activity| details(activity, Palette::for_stdout()))?;
+        activity.gaps.iter().for_each(|gap| output::warn(gap));
         self.note_window(activity.window_seconds);
         Ok(())
     }

@@ -124,7 +124,8 @@ mod tests {
             traffic: Default::default(),
         };
         let services = (0..30).map(service).collect();
-        let stats = StatsResponse { at: 0, window_seconds: 10, clusters: Vec::new(), services };
+        let (clusters, gaps) = Default::default();
+        let stats = StatsResponse { at: 0, window_seconds: 10, clusters, services, gaps };
         let text = frame(&stats, Some(&anyhow::anyhow!("one\ntwo")), 10);
         assert_eq!((text.lines().count(), text.lines().last()), (10, Some("and 24 more")));
         assert_eq!(frame(&stats, None, 32).lines().count(), 32);

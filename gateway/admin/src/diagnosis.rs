@@ -10,19 +10,20 @@ mod onset;
 mod ranking;
 mod service_traffic;
 mod sidecars;
+mod suspects;
 mod symptoms;
 #[cfg(test)]
 mod tests;
 
-use crate::health_checks::findings::{CheckFindings, describe};
+use crate::health_checks::findings::{CRITICAL, CheckFindings, describe};
 use crate::health_checks::{self, Reason, gateway_names, lost_sidecars, scans};
-use crate::traffic::{self, OfferIndex};
+use crate::traffic::{self, ServiceTotals};
 use axum::extract::State;
 use axum::{Extension, Json};
 use causeway_api::CheckResult;
 use causeway_api::check::{ok, warning};
 use causeway_api::diagnosis::{DiagnosedCause, Diagnosis};
-use causeway_api::stats::{EdgeStats, ServiceStats};
+use causeway_api::stats::EdgeStats;
 use causeway_api::text::pluralize;
 use causeway_catalog::{CommandBody, RemoveLink};
 use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState};
@@ -30,11 +31,11 @@ use causeway_model::NodeId;
 use causeway_runtime::clock::unix_now;
 use failures::RemovedLink;
 use onset::FirstNoticed;
-use service_traffic::{LATEST_SECS, ServiceTraffic, TRIAL_SECS, WINDOW_SECS};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use service_traffic::WINDOW_SECS;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use suspects::TrafficFindings;
 use tokio::sync::Mutex;
 
 /// How long a diagnosis is reused, which bounds the cost of any number of dashboards.
@@ -43,8 +44,14 @@ const DIAGNOSIS_TTL: Duration = Duration::from_millis(250);
 const SCAN_TTL_FACTOR: u32 = 20;
 /// Limits that time, so that its findings stay current.
 const MAX_SCAN_TTL: Duration = Duration::from_secs(5);
-/// Maximum number of services whose endpoints and history are examined.
-const MAX_EXAMINED: usize = 100;
+/// A diagnosis of a large cluster is reused for this many times as long as its rules took.
+const DIAGNOSIS_TTL_FACTOR: u32 = 4;
+/// Limits that time. The statistics change this often.
+const MAX_DIAGNOSIS_TTL: Duration = Duration::from_secs(2);
+/// How long a diagnosis waits for a linked cluster.
+const PATIENCE: Duration = Duration::from_millis(400);
+/// Maximum number of causes that are listed.
+const MAX_CAUSES: usize = 100;
 /// How long a removed link counts as the reason why a called service is unknown, in seconds.
 const REMOVED_LINK_SECS: u64 = 3600;
 
@@ -67,6 +74,9 @@ struct ReportedCauses {
     services: usize,
     /// The number of sidecars with a status.
     sidecars: usize,
+    gaps: Vec<String>,
+    /// How long the rules ran.
+    took: Duration,
 }
 
 pub(crate) async fn diagnose(
@@ -78,23 +88,31 @@ pub(crate) async fn diagnose(
     if let Some(diagnosis) = reusable(cache.diagnosis.as_ref()) {
         return Json(diagnosis);
     }
-    let scanned = cache.scan(state).await;
-    let mut reported = gather_reports(state, peers).await;
+    let (mut reported, scanned) = tokio::join!(gather_reports(state, peers), cache.scan(state));
     // Last, so that a gateway that died in the meantime is included.
-    let mut found = health_checks::check_quickly(state);
+    let mut found = traffic::compute(state, health_checks::check_quickly).await;
     found.append(scanned);
     let (at, checks) = (unix_now(), found.checks.len() + reported.services + reported.sidecars);
     // In the order of the nodes, so that every gateway picks the same text for a shared cause.
     reported.views.insert(state.replica.node.id(), found.causes);
     let causes = reported.views.into_values().flatten().chain(reported.causes).collect();
-    let mut causes = ranking::rank(causes, &reported.edges);
+    let mut causes = traffic::compute(state, move |_| ranking::rank(causes, &reported.edges)).await;
     cache.first_noticed.apply(&mut causes, at);
+    let omitted = causes.split_off(causes.len().min(MAX_CAUSES));
     for text in causes.iter_mut().flat_map(|cause| [&mut cause.summary, &mut cause.detail]) {
         gateway_names::add_to_text(&state.siblings, text);
     }
-    let diagnosis =
-        Diagnosis { cluster: state.replica.node.cluster().name.to_string(), at, checks, causes };
-    cache.diagnosis = Some((diagnosis.clone(), Instant::now() + DIAGNOSIS_TTL));
+    let diagnosis = Diagnosis {
+        cluster: state.replica.node.cluster().name.to_string(),
+        at,
+        checks,
+        causes,
+        omitted: omitted.len(),
+        omitted_critical: omitted.iter().filter(|cause| cause.severity == CRITICAL).count(),
+        gaps: [reported.gaps, found.gaps].concat(),
+    };
+    let ttl = (reported.took * DIAGNOSIS_TTL_FACTOR).clamp(DIAGNOSIS_TTL, MAX_DIAGNOSIS_TTL);
+    cache.diagnosis = Some((diagnosis.clone(), Instant::now() + ttl));
     Json(diagnosis)
 }
 
@@ -116,9 +134,14 @@ pub(crate) async fn check(
     }
     causes.retain(symptoms::is_blocked_link);
     causes.extend(reported.causes);
-    let mut causes = ranking::rank(causes, &reported.edges);
+    let mut causes = traffic::compute(state, move |_| ranking::rank(causes, &reported.edges)).await;
     // A link has its own check, so it is only repeated in place of the services that it stops.
     causes.retain(|cause| !symptoms::is_blocked_link(cause) || !cause.affected.is_empty());
+    if causes.len() > MAX_CAUSES {
+        let (seen, why) = (pluralize(causes.len(), "problem"), "only the first ones are listed");
+        checks.push(warning("traffic", seen, why, "`causeway stat` lists every service"));
+        causes.truncate(MAX_CAUSES);
+    }
     // They are only warnings: scripts rely on the exit code being about this gateway and its peers.
     checks.extend(causes.into_iter().map(|cause| {
         let name = format!("{}, {}", cause.reason, describe(&cause.location));
@@ -146,92 +169,30 @@ fn reusable<T: Clone>(kept: Option<&(T, Instant)>) -> Option<T> {
 }
 
 async fn gather_reports(state: &GatewayState, peers: &ClusterPeers) -> ReportedCauses {
-    let (views, services) = tokio::join!(
-        traffic::sibling_causes(&state.forwarder, &state.siblings, peers),
-        traffic::service_stats(state, WINDOW_SECS)
-    );
-    let (suspects, mut offers) = (suspects(state, &services), OfferIndex::default());
-    offers.load(
-        &state.services,
-        suspects.iter().filter_map(|stats| stats.service.parse().ok()).collect(),
-    );
-    let edges =
-        traffic::edges_where(&state.replica, &state.telemetry, WINDOW_SECS, &offers, |_| true);
-    let statuses = traffic::sidecars(state);
-    let (cluster, now) = (state.replica.node.cluster().name.as_str(), unix_now());
-    let mut causes: Vec<_> =
-        statuses.iter().flat_map(|status| sidecars::causes(status, cluster, now)).collect();
-    causes.extend(lost_sidecars::causes(state));
-    causes.extend(traffic_causes(state, &suspects, &edges, now));
-    ReportedCauses { views, causes, edges, services: services.len(), sidecars: statuses.len() }
-}
-
-/// The services that need a closer look, those with the most failures first.
-fn suspects<'a>(state: &GatewayState, services: &'a [ServiceStats]) -> Vec<&'a ServiceStats> {
-    let earlier = traffic::edges(&state.replica, &state.telemetry, TRIAL_SECS).into_iter();
-    let hanging: BTreeSet<_> =
-        earlier.filter(|edge| hangs::is_suspect(&edge.traffic)).map(|edge| edge.service).collect();
-    let is_suspect = |stats: &&ServiceStats| {
-        failures::is_suspect(&stats.traffic)
-            || latency::is_suspect(stats)
-            || hanging.contains(&stats.service)
+    let of_sidecars = async {
+        let totals = ServiceTotals::gather(state, WINDOW_SECS, PATIENCE).await;
+        traffic::compute(state, move |state| judge_reports(state, &totals)).await
     };
-    let mut suspects: Vec<_> = services.iter().filter(is_suspect).collect();
-    suspects.sort_by_key(|ServiceStats { traffic, .. }| {
-        Reverse((service_traffic::failed(traffic), traffic.overdue_requests, traffic.slow_requests))
-    });
-    suspects.truncate(MAX_EXAMINED);
-    suspects
+    let of_siblings = traffic::sibling_causes(&state.forwarder, &state.siblings, peers);
+    let (views, reported) = tokio::join!(of_siblings, of_sidecars);
+    ReportedCauses { views, ..reported }
 }
 
-fn traffic_causes(
-    state: &GatewayState,
-    suspects: &[&ServiceStats],
-    edges: &[EdgeStats],
-    now: u64,
-) -> Vec<DiagnosedCause> {
-    let mut callers: BTreeMap<_, Vec<&EdgeStats>> = BTreeMap::new();
-    for edge in edges {
-        callers.entry(&edge.service).or_default().push(edge);
+fn judge_reports(state: &GatewayState, totals: &ServiceTotals) -> ReportedCauses {
+    let (began, now) = (Instant::now(), unix_now());
+    let (mut causes, mut sidecars) = (Vec::new(), 0);
+    for status in traffic::sidecars(state) {
+        causes.extend(sidecars::causes(&status, state.replica.node.cluster().name.as_str(), now));
+        sidecars += 1;
     }
-    let (own, removed) =
-        (state.replica.node.cluster().name.as_str(), removed_link(&state.replica, now));
-    let mut causes = Vec::new();
-    for stats in suspects {
-        let Ok(name) = stats.service.parse() else { continue };
-        let cluster = stats.cluster.as_deref().unwrap_or(own);
-        let windows = [WINDOW_SECS, LATEST_SECS, TRIAL_SECS];
-        let [endpoints, latest_endpoints, mut tried_endpoints]: [Vec<_>; 3] =
-            windows.map(|seconds| {
-                let all = traffic::endpoints(state, &name, seconds).into_iter();
-                all.filter(|endpoint| Some(&endpoint.cluster) == stats.cluster.as_ref()).collect()
-            });
-        // a local endpoint without a zone is gone
-        tried_endpoints.retain(|endpoint| endpoint.cluster != own || endpoint.zone.is_some());
-        let (minutes, recent) = traffic::history(&state.telemetry, &name);
-        let mut callers = callers.get(&stats.service).cloned().unwrap_or_default();
-        callers.retain(|edge| edge.cluster.is_none() || edge.cluster == stats.cluster);
-        let service = ServiceTraffic {
-            stats,
-            cluster,
-            callers,
-            endpoints,
-            latest_endpoints,
-            tried_endpoints,
-            minutes,
-            recent,
-            now,
-        };
-        causes.extend(failures::causes(&service));
-        causes.extend(hangs::causes(&service));
-        if !failures::is_timing_out(&stats.traffic) {
-            causes.extend(latency::causes(&service));
-        }
-    }
-    let unknown = causes.iter().filter(|cause| cause.reason == Reason::UnknownService.name());
-    let unlinked = removed.and_then(|link| failures::unlinked_cluster(&link, unknown.collect()));
-    causes.extend(unlinked);
-    causes
+    causes.extend(lost_sidecars::causes(state));
+    let TrafficFindings { causes: found, edges, services, gaps } = suspects::examine(state, totals);
+    let unknown = found.iter().filter(|cause| cause.reason == Reason::UnknownService.name());
+    let unlinked = removed_link(&state.replica, now)
+        .and_then(|link| failures::unlinked_cluster(&link, unknown.collect()));
+    causes.extend(found.into_iter().chain(unlinked));
+    let (views, took) = (BTreeMap::new(), began.elapsed());
+    ReportedCauses { views, causes, edges, services, sidecars, gaps, took }
 }
 
 /// The latest link that was removed recently and not established again.

@@ -7,14 +7,14 @@ mod summary;
 
 pub(crate) use names::{ClusterDirectory, caller_name};
 pub(crate) use offers::OfferIndex;
-pub(crate) use services::{ServiceTotals, service_stats};
+pub(crate) use services::ServiceTotals;
 
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::sidecars::{SidecarInfo, SidecarPathInfo, SidecarProblemInfo};
 use causeway_api::stats::{EdgeStats, EndpointTraffic, RequestGroupStats, TrafficPoint};
 use causeway_forwarder::Forwarder;
-use causeway_gateway_state::telemetry::{ReportedStatus, TelemetryState};
-use causeway_gateway_state::{ClusterPeers, ClusterReplica, GatewayState, SiblingGateways};
+use causeway_gateway_state::telemetry::{EdgeSums, ReportedStatus, TelemetryState};
+use causeway_gateway_state::{ClusterPeers, GatewayState, SiblingGateways};
 use causeway_model::{NodeId, ServiceName, WorkloadId};
 use causeway_stats::{EdgeKey, MAX_WINDOW};
 use causeway_wire::peer::PeerMessage;
@@ -29,24 +29,38 @@ use summary::{point, summarize};
 /// How long a sibling may take to name its own problems.
 const SIBLING_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// The calls from, to and within this cluster, without the services of the callers.
-pub(crate) fn edges(
-    replica: &ClusterReplica,
-    telemetry: &TelemetryState,
-    window_seconds: u32,
-) -> Vec<EdgeStats> {
-    edges_where(replica, telemetry, window_seconds, &OfferIndex::default(), |_| true)
+/// Runs `work`, which may read every service, on a blocking thread.
+pub(crate) async fn compute<T: Send + 'static>(
+    state: &GatewayState,
+    work: impl FnOnce(&GatewayState) -> T + Send + 'static,
+) -> T {
+    let owned = state.clone();
+    state.telemetry.threads.run(move || work(&owned)).await
 }
 
-/// The edges that `select` accepts, with the callers' services as far as `offers` has them.
+/// Says that calls of the last `seconds` were not counted, if so.
+pub(crate) fn series_gap(telemetry: &TelemetryState, seconds: u32) -> Option<String> {
+    let store = telemetry.store();
+    let text = "some calls are not counted, because the gateway keeps no more callers or \
+        endpoints: look in `causeway edges` for a caller of very many names";
+    store.lacks_series(&store.span(seconds, telemetry.now())).then(|| text.to_owned())
+}
+
+/// The same for routes and paths.
+pub(crate) fn group_gap(telemetry: &TelemetryState, seconds: u32) -> Option<String> {
+    let store = telemetry.store();
+    let text = "routes and paths may be missing, because the gateway keeps no more of them: \
+        `causeway tap` shows single requests";
+    store.lacks_groups(&store.span(seconds, telemetry.now())).then(|| text.to_owned())
+}
+
+/// The edges that `select` accepts, without the services of their callers.
 pub(crate) fn edges_where(
-    replica: &ClusterReplica,
-    telemetry: &TelemetryState,
-    window_seconds: u32,
+    names: &ClusterDirectory,
+    sums: &EdgeSums,
     offers: &OfferIndex,
     select: impl Fn(&EdgeKey) -> bool,
 ) -> Vec<EdgeStats> {
-    let (sums, names) = (telemetry.edges(window_seconds), ClusterDirectory::new(replica));
     let mut merged = BTreeMap::new();
     for (key, side, counts) in sums.edges.iter().filter(|(key, ..)| select(key)) {
         // calls that found no endpoint belong to the same edge as those that did
@@ -58,13 +72,24 @@ pub(crate) fn edges_where(
         caller: key.caller.to_string(),
         caller_name: caller_name(&key.caller),
         caller_cluster: names.name(key.caller_cluster),
-        caller_services: offers.served_by(&key.caller).iter().map(ToString::to_string).collect(),
+        caller_services: Vec::new(),
         service: key.service.to_string(),
         cluster: key.cluster.map(|id| names.name(id)),
         observed_by: side_name(*side).to_owned(),
         traffic: summarize(parts),
     });
     to_api.collect()
+}
+
+/// Adds the services of each caller, as far as `offers` has them. They can be hundreds.
+pub(crate) fn add_caller_services<'a>(
+    edges: impl IntoIterator<Item = &'a mut EdgeStats>,
+    offers: &OfferIndex,
+) {
+    for edge in edges {
+        let Ok(caller) = edge.caller.parse() else { continue };
+        edge.caller_services = offers.served_by(&caller).iter().map(ToString::to_string).collect();
+    }
 }
 
 /// The name of a side in the admin API.
@@ -78,12 +103,13 @@ pub(crate) fn side_name(side: ObservedBy) -> &'static str {
 /// The endpoints of `service` with traffic, over at most the last minute.
 pub(crate) fn endpoints(
     state: &GatewayState,
+    names: &ClusterDirectory,
     service: &ServiceName,
     window_seconds: u32,
 ) -> Vec<EndpointTraffic> {
     let store = state.telemetry.store();
     let span = store.span(window_seconds.min(60), state.telemetry.now());
-    let (all, names) = (store.endpoints(service, &span), ClusterDirectory::new(&state.replica));
+    let all = store.endpoints(service, &span);
     let hosts: Vec<_> = all.iter().map(|(key, _)| store.host(key)).collect();
     drop(store);
     let to_api = all.into_iter().zip(hosts).map(|((key, counts), remote_host)| {
@@ -139,11 +165,11 @@ pub(crate) fn history(
 }
 
 /// The latest status of each live sidecar of this cluster.
-pub(crate) fn sidecars(state: &GatewayState) -> Vec<SidecarInfo> {
+pub(crate) fn sidecars(state: &GatewayState) -> impl Iterator<Item = SidecarInfo> {
     let (mut statuses, names) =
         (state.telemetry.statuses().latest.clone(), ClusterDirectory::new(&state.replica));
     statuses.retain(|workload, _| state.workloads.is_alive(*workload));
-    statuses.iter().map(|(id, reported)| sidecar_to_api(*id, reported, &names)).collect()
+    statuses.into_iter().map(move |(id, reported)| sidecar_to_api(id, &reported, &names))
 }
 
 fn sidecar_to_api(

@@ -3,10 +3,12 @@
 //! [`TrafficStore`] adds up the reports of sidecars by edge and by endpoint. [`TapLog`] keeps the
 //! latest individual records. Times are seconds of a clock that never goes back.
 
+mod limits;
+mod packed;
 mod series;
 mod store;
 mod tap_log;
 
 pub use series::{FINE_STEP, MAX_WINDOW, Resolution, Span};
-pub use store::{EdgeKey, EndpointKey, MAX_BYTES, MAX_SERIES, Reporter, TrafficStore};
+pub use store::{EdgeKey, EndpointKey, Reporter, TrafficStore};
 pub use tap_log::{LoggedEvent, TapLog};

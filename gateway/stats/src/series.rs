@@ -1,16 +1,16 @@
 //! A series of traffic counts at a fixed resolution.
 
-use causeway_wire::codec::{from_slice, to_vec};
+use crate::packed::{CountSum, pack, put_prefixed, put_varint, take_prefixed, take_varint};
 use causeway_wire::telemetry::TrafficCounts;
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The length of the intervals of the last minute, in seconds.
 pub const FINE_STEP: u64 = 2;
 /// The longest window, in seconds.
 pub const MAX_WINDOW: u32 = 3600;
-/// What a finished interval costs besides its encoding: its entry and an allocation.
-const POINT_OVERHEAD: usize = 40;
+/// The most that the start and the length of a finished interval take, in bytes.
+const MAX_HEADER: usize = 12;
 
 /// The two resolutions at which traffic is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,8 @@ impl Resolution {
     /// The start of the oldest interval that is kept at `now`.
     pub(crate) fn oldest(self, now: u64) -> u64 {
         let kept = if self == Self::Fine { 60 } else { u64::from(MAX_WINDOW) };
-        self.floor(now.saturating_sub(kept))
+        // a query that began in the previous interval may still be running
+        self.floor(now.saturating_sub(kept + FINE_STEP))
     }
 }
 
@@ -74,46 +75,49 @@ impl Span {
         (self.resolution.floor(self.times.start)..self.times.end).step_by(step)
     }
 
-    fn includes(&self, start: u64) -> bool {
-        let is_current = self.resolution == Resolution::Coarse && start == self.times.end;
-        start >= self.resolution.floor(self.times.start) && (start < self.times.end || is_current)
+    /// The start times of the intervals that count. A minute does so from its first second.
+    fn included(&self) -> Range<u64> {
+        let current = u64::from(self.resolution == Resolution::Coarse);
+        self.resolution.floor(self.times.start)..self.times.end + current
     }
 }
 
 /// Counts by the start of their interval. Intervals without traffic cost nothing.
 #[derive(Debug, Default)]
 pub(crate) struct CountSeries {
-    /// Encoded, because that takes a fifth of the memory.
-    finished: VecDeque<(u64, Box<[u8]>)>,
-    finished_bytes: usize,
+    /// The start, the length and the packed counts of each interval, oldest first.
+    finished: Vec<u8>,
     latest: Option<(u64, TrafficCounts)>,
+}
+
+fn take_interval<'a>(bytes: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
+    (!bytes.is_empty()).then(|| (take_varint(bytes), take_prefixed(bytes)))
 }
 
 impl CountSeries {
     /// Adds `counts` to the interval that begins at `start`.
     pub(crate) fn add(&mut self, start: u64, counts: &TrafficCounts) {
-        if let Some((at, done)) = self.latest.take_if(|(at, _)| *at < start)
-            && let Ok(encoded) = to_vec(&done)
-        {
-            self.finished_bytes += encoded.len() + POINT_OVERHEAD;
-            // doubling would waste up to half
-            self.finished.reserve_exact(if self.is_full() { 8 } else { 0 });
-            self.finished.push_back((at, encoded.as_slice().into()));
+        if let Some((at, done)) = self.latest.take_if(|(at, _)| *at < start) {
+            let (packed, used) = (pack(done), self.finished.len());
+            if used + MAX_HEADER + packed.len() > self.finished.capacity() {
+                // doubling would waste up to half
+                self.finished.reserve_exact(MAX_HEADER + packed.len() + used / 8);
+            }
+            put_varint(&mut self.finished, at);
+            put_prefixed(&mut self.finished, &packed);
         }
         self.latest.get_or_insert_with(|| (start, TrafficCounts::default())).1.add(counts);
     }
 
-    fn is_full(&self) -> bool {
-        self.finished.len() == self.finished.capacity()
-    }
-
     /// Drops the intervals that begin before `oldest`.
     pub(crate) fn expire(&mut self, oldest: u64) {
-        while let Some((_, encoded)) = self.finished.pop_front_if(|(at, _)| *at < oldest) {
-            self.finished_bytes -= encoded.len() + POINT_OVERHEAD;
+        let (mut rest, mut kept) = (self.finished.as_slice(), self.finished.len());
+        while take_interval(&mut rest).is_some_and(|(at, _)| at < oldest) {
+            kept = rest.len();
         }
-        if self.finished.is_empty() {
-            self.finished = VecDeque::new();
+        if kept < self.finished.len() {
+            self.finished.drain(..self.finished.len() - kept);
+            self.finished.shrink_to(kept + kept / 4);
         }
         self.latest.take_if(|(at, _)| *at < oldest);
     }
@@ -124,22 +128,38 @@ impl CountSeries {
 
     /// The memory of its finished intervals, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.finished_bytes
+        self.finished.capacity()
     }
 
-    /// The intervals of `span` that had traffic.
-    pub(crate) fn points(&self, span: &Span) -> impl Iterator<Item = (u64, TrafficCounts)> {
-        let finished = self.finished.iter().filter(|(at, _)| span.includes(*at));
-        let latest = self.latest.iter().filter(|(at, _)| span.includes(*at));
-        let decoded = finished.filter_map(|(at, encoded)| Some((*at, from_slice(encoded).ok()?)));
-        decoded.chain(latest.cloned())
+    fn finished_in(&self, span: &Span) -> impl Iterator<Item = (u64, &[u8])> {
+        let (mut rest, starts) = (self.finished.as_slice(), span.included());
+        let all = std::iter::from_fn(move || take_interval(&mut rest));
+        all.filter(move |(at, _)| starts.contains(at))
+    }
+
+    fn latest_in(&self, span: &Span) -> Option<&(u64, TrafficCounts)> {
+        self.latest.as_ref().filter(|(at, _)| span.included().contains(at))
+    }
+
+    /// Adds each interval of `span` to the entry for its start.
+    pub(crate) fn add_to(&self, span: &Span, sums: &mut BTreeMap<u64, CountSum>) {
+        for (at, packed) in self.finished_in(span) {
+            sums.entry(at).or_default().add_packed(packed);
+        }
+        if let Some((at, counts)) = self.latest_in(span) {
+            sums.entry(*at).or_default().plain.add(counts);
+        }
     }
 
     /// The sum over `span`, or `None` without traffic.
     pub(crate) fn sum(&self, span: &Span) -> Option<TrafficCounts> {
-        self.points(span).map(|(_, counts)| counts).reduce(|mut sum, counts| {
-            sum.add(&counts);
-            sum
-        })
+        let mut sum: Option<CountSum> = None;
+        for (_, packed) in self.finished_in(span) {
+            sum.get_or_insert_default().add_packed(packed);
+        }
+        if let Some((_, counts)) = self.latest_in(span) {
+            sum.get_or_insert_default().plain.add(counts);
+        }
+        sum.map(CountSum::finish)
     }
 }

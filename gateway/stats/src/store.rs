@@ -1,24 +1,22 @@
 //! The traffic of a cluster, by edge, by endpoint, and by route or path.
 
+use crate::limits::SeriesLimits;
+use crate::packed::CountSum;
 use crate::series::{CountSeries, Resolution, Span};
 use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
 use causeway_wire::telemetry::details::{GroupRow, GroupedBy, OTHER_GROUP, TrafficDetails};
 use causeway_wire::telemetry::{
     MAX_FAILURES, ObservedBy, TrafficCounts, TrafficRow, WaitingRequests, bounded_text,
+    is_response_timeout,
 };
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 
-/// Maximum number of edges, of endpoints, and of routes and paths.
-pub const MAX_SERIES: usize = 16_384;
 /// Maximum number of named routes, and of named paths, of one service.
 const MAX_GROUPS_PER_SERVICE: usize = 100;
 /// Requests no longer count as waiting once their last report is older than this, in seconds.
 const WAITING_TTL: u64 = 2;
-/// Maximum number of edges and endpoints, and of routes and paths, that one identity may add.
-const MAX_SERIES_PER_IDENTITY: usize = 2_048;
-/// Maximum memory of finished intervals, in bytes. Beyond it, the oldest are dropped early.
-/// Routes and paths get half as much on top.
-pub const MAX_BYTES: usize = 64 << 20;
 /// Maximum length of a failure reason, in bytes.
 const MAX_REASON: usize = 40;
 
@@ -58,6 +56,9 @@ pub struct EndpointKey {
 /// The requests to a service that have one route rule or path.
 type GroupKey = (ServiceName, GroupedBy, String);
 
+/// Boxed, because half of the slots in the nodes of a map can be unused.
+type SeriesMap<K> = BTreeMap<K, Box<Tracked>>;
+
 /// The series of one edge, endpoint, route or path.
 #[derive(Debug)]
 struct Tracked {
@@ -71,6 +72,8 @@ struct Tracked {
     examples: Vec<(String, String)>,
     /// The waiting requests of each reporter, and when it reported them.
     waiting: BTreeMap<WorkloadId, (u64, WaitingRequests)>,
+    /// When a response last timed out.
+    timed_out_at: Option<u64>,
     /// The host of an endpoint in another cluster.
     host: Option<String>,
 }
@@ -89,6 +92,9 @@ impl Tracked {
     fn keep_latest(&mut self, now: u64, by: WorkloadId, reported: &TrafficCounts) {
         if reported.waiting.count > 0 {
             self.waiting.insert(by, (now, reported.waiting));
+        }
+        if reported.failures.iter().any(|failure| is_response_timeout(&failure.reason)) {
+            self.timed_out_at = Some(now);
         }
         for failure in reported.failures.iter().filter(|failure| !failure.example.is_empty()) {
             let reason = short_reason(&failure.reason);
@@ -133,7 +139,7 @@ impl SeriesRetention {
 
 /// Drops the intervals that are too old or before `start`, and returns the bytes of the others.
 fn drop_before<K: Ord>(
-    all: &mut BTreeMap<K, Tracked>,
+    all: &mut SeriesMap<K>,
     owners: &mut HashMap<SpiffeId, usize>,
     start: u64,
     now: u64,
@@ -160,17 +166,21 @@ fn drop_before<K: Ord>(
 #[derive(Debug)]
 pub struct TrafficStore {
     cluster: ClusterId,
-    edges: BTreeMap<EdgeKey, Tracked>,
-    endpoints: BTreeMap<EndpointKey, Tracked>,
+    edges: SeriesMap<EdgeKey>,
+    endpoints: SeriesMap<EndpointKey>,
     series_by_owner: HashMap<SpiffeId, usize>,
-    groups: BTreeMap<GroupKey, Tracked>,
+    groups: SeriesMap<GroupKey>,
     /// Counted apart, so that paths never displace edges.
     groups_by_owner: HashMap<SpiffeId, usize>,
     expired_at: u64,
     retention: SeriesRetention,
     group_retention: SeriesRetention,
-    max_bytes: usize,
+    limits: SeriesLimits,
     dropped_rows: u64,
+    /// When the latest row of an edge or endpoint found no room.
+    dropped_at: Option<u64>,
+    /// The same for routes and paths.
+    group_dropped_at: Option<u64>,
 }
 
 impl TrafficStore {
@@ -186,9 +196,16 @@ impl TrafficStore {
             expired_at: now,
             retention: SeriesRetention { start: now, bytes: 0 },
             group_retention: SeriesRetention { start: now, bytes: 0 },
-            max_bytes: MAX_BYTES,
+            limits: SeriesLimits::for_size(0),
             dropped_rows: 0,
+            dropped_at: None,
+            group_dropped_at: None,
         }
+    }
+
+    /// Sets the limits for a cluster with `size` services or sidecars.
+    pub fn set_cluster_size(&mut self, size: usize) {
+        self.limits = SeriesLimits::for_size(size);
     }
 
     /// Adds a row that arrived at `now`. The caller has checked that the reporter may serve the
@@ -197,16 +214,16 @@ impl TrafficStore {
         self.expire(now);
         let (edge, endpoint) = self.keys(reporter, row);
         let counts = without_examples(&row.counts);
-        let owners = &mut self.series_by_owner;
+        let (owners, limits, side) = (&mut self.series_by_owner, self.limits, row.key.side);
         let mut is_dropped = false;
         if let Some(key) = edge {
-            match tracked(&mut self.edges, owners, key, reporter.identity, row.key.side) {
+            match tracked(&mut self.edges, owners, limits, key, reporter.identity, side) {
                 Some(edge) => add_to_edge(edge, now, reporter.workload, row, &counts),
                 None => is_dropped = true,
             }
         }
         if let Some(key) = endpoint {
-            match tracked(&mut self.endpoints, owners, key, reporter.identity, row.key.side) {
+            match tracked(&mut self.endpoints, owners, limits, key, reporter.identity, side) {
                 Some(endpoint) => {
                     endpoint.fine.add(Resolution::Fine.floor(now), &counts);
                     endpoint.keep_latest(now, reporter.workload, &row.counts);
@@ -214,7 +231,10 @@ impl TrafficStore {
                 None => is_dropped = true,
             }
         }
-        self.dropped_rows += u64::from(is_dropped);
+        if is_dropped {
+            self.dropped_rows += 1;
+            self.dropped_at = Some(now);
+        }
     }
 
     /// Adds the second part of a report, which the caller has checked likewise.
@@ -240,9 +260,13 @@ impl TrafficStore {
         {
             OTHER_GROUP.clone_into(&mut key.2);
         }
-        match tracked(&mut self.groups, &mut self.groups_by_owner, key, owner, row.side) {
+        let owners = &mut self.groups_by_owner;
+        match tracked(&mut self.groups, owners, self.limits, key, owner, row.side) {
             Some(group) => group.add(now, &without_examples(&row.counts)),
-            None => self.dropped_rows += 1,
+            None => {
+                self.dropped_rows += 1;
+                self.group_dropped_at = Some(now);
+            }
         }
     }
 
@@ -252,7 +276,8 @@ impl TrafficStore {
         by: GroupedBy,
     ) -> impl Iterator<Item = (&GroupKey, &Tracked)> {
         let later = self.groups.range((service.clone(), by, String::new())..);
-        later.take_while(move |(key, _)| key.0 == *service && key.1 == by)
+        let own = later.take_while(move |(key, _)| key.0 == *service && key.1 == by);
+        own.map(|(key, group)| (key, &**group))
     }
 
     fn keys(&self, by: Reporter<'_>, row: &TrafficRow) -> (Option<EdgeKey>, Option<EndpointKey>) {
@@ -278,17 +303,17 @@ impl TrafficStore {
         }
     }
 
-    /// Drops what is too old, or over [`MAX_BYTES`]. Works at most once per fine interval.
+    /// Drops what is too old, or over the limit. Works at most once per fine interval.
     pub fn expire(&mut self, now: u64) {
         if Resolution::Fine.floor(now) <= self.expired_at {
             return;
         }
         self.expired_at = now;
-        self.retention.enforce(now, self.max_bytes, |start| {
+        self.retention.enforce(now, self.limits.bytes, |start| {
             drop_before(&mut self.edges, &mut self.series_by_owner, start, now)
                 + drop_before(&mut self.endpoints, &mut self.series_by_owner, start, now)
         });
-        self.group_retention.enforce(now, self.max_bytes / 2, |start| {
+        self.group_retention.enforce(now, self.limits.bytes / 2, |start| {
             drop_before(&mut self.groups, &mut self.groups_by_owner, start, now)
         });
     }
@@ -305,8 +330,51 @@ impl TrafficStore {
 
     /// The edges with traffic in `span`, in order, each with the side that measured it.
     pub fn edges(&self, span: &Span) -> Vec<(EdgeKey, ObservedBy, TrafficCounts)> {
-        let edges = self.edges.iter();
-        edges.filter_map(|(key, edge)| Some((key.clone(), edge.side, edge.sum(span)?))).collect()
+        let mut sums = Vec::new();
+        self.sum_edges(span, None, usize::MAX, &mut sums);
+        sums
+    }
+
+    /// Like [`Self::edges`], for the `limit` edges that follow `after`. Returns the last of those.
+    pub fn sum_edges(
+        &self,
+        span: &Span,
+        after: Option<&EdgeKey>,
+        limit: usize,
+        sums: &mut Vec<(EdgeKey, ObservedBy, TrafficCounts)>,
+    ) -> Option<EdgeKey> {
+        let (from, mut last) = (after.map_or(Bound::Unbounded, Bound::Excluded), None);
+        for (key, edge) in self.edges.range::<EdgeKey, _>((from, Bound::Unbounded)).take(limit) {
+            sums.extend(edge.sum(span).map(|sum| (key.clone(), edge.side, sum)));
+            last = Some(key);
+        }
+        last.cloned()
+    }
+
+    /// The service of each edge with a response timeout in `span`, or with a request that is
+    /// overdue or has waited `min_wait_ms`. This reads no series.
+    pub fn stalled(&self, span: &Span, min_wait_ms: u64) -> Vec<ServiceName> {
+        let is_late = |(_, waiting): &(u64, WaitingRequests)| {
+            waiting.overdue > 0 || u64::from(waiting.oldest_ms) >= min_wait_ms
+        };
+        let stalled = self.edges.iter().filter(|(_, edge)| {
+            edge.timed_out_at >= Some(span.times.start) || edge.waiting.values().any(is_late)
+        });
+        stalled.map(|(key, _)| key.service.clone()).collect()
+    }
+
+    /// The edges to `service`, in no particular order.
+    fn edges_to(&self, service: &ServiceName) -> impl Iterator<Item = &Tracked> {
+        // There is no lowest identity to start from, so this searches both ways from any.
+        let any = self.edges.keys().take(1);
+        any.flat_map(move |any| {
+            let middle = EdgeKey { service: service.clone(), ..any.clone() };
+            let before = self.edges.range(..middle.clone()).rev();
+            let before = before.take_while(move |(key, _)| key.service == *service);
+            let rest = self.edges.range(middle..);
+            let rest = rest.take_while(move |(key, _)| key.service == *service);
+            before.chain(rest).map(|(_, edge)| &**edge)
+        })
     }
 
     /// The endpoints of `service` with traffic in `span`, which must be of fine resolution.
@@ -315,7 +383,9 @@ impl TrafficStore {
         service: &ServiceName,
         span: &Span,
     ) -> Vec<(EndpointKey, TrafficCounts)> {
-        let all = self.endpoints.iter().filter(|(key, _)| key.service == *service);
+        let Some(cluster) = ClusterId::new(1) else { return Vec::new() };
+        let first = EndpointKey { service: service.clone(), cluster, workload: WorkloadId(0) };
+        let all = self.endpoints.range(first..).take_while(|(key, _)| key.service == *service);
         all.filter_map(|(key, endpoint)| Some((key.clone(), endpoint.sum(span)?))).collect()
     }
 
@@ -337,19 +407,16 @@ impl TrafficStore {
 
     /// The calls to `service` in each interval of `span`, by its start.
     pub fn history(&self, service: &ServiceName, span: &Span) -> BTreeMap<u64, TrafficCounts> {
-        let mut points: BTreeMap<u64, TrafficCounts> =
-            span.starts().map(|at| (at, TrafficCounts::default())).collect();
-        for (_, edge) in self.edges.iter().filter(|(key, _)| key.service == *service) {
-            for (at, counts) in edge.series(span.resolution).points(span) {
-                points.entry(at).or_default().add(&counts);
-            }
+        let mut sums = span.starts().map(|at| (at, CountSum::default())).collect();
+        for edge in self.edges_to(service) {
+            edge.series(span.resolution).add_to(span, &mut sums);
         }
-        points
+        sums.into_iter().map(|(at, sum)| (at, sum.finish())).collect()
     }
 
     /// Whether `service` was called in the last hour.
     pub fn has_service(&self, service: &ServiceName) -> bool {
-        self.edges.keys().any(|key| key.service == *service)
+        self.edges_to(service).next().is_some()
             || self.groups_of(service, GroupedBy::Route).next().is_some()
     }
 
@@ -363,6 +430,16 @@ impl TrafficStore {
         self.retention.bytes + self.group_retention.bytes
     }
 
+    /// Whether edges or endpoints are missing from `span` because they found no room.
+    pub fn lacks_series(&self, span: &Span) -> bool {
+        self.dropped_at >= Some(span.times.start)
+    }
+
+    /// The same for routes and paths.
+    pub fn lacks_groups(&self, span: &Span) -> bool {
+        self.group_dropped_at >= Some(span.times.start)
+    }
+
     /// The number of rows that found no room.
     pub fn dropped_rows(&self) -> u64 {
         self.dropped_rows
@@ -371,28 +448,33 @@ impl TrafficStore {
 
 /// The series for `key`, or `None` if it is new and over a limit.
 fn tracked<'a, K: Ord>(
-    all: &'a mut BTreeMap<K, Tracked>,
+    all: &'a mut SeriesMap<K>,
     series_by_owner: &mut HashMap<SpiffeId, usize>,
+    limits: SeriesLimits,
     key: K,
     owner: &SpiffeId,
     side: ObservedBy,
 ) -> Option<&'a mut Tracked> {
-    if !all.contains_key(&key) {
-        let owned = series_by_owner.get(owner).copied().unwrap_or(0);
-        if all.len() >= MAX_SERIES || owned >= MAX_SERIES_PER_IDENTITY {
-            return None;
-        }
-        series_by_owner.insert(owner.clone(), owned + 1);
+    let is_full = all.len() >= limits.series;
+    let vacant = match all.entry(key) {
+        Entry::Occupied(known) => return Some(known.into_mut()),
+        Entry::Vacant(vacant) => vacant,
+    };
+    let owned = series_by_owner.get(owner).copied().unwrap_or(0);
+    if is_full || owned >= limits.per_identity {
+        return None;
     }
-    Some(all.entry(key).or_insert_with(|| Tracked {
+    series_by_owner.insert(owner.clone(), owned + 1);
+    Some(vacant.insert(Box::new(Tracked {
         owner: owner.clone(),
         side,
         fine: CountSeries::default(),
         coarse: CountSeries::default(),
         examples: Vec::new(),
         waiting: BTreeMap::new(),
+        timed_out_at: None,
         host: None,
-    }))
+    })))
 }
 
 fn add_to_edge(

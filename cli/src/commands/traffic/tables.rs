@@ -5,6 +5,11 @@ use crate::output::{TextTable, duration, optional};
 use causeway_api::stats::{
     EdgeStats, RequestGroupStats, ServiceStats, StatsResponse, TrafficSummary,
 };
+use causeway_api::text::join_limited;
+use std::collections::BTreeMap;
+
+/// Clusters that a warning names before the rest are only counted.
+const MAX_LISTED_CLUSTERS: usize = 8;
 
 /// A table with these columns, followed by those of the traffic.
 pub(in crate::commands) fn with_columns(first: &[&'static str]) -> TextTable {
@@ -86,10 +91,25 @@ pub(in crate::commands) fn window(seconds: u32) -> String {
     format!("the last {}", duration(seconds.into()))
 }
 
-/// One warning for each cluster whose figures are incomplete.
+/// One warning for each reason why figures are incomplete.
 pub(in crate::commands) fn warnings(stats: &StatsResponse) -> impl Iterator<Item = String> {
-    stats.clusters.iter().filter_map(|stats| {
-        let (cluster, why) = (&stats.cluster, stats.incomplete.as_ref()?);
-        Some(format!("the figures for {cluster} only cover calls from this cluster: {why}"))
-    })
+    let mut by_reason: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for stats in &stats.clusters {
+        if let Some(why) = &stats.incomplete {
+            by_reason.entry(why).or_default().push(&stats.cluster);
+        }
+    }
+    let silent = by_reason.into_iter().map(|(why, clusters)| {
+        let clusters = join_limited(clusters, MAX_LISTED_CLUSTERS, ", ");
+        format!("the figures for {clusters} only cover calls from this cluster: {why}")
+    });
+    silent.chain(stats.gaps.iter().cloned())
+}
+
+/// The number of services in each state, worst first.
+pub(in crate::commands) fn states(services: &[ServiceStats]) -> String {
+    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+    services.iter().for_each(|it| *counts.entry(TrafficState::of_service(it)).or_default() += 1);
+    let counts: Vec<_> = counts.iter().map(|(state, count)| format!("{count} {state}")).collect();
+    counts.join(", ")
 }

@@ -92,6 +92,10 @@ pub(super) fn causes(service: &ServiceTraffic<'_>) -> Vec<DiagnosedCause> {
     let total = &service.stats.traffic;
     let mut causes: Vec<_> =
         outliers(&service.endpoints).map(|endpoint| failing_endpoint(service, endpoint)).collect();
+    // The others become its symptoms.
+    if let Some(first) = causes.first_mut() {
+        first.affected = service.affected(|traffic| failed(traffic) > 0);
+    }
     for reason in total.failures.iter().map(classify).collect::<BTreeSet<_>>() {
         let mut traffic = service.callers.iter().map(|edge| &edge.traffic).chain([total]);
         if traffic.any(|traffic| is_significant(traffic, reason)) {
@@ -107,6 +111,10 @@ pub(super) fn causes(service: &ServiceTraffic<'_>) -> Vec<DiagnosedCause> {
 fn outliers(endpoints: &[EndpointTraffic]) -> impl Iterator<Item = &EndpointTraffic> {
     let share =
         |endpoint: &EndpointTraffic| percent(failed(&endpoint.traffic), calls(&endpoint.traffic));
+    let calls_per_failure =
+        |it: &EndpointTraffic| calls(&it.traffic) as f64 / failed(&it.traffic).max(1) as f64;
+    let best =
+        endpoints.iter().max_by(|a, b| calls_per_failure(a).total_cmp(&calls_per_failure(b)));
     endpoints.iter().filter(move |endpoint| {
         let is_better = |other: &EndpointTraffic| {
             // At the endpoint's rate, the other would have had this many failures.
@@ -115,7 +123,7 @@ fn outliers(endpoints: &[EndpointTraffic]) -> impl Iterator<Item = &EndpointTraf
         };
         let reasons = [Reason::FailingService, Reason::UnreachableService];
         reasons.iter().any(|reason| is_significant(&endpoint.traffic, *reason))
-            && endpoints.iter().any(is_better)
+            && best.is_some_and(is_better)
     })
 }
 
@@ -132,7 +140,6 @@ fn failing_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointTraffic) ->
     let mut cause = cause(Reason::FailingEndpoint, at, detail, remedy);
     let is_own = |it: &&FailureInfo| ResponsibleParty::of(&it.reason) != ResponsibleParty::Client;
     describe_by(&mut cause, traffic.failures.iter().filter(is_own));
-    cause.affected = service.affected(|traffic| failed(traffic) > 0);
     if failed(&service.stats.traffic) > 0 {
         cause.severity = CRITICAL.to_owned();
     }

@@ -7,16 +7,16 @@ use crate::health_checks::findings::{CRITICAL, cause, describe};
 use causeway_api::diagnosis::DiagnosedCause;
 use causeway_api::stats::{EndpointTraffic, TrafficSummary};
 use causeway_api::text::pluralize;
+use std::collections::HashSet;
 
 /// Requests to a service that has never responded are reported from this age.
-const NEVER_ANSWERED_MS: u64 = 10_000;
+pub(super) const NEVER_ANSWERED_MS: u64 = 10_000;
 /// Fewer overdue requests are not reported while others succeed.
 const MIN_OVERDUE: u64 = 3;
 /// With this many successes at another endpoint, a working one would have had some too.
 const MIN_SUCCESSES: u64 = 10;
 
-/// Whether the service needs a closer look, given some traffic of the last [`TRIAL_SECS`].
-pub(super) fn is_suspect(traffic: &TrafficSummary) -> bool {
+fn is_stalled(traffic: &TrafficSummary) -> bool {
     traffic.overdue_requests > 0
         || traffic.oldest_waiting_ms >= Some(NEVER_ANSWERED_MS)
         || timeouts(traffic) > 0
@@ -25,15 +25,17 @@ pub(super) fn is_suspect(traffic: &TrafficSummary) -> bool {
 /// The endpoints that hang while another one works, and the service if requests pile up.
 pub(super) fn causes(service: &ServiceTraffic<'_>) -> Vec<DiagnosedCause> {
     let working = || service.latest_endpoints.iter().filter(|it| succeeded(&it.traffic) > 0);
+    let is_any_busy = working().any(|other| succeeded(&other.traffic) >= MIN_SUCCESSES);
+    let working: HashSet<_> = working().map(|endpoint| &endpoint.id).collect();
     let hung = service.tried_endpoints.iter().filter(|endpoint| {
         (endpoint.traffic.overdue_requests > 0 || timeouts(&endpoint.traffic) > 0)
-            && working().any(|other| succeeded(&other.traffic) >= MIN_SUCCESSES)
-            && working().all(|other| other.id != endpoint.id)
+            && is_any_busy
+            && !working.contains(&endpoint.id)
     });
     let found = hung.map(|endpoint| hung_endpoint(service, endpoint)).chain(hung_service(service));
     let complete = |cause: DiagnosedCause| DiagnosedCause {
         summary: format!("{} does not respond", describe(&cause.location)),
-        affected: service.affected(is_suspect),
+        affected: service.affected(is_stalled),
         ..cause
     };
     found.map(complete).collect()

@@ -12,8 +12,6 @@ use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of causes in a diagnosis.
-const MAX_CAUSES: usize = 100;
 /// Maximum number of affected callers, and of symptoms, of one cause.
 const MAX_AFFECTED: usize = 50;
 /// Maximum number of failing services that the cause of a link names.
@@ -22,7 +20,7 @@ const MAX_LISTED_SERVICES: usize = 5;
 /// Merges duplicates and orders the rest: critical ones first, in the order of their reasons,
 /// then by the number of affected callers.
 pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<DiagnosedCause> {
-    let undelivered: Vec<&EdgeStats> = edges.iter().filter(|edge| is_undelivered(edge)).collect();
+    let undelivered = UndeliveredCalls::new(edges);
     let mut causes = merge(causes);
     remove_partial_views(&mut causes);
     let mut causes = symptoms::fold(causes, edges);
@@ -31,24 +29,54 @@ pub(super) fn rank(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<Diag
             list_failing_services(cause);
         }
         cause.symptoms.reverse();
+        cause.omitted_symptoms = cause.symptoms.len().saturating_sub(MAX_AFFECTED);
         cause.symptoms.truncate(MAX_AFFECTED);
-        if stops_calls(reason_of(cause)) {
-            let stopped = undelivered.iter().filter(|edge| depends_on(edge, &cause.location));
-            let stopped: Vec<String> = stopped.map(|edge| caller(edge)).collect();
-            if !stopped.is_empty() {
-                cause.severity = CRITICAL.to_owned();
-            }
-            cause.affected.extend(stopped);
+        let mut affected = undelivered.stopped_by(cause);
+        if !affected.is_empty() {
+            cause.severity = CRITICAL.to_owned();
         }
-        cause.affected.sort();
-        cause.affected.dedup();
+        affected.extend(cause.affected.iter().map(String::as_str));
+        affected.sort();
+        affected.dedup();
+        cause.omitted_affected = affected.len().saturating_sub(MAX_AFFECTED);
+        cause.affected = affected.into_iter().take(MAX_AFFECTED).map(str::to_owned).collect();
     }
     causes.sort_by_cached_key(|cause| {
-        (cause.severity != CRITICAL, reason_of(cause), Reverse(cause.affected.len()))
+        let affected = cause.affected.len() + cause.omitted_affected;
+        (cause.severity != CRITICAL, reason_of(cause), Reverse(affected))
     });
-    causes.truncate(MAX_CAUSES);
-    causes.iter_mut().for_each(|cause| cause.affected.truncate(MAX_AFFECTED));
     causes
+}
+
+/// The edges for which [`is_undelivered`] holds, each with its caller.
+struct UndeliveredCalls<'a> {
+    by_service: BTreeMap<&'a str, Vec<(String, &'a EdgeStats)>>,
+    /// One for each caller and called cluster, in that order.
+    by_caller: Vec<(String, &'a EdgeStats)>,
+}
+
+impl<'a> UndeliveredCalls<'a> {
+    fn new(edges: &'a [EdgeStats]) -> Self {
+        let (mut by_service, mut by_caller) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+        for edge in edges.iter().filter(|edge| is_undelivered(edge)) {
+            by_service.entry(&*edge.service).or_default().push((caller(edge), edge));
+            by_caller.insert((caller(edge), &edge.cluster), edge);
+        }
+        let by_caller = by_caller.into_iter().map(|((caller, _), edge)| (caller, edge)).collect();
+        Self { by_service, by_caller }
+    }
+
+    /// The callers whose calls `cause` explains.
+    fn stopped_by(&self, cause: &DiagnosedCause) -> Vec<&str> {
+        let at = &cause.location;
+        let lists = match at.kind.as_str() {
+            _ if !stops_calls(reason_of(cause)) => [None, None],
+            "link" | "gateway" | "certificate" => [Some(&self.by_caller), None],
+            _ => [Some(&*at.name), at.service.as_deref()].map(|name| self.by_service.get(name?)),
+        };
+        let stopped = lists.into_iter().flatten().flatten().filter(|it| depends_on(it.1, at));
+        stopped.map(|(caller, _)| caller.as_str()).collect()
+    }
 }
 
 /// Combines causes with the same reason and location. The first one provides the text.

@@ -5,10 +5,11 @@ use crate::health_checks::Reason;
 use crate::health_checks::findings::CRITICAL;
 use causeway_api::diagnosis::{CauseSymptom, DiagnosedCause};
 use causeway_api::stats::EdgeStats;
+use std::collections::{HashMap, HashSet};
 use std::iter::once;
 use std::mem;
 
-/// How many causes are examined for one that explains another, which bounds the cost.
+/// How many related causes or calls are examined for an explanation, which bounds the cost.
 const MAX_COMPARED: usize = 500;
 /// Causes that start within this many seconds start together.
 const SAME_START_SECS: u64 = 4;
@@ -22,21 +23,138 @@ pub(super) fn reason_of(cause: &DiagnosedCause) -> Reason {
 pub(super) fn fold(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<DiagnosedCause> {
     let mut rest: Vec<_> = causes.into_iter().map(|cause| (reason_of(&cause), cause)).collect();
     rest.sort_by_key(|(reason, _)| *reason);
+    let mut groups: HashMap<CauseGroup, Vec<usize>> = HashMap::new();
+    for (index, (reason, cause)) in rest.iter().enumerate() {
+        for group in groups_of(*reason, cause) {
+            groups.entry(group).or_default().push(index);
+        }
+    }
     let mut roots = Vec::new();
     while let Some(last) = rest.pop() {
-        match rest.iter_mut().rev().take(MAX_COMPARED).find(|root| explains(root, &last)) {
-            Some((_, root)) => absorb(root, last.1),
+        let wider = [CauseGroup::Link(last.1.location.cluster.clone()), CauseGroup::Everywhere];
+        let candidates = groups_of(last.0, &last.1).chain(wider).filter_map(|group| {
+            let members = groups.get(&group)?;
+            let earlier = &members[..members.partition_point(|index| *index < rest.len())];
+            earlier.iter().rev().take(MAX_COMPARED).find(|index| explains(&rest[**index], &last))
+        });
+        match candidates.max().copied() {
+            Some(root) => absorb(&mut rest[root].1, last.1),
             None => roots.push(last.1),
         }
     }
     roots.reverse();
-    for index in (0..roots.len().min(MAX_COMPARED)).rev() {
-        if let Some(root) = failing_dependency(index, &roots, edges) {
-            let symptom = roots.remove(index);
-            absorb(&mut roots[root - usize::from(root > index)], symptom);
+    fold_dependencies(roots, edges)
+}
+
+/// What two causes must have in common for [`explains`] to hold.
+#[derive(PartialEq, Eq, Hash)]
+enum CauseGroup {
+    /// A cluster, and a name, service or host in it.
+    Place(String, String),
+    /// The links to a cluster, which can explain what is in it.
+    Link(String),
+    Everywhere,
+}
+
+fn groups_of(reason: Reason, cause: &DiagnosedCause) -> impl Iterator<Item = CauseGroup> {
+    use Reason::*;
+    let at = &cause.location;
+    let service = at.service.as_ref().filter(|service| **service != at.name);
+    let names = once(&at.name).chain(service).chain(&at.host);
+    let is_global = matches!(reason, UnlinkedCluster | CpuStarvation | SmallSocketBuffers);
+    (names.map(|name| CauseGroup::Place(at.cluster.clone(), name.clone())))
+        .chain((at.kind == "link").then(|| CauseGroup::Link(at.name.clone())))
+        .chain(is_global.then_some(CauseGroup::Everywhere))
+}
+
+/// Finds the calls and the causes that concern a service.
+#[derive(Default)]
+struct DependencyIndex<'a> {
+    incoming: HashMap<&'a str, Vec<&'a EdgeStats>>,
+    /// By the caller's identity.
+    outgoing: HashMap<&'a str, Vec<&'a EdgeStats>>,
+    /// The identities that serve each service.
+    identities: HashMap<&'a str, Vec<&'a str>>,
+    /// The positions of the causes that name it, directly or by a symptom.
+    causes: HashMap<String, Vec<usize>>,
+}
+
+impl<'a> DependencyIndex<'a> {
+    fn new(causes: &[DiagnosedCause], edges: &'a [EdgeStats]) -> Self {
+        let mut index = Self::default();
+        for edge in edges {
+            index.incoming.entry(&edge.service).or_default().push(edge);
+            // with one identity for both services, it is unknown which of them calls
+            if edge.caller_services.is_empty() || edge.caller_services.contains(&edge.service) {
+                continue;
+            }
+            let calls = index.outgoing.entry(&edge.caller).or_default();
+            for service in edge.caller_services.iter().take_while(|_| calls.is_empty()) {
+                index.identities.entry(service).or_default().push(&edge.caller);
+            }
+            calls.push(edge);
+        }
+        for (position, cause) in causes.iter().enumerate() {
+            let at = once(&cause.location).chain(cause.symptoms.iter().map(|it| &it.location));
+            for service in at.filter_map(|at| at.service.clone()) {
+                index.causes.entry(service).or_default().push(position);
+            }
+        }
+        index
+    }
+
+    /// The calls that can explain `cause`: those of its own service that fail or are slow at least
+    /// half as often as the calls to it.
+    fn failing_calls(&self, cause: &DiagnosedCause) -> Option<impl Iterator<Item = &'a EdgeStats>> {
+        let (name, cluster) = (&*cause.location.name, &cause.location.cluster);
+        let count: fn(&EdgeStats) -> u64 = match reason_of(cause) {
+            Reason::FailingService => |it| failed(&it.traffic).max(it.traffic.overdue_requests),
+            Reason::SlowService => |it| it.traffic.requests_over_500ms,
+            _ => return None,
+        };
+        let incoming = self.incoming.get(name).into_iter().flatten().copied();
+        let incoming = incoming.filter(|edge| edge.cluster.as_ref() == Some(cluster));
+        let needed = incoming.map(count).fold(0, u64::saturating_add).div_ceil(2).max(1);
+        let outgoing = self.identities.get(name)?.iter().filter_map(|it| self.outgoing.get(it));
+        let outgoing = outgoing.flatten().copied().take(MAX_COMPARED);
+        Some(outgoing.filter(move |edge| edge.caller_cluster == *cluster && count(edge) >= needed))
+    }
+}
+
+/// Turns the services that pass on the failures or the delay of another into its symptoms.
+fn fold_dependencies(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<DiagnosedCause> {
+    let index = DependencyIndex::new(&causes, edges);
+    let affected: Vec<HashSet<_>> = causes.iter().map(|it| it.affected.iter().collect()).collect();
+    let (mut parents, mut moves): (Vec<_>, _) = ((0..causes.len()).collect(), Vec::new());
+    for (position, cause) in causes.iter().enumerate().rev() {
+        let root = index.failing_calls(cause).into_iter().flatten().find_map(|edge| {
+            let (caller, mut named) = (caller(edge), index.causes.get(&edge.service)?.iter());
+            let found = named.find(|at| {
+                affected[**at].contains(&caller) && reason_of(&causes[**at]) <= Reason::SlowService
+            })?;
+            Some(find_root(&mut parents, *found)).filter(|root| *root != position)
+        });
+        if let Some(root) = root {
+            parents[position] = root;
+            moves.push((position, root));
         }
     }
-    roots
+    let mut causes: Vec<_> = causes.into_iter().map(Some).collect();
+    for (symptom, root) in moves {
+        if let (Some(symptom), Some(root)) = (causes[symptom].take(), &mut causes[root]) {
+            absorb(root, symptom);
+        }
+    }
+    causes.into_iter().flatten().collect()
+}
+
+/// The cause that has absorbed the one `at` this position, or that one itself.
+fn find_root(parents: &mut [usize], mut at: usize) -> usize {
+    while parents[at] != at {
+        parents[at] = parents[parents[at]];
+        at = parents[at];
+    }
+    at
 }
 
 fn explains(
@@ -96,46 +214,15 @@ pub(super) fn is_blocked_link(cause: &DiagnosedCause) -> bool {
     }
 }
 
-/// The cause behind the one at `index`, if that is a service whose own calls fail or are slow at
-/// least half as often as the calls to it.
-fn failing_dependency(
-    index: usize,
-    causes: &[DiagnosedCause],
-    edges: &[EdgeStats],
-) -> Option<usize> {
-    let (name, cluster) = (&causes[index].location.name, &causes[index].location.cluster);
-    let count: fn(&EdgeStats) -> u64 = match reason_of(&causes[index]) {
-        Reason::FailingService => |it| failed(&it.traffic).max(it.traffic.overdue_requests),
-        Reason::SlowService => |it| it.traffic.requests_over_500ms,
-        _ => return None,
-    };
-    let incoming =
-        edges.iter().filter(|it| it.service == *name && it.cluster.as_ref() == Some(cluster));
-    let needed = incoming.map(count).fold(0, u64::saturating_add).div_ceil(2).max(1);
-    let mut outgoing = edges.iter().filter(|edge| {
-        // with one identity for both services, it is unknown which of them calls
-        let served = &edge.caller_services;
-        let is_own = served.contains(name) && !served.contains(&edge.service);
-        is_own && edge.caller_cluster == *cluster && count(edge) >= needed
-    });
-    outgoing.find_map(|edge| {
-        let is_cause = |cause: &DiagnosedCause| {
-            let mut at = once(&cause.location).chain(cause.symptoms.iter().map(|it| &it.location));
-            at.any(|at| at.service.as_ref() == Some(&edge.service))
-                && reason_of(cause) <= Reason::SlowService
-                && cause.affected.contains(&caller(edge))
-        };
-        causes.iter().position(is_cause).filter(|root| *root != index)
-    })
-}
-
 fn absorb(root: &mut DiagnosedCause, mut symptom: DiagnosedCause) {
     if symptom.severity == CRITICAL {
         root.severity = symptom.severity;
     }
-    // in a long chain, the symptom's lists are the long ones
-    mem::swap(&mut root.affected, &mut symptom.affected);
-    mem::swap(&mut root.symptoms, &mut symptom.symptoms);
+    // copying the longer lists each time would be quadratic
+    if symptom.symptoms.len() > root.symptoms.len() {
+        mem::swap(&mut root.affected, &mut symptom.affected);
+        mem::swap(&mut root.symptoms, &mut symptom.symptoms);
+    }
     let DiagnosedCause { reason, location, summary, affected, symptoms, .. } = symptom;
     root.affected.extend(affected);
     root.symptoms.extend(symptoms.into_iter().chain([CauseSymptom { reason, location, summary }]));

@@ -234,3 +234,36 @@ fn udp_is_not_blocked_on_a_link_that_passes_small_packets() {
         ranking::rank(causes.into(), &[]).into_iter().map(|it| it.reason).collect();
     assert_eq!(ranked, ["mtu-too-small"]);
 }
+
+#[test]
+fn a_blocked_link_explains_thousands_of_services_and_counts_what_it_does_not_list() {
+    let failing = (0..3000).map(|n| DiagnosedCause {
+        affected: vec![format!("web-{}.shop in iad", n % 700)],
+        ..cause(Reason::UnreachableService, location("service", format!("s{n}.a"), "phx"), "", "")
+    });
+    let link = cause(Reason::LinkPaused, location("link", "phx", "iad"), "", "");
+    let ranked = ranking::rank(failing.chain([link]).collect(), &[]);
+    assert_eq!((ranked.len(), ranked[0].symptoms.len(), ranked[0].omitted_symptoms), (1, 50, 2950));
+    assert_eq!((ranked[0].affected.len(), ranked[0].omitted_affected), (50, 650));
+}
+
+#[test]
+fn thousands_of_services_that_depend_on_a_failing_one_are_its_symptoms() {
+    let name = |n: usize| format!("s{n}.shop");
+    let at = |n| location("service", name(n), "iad");
+    let mut causes: Vec<_> =
+        (0..3000).map(|n| cause(Reason::FailingService, at(n), "", "")).collect();
+    let calls = (1..3000).map(|n| {
+        causes[n / 2].affected.push(format!("{} in iad", name(n)));
+        EdgeStats {
+            caller: name(n),
+            caller_services: vec![name(n)],
+            service: name(n / 2),
+            cluster: Some("iad".into()),
+            ..edge(&name(n), failing(10, 10, "http-500"))
+        }
+    });
+    let calls: Vec<_> = calls.collect();
+    let ranked = ranking::rank(causes, &calls);
+    assert_eq!((ranked.len(), &ranked[0].location, ranked[0].omitted_symptoms), (1, &at(0), 2949));
+}

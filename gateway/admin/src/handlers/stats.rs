@@ -7,16 +7,19 @@ use crate::traffic::{self, ClusterDirectory, OfferIndex, ServiceTotals};
 use axum::Json;
 use axum::extract::State;
 use causeway_api::sidecars::SidecarInfo;
-use causeway_api::stats::{EdgesResponse, ServiceActivity, StatsQuery, StatsResponse};
+use causeway_api::stats::{EdgeStats, EdgesResponse, ServiceActivity, StatsQuery, StatsResponse};
 use causeway_gateway_state::telemetry::TelemetryState;
 use causeway_gateway_state::{GatewayState, ServiceViews};
 use causeway_model::{Label, ServiceName};
 use causeway_stats::{EdgeKey, MAX_WINDOW};
 use causeway_wire::telemetry::details::GroupedBy;
+use std::cmp::Reverse;
 use std::time::Duration;
 
 /// How long a response waits for a linked cluster.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const PATIENCE: Duration = Duration::from_millis(900);
+/// An edge with a lower share of successes is kept before busier ones.
+const MIN_SUCCESS_RATIO: f64 = 0.995;
 
 /// A checked [`StatsQuery`].
 struct StatsSelection {
@@ -28,6 +31,9 @@ struct StatsSelection {
 
 impl StatsSelection {
     fn parse(state: &GatewayState, query: StatsQuery) -> Result<Self, ApiError> {
+        if let Some(limit) = query.limit {
+            return Err(ApiError::invalid("limit", format!("{limit}: only /v1/edges has a limit")));
+        }
         let window = query.window.unwrap_or(60);
         if !(2..=MAX_WINDOW).contains(&window) {
             let cause = format!("{window} s is out of range: use 2 to {MAX_WINDOW} s");
@@ -83,16 +89,19 @@ pub(super) async fn list(
 ) -> Result<Json<StatsResponse>, ApiError> {
     let selection = StatsSelection::parse(&state, query)?;
     let totals = ServiceTotals::gather(&state, selection.window, PATIENCE).await;
-    let mut offers = OfferIndex::scan(&state.services).await;
-    offers.load(&state.services, selection.service.iter().cloned().collect());
-    let mut services = totals.services(&state, &mut offers, |name| selection.selects(name));
-    services.retain(|service| selection.selects_cluster(service.cluster.as_deref()));
-    Ok(Json(StatsResponse {
-        at: state.telemetry.now(),
-        window_seconds: totals.seconds(),
-        clusters: totals.clusters(),
-        services,
-    }))
+    let work = move |state: &GatewayState| {
+        let mut offers = OfferIndex::scan(&state.services, |name| selection.selects(name));
+        let mut services = totals.services(state, &mut offers, |name| selection.selects(name));
+        services.retain(|service| selection.selects_cluster(service.cluster.as_deref()));
+        StatsResponse {
+            at: state.telemetry.now(),
+            window_seconds: totals.seconds(),
+            clusters: totals.clusters(),
+            services,
+            gaps: totals.gaps(&state.telemetry).into_iter().chain(offers.gap).collect(),
+        }
+    };
+    Ok(Json(traffic::compute(&state, work).await))
 }
 
 pub(super) async fn show(
@@ -101,51 +110,84 @@ pub(super) async fn show(
     QueryParams(query): QueryParams<StatsQuery>,
 ) -> Result<Json<ServiceActivity>, ApiError> {
     let service: ServiceName = parse_field("service", &name)?;
-    let selection = StatsSelection::parse(&state, StatsQuery { service: Some(name), ..query })?;
-    let window = selection.window;
+    let window = StatsSelection::parse(&state, StatsQuery { service: Some(name), ..query })?.window;
     let totals = ServiceTotals::gather(&state, window, PATIENCE).await;
-    let mut offers = OfferIndex::scan(&state.services).await;
-    offers.load(&state.services, vec![service.clone()]);
-    let clusters = totals.services(&state, &mut offers, |name| *name == service);
-    let is_callee = |key: &EdgeKey| offers.served_by(&key.caller).contains(&service);
-    let (history, recent) = traffic::history(&state.telemetry, &service);
-    Ok(Json(ServiceActivity {
+    let work = move |state: &GatewayState| activity(state, &totals, &service, window);
+    Ok(Json(traffic::compute(&state, work).await))
+}
+
+fn activity(
+    state: &GatewayState,
+    totals: &ServiceTotals,
+    service: &ServiceName,
+    window: u32,
+) -> ServiceActivity {
+    let (telemetry, names) = (&state.telemetry, ClusterDirectory::new(&state.replica));
+    let (mut offers, mut own) =
+        (OfferIndex::scan(&state.services, |_| true), OfferIndex::default());
+    offers.load(&state.services, [service]);
+    own.load(&state.services, [service]);
+    let edges = |select: &dyn Fn(&EdgeKey) -> bool| {
+        let mut edges = traffic::edges_where(&names, totals.edges(), &offers, select);
+        traffic::add_caller_services(&mut edges, &offers);
+        edges
+    };
+    let (history, recent) = traffic::history(telemetry, service);
+    let mut gaps = totals.gaps(telemetry);
+    gaps.extend(traffic::group_gap(telemetry, window));
+    ServiceActivity {
         service: service.to_string(),
         window_seconds: totals.seconds(),
-        clusters,
-        callers: traffic::edges_where(&state.replica, &state.telemetry, window, &offers, |key| {
-            key.service == service
-        }),
-        callees: traffic::edges_where(&state.replica, &state.telemetry, window, &offers, is_callee),
-        endpoints: traffic::endpoints(&state, &service, window),
-        routes: traffic::groups(&state.telemetry, &service, GroupedBy::Route, window),
-        paths: traffic::groups(&state.telemetry, &service, GroupedBy::Path, window),
+        clusters: totals.services(state, &mut own, |name| name == service),
+        callers: edges(&|key| key.service == *service),
+        callees: edges(&|key| !own.served_by(&key.caller).is_empty()),
+        endpoints: traffic::endpoints(state, &names, service, window),
+        routes: traffic::groups(telemetry, service, GroupedBy::Route, window),
+        paths: traffic::groups(telemetry, service, GroupedBy::Path, window),
         history,
         recent,
-    }))
+        gaps,
+    }
 }
 
 pub(super) async fn edges(
     State(state): State<GatewayState>,
-    QueryParams(query): QueryParams<StatsQuery>,
+    QueryParams(mut query): QueryParams<StatsQuery>,
 ) -> Result<Json<EdgesResponse>, ApiError> {
+    let limit = query.limit.take().unwrap_or(usize::MAX);
     let selection = StatsSelection::parse(&state, query)?;
-    let offers = OfferIndex::scan(&state.services).await;
+    Ok(Json(traffic::compute(&state, move |state| select_edges(state, &selection, limit)).await))
+}
+
+fn select_edges(state: &GatewayState, selection: &StatsSelection, limit: usize) -> EdgesResponse {
+    let mut offers = OfferIndex::scan(&state.services, |_| true);
+    offers.load(&state.services, &selection.service);
     let select = |key: &EdgeKey| {
-        let mut services = offers.served_by(&key.caller).iter().chain([&key.service]);
-        services.any(|service| selection.selects(service))
+        selection.selects(&key.service)
+            || offers.served_by(&key.caller).iter().any(|service| selection.selects(service))
     };
-    let mut edges =
-        traffic::edges_where(&state.replica, &state.telemetry, selection.window, &offers, select);
+    let sums = state.telemetry.edges(selection.window);
+    let names = ClusterDirectory::new(&state.replica);
+    let mut edges = traffic::edges_where(&names, &sums, &offers, select);
     edges.retain(|edge| {
         selection.selects_cluster(edge.cluster.as_deref())
             || selection.selects_cluster(Some(&edge.caller_cluster))
     });
+    let omitted = edges.len().saturating_sub(limit);
+    if omitted > 0 {
+        edges.sort_by_cached_key(|EdgeStats { traffic, .. }| {
+            let is_failing = traffic.overdue_requests > 0
+                || traffic.success_ratio.is_some_and(|ratio| ratio < MIN_SUCCESS_RATIO);
+            Reverse((is_failing, traffic.requests.saturating_add(traffic.connections)))
+        });
+        edges.truncate(limit);
+    }
     edges.sort_by_cached_key(|e| (e.service.clone(), e.cluster.clone(), e.caller.clone()));
-    let window_seconds = state.telemetry.edges(selection.window).seconds;
-    Ok(Json(EdgesResponse { window_seconds, edges }))
+    traffic::add_caller_services(&mut edges, &offers);
+    let gaps = traffic::series_gap(&state.telemetry, selection.window).into_iter().collect();
+    EdgesResponse { window_seconds: sums.seconds, edges, omitted, gaps }
 }
 
 pub(super) async fn sidecars(State(state): State<GatewayState>) -> Json<Vec<SidecarInfo>> {
-    Json(traffic::sidecars(&state))
+    Json(traffic::compute(&state, |state| traffic::sidecars(state).collect()).await)
 }

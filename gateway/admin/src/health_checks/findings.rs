@@ -17,6 +17,8 @@ pub(crate) struct CheckFindings {
     pub(crate) checks: Vec<CheckResult>,
     /// Each is reported by one of `checks`.
     pub(crate) causes: Vec<DiagnosedCause>,
+    /// What has no cause only because of a limit.
+    pub(crate) gaps: Vec<String>,
 }
 
 impl CheckFindings {
@@ -51,6 +53,7 @@ impl CheckFindings {
     pub(crate) fn append(&mut self, other: Self) {
         self.checks.extend(other.checks);
         self.causes.extend(other.causes);
+        self.gaps.extend(other.gaps);
     }
 }
 
@@ -79,6 +82,8 @@ pub(crate) fn cause(
         since: None,
         affected: Vec::new(),
         symptoms: Vec::new(),
+        omitted_affected: 0,
+        omitted_symptoms: 0,
     }
 }
 

@@ -3,66 +3,61 @@
 use super::findings::{CheckFindings, cluster_wide, local, location};
 use super::{Reason, imports, service_health, unknown_names};
 use crate::name_check::NameChecker;
+use crate::traffic::ClusterDirectory;
 use causeway_api::ApiWarning;
 use causeway_api::diagnosis::CauseLocation;
-use causeway_catalog::Catalog;
 use causeway_gateway_state::{GatewayState, LinkTable};
 use causeway_model::{ClusterId, ServiceName};
+use std::collections::HashSet;
 
 /// Maximum number of imports scanned for conflicts. More would take seconds.
-const MAX_IMPORTS_SCANNED: usize = 20_000;
+const MAX_IMPORTS_SCANNED: usize = 100_000;
 /// Imports scanned per hold of the state's locks.
 const IMPORT_PAGE_SIZE: usize = 128;
 
 pub(crate) async fn check(state: &GatewayState) -> CheckFindings {
-    let mut found = check_imports(state).await;
-    let state = state.clone();
-    found
-        .append(tokio::task::spawn_blocking(move || check_names(&state)).await.unwrap_or_default());
-    found
+    let work = |state: &GatewayState| {
+        let mut found = check_imports(state);
+        found.append(check_names(state));
+        found
+    };
+    crate::traffic::compute(state, work).await
 }
 
 /// Checks imported services for offers excluded by conflicting definitions, and for endpoints that
 /// are all unavailable.
-async fn check_imports(state: &GatewayState) -> CheckFindings {
+fn check_imports(state: &GatewayState) -> CheckFindings {
     let catalog = state.replica.catalog();
-    let named = |id| state.replica.cluster_name(id);
-    let (mut excluded, mut scanned, mut all) = (Vec::new(), 0, 0);
+    let (mut seen, mut shared, mut scanned, mut all) = (HashSet::new(), HashSet::new(), 0, 0);
     let mut down = service_health::DownServices::default();
-    for cluster in catalog.links().map(|link| link.peer.id) {
-        all += state.links.with_peer(cluster, |peer| peer.imports.len()).unwrap_or_default();
+    for peer in catalog.links().map(|link| &link.peer) {
+        all += state.links.with_peer(peer.id, |peer| peer.imports.len()).unwrap_or_default();
         let mut after = None;
-        while scanned < MAX_IMPORTS_SCANNED {
-            let Some(page) = import_page(&state.links, &catalog, cluster, after.as_ref()) else {
-                break;
-            };
-            scanned += page.count;
+        while scanned < MAX_IMPORTS_SCANNED
+            && let Some(page) = import_page(&state.links, peer.id, after.as_ref())
+        {
+            scanned += page.names.len();
+            after = page.names.last().cloned();
             for (name, total) in page.down {
-                down.add(|| service_health::DownImport { name, cluster: named(cluster), total });
+                let cluster = peer.name.to_string();
+                down.add(|| service_health::DownImport { name, cluster, total });
             }
-            for name in page.shared {
-                let lost =
-                    state.services.view(&name, state.services.operator_requester()).conflicts;
-                excluded.extend(lost.into_iter().filter(|lost| lost.cluster == cluster).map(
-                    |lost| {
-                        let (cluster, against) = (named(lost.cluster), named(lost.against));
-                        imports::ExcludedImport {
-                            service: lost.service,
-                            cluster,
-                            against,
-                            why: lost.reason,
-                        }
-                    },
-                ));
-            }
-            after = Some(page.last);
-            tokio::task::yield_now().await;
+            let is_shared =
+                |name: &ServiceName| catalog.service(name).is_some() || !seen.insert(name.clone());
+            shared.extend(page.names.into_iter().filter(is_shared));
         }
     }
+    let excluded = if shared.is_empty() { Vec::new() } else { excluded_imports(state, &shared) };
     let mut found = CheckFindings::default();
     let definitions = imports::definitions(&excluded, scanned, all);
     found.add(Reason::ServiceConflict, &cluster_wide(&state.replica, "cluster"), definitions);
     found.checks.push(service_health::imported(&down));
+    found.gaps.extend(down.gap());
+    if scanned >= MAX_IMPORTS_SCANNED && scanned < all {
+        found.gaps.push(format!(
+            "only {scanned} of {all} imports were checked for conflicts and unhealthy endpoints"
+        ));
+    }
     for one in down.each() {
         let Some(import) = one.first() else { continue };
         let at = location("service", &import.name, &import.cluster);
@@ -71,12 +66,26 @@ async fn check_imports(state: &GatewayState) -> CheckFindings {
     found
 }
 
+/// The excluded offers of `shared`, the services that several clusters have.
+fn excluded_imports(
+    state: &GatewayState,
+    shared: &HashSet<ServiceName>,
+) -> Vec<imports::ExcludedImport> {
+    let (names, mut conflicts) = (ClusterDirectory::new(&state.replica), Vec::new());
+    let select = |name: &ServiceName| shared.contains(name);
+    state.services.scan(usize::MAX, &select, &mut |merged| conflicts.extend(merged.conflicts));
+    let excluded = conflicts.into_iter().map(|lost| imports::ExcludedImport {
+        service: lost.service,
+        cluster: names.name(lost.cluster),
+        against: names.name(lost.against),
+        why: lost.reason,
+    });
+    excluded.collect()
+}
+
 /// One page of a linked cluster's imports, in name order.
 struct ImportPage {
-    count: usize,
-    last: ServiceName,
-    /// Services that another cluster also has.
-    shared: Vec<ServiceName>,
+    names: Vec<ServiceName>,
     /// Services that have endpoints but no healthy one, with their endpoint counts.
     down: Vec<(ServiceName, u32)>,
 }
@@ -84,23 +93,16 @@ struct ImportPage {
 /// Returns the imports of `cluster` that follow `after`, or `None` at the end.
 fn import_page(
     links: &LinkTable,
-    catalog: &Catalog,
     cluster: ClusterId,
     after: Option<&ServiceName>,
 ) -> Option<ImportPage> {
     let linked = links.read();
     let peer = linked.get(&cluster)?;
     let offers: Vec<_> = peer.imports.after(after).take(IMPORT_PAGE_SIZE).collect();
-    let names: Vec<ServiceName> = offers.iter().map(|import| import.name()).collect();
+    let names = offers.iter().map(|import| import.name()).collect();
     let down = offers.iter().filter(|import| import.healthy() == 0 && import.total() > 0);
     let down = down.map(|import| (import.name(), import.total())).collect();
-    let others = |name: &ServiceName| {
-        let mut others = linked.iter().filter(|(id, _)| **id != cluster);
-        others.any(|(_, other)| other.imports.by_name(name).is_some())
-    };
-    let (count, last) = (names.len(), names.last().cloned()?);
-    let shared = names.into_iter().filter(|name| catalog.service(name).is_some() || others(name));
-    Some(ImportPage { count, last, shared: shared.collect(), down })
+    (!offers.is_empty()).then_some(ImportPage { names, down })
 }
 
 /// Checks documents and revocations for unknown names.

@@ -7,8 +7,10 @@ use causeway_model::{Health, ServiceName, SpiffeId, WorkloadId};
 
 /// Maximum number of endpoints listed per service.
 pub(super) const MAX_ENDPOINTS: usize = 3;
+/// Maximum number of services that become causes.
+const MAX_DESCRIBED: usize = 10_000;
 
-/// The first few services that are down, and their total count.
+/// The first services that are down, and their total count.
 pub(super) struct DownServices<T> {
     first: Vec<T>,
     count: usize,
@@ -24,9 +26,15 @@ impl<T> DownServices<T> {
     /// Counts a service. `describe` is only called if it will be listed.
     pub(super) fn add(&mut self, describe: impl FnOnce() -> T) {
         self.count += 1;
-        if self.first.len() < MAX_LISTED {
+        if self.first.len() < MAX_DESCRIBED {
             self.first.push(describe());
         }
+    }
+
+    /// Counts the services that [`Self::each`] leaves out, if any.
+    pub(super) fn gap(&self) -> Option<String> {
+        let more = self.count - self.first.len();
+        (more > 0).then(|| format!("{more} more services have no healthy endpoint"))
     }
 
     /// Splits the listed services into lists of one.
@@ -41,8 +49,8 @@ impl<T> DownServices<T> {
 
     /// Formats each listed service, followed by the number of omitted ones.
     fn describe(&self, describe_one: impl Fn(&T) -> String) -> String {
-        let named: Vec<String> = self.first.iter().map(describe_one).collect();
-        let more = self.count - self.first.len();
+        let named: Vec<String> = self.first.iter().take(MAX_LISTED).map(describe_one).collect();
+        let more = self.count - named.len();
         format!(
             "{}{}",
             named.join("; "),
@@ -116,7 +124,8 @@ pub(super) fn imported(down: &DownServices<DownImport>) -> CheckResult {
     let seen = down.describe(|DownImport { name, cluster, total }| {
         format!("{name} of {cluster}: 0 of {total} endpoints healthy")
     });
-    let mut clusters: Vec<&str> = down.first.iter().map(|import| import.cluster.as_str()).collect();
+    let mut clusters: Vec<&str> =
+        down.first.iter().take(MAX_LISTED).map(|import| import.cluster.as_str()).collect();
     clusters.dedup();
     let clusters = clusters.join(", ");
     let cause = format!(

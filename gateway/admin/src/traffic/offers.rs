@@ -2,13 +2,13 @@
 
 use causeway_gateway_state::ServiceViews;
 use causeway_model::{ClusterId, ServiceName, SpiffeId};
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use causeway_wire::view::ServiceView;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of services in a scan. Those with traffic are listed in any case.
 const MAX_SCANNED: usize = 20_000;
-/// Services looked up per hold of the state's locks.
-const BATCH_SIZE: usize = 128;
+/// More services than this are found faster by a scan than one by one.
+const MAX_LOOKUPS: usize = 128;
 
 /// The endpoints of a service in one cluster.
 #[derive(Clone, Copy, Debug)]
@@ -23,38 +23,47 @@ pub(crate) struct OfferedEndpoints {
 pub(crate) struct OfferIndex {
     pub(super) by_service: BTreeMap<ServiceName, Vec<OfferedEndpoints>>,
     by_identity: BTreeMap<SpiffeId, Vec<ServiceName>>,
+    /// Says that the scan ended at its limit, if it did.
+    pub(crate) gap: Option<String>,
 }
 
 impl OfferIndex {
-    /// The offers of the first [`MAX_SCANNED`] services.
-    pub(crate) async fn scan(services: &ServiceViews) -> Self {
-        let (mut index, mut from) = (Self::default(), Bound::Unbounded);
-        for _ in 0..MAX_SCANNED / BATCH_SIZE {
-            let names = services.names(from.as_ref(), BATCH_SIZE);
-            let Some(last) = names.last() else { break };
-            from = Bound::Excluded(last.clone());
-            index.load(services, names);
-            tokio::task::yield_now().await;
+    /// The offers of the first [`MAX_SCANNED`] selected services.
+    pub(crate) fn scan(services: &ServiceViews, select: impl Fn(&ServiceName) -> bool) -> Self {
+        let mut index = Self::default();
+        if !services.scan(MAX_SCANNED, &select, &mut |merged| index.add(merged.view)) {
+            index.gap = Some(format!(
+                "idle services are only listed among the first {MAX_SCANNED} names: select a \
+                 namespace to see others"
+            ));
         }
         index
     }
 
     /// Adds the offers of `names`.
-    pub(crate) fn load(&mut self, services: &ServiceViews, mut names: Vec<ServiceName>) {
-        names.sort();
-        names.dedup();
-        names.retain(|name| !self.by_service.contains_key(name));
-        let requester = services.operator_requester();
-        let batches = names.chunks(BATCH_SIZE);
-        for view in batches.flat_map(|names| services.map_views(names, requester, |_, _, m| m.view))
-        {
-            for offer in view.offers {
-                let (cluster, healthy, total) = (offer.cluster.id, offer.healthy, offer.total);
-                let endpoints = OfferedEndpoints { cluster, healthy, total };
-                self.by_service.entry(view.name.clone()).or_default().push(endpoints);
-                for identity in offer.identities {
-                    self.by_identity.entry(identity).or_default().push(view.name.clone());
-                }
+    pub(crate) fn load<'a>(
+        &mut self,
+        services: &ServiceViews,
+        names: impl IntoIterator<Item = &'a ServiceName>,
+    ) {
+        let mut names: BTreeSet<_> = names.into_iter().collect();
+        names.retain(|name| !self.by_service.contains_key(*name));
+        if names.len() > MAX_LOOKUPS {
+            services.scan(usize::MAX, &|name| names.contains(name), &mut |it| self.add(it.view));
+            return;
+        }
+        for name in names {
+            self.add(services.view(name, services.operator_requester()).view);
+        }
+    }
+
+    fn add(&mut self, view: ServiceView) {
+        let offers = self.by_service.entry(view.name.clone()).or_default();
+        for offer in view.offers {
+            let (cluster, healthy, total) = (offer.cluster.id, offer.healthy, offer.total);
+            offers.push(OfferedEndpoints { cluster, healthy, total });
+            for identity in offer.identities {
+                self.by_identity.entry(identity).or_default().push(view.name.clone());
             }
         }
     }

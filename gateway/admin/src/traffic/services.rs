@@ -5,24 +5,21 @@ use super::names::ClusterDirectory;
 use super::offers::OfferIndex;
 use super::summary::summarize;
 use causeway_api::stats::{ClusterStats, ServiceStats};
+use causeway_api::text::join_limited;
 use causeway_gateway_state::GatewayState;
-use causeway_gateway_state::telemetry::link_queries::LinkQueryError;
+use causeway_gateway_state::telemetry::link_queries::{LinkQueryError, LinkedStats, StatsAnswer};
 use causeway_gateway_state::telemetry::{EdgeSums, TelemetryState};
 use causeway_model::{ClusterFacts, ClusterId, ServiceName};
 use causeway_stats::MAX_WINDOW;
 use causeway_wire::telemetry::TrafficCounts;
-use causeway_wire::telemetry::links::ExportStats;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a diagnosis waits for a linked cluster.
-const DIAGNOSIS_PATIENCE: Duration = Duration::from_millis(400);
-
 type PartsByService<'a> =
     BTreeMap<(&'a ServiceName, Option<ClusterId>), Vec<(&'a TrafficCounts, u32)>>;
 
-type LinkedAnswers = BTreeMap<ClusterId, Result<Arc<ExportStats>, LinkQueryError>>;
+type LinkedAnswers = BTreeMap<ClusterId, StatsAnswer>;
 
 /// The counts of this cluster and the answers of the linked ones.
 pub(crate) struct ServiceTotals {
@@ -32,12 +29,6 @@ pub(crate) struct ServiceTotals {
     /// The paused cluster that served each of these services in the last hour.
     withdrawn: BTreeMap<ServiceName, ClusterId>,
     linked: LinkedAnswers,
-}
-
-/// The services with traffic in the last `window_seconds`.
-pub(crate) async fn service_stats(state: &GatewayState, window_seconds: u32) -> Vec<ServiceStats> {
-    let totals = ServiceTotals::gather(state, window_seconds, DIAGNOSIS_PATIENCE).await;
-    totals.services(state, &mut OfferIndex::default(), |_| true)
 }
 
 /// A pause removes the imported services, so only past calls show where they ran.
@@ -62,19 +53,41 @@ fn withdrawn_services(
 impl ServiceTotals {
     /// Asks all linked clusters at once, and waits at most `patience`.
     pub(crate) async fn gather(state: &GatewayState, seconds: u32, patience: Duration) -> Self {
-        let catalog = state.replica.catalog();
-        let answers = catalog.links().map(|link| async move {
-            let answer = match causeway_gateway_links::link_state(state, link).0 {
-                "up" => state.telemetry.links.linked_stats(link.peer.id, seconds, patience).await,
-                other => Err(LinkQueryError::LinkNotUp(other)),
-            };
-            (link.peer.id, answer)
-        });
-        let answers: Vec<_> = answers.collect();
-        let linked = futures_util::future::join_all(answers).await.into_iter().collect();
-        let (own, local) = (state.replica.node.cluster().id, state.telemetry.edges(seconds));
-        let withdrawn = withdrawn_services(&state.telemetry, &linked);
+        let (mut up, mut linked) = (Vec::new(), LinkedAnswers::new());
+        for link in state.replica.catalog().links() {
+            match causeway_gateway_links::link_state(state, link).0 {
+                "up" => up.push(link.peer.id),
+                other => drop(linked.insert(link.peer.id, Err(LinkQueryError::LinkNotUp(other)))),
+            }
+        }
+        let (answers, (local, withdrawn, mut linked)) = tokio::join!(
+            state.telemetry.links.linked_stats(up, seconds, patience),
+            super::compute(state, move |state| {
+                let withdrawn = withdrawn_services(&state.telemetry, &linked);
+                (state.telemetry.edges(seconds), withdrawn, linked)
+            })
+        );
+        linked.extend(answers);
+        let own = state.replica.node.cluster().id;
         Self { own, clusters: ClusterDirectory::new(&state.replica), local, withdrawn, linked }
+    }
+
+    /// The calls from, to and within this cluster.
+    pub(crate) fn edges(&self) -> &EdgeSums {
+        &self.local
+    }
+
+    /// What is missing from the totals because of limits.
+    pub(crate) fn gaps(&self, telemetry: &TelemetryState) -> Vec<String> {
+        let partial = self.answers().filter(|(_, stats)| stats.is_partial);
+        let names = join_limited(partial.map(|(id, _)| self.clusters.name(id)), 5, ", ");
+        let linked = (!names.is_empty()).then(|| {
+            format!(
+                "the least busy services of {names} only count calls from this cluster, because \
+                 there are too many for one answer: run `causeway stat` there"
+            )
+        });
+        super::series_gap(telemetry, self.seconds()).into_iter().chain(linked).collect()
     }
 
     /// The time that this cluster's counts cover.
@@ -112,7 +125,7 @@ impl ServiceTotals {
     ) -> Vec<ServiceStats> {
         let local = self.local.edges.iter().map(|(key, ..)| &key.service);
         let names = local.chain(self.answers().flat_map(|(_, s)| s.services.iter().map(|s| &s.0)));
-        offers.load(&state.services, names.filter(|name| select(name)).cloned().collect());
+        offers.load(&state.services, names.filter(|name| select(name)));
         let parts = self.parts(offers).into_iter().filter(|((name, _), _)| select(name));
         let to_api = parts.map(|((name, cluster), parts)| {
             let offer = offers.of(name).iter().find(|offer| Some(offer.cluster) == cluster);
@@ -134,7 +147,7 @@ impl ServiceTotals {
         matches!(self.linked.get(&cluster), Some(Err(LinkQueryError::LinkNotUp("down" | "paused"))))
     }
 
-    fn answers(&self) -> impl Iterator<Item = (ClusterId, &ExportStats)> {
+    fn answers(&self) -> impl Iterator<Item = (ClusterId, &LinkedStats)> {
         self.linked.iter().filter_map(|(id, answer)| Some((*id, &**answer.as_ref().ok()?)))
     }
 

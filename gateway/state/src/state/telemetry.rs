@@ -7,6 +7,7 @@
 mod exported;
 pub mod link_queries;
 mod own_load;
+mod query_threads;
 mod relay;
 mod taps;
 
@@ -14,6 +15,7 @@ pub use super::sidecar_statuses::{LostSidecar, ReportedStatus, SidecarStatuses};
 pub use exported::{export_stats, trace_call, trace_linked_call};
 pub use own_load::OwnLoad;
 pub(crate) use own_load::run as measure_load;
+pub use query_threads::QueryThreads;
 pub(crate) use relay::run as run_relay;
 pub use taps::TooManyTaps;
 
@@ -34,6 +36,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Number of windows whose sums are cached.
 const CACHED_WINDOWS: usize = 4;
+/// Edges added up per hold of the lock for which reports wait.
+const EDGES_PER_LOCK: usize = 512;
 
 type WindowAndInterval = (u32, u64);
 
@@ -65,6 +69,10 @@ pub struct TelemetryState {
     load: Mutex<OwnLoad>,
     /// Questions to linked clusters.
     pub links: LinkQueries,
+    /// For the queries of this cluster.
+    pub threads: QueryThreads,
+    /// For those of linked clusters, which must not delay them.
+    pub link_threads: QueryThreads,
 }
 
 impl TelemetryState {
@@ -85,6 +93,8 @@ impl TelemetryState {
             relay: relay::RelayQueue::default(),
             details_relay: relay::RelayQueue::default(),
             load: Mutex::default(),
+            threads: QueryThreads::new(2),
+            link_threads: QueryThreads::new(1),
             dry_runs: Mutex::new(DryRunStats::new(Instant::now())),
             replica,
             changes,
@@ -124,9 +134,14 @@ impl TelemetryState {
         if let Some((_, sums)) = cached.iter().find(|(known, _)| *known == key) {
             return Arc::clone(sums);
         }
-        let store = self.store();
-        let span = store.span(seconds, now);
-        let sums = Arc::new(EdgeSums { seconds: span.seconds(), edges: store.edges(&span) });
+        let mut store = self.store();
+        let (span, mut edges, mut after) = (store.span(seconds, now), Vec::new(), None);
+        while let Some(last) = store.sum_edges(&span, after.as_ref(), EDGES_PER_LOCK, &mut edges) {
+            after = Some(last);
+            MutexGuard::bump(&mut store);
+        }
+        drop(store);
+        let sums = Arc::new(EdgeSums { seconds: span.seconds(), edges });
         cached.retain(|((_, interval), _)| *interval == key.1);
         cached.truncate(CACHED_WINDOWS - 1);
         cached.push((key, Arc::clone(&sums)));
@@ -211,13 +226,17 @@ impl TelemetryState {
         self.store().expire(self.now());
         self.events().expire(self.now_micros());
         self.statuses().expire(Instant::now());
-        self.sums.lock().clear();
+        if let Some(mut sums) = self.sums.try_lock() {
+            sums.clear();
+        }
         self.links.expire();
     }
 
     fn add(&self, AttributedReport { workload, identity, report }: AttributedReport) {
         let reporter = Reporter { workload, identity: &identity };
+        let size = self.replica.catalog().services().len().max(self.statuses().latest.len());
         let mut store = self.store();
+        store.set_cluster_size(size);
         report.rows.iter().for_each(|row| store.add(self.now(), reporter, row));
         drop(store);
         let mut skipped = report.events_skipped;

@@ -95,17 +95,19 @@ fn failures_keep_their_latest_example_as_plain_text() {
 #[test]
 fn one_identity_cannot_take_the_room_of_others() {
     let mut store = TrafficStore::new(cluster(1), START);
-    for n in 0..MAX_SERIES_PER_IDENTITY + 5 {
+    for n in 0..2_048 + 5 {
         add(&mut store, START, "noisy", &client_row(&format!("s{n}.shop"), 1));
     }
     add(&mut store, START, "web", &client_row("pay.shop", 1));
-    assert_eq!((store.series(), store.dropped_rows()), (MAX_SERIES_PER_IDENTITY + 1, 5));
+    assert_eq!((store.series(), store.dropped_rows()), (2_048 + 1, 5));
+    let lacks = |now| store.lacks_series(&store.span(60, now));
+    assert_eq!([lacks(START + 60), lacks(START + 62)], [true, false]);
 }
 
 #[test]
 fn over_the_memory_limit_the_oldest_minutes_go_first() {
     let mut store = TrafficStore::new(cluster(1), START);
-    store.max_bytes = MAX_BYTES / 100;
+    store.limits.bytes /= 100;
     let mut rows: Vec<_> = (0..20).map(|n| client_row(&format!("s{n}.shop"), 1)).collect();
     for counts in rows.iter_mut().map(|row| &mut row.counts) {
         (0..8).for_each(|n| counts.add_failure(&format!("{n:040}"), u64::MAX, ""));
@@ -116,7 +118,7 @@ fn over_the_memory_limit_the_oldest_minutes_go_first() {
     for now in (START..=end).step_by(60) {
         rows.iter().for_each(|row| add(&mut store, now, "web", row));
         rows.iter().take(10).for_each(|row| add(&mut store, now, "api", row));
-        assert!(store.bytes() <= store.max_bytes);
+        assert!(store.bytes() <= store.limits.bytes);
     }
     let minutes = store.span(3600, end).seconds() / 60;
     assert!((30..50).contains(&minutes), "{minutes}");
@@ -153,7 +155,7 @@ fn paths_beyond_the_limit_count_as_other() {
 #[test]
 fn many_paths_do_not_shorten_the_history_of_services() {
     let (mut store, row) = (TrafficStore::new(cluster(1), START), client_row("pay.shop", 1));
-    store.max_bytes = 50_000;
+    store.limits.bytes = 25_000;
     for now in (START..=START + 1800).step_by(60) {
         add(&mut store, now, "web", &row);
         for number in 0..MAX_GROUPS_PER_SERVICE {
@@ -165,4 +167,24 @@ fn many_paths_do_not_shorten_the_history_of_services() {
     }
     assert_eq!(store.span(3600, START + 1800).seconds(), 1800);
     assert!(store.group_span(3600, START + 1800).seconds() < 900);
+}
+
+#[test]
+fn ten_thousand_services_with_three_callers_each_have_room_and_their_own_history() {
+    let mut store = TrafficStore::new(cluster(1), START);
+    store.set_cluster_size(10_000);
+    let rows: Vec<_> = (0..10_000).map(|n| client_row(&format!("s{n}.shop"), n + 1)).collect();
+    add(&mut store, START, "mid", &client_row("first.a", 1));
+    for caller in ["api", "mid", "web"] {
+        rows.iter().for_each(|row| add(&mut store, START, caller, row));
+    }
+    let (span, mut sums, mut after) = (store.span(60, START + 2), Vec::new(), None);
+    while let Some(last) = store.sum_edges(&span, after.as_ref(), 700, &mut sums) {
+        after = Some(last);
+    }
+    assert_eq!((sums.len(), store.dropped_rows()), (30_001, 0));
+    for row in &rows {
+        let history = store.history(&row.key.service, &span);
+        assert_eq!(history[&START].requests, 3 * row.counts.requests);
+    }
 }

@@ -32,7 +32,13 @@ impl LatencyHistogram {
         other.buckets.iter().for_each(|&(index, count)| self.add_to_bucket(index, count));
     }
 
-    fn add_to_bucket(&mut self, index: u8, count: u32) {
+    /// The index and the count of each used bucket.
+    pub fn indexed(&self) -> &[(u8, u32)] {
+        &self.buckets
+    }
+
+    /// Adds `count` to a bucket of [`Self::indexed`].
+    pub fn add_to_bucket(&mut self, index: u8, count: u32) {
         let index = index.min(u8::try_from(BUCKETS - 1).unwrap_or(u8::MAX));
         match self.buckets.binary_search_by_key(&index, |&(index, _)| index) {
             Ok(at) => self.buckets[at].1 = self.buckets[at].1.saturating_add(count),

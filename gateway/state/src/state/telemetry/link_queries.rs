@@ -1,11 +1,13 @@
 //! Asks the gateways of linked clusters about the services that they export.
 
 use causeway_forwarder::Forwarder;
-use causeway_model::{ClusterId, NodeId};
+use causeway_model::{ClusterId, NodeId, ServiceName};
 use causeway_runtime::Tasks;
 use causeway_transport::{Connection, FrameReader, FrameWriter};
-use causeway_wire::telemetry::bounded_text;
-use causeway_wire::telemetry::links::{AskStats, ExportStats, LINK_QUERIES, LinkQuery};
+use causeway_wire::telemetry::links::{
+    AskStats, ExportStats, LINK_QUERIES, LinkQuery, MAX_EXPORT_STATS, MAX_STATS_PAGES,
+};
+use causeway_wire::telemetry::{TrafficCounts, bounded_text};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const REFRESH_AGE: Duration = Duration::from_secs(2);
 /// Until this age, the previous statistics are used in the meantime.
 const MAX_AGE: Duration = Duration::from_secs(6);
-/// Maximum number of cached answers.
-const MAX_CACHED: usize = 1024;
+/// Maximum number of cached answers: four windows for each possible link.
+const MAX_CACHED: usize = 4096;
 
 /// Why a linked cluster gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +56,30 @@ pub struct LinkConnection {
     pub connection: Connection,
 }
 
-type StatsAnswer = Result<Arc<ExportStats>, LinkQueryError>;
+/// The traffic of the services that a linked cluster exports, without this cluster's calls.
+#[derive(Debug)]
+pub struct LinkedStats {
+    /// The time covered.
+    pub seconds: u32,
+    /// The services with traffic.
+    pub services: Vec<(ServiceName, TrafficCounts)>,
+    /// Whether it has more of them than fit into an answer.
+    pub is_partial: bool,
+}
+
+impl LinkedStats {
+    pub(super) fn join(pages: Vec<ExportStats>) -> Self {
+        let (seconds, last) = pages.last().map_or((0, 0), |it| (it.seconds, it.services.len()));
+        let is_partial = last == MAX_EXPORT_STATS || (last > 0 && pages.len() > 1);
+        let services = pages.into_iter().flat_map(|page| page.services).collect();
+        Self { seconds, services, is_partial }
+    }
+}
+
+/// The statistics of a linked cluster, or why there are none.
+pub type StatsAnswer = Result<Arc<LinkedStats>, LinkQueryError>;
+
+type StatsReceiver = watch::Receiver<Option<(Instant, StatsAnswer)>>;
 
 #[derive(Default)]
 struct CachedStats {
@@ -81,7 +106,14 @@ impl LinkQueries {
 
     /// A connection to a gateway of `cluster` that answers questions, preferably a responsive one.
     pub fn link_connection(&self, cluster: ClusterId) -> Result<LinkConnection, LinkQueryError> {
-        let reachable = self.forwarder.reachability();
+        self.best_connection(cluster, &self.forwarder.reachability())
+    }
+
+    fn best_connection(
+        &self,
+        cluster: ClusterId,
+        reachable: &BTreeMap<(ClusterId, NodeId), bool>,
+    ) -> Result<LinkConnection, LinkQueryError> {
         let connections = self.connections.lock();
         let open = connections
             .iter()
@@ -95,46 +127,47 @@ impl LinkQueries {
         }
     }
 
-    /// What `cluster` says about the last `seconds` of its exported services. Waits at most
-    /// `patience` for a first answer; a later one is kept for the next call.
+    /// What `clusters` say about the last `seconds` of their exported services. Waits until a
+    /// question is `patience` old; a later answer is kept for the next call.
     pub async fn linked_stats(
         &self,
-        cluster: ClusterId,
+        clusters: Vec<ClusterId>,
         seconds: u32,
         patience: Duration,
-    ) -> StatsAnswer {
-        let mut answers = self.request_stats(self.link_connection(cluster)?, seconds);
-        let is_fresh = |answer: &Option<(Instant, StatsAnswer)>| {
-            answer.as_ref().is_some_and(|(at, _)| at.elapsed() < MAX_AGE)
-        };
-        let waited = tokio::time::timeout(patience, answers.wait_for(is_fresh)).await;
-        let answer = waited.ok().and_then(|answer| answer.ok()?.clone());
-        answer.map_or(Err(LinkQueryError::Timeout), |(_, answer)| answer)
+    ) -> BTreeMap<ClusterId, StatsAnswer> {
+        let (reachable, mut requests) = (self.forwarder.reachability(), Vec::new());
+        for cluster in clusters {
+            let link = self.best_connection(cluster, &reachable);
+            requests.push((cluster, link.map(|link| self.request_stats(link, seconds))));
+        }
+        let mut answers = BTreeMap::new();
+        for (cluster, request) in requests {
+            let answer = match request {
+                Ok((asked, receiver)) => fresh_answer(receiver, asked + patience).await,
+                Err(error) => Err(error),
+            };
+            answers.insert(cluster, answer);
+        }
+        answers
     }
 
-    fn request_stats(
-        &self,
-        link: LinkConnection,
-        seconds: u32,
-    ) -> watch::Receiver<Option<(Instant, StatsAnswer)>> {
-        let mut all = self.stats.lock();
-        if all.len() >= MAX_CACHED {
+    /// Asks unless that was done recently, and returns when it was.
+    fn request_stats(&self, link: LinkConnection, seconds: u32) -> (Instant, StatsReceiver) {
+        let (mut all, key, now) = (self.stats.lock(), (link.cluster, seconds), Instant::now());
+        if all.len() >= MAX_CACHED && !all.contains_key(&key) {
             all.pop_first();
         }
-        let cached = all.entry((link.cluster, seconds)).or_default();
+        let cached = all.entry(key).or_default();
         if cached.asked.is_none_or(|at| at.elapsed() >= REFRESH_AGE) {
-            cached.asked = Some(Instant::now());
+            cached.asked = Some(now);
             let answers = cached.answer.clone();
             self.tasks.spawn("link statistics", async move {
-                let answer = match link.ask(AskStats { seconds }.into()).await {
-                    Ok(LinkQuery::Stats(stats)) => Ok(Arc::new(stats)),
-                    Ok(_) => Err(LinkQueryError::Unsupported),
-                    Err(error) => Err(error),
-                };
+                let answer = tokio::time::timeout(TIMEOUT, link.ask_stats(seconds)).await;
+                let answer = answer.unwrap_or(Err(LinkQueryError::Timeout));
                 answers.send_replace(Some((Instant::now(), answer)));
             });
         }
-        cached.answer.subscribe()
+        (cached.asked.unwrap_or(now), cached.answer.subscribe())
     }
 
     /// Uses `link` for questions until it is closed.
@@ -149,6 +182,16 @@ impl LinkQueries {
     }
 }
 
+async fn fresh_answer(mut answers: StatsReceiver, deadline: Instant) -> StatsAnswer {
+    let is_fresh = |answer: &Option<(Instant, StatsAnswer)>| {
+        answer.as_ref().is_some_and(|(at, _)| at.elapsed() < MAX_AGE)
+    };
+    drop(tokio::time::timeout_at(deadline.into(), answers.wait_for(is_fresh)).await);
+    // Read again: a task that has used up its budget times out even if the answer is there.
+    let answer = Some(answers.borrow().clone()).filter(is_fresh).flatten();
+    answer.map_or(Err(LinkQueryError::Timeout), |(_, answer)| answer)
+}
+
 impl LinkConnection {
     /// Sends `question` on a new stream.
     pub async fn open(&self, question: &LinkQuery) -> Option<(FrameWriter, FrameReader)> {
@@ -156,6 +199,24 @@ impl LinkConnection {
         let mut writer = FrameWriter::new(send);
         writer.send(question).await.ok()?;
         Some((writer, FrameReader::new(receive)))
+    }
+
+    async fn ask_stats(&self, seconds: u32) -> StatsAnswer {
+        let question = AskStats { seconds }.into();
+        let (_writer, mut reader) = self.open(&question).await.ok_or(LinkQueryError::Timeout)?;
+        let mut pages = Vec::new();
+        while pages.len() <= MAX_STATS_PAGES {
+            match reader.next().await {
+                Ok(Some(LinkQuery::Stats(page))) => pages.push(page),
+                Ok(None) if !pages.is_empty() => break,
+                Ok(Some(LinkQuery::Refused(refusal))) => {
+                    return Err(LinkQueryError::Refused(bounded_text(&refusal.message)));
+                }
+                Ok(Some(_)) => return Err(LinkQueryError::Unsupported),
+                Ok(None) | Err(_) => return Err(LinkQueryError::Timeout),
+            }
+        }
+        Ok(Arc::new(LinkedStats::join(pages)))
     }
 
     /// Sends `question` and reads the answer.

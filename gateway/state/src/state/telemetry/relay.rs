@@ -71,9 +71,12 @@ impl RelayQueue {
         loop {
             self.added.notified().await;
             tokio::time::sleep(BATCH_DELAY).await;
+            // All at once, because each waits for a dead sibling until it times out.
+            let mut sent = Vec::new();
             while let Some(batch) = self.next_batch() {
-                replica.tell_gateways(peers, message(batch)).await;
+                sent.push(replica.tell_gateways(peers, message(batch)));
             }
+            futures_util::future::join_all(sent).await;
         }
     }
 }
