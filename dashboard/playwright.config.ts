@@ -3,6 +3,7 @@ import { defineConfig } from "@playwright/test";
 
 export default defineConfig({
   testDir: "tests",
+  testIgnore: process.env.LARGE_CLUSTER_SERVICES ? [] : ["large.spec.ts"],
   // The demo has fixed addresses, and its tests build on each other.
   workers: 1,
   forbidOnly: true,

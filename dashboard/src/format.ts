@@ -69,6 +69,7 @@ export function dateTime(unix: number): string {
   return `${date.getFullYear()}-${pad(date.getMonth() + 1)}-${pad(date.getDate())} ${clock(unix)}`;
 }
 
-export function list(items: string[]): string {
-  return items.join(", ") || NONE;
+export function list(items: string[], limit = Infinity): string {
+  const more = items.length > limit ? ` and ${count(items.length - limit)} more` : "";
+  return items.slice(0, limit).join(", ") + more || NONE;
 }

@@ -72,12 +72,23 @@ export function concerns(cause: DiagnosedCause, test: (part: CauseSymptom) => bo
   return test(cause) || (cause.symptoms ?? []).some(test);
 }
 
-export function serviceHealth(stats: ServiceStats, causes: DiagnosedCause[]): Health {
+/** The most important cause that concerns each service, by its name and cluster. */
+type CauseIndex = Map<string | null, Map<string | null, DiagnosedCause>>;
+
+export function indexCauses(causes: DiagnosedCause[]): CauseIndex {
+  const index: CauseIndex = new Map();
+  for (const cause of causes.toReversed())
+    for (const part of [cause, ...(cause.symptoms ?? [])]) {
+      const clusters = index.get(causeService(part)) ?? new Map<string | null, DiagnosedCause>();
+      index.set(causeService(part), clusters.set(part.location.cluster, cause));
+    }
+  return index;
+}
+
+export function serviceHealth(stats: ServiceStats, causes?: CauseIndex): Health {
   const { traffic, endpoints, healthy_endpoints: healthy } = stats;
   const health = trafficHealth(totals([stats]));
-  const isHere = (part: CauseSymptom) =>
-    causeService(part) === stats.service && part.location.cluster === stats.cluster;
-  const cause = causes.find((cause) => concerns(cause, isHere));
+  const cause = causes?.get(stats.service)?.get(stats.cluster);
   if (stats.unreachable) return { level: "critical", text: "unreachable" };
   if (endpoints > 0 && healthy === 0) return { level: "critical", text: "no healthy endpoint" };
   if (health.level === "critical") return health;

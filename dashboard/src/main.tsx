@@ -9,6 +9,7 @@ import { SignIn } from "./components/SignIn";
 import { useObservable } from "./observable";
 import { AuditPage } from "./pages/AuditPage";
 import { CertificatesPage } from "./pages/CertificatesPage";
+import { FleetPage } from "./pages/FleetPage";
 import { GatewaysPage } from "./pages/GatewaysPage";
 import { LinksPage } from "./pages/LinksPage";
 import { MapPage } from "./pages/MapPage";
@@ -23,6 +24,7 @@ import "./styles/map.css";
 const PAGES = [
   { path: "", title: "Overview", Content: OverviewPage },
   { path: "map", title: "Map", Content: MapPage },
+  { path: "fleet", title: "Fleet", Content: FleetPage },
   { path: "links", title: "Links", Content: LinksPage },
   { path: "gateways", title: "Gateways", Content: GatewaysPage },
   { path: "certificates", title: "Certificates", Content: CertificatesPage },

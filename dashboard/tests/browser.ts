@@ -80,3 +80,20 @@ export function panel(page: Page, name: string) {
 export function rows(page: Page, table: string) {
   return page.getByRole("table", { name: table, exact: true }).locator("tbody tr");
 }
+
+/** Checks both themes and a small window. */
+export async function inspect(page: Page, name: string): Promise<void> {
+  // Stops the updates, so that all checks see the same page.
+  await setHidden(page, true);
+  for (const colorScheme of ["light", "dark"] as const) {
+    await page.emulateMedia({ colorScheme });
+    await capture(page, `${name}-${colorScheme}`);
+    await expectAccessible(page);
+  }
+  const size = page.viewportSize();
+  await page.setViewportSize({ width: 360, height: 700 });
+  await expectNoSidewaysScrolling(page);
+  await capture(page, `${name}-narrow`);
+  if (size) await page.setViewportSize(size);
+  await setHidden(page, false);
+}

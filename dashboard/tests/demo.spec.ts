@@ -3,16 +3,7 @@
 import { readFileSync } from "node:fs";
 import { get } from "node:http";
 import { expect, type Locator, type Page } from "@playwright/test";
-import {
-  allow,
-  capture,
-  expectAccessible,
-  expectNoSidewaysScrolling,
-  expectWithin,
-  panel,
-  rows,
-  setHidden,
-} from "./browser";
+import { allow, capture, expectWithin, inspect, panel, rows } from "./browser";
 import { type Demo, test } from "./demo";
 
 test.describe.configure({ mode: "serial" });
@@ -85,6 +76,15 @@ const PAGES: Record<string, [string, (page: Page) => Promise<void>]> = {
       );
     },
   ],
+  fleet: [
+    "fleet",
+    async (page) => {
+      await expect(panel(page, "Federation")).toContainText(/demo.*2 of 2 others/);
+      await expectRow(rows(page, "Clusters"), "iad", "this cluster", "admitter");
+      await expectRow(rows(page, "Clusters"), "phx", "up", "env=prod", /\d ms/, RATE);
+      await expectRow(rows(page, "Services"), "inventory.shop", "fra", RATE);
+    },
+  ],
   links: [
     "links",
     async (page) => {
@@ -118,24 +118,9 @@ const PAGES: Record<string, [string, (page: Page) => Promise<void>]> = {
   audit: ["audit", (page) => expectRow(rows(page, "Changes"), "orders-retries.shop", "applied")],
 };
 
-async function inspect(page: Page, name: string): Promise<void> {
-  // Stops the updates, so that all checks see the same page.
-  await setHidden(page, true);
-  for (const colorScheme of ["light", "dark"] as const) {
-    await page.emulateMedia({ colorScheme });
-    await capture(page, `${name}-${colorScheme}`);
-    await expectAccessible(page);
-  }
-  const size = page.viewportSize();
-  await page.setViewportSize({ width: 360, height: 700 });
-  await expectNoSidewaysScrolling(page);
-  await capture(page, `${name}-narrow`);
-  if (size) await page.setViewportSize(size);
-  await setHidden(page, false);
-}
-
 test.beforeAll(({ demo }) => {
   demo.run(["apply", "-f", "-"], `${ROUTE}---${policy("enforce", ALLOW_WEB)}`);
+  demo.run(["federation", "label", "phx", "env=prod"]);
   demo.run(["revoke", "shop/retired"]);
 });
 
@@ -149,6 +134,21 @@ for (const [name, [path, expectData]] of Object.entries(PAGES)) {
     await inspect(page, name);
   });
 }
+
+test("an evacuation shows its expiry, what stays, and a command that undoes it", async ({
+  page,
+  demo,
+}) => {
+  await open(page, demo, "");
+  demo.run(["evacuate", "--cluster", "phx", "--ramp", "2s", "--for", "1h"]);
+  const card = page.getByRole("article", { name: "Evacuation of cluster phx" });
+  await expect(card).toContainText(/100% moved.*only those in iad.*in (59|60) min/);
+  await expectRow(rows(page, "Services that stay in cluster phx"), "payments.shop", RATE);
+  await open(page, demo, "fleet");
+  await expectRow(rows(page, "Clusters"), "phx", "100% evacuated");
+  demo.run((await card.getByText("--undo").innerText()).split(" ").slice(1));
+  await expect(card).toContainText(/^undone.*Ended/);
+});
 
 test("markup in a request path stays text", async ({ page, demo }) => {
   const path = `/&lt;img/src="x"/onerror="alert(1)"&gt;&lt;b&gt;bold`;

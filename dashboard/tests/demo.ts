@@ -18,7 +18,7 @@ export interface Demo extends DemoInfo {
   run: (args: string[], input?: string) => string;
 }
 
-async function firstLine(child: ChildProcess): Promise<string> {
+export async function firstLine(child: ChildProcess): Promise<string> {
   if (child.stdout)
     for await (const line of createInterface(child.stdout)) {
       child.stdout.resume();
@@ -27,7 +27,7 @@ async function firstLine(child: ChildProcess): Promise<string> {
   throw new Error(`${child.spawnargs.join(" ")} ended without output`);
 }
 
-async function stop(child: ChildProcess): Promise<void> {
+export async function stop(child: ChildProcess): Promise<void> {
   if (child.kill("SIGINT")) await once(child, "exit");
 }
 

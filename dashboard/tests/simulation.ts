@@ -87,7 +87,9 @@ export const links = CLUSTERS.slice(1).map((cluster, n) => ({
   via: [],
   paths: [],
   path_choice: "",
-  gateways: [{ transport: "udp", rtt_us: 12_000 + n * 21_000, loss_in: 0, loss_out: 0 }],
+  gateways: [
+    { transport: "udp", ports: [8, 8], rtt_us: 12_000 + n * 21_000, loss_in: 0, loss_out: 0 },
+  ],
 }));
 
 function responses(round: number): Record<string, string | undefined> {

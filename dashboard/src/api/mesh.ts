@@ -1,5 +1,7 @@
 // The admin API's types for the state of the mesh. gateway/api/src documents their fields.
 
+import type { EvacuationInfo } from "./fleet";
+
 export interface StatusResponse {
   cluster: string;
   node: string;
@@ -20,6 +22,8 @@ export interface StatusResponse {
   services: number;
   imports: number;
   links: { cluster: string; state: string }[];
+  federation?: { name: string; state: string; members: number; connected: number };
+  evacuations?: EvacuationInfo[];
   packets: { received: number; forwarded: number; dropped: Record<string, number> };
   svid_expires_at: number;
 }
@@ -49,6 +53,7 @@ export interface LinkInfo {
   state: string;
   stale_for: number | null;
   established_at: number;
+  federated?: boolean;
   imports: number;
   exports: number;
   refused: string[];

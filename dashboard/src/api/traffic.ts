@@ -33,6 +33,7 @@ export interface StatsResponse {
   window_seconds: number;
   clusters: ClusterStats[];
   services: ServiceStats[];
+  gaps?: string[];
 }
 
 export interface ClusterStats {
@@ -54,6 +55,7 @@ export interface ServiceStats {
 
 export interface EdgesResponse {
   edges: EdgeStats[];
+  omitted?: number;
 }
 
 export interface EdgeStats {
@@ -76,6 +78,7 @@ export interface ServiceActivity {
   paths?: RequestGroupStats[];
   history: TrafficPoint[];
   recent: TrafficPoint[];
+  gaps?: string[];
 }
 
 export interface RequestGroupStats {
@@ -129,6 +132,8 @@ export interface Diagnosis {
   at: number;
   checks: number;
   causes: DiagnosedCause[];
+  omitted?: number;
+  gaps?: string[];
 }
 
 export interface DiagnosedCause {
@@ -142,6 +147,8 @@ export interface DiagnosedCause {
   since: number | null;
   affected: string[];
   symptoms?: CauseSymptom[];
+  omitted_affected?: number;
+  omitted_symptoms?: number;
 }
 
 export type CauseSymptom = Pick<DiagnosedCause, "reason" | "location" | "summary">;

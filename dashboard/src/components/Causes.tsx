@@ -1,9 +1,9 @@
 // The diagnosed causes: what, since when, where, why and what to do.
 
-import { useRef, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 import { FAST, useApi } from "../api/polling";
 import type { CauseSymptom, DiagnosedCause, Diagnosis } from "../api/traffic";
-import { clock, dateTime, duration } from "../format";
+import { clock, count, dateTime, duration } from "../format";
 import { causeLevel, causeService, concerns } from "../health";
 import { serviceHref } from "../router";
 import { Facts, Message, Status } from "./layout";
@@ -24,11 +24,31 @@ export function useDiagnosis() {
   return useApi<Diagnosis>("/v1/diagnose", FAST);
 }
 
+/** The causes, as the same value until one that marks a service changes. */
+export function useCauses(): DiagnosedCause[] {
+  const causes = useDiagnosis().data?.causes ?? [];
+  const key = JSON.stringify(
+    causes.map(({ reason, severity, location, symptoms }) => [
+      reason,
+      severity,
+      location,
+      symptoms?.map((symptom) => symptom.location),
+    ]),
+  );
+  // eslint-disable-next-line react-hooks/exhaustive-deps -- `key` stands for `causes`
+  return useMemo(() => causes, [key]);
+}
+
+export function problemCount({ causes, omitted = 0 }: Diagnosis): number {
+  return causes.length + omitted;
+}
+
 function Cause({ cause, now, rank }: { cause: DiagnosedCause; now: number; rank: number }) {
   // It does not close by itself, because someone may be reading it.
   const expanded = useRef(false);
   expanded.current ||= rank < EXPANDED_CAUSES;
   const { location, since, affected, party, symptoms = [] } = cause;
+  const moreSymptoms = symptoms.length + (cause.omitted_symptoms ?? 0) - LISTED_SYMPTOMS;
   const service = causeService(cause);
   const href = service ? serviceHref(service) : (PAGES[location.kind] ?? "#/map");
   const level = causeLevel(cause);
@@ -71,9 +91,7 @@ function Cause({ cause, now, rank }: { cause: DiagnosedCause; now: number; rank:
                       <Message text={summary} />
                     </li>
                   ))}
-                  {symptoms.length > LISTED_SYMPTOMS && (
-                    <li>and {symptoms.length - LISTED_SYMPTOMS} more</li>
-                  )}
+                  {moreSymptoms > 0 && <li>and {count(moreSymptoms)} more</li>}
                 </ul>
               ),
             }),
@@ -83,6 +101,7 @@ function Cause({ cause, now, rank }: { cause: DiagnosedCause; now: number; rank:
                   {affected.map((caller) => (
                     <li key={caller}>{caller}</li>
                   ))}
+                  {!!cause.omitted_affected && <li>and {count(cause.omitted_affected)} more</li>}
                 </ul>
               ),
             }),
@@ -111,7 +130,9 @@ export function Causes({ filter }: { filter?: (part: CauseSymptom) => boolean })
         />
       ))}
       {causes.length > limit && (
-        <button onClick={() => setLimit(Infinity)}>Show all {causes.length} problems</button>
+        <button onClick={() => setLimit(Infinity)}>
+          Show {data.omitted ? "the first" : "all"} {causes.length} problems
+        </button>
       )}
     </section>
   );

@@ -7,7 +7,7 @@ import { paused, staleness, useApi, useNow } from "../api/polling";
 import { clock, duration, plural } from "../format";
 import { causeLevel, type Health, worst } from "../health";
 import { useObservable } from "../observable";
-import { useDiagnosis } from "./Causes";
+import { problemCount, useDiagnosis } from "./Causes";
 import { PauseButton, Select } from "./controls";
 import { Message, Status } from "./layout";
 
@@ -40,15 +40,15 @@ function Age({ since }: { since: number }) {
 }
 
 function ProblemCount() {
-  const causes = useDiagnosis().data?.causes ?? [];
-  if (causes.length === 0) return null;
+  const { data } = useDiagnosis();
+  if (!data?.causes.length) return null;
   return (
     <span
-      class={`count ${worst(causes.map(causeLevel))}`}
+      class={`count ${worst(data.causes.map(causeLevel))}`}
       role="img"
-      aria-label={plural(causes.length, "problem")}
+      aria-label={plural(problemCount(data), "problem")}
     >
-      {causes.length}
+      {problemCount(data)}
     </span>
   );
 }

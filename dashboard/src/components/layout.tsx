@@ -1,7 +1,7 @@
 // The elements that all pages are made of.
 
 import type { ComponentChildren } from "preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import type { Polled } from "../api/polling";
 import type { Health, Level } from "../health";
 
@@ -119,6 +119,35 @@ export function Message({ text }: { text: string }) {
       {text
         .split(/`([^`]+)`/)
         .map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}
+    </>
+  );
+}
+
+/** Says what the figures on a page do not cover. */
+export function Gaps({ of }: { of: ({ gaps?: string[] } | undefined)[] }) {
+  return (
+    <>
+      {[...new Set(of.flatMap((data) => data?.gaps ?? []))].map((gap) => (
+        <p key={gap} role="note">
+          <Status level="warning" text="Incomplete:" /> <Message text={gap} />
+        </p>
+      ))}
+    </>
+  );
+}
+
+/** Shows a long list of large elements in parts of `size`. */
+export function InParts(props: { noun: string; size: number; children: ComponentChildren[] }) {
+  const [shown, setShown] = useState(props.size);
+  const left = props.children.length - shown;
+  return (
+    <>
+      {props.children.slice(0, shown)}
+      {left > 0 && (
+        <button class="next-part" onClick={() => setShown(shown + props.size)}>
+          Show more {props.noun} ({left} left)
+        </button>
+      )}
     </>
   );
 }

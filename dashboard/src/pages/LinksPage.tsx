@@ -4,10 +4,24 @@ import type { LinkGatewayInfo, LinkInfo, LinkPathInfo } from "../api/mesh";
 import { FAST, useApi } from "../api/polling";
 import type { StatsResponse } from "../api/traffic";
 import { Causes } from "../components/Causes";
-import { Empty, Facts, Figure, Figures, Loaded, Page, Panel, Status } from "../components/layout";
+import { matches, Search } from "../components/controls";
+import {
+  Empty,
+  Facts,
+  Figure,
+  Figures,
+  InParts,
+  Loaded,
+  Page,
+  Panel,
+  Status,
+} from "../components/layout";
 import { type Column, numberColumn, Table, textColumn } from "../components/Table";
 import { count, dateTime, duration, list, micros, NONE, percent, throughput } from "../format";
 import { type Health, linkHealth, linkQuality, RANK } from "../health";
+import { useParameter } from "../router";
+
+const FIRST_LINKS = 10;
 
 function pathHealth({ transport, verdict, load_balanced, ports }: LinkGatewayInfo): Health {
   if (verdict?.startsWith("one-way")) return { level: "critical", text: verdict };
@@ -76,6 +90,7 @@ function Link({ link, bytesPerSecond }: { link: LinkInfo; bytesPerSecond?: numbe
           ...(link.via.length > 0 && { "Reached via": list(link.via) }),
           "Trust domain": link.trust_domain,
           Established: dateTime(link.established_at),
+          Kind: link.federated ? "federation" : "pairwise",
           Release: link.release ?? NONE,
           "Merged namespaces": link.merge_namespaces.includes("*")
             ? "all"
@@ -97,8 +112,17 @@ function Link({ link, bytesPerSecond }: { link: LinkInfo; bytesPerSecond?: numbe
 export function LinksPage() {
   const links = useApi<LinkInfo[]>("/v1/links", FAST);
   const clusters = useApi<StatsResponse>("/v1/stats?window=10").data?.clusters;
+  const [search, setSearch] = useParameter("search");
+  const rank = (link: LinkInfo) => (link.cluster === search ? -1 : RANK[linkHealth(link).level]);
+  const selected = (links.data ?? [])
+    .filter((link) => matches(search, `${link.cluster} ${link.region} ${link.state}`))
+    .sort((a, b) => rank(a) - rank(b));
   return (
-    <Page title="Links" note="Paths are measured from the gateway that serves this page.">
+    <Page
+      title="Links"
+      controls={<Search label="Search links" value={search} onChange={setSearch} />}
+      note="Paths are measured from the gateway that serves this page."
+    >
       <Causes filter={({ location }) => location.kind === "link"} />
       <Loaded from={links}>
         {(data) =>
@@ -106,10 +130,11 @@ export function LinksPage() {
             <Empty>
               This cluster has no links. Start one with <code>causeway link invite</code>.
             </Empty>
+          ) : selected.length === 0 ? (
+            <Empty>No link matches.</Empty>
           ) : (
-            data
-              .toSorted((a, b) => RANK[linkHealth(a).level] - RANK[linkHealth(b).level])
-              .map((link) => (
+            <InParts noun="links" size={FIRST_LINKS}>
+              {selected.map((link) => (
                 <Link
                   key={link.cluster}
                   link={link}
@@ -117,7 +142,8 @@ export function LinksPage() {
                     clusters?.find(({ cluster }) => cluster === link.cluster)?.link_bytes_per_second
                   }
                 />
-              ))
+              ))}
+            </InParts>
           )
         }
       </Loaded>

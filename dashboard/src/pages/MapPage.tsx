@@ -1,13 +1,14 @@
 // The map: clusters and links, who calls whom, and the services of each cluster.
 
-import { useMemo } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
+import { ApiError, get } from "../api/client";
 import type { LinkInfo } from "../api/mesh";
-import { FAST, useApi } from "../api/polling";
-import type { DiagnosedCause, EdgesResponse, StatsResponse } from "../api/traffic";
-import { useDiagnosis } from "../components/Causes";
+import { FAST, NORMAL, useApi, usePolled } from "../api/polling";
+import type { EdgesResponse, StatsResponse } from "../api/traffic";
+import { useCauses } from "../components/Causes";
 import { Checkbox, Search, Select, useWindow, WindowSelect } from "../components/controls";
 import { Deferred } from "../components/Deferred";
-import { Empty, Loaded, Page } from "../components/layout";
+import { Empty, Gaps, InParts, Loaded, Page } from "../components/layout";
 import { count, plural } from "../format";
 import { useParameter } from "../router";
 import { CallGraph } from "./map/CallGraph";
@@ -17,6 +18,8 @@ import { Topology } from "./map/Topology";
 
 /** Up to this many services, namespaces start expanded. */
 const EXPAND_UP_TO = 60;
+const MAX_EDGES = 2000;
+const FIRST_CLUSTERS = 12;
 
 function Filters({ services }: { services: MapService[] }) {
   const [search, setSearch] = useParameter("search");
@@ -60,25 +63,32 @@ function useFilter() {
   );
 }
 
-/** The causes, as the same value until one that affects the map changes. */
-function useCauses(): DiagnosedCause[] {
-  const causes = useDiagnosis().data?.causes ?? [];
-  const key = JSON.stringify(
-    causes.map(({ reason, severity, location, symptoms }) => [
-      reason,
-      severity,
-      location,
-      symptoms?.map((symptom) => symptom.location),
-    ]),
-  );
-  // eslint-disable-next-line react-hooks/exhaustive-deps -- `key` stands for `causes`
-  return useMemo(() => causes, [key]);
+/** In a large mesh, the gateway selects the calls, because all of them take tens of megabytes. */
+function useEdges(seconds: string, matching: MapService[]) {
+  const [isLarge, setLarge] = useState(false);
+  const query = new URLSearchParams({ window: seconds });
+  const narrow = (name: string, of: (row: MapService) => string | null) => {
+    const value = isLarge && matching[0] && of(matching[0]);
+    if (value && matching.every((row) => of(row) === value)) query.set(name, value);
+  };
+  narrow("service", (row) => row.service);
+  narrow("namespace", (row) => namespaceOf(row.service));
+  narrow("cluster", (row) => row.cluster);
+  const path = `/v1/edges?${query.toString()}`;
+  const load = () =>
+    get<EdgesResponse>(`${path}&limit=${MAX_EDGES}`).catch((error: unknown) => {
+      // Gateways of earlier releases refuse the limit.
+      if (error instanceof ApiError && error.status === 400) return get<EdgesResponse>(path);
+      throw error;
+    });
+  const edges = usePolled(path, load, NORMAL);
+  if (edges.data?.omitted && !isLarge) setLarge(true);
+  return edges;
 }
 
 export function MapPage() {
   const seconds = useWindow();
   const stats = useApi<StatsResponse>(`/v1/stats?window=${seconds}`);
-  const edges = useApi<EdgesResponse>(`/v1/edges?window=${seconds}`);
   const links = useApi<LinkInfo[]>("/v1/links", FAST).data;
   const [filter, causes] = [useFilter(), useCauses()];
   const services = useMemo(
@@ -89,6 +99,7 @@ export function MapPage() {
     () => services.filter((row) => selects(filter, row.service, row.cluster, row.health.level)),
     [services, filter],
   );
+  const edges = useEdges(seconds, selected.length < services.length ? selected : []);
   const clusters = stats.data?.clusters;
   // Reusing the elements skips their rendering when only other data has changed.
   const cards = useMemo(
@@ -114,6 +125,7 @@ export function MapPage() {
     `${shown}${plural(services.length, "service")} in ${plural(clusters.length, "cluster")}`;
   return (
     <Page title="Map" note={note} controls={<Filters services={services} />}>
+      <Gaps of={[stats.data]} />
       <Loaded from={stats}>
         {() => (
           <>
@@ -122,7 +134,11 @@ export function MapPage() {
               <Deferred>{graph}</Deferred>
             </div>
             {cards.length > 0 ? (
-              <div class="clusters">{cards}</div>
+              <div class="clusters">
+                <InParts noun="clusters" size={FIRST_CLUSTERS}>
+                  {cards}
+                </InParts>
+              </div>
             ) : (
               <Empty>No service matches.</Empty>
             )}

@@ -1,11 +1,13 @@
 // The start page: what is broken or slow, or that everything is healthy.
 
+import { useMemo } from "preact/hooks";
 import type { GatewayDetail, StatusResponse } from "../api/mesh";
 import { useApi, useIsCurrent } from "../api/polling";
 import type { Diagnosis, ServiceStats, StatsResponse } from "../api/traffic";
-import { Causes, useDiagnosis } from "../components/Causes";
+import { Causes, problemCount, useCauses, useDiagnosis } from "../components/Causes";
 import { matches, Search } from "../components/controls";
-import { Figure, Figures, Loaded, Mark, Page, Panel, Status } from "../components/layout";
+import { Evacuations, isActive } from "../components/Evacuations";
+import { Figure, Figures, Gaps, Loaded, Mark, Page, Panel, Status } from "../components/layout";
 import { type Column, Table, textColumn } from "../components/Table";
 import { ENDPOINTS_COLUMN, ServiceLink, trafficColumns } from "../components/traffic";
 import { clock, count, list, NONE, percent, plural, rate } from "../format";
@@ -23,6 +25,9 @@ import {
   worst,
 } from "../health";
 import { useParameter } from "../router";
+import { withHealth } from "./map/model";
+
+const LISTED_CLUSTERS = 5;
 
 type Row = ServiceStats & { health: Health };
 
@@ -47,10 +52,11 @@ function useObservedHealth(): Health {
   const stats = useApi<StatsResponse>("/v1/stats");
   const status = useApi<StatusResponse>("/v1/status");
   const gateways = useApi<GatewayDetail[]>("/v1/gateways");
-  if (!useIsCurrent([useDiagnosis(), stats, status, gateways]))
+  const diagnosis = useDiagnosis();
+  if (!useIsCurrent([diagnosis, stats, status, gateways]))
     return { level: "idle", text: "The current state is unknown" };
   const parts: Record<string, Level[] | undefined> = {
-    service: stats.data?.services.map((row) => serviceHealth(row, []).level),
+    service: stats.data?.services.map((row) => serviceHealth(row).level),
     gateway: gateways.data?.map(({ alive }) => (alive === false ? "critical" : "ok")),
     link: status.data?.links.map(({ state }) =>
       ["up", "paused"].includes(state) ? "ok" : "critical",
@@ -62,9 +68,24 @@ function useObservedHealth(): Health {
     const text = `${plural(length, noun)} ${length === 1 ? "needs" : "need"} attention`;
     return { level: worst(levels), text };
   }
+  if (status.data?.federation?.state === "removed")
+    return { level: "warning", text: "This cluster was removed from its federation" };
+  const evacuations = status.data?.evacuations ?? [];
+  if (!evacuations.every(isActive))
+    return { level: "warning", text: "An evacuation was rolled back" };
+  if (evacuations.length > 0)
+    return {
+      level: "idle",
+      text: `No problem found during ${plural(evacuations.length, "evacuation")}`,
+    };
+  if ([diagnosis, stats].some(({ data }) => data?.gaps?.length))
+    return { level: "idle", text: "No problem found, but the data is incomplete" };
   const silent = stats.data?.clusters.filter(({ incomplete }) => incomplete !== null) ?? [];
   if (silent.length === 0) return { level: "ok", text: "Everything is healthy" };
-  const names = list(silent.map(({ cluster }) => cluster));
+  const names = list(
+    silent.map(({ cluster }) => cluster),
+    LISTED_CLUSTERS,
+  );
   return { level: "idle", text: `No problem found, but there is no data from ${names}` };
 }
 
@@ -75,7 +96,7 @@ function Verdict({ diagnosis }: { diagnosis: Diagnosis }) {
     <div class="verdict">
       <Mark level={worst([observed.level, ...causes.map(causeLevel)])} />
       <strong role="status">
-        {causes.length > 0 ? plural(causes.length, "problem") : observed.text}
+        {causes.length > 0 ? plural(problemCount(diagnosis), "problem") : observed.text}
       </strong>
       <span class="muted">
         {plural(checks, "check")} at {clock(at)}
@@ -111,6 +132,15 @@ function Summary({ stats }: { stats?: StatsResponse }) {
         "Links up",
         status?.links.filter((link) => link.state !== "paused").map((link) => link.state === "up"),
       )}
+      {status?.federation && (
+        <Figure label={`Federation ${status.federation.name}`}>
+          <a href="#/fleet">
+            {status.federation.state === "member"
+              ? plural(status.federation.members, "member")
+              : status.federation.state}
+          </a>
+        </Figure>
+      )}
     </Figures>
   );
 }
@@ -119,17 +149,26 @@ export function OverviewPage() {
   const diagnosis = useDiagnosis();
   const stats = useApi<StatsResponse>("/v1/stats");
   const [search, setSearch] = useParameter("search");
-  const rows = (stats.data?.services ?? [])
-    .filter((row) => matches(search, `${row.service} ${row.cluster ?? ""}`))
-    .map((row) => ({ ...row, health: serviceHealth(row, diagnosis.data?.causes ?? []) }))
-    .sort(
-      (a, b) =>
-        RANK[a.health.level] - RANK[b.health.level] ||
-        magnitude(perSecond(b.traffic)) - magnitude(perSecond(a.traffic)),
-    );
+  const status = useApi<StatusResponse>("/v1/status").data;
+  const causes = useCauses();
+  const all = useMemo(
+    () =>
+      withHealth(stats.data?.services ?? [], causes).sort(
+        (a, b) =>
+          RANK[a.health.level] - RANK[b.health.level] ||
+          magnitude(perSecond(b.traffic)) - magnitude(perSecond(a.traffic)),
+      ),
+    [stats.data, causes],
+  );
+  const rows = useMemo(
+    () => all.filter((row) => matches(search, `${row.service} ${row.cluster ?? ""}`)),
+    [all, search],
+  );
   return (
     <Page title="Overview">
       <Loaded from={diagnosis}>{(data) => <Verdict diagnosis={data} />}</Loaded>
+      <Gaps of={[diagnosis.data, stats.data]} />
+      <Evacuations all={status?.evacuations} />
       <Causes />
       <Summary stats={stats.data} />
       <Panel

@@ -5,7 +5,7 @@ import { useApi } from "../api/polling";
 import type { ServiceActivity } from "../api/traffic";
 import { Causes } from "../components/Causes";
 import { useWindow, WindowSelect } from "../components/controls";
-import { Loaded, Page } from "../components/layout";
+import { Gaps, Loaded, Page } from "../components/layout";
 import { causeService } from "../health";
 import { Policies, Routes } from "./service/configuration";
 import { History } from "./service/History";
@@ -26,6 +26,7 @@ export function ServicePage({ service }: { service: string }) {
       <Loaded from={activity}>
         {(data) => (
           <>
+            <Gaps of={[data]} />
             <History activity={data} />
             <Clusters activity={data} detail={detail.data} />
             <Failures callers={data.callers} />

@@ -193,15 +193,17 @@ export function CallGraph(props: {
     () => new Map(props.services.map((row) => [nodeId(row.service, row.cluster), row])),
     [props.services],
   );
-  const edges = props.edges.data?.edges;
+  const { edges, omitted = 0 } = props.edges.data ?? {};
   const ranked = useMemo(() => rankedCalls(edges ?? [], services), [edges, services]);
   const matching = ranked.filter((call) => isSelected(call, props.filter));
   const calls = mostImportant(matching);
   const first = calls.some(({ level }) => isProblem(level)) ? "failing and busiest" : "busiest";
   const note =
-    calls.length < matching.length
-      ? `the ${calls.length} ${first} of ${count(matching.length)}; search to see others`
-      : "from, to and within this cluster";
+    omitted > 0
+      ? `${count(omitted)} less busy calls are not loaded; select a namespace or one service`
+      : calls.length < matching.length
+        ? `the ${calls.length} ${first} of ${count(matching.length)}; search to see others`
+        : "from, to and within this cluster";
   return (
     <Panel title="Calls" note={note}>
       <Loaded from={props.edges}>

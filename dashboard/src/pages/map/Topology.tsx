@@ -2,16 +2,32 @@
 
 import type { LinkInfo } from "../../api/mesh";
 import type { ClusterStats } from "../../api/traffic";
-import { Mark, Panel, Status } from "../../components/layout";
+import { InParts, Mark, Panel, Status } from "../../components/layout";
 import { list, micros, percent, plural, throughput } from "../../format";
 import { isProblem, linkHealth, linkQuality, worst } from "../../health";
 import { useParameter } from "../../router";
 import { groupBy, type MapService } from "./model";
 
-function Cluster({ stats, services = [] }: { stats: ClusterStats; services?: MapService[] }) {
+/** More clusters do not fit side by side. */
+const MAX_DRAWN = 12;
+const FIRST_TILES = 60;
+
+function Cluster({
+  stats,
+  services = [],
+  link,
+}: {
+  stats: ClusterStats;
+  services?: MapService[];
+  link?: LinkInfo;
+}) {
+  const ofLink = link && linkHealth(link);
   const [search, setSearch] = useParameter("search");
   const levels = services.map(({ health }) => health.level);
-  const [level, problems] = [worst(levels), levels.filter(isProblem).length];
+  const [level, problems] = [
+    worst([...levels, ofLink?.level ?? "idle"]),
+    levels.filter(isProblem).length,
+  ];
   const isSelected = search === stats.cluster;
   return (
     <button
@@ -28,6 +44,11 @@ function Cluster({ stats, services = [] }: { stats: ClusterStats; services?: Map
           ? `${problems} of ${services.length} unhealthy`
           : plural(services.length, "service")}
       </span>
+      {link && ofLink && (
+        <span class="muted">
+          {ofLink.level === "ok" ? `${micros(linkQuality(link).rttUs)} RTT` : ofLink.text}
+        </span>
+      )}
     </button>
   );
 }
@@ -49,12 +70,44 @@ function Link({ stats, link }: { stats: ClusterStats; link?: LinkInfo }) {
   );
 }
 
+/** Many clusters without lines: this one, those with problems, then the others by name. */
+function Tiles(props: {
+  clusters: ClusterStats[];
+  links: LinkInfo[];
+  services: Map<string, MapService[]>;
+}) {
+  const links = new Map(props.links.map((link) => [link.cluster, link]));
+  const tiles = props.clusters.map((stats) => {
+    const [link, services] = [links.get(stats.cluster), props.services.get(stats.cluster) ?? []];
+    const levels = [
+      link ? linkHealth(link).level : "ok",
+      ...services.map((row) => row.health.level),
+    ];
+    const group = stats.local ? 0 : levels.some(isProblem) ? 1 : 2;
+    return { order: `${group} ${stats.cluster}`, stats, link, services };
+  });
+  return (
+    <Panel title="Clusters and links" note="this cluster, then problems, then by name">
+      <div class="tiles">
+        <InParts noun="linked clusters" size={FIRST_TILES}>
+          {tiles
+            .sort((a, b) => (a.order < b.order ? -1 : 1))
+            .map((tile) => (
+              <Cluster key={tile.stats.cluster} {...tile} />
+            ))}
+        </InParts>
+      </div>
+    </Panel>
+  );
+}
+
 export function Topology(props: {
   clusters: ClusterStats[];
   links: LinkInfo[];
   services: MapService[];
 }) {
   const services = groupBy(props.services, (row) => row.cluster ?? "");
+  if (props.clusters.length > MAX_DRAWN) return <Tiles {...props} services={services} />;
   const local = props.clusters.find((stats) => stats.local);
   const regions = [
     ...groupBy(

@@ -2,7 +2,15 @@
 
 import type { ClusterStats, DiagnosedCause, ServiceStats } from "../../api/traffic";
 import { matches } from "../../components/controls";
-import { type Health, isProblem, type Level, RANK, serviceHealth, worst } from "../../health";
+import {
+  type Health,
+  indexCauses,
+  isProblem,
+  type Level,
+  RANK,
+  serviceHealth,
+  worst,
+} from "../../health";
 
 export type MapService = ServiceStats & { health: Health };
 
@@ -28,7 +36,8 @@ export function namespaceOf(service: string): string {
 }
 
 export function withHealth(services: ServiceStats[], causes: DiagnosedCause[]): MapService[] {
-  return services.map((row) => ({ ...row, health: serviceHealth(row, causes) }));
+  const index = indexCauses(causes);
+  return services.map((row) => ({ ...row, health: serviceHealth(row, index) }));
 }
 
 export function selects(
@@ -55,7 +64,7 @@ export function groupBy<T>(items: T[], key: (item: T) => string): Map<string, [T
 }
 
 /** Problems come first. Healthy and idle rank alike, so that rows keep their places. */
-const urgency = (level: Level) => Math.min(RANK[level], RANK.ok);
+export const urgency = (level: Level) => Math.min(RANK[level], RANK.ok);
 
 function groups(services: MapService[], key: (service: MapService) => string): MapGroup[] {
   return [...groupBy(services, key)]

@@ -24,6 +24,7 @@ import {
   isClientError,
   type Level,
   RANK,
+  indexCauses,
   serviceHealth,
   totals,
   trafficHealth,
@@ -39,7 +40,7 @@ const edgeKey = (edge: EdgeStats) =>
 const rank = (row: { traffic?: TrafficSummary }) => RANK[trafficHealth(totals([row])).level];
 
 export function Clusters({ activity, detail }: Props) {
-  const causes = useDiagnosis().data?.causes ?? [];
+  const causes = indexCauses(useDiagnosis().data?.causes ?? []);
   const sharing = (row: ServiceStats) => {
     const offer = detail?.offers.find(({ cluster }) => cluster === row.cluster);
     if (offer?.origin !== "local") return offer?.origin ?? NONE;
