@@ -112,7 +112,7 @@ async fn admit(replica: &ClusterReplica, request: &JoinFederation) -> Result<Ros
     {
         return Ok(roster.clone());
     }
-    let terms = catalog.check_admission(invite, cluster, unix_now())?;
+    let terms = catalog.check_member_admission(invite, cluster, unix_now())?;
     let labels = labels(terms, &request.labels)?;
     if request.preview {
         return Ok(roster.clone());

@@ -51,7 +51,7 @@ impl Catalog {
     }
 
     /// Checks that `cluster` can join with the invitation `id` at `at`, in Unix seconds.
-    pub fn check_admission(
+    pub fn check_member_admission(
         &self,
         id: InviteId,
         cluster: &ClusterFacts,
@@ -122,7 +122,7 @@ impl Catalog {
             if let StatementCause::Invite(id) = c.cause
                 && let Some(MemberDecision::Admit { cluster, .. }) = content.decision()
             {
-                self.check_admission(id, cluster, context.at)?;
+                self.check_member_admission(id, cluster, context.at)?;
             }
             let was_member = federation.is_member();
             match federation.roster.accept(statement) {
