@@ -144,3 +144,48 @@ async fn every_endpoint_is_found_by_its_address() {
     assert_eq!(found.len(), ENDPOINTS, "each is another one");
     gateway.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_evacuation_overrides_topology_hints_but_not_node_local_services() {
+    use serde_json::{Map, json};
+    let gateway = start_gateway().await;
+    declare(&gateway, 1, "web.shop").await;
+    serve(&gateway);
+    let (mut instances, mut hints) = (Map::new(), Map::new());
+    for (n, zone) in ["AD-1", "AD-2"].into_iter().cycle().take(ENDPOINTS).enumerate() {
+        let pod = json!({
+            "namespace": "shop", "account": "payments", "node": zone, "addresses": [ip(n)],
+        });
+        instances.insert(n.to_string(), pod);
+        hints.insert(n.to_string(), json!({ "zones": [zone] }));
+    }
+    // The endpoints in the other zone, and whether the sidecar learns of an evacuation.
+    let view = |node_local: bool| {
+        let service = json!({ "meshed": true, "node_local": node_local, "hints": hints });
+        let inventory = json!({
+            "instances": instances, "nodes": { "AD-1": { "zone": "AD-1" } },
+            "services": { "web.shop": service },
+        });
+        let state = &gateway.state;
+        state.platform.replace(0, Vec::new(), serde_json::from_value(inventory).unwrap());
+        let mut pod = state.services.operator_requester();
+        pod.instance = Some("0");
+        let (merged, _) = state.services.service_for_sidecar(&"web.shop".parse().unwrap(), pod);
+        let offer = &merged.view.offers[0];
+        let far = offer.endpoints.iter().filter(|endpoint| endpoint.locality.zone == "AD-2");
+        (far.count(), !offer.evacuated.is_empty())
+    };
+    assert_eq!(view(false), (0, false));
+    let (cluster, zone) = (gateway.state.replica.cluster().name, Some("AD-1".to_owned()));
+    let evacuate = causeway_catalog::Evacuate {
+        scope: causeway_model::EvacuationScope { cluster, zone },
+        ramp_seconds: 0,
+        expires_at: None,
+        max_error_increase: None,
+        baseline: Default::default(),
+    };
+    gateway.state.replica.propose("test", evacuate).await.unwrap();
+    assert_eq!(view(false), (12, true));
+    assert_eq!(view(true), (0, false));
+    gateway.stop().await;
+}

@@ -64,7 +64,7 @@ impl Catalog {
         let limit = EvacuationScope::MAX_PER_CLUSTER;
         let too_many = || {
             let rule = format!(
-                "the limit is {MAX_EVACUATIONS} evacuations, and {limit} per cluster: undo one first"
+                "the limit is {MAX_EVACUATIONS} evacuations, {limit} per cluster: undo one first"
             );
             CommandRefusal::invalid("evacuation", &scope.to_string(), &rule)
         };

@@ -18,9 +18,9 @@ fn remaining(percent: u64, distance: u8) -> u64 {
     let all = [candidate(0, 0), candidate(1, distance)];
     let mut balancer = Balancer::new(BalancerSettings::default(), 1.0);
     let (mut now, mut count) = (Instant::now(), 0);
-    for call in 0..10_000 {
+    for call in 0..10_000_u64 {
         now += Duration::from_millis(400);
-        let draw = |index| splitmix64(4 * call + index) % 100;
+        let draw = |index: u64| splitmix64(4 * call + index) % 100;
         let evacuations = u8::from(draw(0) < percent);
         let random = [1, 2, 3].map(|index| draw(index) as f64 / 100.0);
         let candidates = &all[usize::from(evacuations)..];

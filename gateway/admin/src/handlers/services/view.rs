@@ -164,6 +164,7 @@ pub(super) mod tests {
             health: Health::Draining,
         };
         Offered {
+            evacuated: Default::default(),
             identities: vec![format!("spiffe://{name}.mesh/ns/shop/sa/payments").parse().unwrap()],
             cluster,
             handle: None,

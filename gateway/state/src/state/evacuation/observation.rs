@@ -213,12 +213,14 @@ impl ObservedService {
 }
 
 fn calls(counts: &TrafficCounts) -> u64 {
-    counts.requests.saturating_add(counts.connections.max(counts.failed_connections))
+    let requests = counts.requests.saturating_add(counts.waiting.overdue.into());
+    requests.saturating_add(counts.connections.max(counts.failed_connections))
 }
 
-/// The failures that are not the caller's own fault.
+/// The failures that are not the caller's own fault, and the requests that hang.
 fn failures(counts: &TrafficCounts) -> u64 {
     let all = counts.failed_requests.saturating_add(counts.failed_connections);
+    let all = all.saturating_add(counts.waiting.overdue.into());
     let by_reason = counts.failures.iter();
     let own = by_reason.filter(|it| ResponsibleParty::of(&it.reason) == ResponsibleParty::Client);
     own.fold(all, |left, failure| left.saturating_sub(failure.count))
