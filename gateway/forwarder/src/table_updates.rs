@@ -32,29 +32,29 @@ impl ForwarderShared {
         let mut sweep = pin!(next_tick(SWEEP_INTERVAL));
         loop {
             tokio::select! {
-                            request = admissions.recv() => match request {
-                                Some(request) => self.admit(request),
-                                None => return,
-                            },
-                            () = self.dirty.notified() => {
-                                // drain only what is queued now, so that new admissions cannot delay publishing
-                                for _ in 0..admissions.len() {
-                                    if let Ok(request) = admissions.try_recv() {
-                                        self.admit(request);
-                                    }
-                                }
-                                self.publish();
-                                tokio::time::sleep(PUBLISH_INTERVAL).await;
-                            }
-                            () = &mut sweep => {
-                                sweep.set(next_tick(SWEEP_INTERVAL));
-                                self.sweep();
-            if self.is_active() {
-                                self.update_return_paths();
-            }
-                            }
-                            () = stop.cancelled() => return self.wake_threads(),
+                request = admissions.recv() => match request {
+                    Some(request) => self.admit(request),
+                    None => return,
+                },
+                () = self.dirty.notified() => {
+                    // drain only what is queued now, so that new admissions cannot delay publishing
+                    for _ in 0..admissions.len() {
+                        if let Ok(request) = admissions.try_recv() {
+                            self.admit(request);
                         }
+                    }
+                    self.publish();
+                    tokio::time::sleep(PUBLISH_INTERVAL).await;
+                }
+                () = &mut sweep => {
+                    sweep.set(next_tick(SWEEP_INTERVAL));
+                    self.sweep();
+                    if self.is_active() {
+                        self.update_return_paths();
+                    }
+                }
+                () = stop.cancelled() => return self.wake_threads(),
+            }
         }
     }
 

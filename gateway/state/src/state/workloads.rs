@@ -233,12 +233,11 @@ impl LiveWorkloads {
         loop {
             self.poll_presence(peers);
             let due = self.publish_events(&apply);
-            let wait = due.map_or(Duration::from_millis(250), |due| {
-                due.saturating_duration_since(Instant::now())
-            });
+            let deadline = due.unwrap_or_else(Instant::now).into();
             tokio::select! {
                 () = self.work.notified() => {}
-                () = tokio::time::sleep(wait.min(Duration::from_millis(250))) => {}
+                () = tokio::time::sleep_until(deadline), if due.is_some() => {}
+                () = causeway_runtime::clock::next_tick(Duration::from_millis(250)) => {}
             }
         }
     }
