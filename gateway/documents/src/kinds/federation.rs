@@ -134,6 +134,12 @@ impl FederationSpec {
         errors: &mut FieldErrors,
     ) -> Option<FederationToken> {
         let (reason, rule) = match self.token.as_deref().map(str::parse::<FederationToken>) {
+            // A controller would otherwise keep dialing an admitter that may be long gone.
+            Some(Ok(token)) if token.core.expires_at < context.now => (
+                "invite-expired",
+                "the invitation has expired: create a new one with `causeway federation invite`"
+                    .to_owned(),
+            ),
             Some(Ok(token)) if token.name == *name => return Some(token),
             Some(Ok(token)) => (
                 "federation-name-clash",
@@ -144,7 +150,7 @@ impl FederationSpec {
                 CommandRefusal::NoFederation.reason(),
                 format!(
                     "this cluster is not a member of {name} and has no invitation: run `causeway \
-                     federation invite --for {}` in an admitter, or set create in the first cluster",
+                     federation invite --for {}` in an admitter, or set create to start it",
                     context.own
                 ),
             ),

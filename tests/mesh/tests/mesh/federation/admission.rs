@@ -17,7 +17,7 @@ fn only_admitters_decide_about_members() {
     phx.join(&token, "--label env=prod").refused(&["env"]);
     phx.join(&token, "--label team=a").ok();
     assert_eq!(mesh.wait_member("iad", "phx", "up")["labels"], json!({"env": "dev", "team": "a"}));
-    lhr.join(&token, "").refused(&["used", "causeway federation invite"]);
+    lhr.join(&token, "").refused(&["no uses left", "causeway federation invite"]);
     assert_eq!(column(&iad.json("token list"), "role"), ["federation"]);
     lhr.join(&iad.ok("federation invite --for fra"), "").refused(&["fra"]);
 
