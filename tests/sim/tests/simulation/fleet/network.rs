@@ -109,7 +109,7 @@ pub(super) fn exchange(fleet: &mut SimulatedFleet, percent: u64) -> bool {
 }
 
 fn receive(site: &mut Site, from: MemberId, message: LinkMessage, bug: Option<FleetBug>) {
-    let LinkMessage::StatementBatch(mut batch) = message else { return };
+    let LinkMessage::Statements(mut batch) = message else { return };
     site.delivered.extend(batch.statements.iter().map(|statement| statement.id));
     batch.statements.retain(|statement| match statement.content.decision() {
         Some(MemberDecision::Remove { .. }) => bug != Some(FleetBug::RemovalsIgnored),
@@ -123,7 +123,7 @@ fn send_final_message(sites: &mut [Site], from: usize, to: usize) {
     let Ok([from, to]) = sites.get_disjoint_mut([from, to]) else { return };
     if is_reachable(from, to)
         && to.is_linked_with(from)
-        && let LinkMessage::StatementBatch(batch) = StatementGossip::final_message(from.roster())
+        && let LinkMessage::Statements(batch) = StatementGossip::final_message(from.roster())
     {
         // The receiver may lack what these statements depend on.
         to.record(from.id, &batch.statements);
