@@ -1,5 +1,7 @@
 //! The links and invitations that follow from a federation's roster.
 
+mod exports;
+
 use super::fixture::*;
 use super::roster::{admission, founding, id, profile, signed};
 use crate::*;

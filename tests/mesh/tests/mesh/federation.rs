@@ -1,6 +1,7 @@
 //! Federations of real clusters, in which every cluster has a service and calls the others'.
 
 mod admission;
+mod cluster_labels;
 mod consent;
 mod documents;
 mod fleet;

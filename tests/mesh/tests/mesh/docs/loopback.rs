@@ -88,6 +88,11 @@ fn links() {
 }
 
 #[test]
+fn cluster_labels() {
+    follow("docs/cluster-labels.md");
+}
+
+#[test]
 fn federation() {
     follow("docs/federation.md");
 }
