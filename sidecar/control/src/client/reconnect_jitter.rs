@@ -72,6 +72,11 @@ impl ReconnectJitter {
         }
     }
 
+    /// When the session that is waiting may start.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.due.map(|(due, _)| due)
+    }
+
     /// The jitter window for the next session.
     fn window(&mut self, now: Instant, demand: SessionDemand) -> Duration {
         if demand.working > 0 {
@@ -106,7 +111,7 @@ mod tests {
         (pace, start + Duration::from_secs(60))
     }
 
-    /// The delay from `now` until a session starts, polled at the supervisor's interval.
+    /// The delay from `now` until a session starts, in steps of [`LOOK`].
     fn wait(
         pace: &mut ReconnectJitter,
         now: Instant,

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Maximum number of concurrent sessions, including those being replaced.
 pub(super) const MAX_SESSIONS: usize = 5;
 /// How long to keep a session with an unresponsive gateway in case it recovers.
-const UNRESPONSIVE_GRACE: Duration = Duration::from_secs(5);
+pub(super) const UNRESPONSIVE_GRACE: Duration = Duration::from_secs(5);
 
 /// The current status of a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

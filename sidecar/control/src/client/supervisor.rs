@@ -6,7 +6,9 @@ use super::registration::RegistrationError;
 use super::restart_detection::RestartDetector;
 use super::session::{GatewaySession, SessionEvent, SessionLoss};
 use super::session_request::SessionRequest;
-use super::session_selection::{ExistingSession, SessionCandidate, plan_sessions};
+use super::session_selection::{
+    ExistingSession, SessionCandidate, UNRESPONSIVE_GRACE, plan_sessions,
+};
 use super::shared_state::{ClientState, ControlStatus};
 use crate::log_throttle::MessageThrottle;
 use crate::sync::send_if_changed;
@@ -20,10 +22,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// How often deadlines are checked while all sessions work. Events are handled at once.
-const SETTLED_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The same while a session is missing or being replaced.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often to check for failbacks and expired state. Events and deadlines are handled at once.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without a session to a responsive gateway before the sidecar counts as isolated.
 const ISOLATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The isolation timeout at startup, until the first session is established.
@@ -140,8 +140,9 @@ impl SessionSupervisor {
         let mut paths = self.shared.overlay.gateway_changes();
         let mut gateways = self.shared.gateways.subscribe();
         loop {
-            self.reconcile(Instant::now());
-            let interval = if self.is_settled() { SETTLED_POLL_INTERVAL } else { POLL_INTERVAL };
+            let now = Instant::now();
+            self.reconcile(now);
+            let due = self.next_deadline(now);
             tokio::select! {
                 () = token.cancelled() => return,
                 event = self.events.recv() => {
@@ -152,19 +153,20 @@ impl SessionSupervisor {
                 // these cannot fail: the shared state owns the senders
                 _ = paths.changed() => {}
                 _ = gateways.changed() => {}
-                () = next_tick(interval) => {}
+                () = tokio::time::sleep_until(due.unwrap_or(now).into()), if due.is_some() => {}
+                () = next_tick(POLL_INTERVAL) => {}
             }
         }
     }
 
-    /// Whether all sessions work, and no further one is wanted or possible.
-    fn is_settled(&self) -> bool {
-        let (working, gateways) = (self.working().len(), self.shared.gateways.borrow());
-        let usable = gateways.iter().filter(|gateway| {
-            gateway.role == GatewayRole::Gateway
-                && self.history.get(&gateway.node).is_some_and(|history| history.alive)
-        });
-        working == self.running.len() && working >= self.count.min(usable.count()).max(1)
+    /// The first delay that ends after `now`.
+    fn next_deadline(&self, now: Instant) -> Option<Instant> {
+        let leaves = self.running.values().filter_map(|session| session.leave_at);
+        let gateways =
+            self.history.values().flat_map(|it| [it.retry_at, it.since + UNRESPONSIVE_GRACE]);
+        let isolation = self.disconnected_since.map(|since| since + self.isolation_timeout);
+        let all = leaves.chain(gateways).chain(isolation).chain(self.jitter.due());
+        all.filter(|deadline| *deadline > now).min()
     }
 
     fn reconcile(&mut self, now: Instant) {
