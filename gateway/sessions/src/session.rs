@@ -154,7 +154,7 @@ impl<'h> SidecarSession<'h> {
             let wakeup = tokio::select! {
                 // Unread messages stay buffered at the sidecar, so nothing is lost and the session
                 // keeps running.
-                message = self.reader.input.next(), if resume.is_none() => match message? {
+                message = self.reader.next(), if resume.is_none() => match message? {
                     Some(ToGateway::Deregister(_)) => {
                         self.state.workloads.deregister(self.sidecar.workload);
                         return Ok(());

@@ -6,6 +6,7 @@ use causeway_wire::Message;
 use causeway_wire::control::{ToGateway, ToSidecar};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
+use std::task::Poll;
 use std::time::Duration;
 
 /// Timeout for a sidecar's first frame, and for writing a frame to it.
@@ -94,6 +95,23 @@ pub(crate) struct MeteredReader {
 }
 
 impl MeteredReader {
+    /// Reads the next message. Counts skipped frames whenever the task wakes. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Result<Option<ToGateway>, FrameError> {
+        loop {
+            let mut was_polled = false;
+            let woken = std::future::poll_fn(|_| match std::mem::replace(&mut was_polled, true) {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            });
+            tokio::select! {
+                biased;
+                message = self.input.next() => return message,
+                () = woken => {}
+            }
+            self.record_skipped();
+        }
+    }
+
     /// Updates the count of skipped frames.
     pub(crate) fn record_skipped(&mut self) {
         self.meter.skipped(self.input.skipped());
