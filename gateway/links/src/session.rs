@@ -112,7 +112,8 @@ pub(crate) async fn run(
     let _admitted = state.forwarder.admit_control(remote);
     let _measured = state.metrics.track_link(peer.cluster.id, node, connection);
     let (queue, frames) = mpsc::channel(SEND_QUEUE);
-    let mut writing = pin!(write(FrameWriter::new(send), frames));
+    // A busy session may use up the task's budget. The short queue bounds the writer's work.
+    let mut writing = pin!(tokio::task::unconstrained(write(FrameWriter::new(send), frames)));
     let mut hello_done = false;
     let end = {
         let running =
@@ -405,7 +406,7 @@ impl LinkSession<'_> {
                         return end;
                     }
                 }
-                () = self.heartbeat.changed() => {}
+                () = self.heartbeat.changed(full) => {}
                 () = self.statements.changed() => {}
                 () = announcer_changed(&mut self.announcer) => {}
                 change = changes.recv() => {

@@ -24,11 +24,11 @@ impl<'c> HeartbeatSender<'c> {
         Self { connection, feed, pending: None }
     }
 
-    /// Waits until there is something to send.
-    pub(super) async fn changed(&mut self) {
+    /// Waits until there is something to send. Reports need room in the stream's queue.
+    pub(super) async fn changed(&mut self, is_queue_full: bool) {
         tokio::select! {
             () = changed(&mut self.feed.heartbeats) => {}
-            () = changed(&mut self.feed.reports) => {}
+            () = changed(&mut self.feed.reports), if !is_queue_full => {}
         }
     }
 

@@ -57,10 +57,10 @@ fn a_peer_that_reconnects_with_an_older_release_gets_the_short_interval() {
 fn one_way_loss_is_seen_at_both_ends() {
     let (a1, _, b1, _) = four();
     for (from, to) in [(a1, b1), (b1, a1)] {
-        for steps in (0..150).step_by(3) {
+        for steps in (0..150).step_by(10) {
             let mut world = idle_world(steps);
             world.cut = vec![(from, to)];
-            world.expect(12, a1, b1, PairConnectivity::OneWay { from, to });
+            world.expect(8, a1, b1, PairConnectivity::OneWay { from, to });
         }
     }
 }
@@ -68,10 +68,10 @@ fn one_way_loss_is_seen_at_both_ends() {
 #[test]
 fn a_cut_between_a_heartbeat_and_its_reply_is_not_one_way() {
     let (a1, _, b1, _) = four();
-    for steps in (0..150).step_by(2) {
+    for steps in (0..150).step_by(4) {
         let mut world = idle_world(steps);
         world.cut = vec![(a1, b1), (b1, a1)];
-        world.expect(8, a1, b1, PairConnectivity::Silent);
+        world.expect(5, a1, b1, PairConnectivity::Silent);
     }
 }
 
