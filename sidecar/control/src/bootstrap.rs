@@ -223,14 +223,21 @@ impl BootstrapState {
     async fn attach_with_retry(&mut self) -> Result<(ClusterFacts, Attached), BootstrapError> {
         let mut backoff = Backoff::new(RETRY_BACKOFF.0, RETRY_BACKOFF.1);
         let mut overloaded = Backoff::new(OVERLOADED_BACKOFF.0, OVERLOADED_BACKOFF.1);
+        let mut shed_at: Option<Instant> = None;
         let mut log_throttle = MessageThrottle::new(LOG_INTERVAL);
         loop {
-            let (cause, backoff) = match self.try_attach().await {
+            let cause = match self.try_attach().await {
                 Ok(done) => return Ok(done),
                 Err(AttemptError::Fatal(error)) => return Err(error),
-                Err(AttemptError::Retry(cause)) => (cause, &mut backoff),
-                Err(AttemptError::Overloaded(cause)) => (cause, &mut overloaded),
+                Err(AttemptError::Retry(cause)) => cause,
+                Err(AttemptError::Overloaded(cause)) => {
+                    shed_at = Some(Instant::now());
+                    cause
+                }
             };
+            // a timeout soon after a refusal probably has the same cause
+            let is_overloaded = shed_at.is_some_and(|at| at.elapsed() < OVERLOADED_BACKOFF.1);
+            let backoff = if is_overloaded { &mut overloaded } else { &mut backoff };
             if log_throttle.allow(Instant::now()) {
                 tracing::warn!(
                     cluster = %self.enroller.expected().trust_domain,

@@ -71,6 +71,9 @@ pub(crate) struct Args {
         value_parser = clap::value_parser!(u32).range(50..=50_000)
     )]
     pub(crate) sidecars: Vec<u32>,
+    /// Sidecars that may be starting at the same time; their handshakes share this machine's cores
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) starting: u32,
     /// Duration of each phase in which sidecars are replaced, in seconds
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub(crate) churn_seconds: u64,
@@ -128,6 +131,7 @@ impl Args {
             ("--spread", self.spread.to_string()),
             ("--workloads", self.workloads.to_string()),
             ("--sidecars", sidecars.join(",")),
+            ("--starting", self.starting.to_string()),
             ("--churn-seconds", self.churn_seconds.to_string()),
             ("--changes", self.changes.to_string()),
             ("--seconds", self.seconds.to_string()),

@@ -33,11 +33,11 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     for &count in &args.sidecars {
         let (needed, limit) = (u64::from(count) * 3 / 2, causeway_runtime::limits::nofile());
         assert!(needed <= limit, "{count} sidecars need {needed} descriptors: raise `ulimit -Hn`");
-        one(count as usize, Duration::from_secs(args.churn_seconds), figures);
+        one(args, count as usize, figures);
     }
 }
 
-fn one(count: usize, phase: Duration, figures: &mut Figures) {
+fn one(args: &Args, count: usize, figures: &mut Figures) {
     let mesh = Mesh::new("scale-sidecars");
     let cluster = mesh.cluster("iad").gateways(3).flag("--log", "warn").start();
     mesh.wait_voters("iad", 3);
@@ -50,12 +50,12 @@ fn one(count: usize, phase: Duration, figures: &mut Figures) {
     wait_until(SOON, "the first response", || get(addr, "/").is_ok_and(|it| it.status == 200));
     let admin = Admin::of("iad", &mesh.path("contexts/iad.toml")).within(SOON);
     let (all, of) = (SidecarPopulation::new(&admin, count), format!("{count} sidecars"));
-    let runtime = Runtime::new().unwrap();
+    let (runtime, phase) = (Runtime::new().unwrap(), Duration::from_secs(args.churn_seconds));
     let mut run = SidecarScenario { runtime, cluster, all, phase, of, figures };
 
     // Requests pause while usage is measured, because their bytes would count.
     let mut requests = Requests::start(addr, 1);
-    run.cold_start();
+    run.cold_start(args.starting as usize);
     let first = requests.end();
     let lost = run.all.metrics.reconnects.get();
     run.measure_idle();
@@ -87,10 +87,10 @@ struct SidecarScenario<'a> {
 }
 
 impl SidecarScenario<'_> {
-    fn cold_start(&mut self) {
+    fn cold_start(&mut self, at_once: usize) {
         let begun = Instant::now();
         self.runtime.block_on(async {
-            let mut starting = std::pin::pin!(self.all.start_all());
+            let mut starting = std::pin::pin!(self.all.start_all(at_once));
             while timeout(QUIET, &mut starting).await.is_err() {
                 eprintln!("{} of {} are attached", self.all.attached(), self.of);
                 assert!(begun.elapsed() < START_TIMEOUT, "not all sidecars attached in time");

@@ -60,9 +60,12 @@ impl SidecarPopulation {
     }
 
     /// Starts all sidecars, and waits until they are attached.
-    pub(super) async fn start_all(self: &Arc<Self>) {
+    pub(super) async fn start_all(self: &Arc<Self>, at_once: usize) {
         let (mut starting, mut tick) = (JoinSet::new(), interval(START_INTERVAL));
         for number in 0..self.workloads.len() {
+            if starting.len() >= at_once {
+                starting.join_next().await.transpose().expect("a sidecar starts");
+            }
             tick.tick().await;
             let all = self.clone();
             starting.spawn(async move { all.start(number).await });
