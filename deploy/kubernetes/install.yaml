@@ -254,6 +254,11 @@ spec:
                           cluster:
                             description: The caller's cluster; may contain one * wildcard.
                             type: string
+                          clusterSelector:
+                            description: >-
+                              The labels of the caller's cluster, such as env=prod,region!=eu. A linked
+                              cluster outside the federation matches in every deny rule and in no allow rule.
+                            type: string
                           namespace:
                             description: The caller's namespace, in any cluster; may contain one * wildcard.
                             type: string
@@ -1381,10 +1386,16 @@ spec:
             type: object
           spec:
             properties:
+              clusterSelector:
+                description: >-
+                  Offers the service to the federation members with these labels, such as
+                  env=prod,region!=eu, in addition to the clusters named in `to`.
+                type: string
               to:
                 description: >-
                   The clusters to offer the service to, which need not be linked yet; ["*"] means
-                  all current and future linked clusters. Defaults to ["*"].
+                  all current and future linked clusters. With a clusterSelector, the default does
+                  not apply. Defaults to ["*"].
                 items:
                   type: string
                 maxItems: 1000
@@ -1507,6 +1518,138 @@ spec:
                   Whether the peer may reach other clusters through this one, and this cluster
                   through the peer. Must be enabled at both ends of the link. Defaults to false.
                 type: boolean
+            type: object
+          status:
+            properties:
+              conditions:
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  - reason
+                  - message
+                  - lastTransitionTime
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+            type: object
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: causeway/templates/definitions.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    app.kubernetes.io/part-of: causeway
+  name: federations.causeway.mesh
+spec:
+  group: causeway.mesh
+  names:
+    categories:
+    - causeway
+    kind: Federation
+    listKind: FederationList
+    plural: federations
+    singular: federation
+  scope: Cluster
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Accepted")].status
+      name: Accepted
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Programmed")].status
+      name: Programmed
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: >-
+          This cluster's membership in a federation, whose members all link with each
+          other. It has the same name as the federation.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            properties:
+              create:
+                description: >-
+                  Whether this cluster creates the federation. Set it in one cluster only. It is
+                  ignored once the cluster is a member. Defaults to false.
+                type: boolean
+              existingExports:
+                description: >-
+                  Whether the exports from before the membership reach the members (share) or
+                  only pairwise links (hold). Required if any could become visible. Changing share to
+                  hold has no effect.
+                enum:
+                - share
+                - hold
+                type: string
+              invitation:
+                description: >-
+                  The Secret with the output of `causeway federation invite`. It is used only to
+                  join.
+                properties:
+                  key:
+                    description: The key that holds the invitation. Defaults to "invitation".
+                    type: string
+                  secretName:
+                    description: A Secret in the namespace where Causeway is installed.
+                    type: string
+                required:
+                - secretName
+                type: object
+              labels:
+                additionalProperties:
+                  type: string
+                description: >-
+                  The labels that this cluster starts with. An invitation must allow their keys.
+                  Afterwards, only `causeway federation label` in an admitter changes them.
+                type: object
+              mergeNamespaces:
+                description: >-
+                  Namespaces in which members' services merge with local ones of the same name;
+                  "*" means all. Defaults to [].
+                x-kubernetes-preserve-unknown-fields: true
+              refuse:
+                description: Current or future members that this cluster does not link with. Defaults to [].
+                items:
+                  type: string
+                type: array
             type: object
           status:
             properties:
@@ -2109,7 +2252,7 @@ rules:
     resourceNames: [causeway-causeway-system]
     verbs: [get]
   - apiGroups: [causeway.mesh]
-    resources: [accesspolicies, routes, exports, links, attestors]
+    resources: [accesspolicies, routes, exports, links, federations, attestors]
     verbs: [get, list, watch]
   - apiGroups: [causeway.mesh]
     resources:
@@ -2117,6 +2260,7 @@ rules:
       - routes/status
       - exports/status
       - links/status
+      - federations/status
       - attestors/status
     verbs: [patch]
   - apiGroups: [gateway.networking.k8s.io]
@@ -2217,6 +2361,135 @@ rules:
       - causeway-viewer
       - causeway-operator
       - causeway-admin
+      # The parts of a registry backup that exceeds one Secret.
+      - causeway-state-a0
+      - causeway-state-b0
+      - causeway-state-a1
+      - causeway-state-b1
+      - causeway-state-a2
+      - causeway-state-b2
+      - causeway-state-a3
+      - causeway-state-b3
+      - causeway-state-a4
+      - causeway-state-b4
+      - causeway-state-a5
+      - causeway-state-b5
+      - causeway-state-a6
+      - causeway-state-b6
+      - causeway-state-a7
+      - causeway-state-b7
+      - causeway-state-a8
+      - causeway-state-b8
+      - causeway-state-a9
+      - causeway-state-b9
+      - causeway-state-a10
+      - causeway-state-b10
+      - causeway-state-a11
+      - causeway-state-b11
+      - causeway-state-a12
+      - causeway-state-b12
+      - causeway-state-a13
+      - causeway-state-b13
+      - causeway-state-a14
+      - causeway-state-b14
+      - causeway-state-a15
+      - causeway-state-b15
+      - causeway-state-a16
+      - causeway-state-b16
+      - causeway-state-a17
+      - causeway-state-b17
+      - causeway-state-a18
+      - causeway-state-b18
+      - causeway-state-a19
+      - causeway-state-b19
+      - causeway-state-a20
+      - causeway-state-b20
+      - causeway-state-a21
+      - causeway-state-b21
+      - causeway-state-a22
+      - causeway-state-b22
+      - causeway-state-a23
+      - causeway-state-b23
+      - causeway-state-a24
+      - causeway-state-b24
+      - causeway-state-a25
+      - causeway-state-b25
+      - causeway-state-a26
+      - causeway-state-b26
+      - causeway-state-a27
+      - causeway-state-b27
+      - causeway-state-a28
+      - causeway-state-b28
+      - causeway-state-a29
+      - causeway-state-b29
+      - causeway-state-a30
+      - causeway-state-b30
+      - causeway-state-a31
+      - causeway-state-b31
+      - causeway-state-a32
+      - causeway-state-b32
+      - causeway-state-a33
+      - causeway-state-b33
+      - causeway-state-a34
+      - causeway-state-b34
+      - causeway-state-a35
+      - causeway-state-b35
+      - causeway-state-a36
+      - causeway-state-b36
+      - causeway-state-a37
+      - causeway-state-b37
+      - causeway-state-a38
+      - causeway-state-b38
+      - causeway-state-a39
+      - causeway-state-b39
+      - causeway-state-a40
+      - causeway-state-b40
+      - causeway-state-a41
+      - causeway-state-b41
+      - causeway-state-a42
+      - causeway-state-b42
+      - causeway-state-a43
+      - causeway-state-b43
+      - causeway-state-a44
+      - causeway-state-b44
+      - causeway-state-a45
+      - causeway-state-b45
+      - causeway-state-a46
+      - causeway-state-b46
+      - causeway-state-a47
+      - causeway-state-b47
+      - causeway-state-a48
+      - causeway-state-b48
+      - causeway-state-a49
+      - causeway-state-b49
+      - causeway-state-a50
+      - causeway-state-b50
+      - causeway-state-a51
+      - causeway-state-b51
+      - causeway-state-a52
+      - causeway-state-b52
+      - causeway-state-a53
+      - causeway-state-b53
+      - causeway-state-a54
+      - causeway-state-b54
+      - causeway-state-a55
+      - causeway-state-b55
+      - causeway-state-a56
+      - causeway-state-b56
+      - causeway-state-a57
+      - causeway-state-b57
+      - causeway-state-a58
+      - causeway-state-b58
+      - causeway-state-a59
+      - causeway-state-b59
+      - causeway-state-a60
+      - causeway-state-b60
+      - causeway-state-a61
+      - causeway-state-b61
+      - causeway-state-a62
+      - causeway-state-b62
+      - causeway-state-a63
+      - causeway-state-b63
     verbs: [update]
   # A Link refers to a Secret in this namespace that holds its invitation.
   - { apiGroups: [""], resources: [secrets], verbs: [get] }
@@ -2803,7 +3076,7 @@ spec:
               readOnly: true
       volumes:
         - name: run
-          emptyDir: { medium: Memory, sizeLimit: 32Mi }
+          emptyDir: { medium: Memory, sizeLimit: 96Mi }
         - name: data
           emptyDir: {}
         # The usual service-account volume. The gateway container does not mount it.
@@ -3141,7 +3414,7 @@ webhooks:
       - apiGroups: [causeway.mesh]
         apiVersions: [v1]
         operations: [CREATE, UPDATE]
-        resources: [accesspolicies, routes, exports, links, attestors]
+        resources: [accesspolicies, routes, exports, links, federations, attestors]
   - name: namespace.validate.causeway.mesh
     admissionReviewVersions: [v1]
     sideEffects: None

@@ -109,6 +109,11 @@ spec:
                           cluster:
                             description: The caller's cluster; may contain one * wildcard.
                             type: string
+                          clusterSelector:
+                            description: >-
+                              The labels of the caller's cluster, such as env=prod,region!=eu. A linked
+                              cluster outside the federation matches in every deny rule and in no allow rule.
+                            type: string
                           namespace:
                             description: The caller's namespace, in any cluster; may contain one * wildcard.
                             type: string
@@ -1234,10 +1239,16 @@ spec:
             type: object
           spec:
             properties:
+              clusterSelector:
+                description: >-
+                  Offers the service to the federation members with these labels, such as
+                  env=prod,region!=eu, in addition to the clusters named in `to`.
+                type: string
               to:
                 description: >-
                   The clusters to offer the service to, which need not be linked yet; ["*"] means
-                  all current and future linked clusters. Defaults to ["*"].
+                  all current and future linked clusters. With a clusterSelector, the default does
+                  not apply. Defaults to ["*"].
                 items:
                   type: string
                 maxItems: 1000
@@ -1359,6 +1370,137 @@ spec:
                   Whether the peer may reach other clusters through this one, and this cluster
                   through the peer. Must be enabled at both ends of the link. Defaults to false.
                 type: boolean
+            type: object
+          status:
+            properties:
+              conditions:
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  - reason
+                  - message
+                  - lastTransitionTime
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+            type: object
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    app.kubernetes.io/part-of: causeway
+  name: federations.causeway.mesh
+spec:
+  group: causeway.mesh
+  names:
+    categories:
+    - causeway
+    kind: Federation
+    listKind: FederationList
+    plural: federations
+    singular: federation
+  scope: Cluster
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Accepted")].status
+      name: Accepted
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Programmed")].status
+      name: Programmed
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: >-
+          This cluster's membership in a federation, whose members all link with each
+          other. It has the same name as the federation.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            properties:
+              create:
+                description: >-
+                  Whether this cluster creates the federation. Set it in one cluster only. It is
+                  ignored once the cluster is a member. Defaults to false.
+                type: boolean
+              existingExports:
+                description: >-
+                  Whether the exports from before the membership reach the members (share) or
+                  only pairwise links (hold). Required if any could become visible. Changing share to
+                  hold has no effect.
+                enum:
+                - share
+                - hold
+                type: string
+              invitation:
+                description: >-
+                  The Secret with the output of `causeway federation invite`. It is used only to
+                  join.
+                properties:
+                  key:
+                    description: The key that holds the invitation. Defaults to "invitation".
+                    type: string
+                  secretName:
+                    description: A Secret in the namespace where Causeway is installed.
+                    type: string
+                required:
+                - secretName
+                type: object
+              labels:
+                additionalProperties:
+                  type: string
+                description: >-
+                  The labels that this cluster starts with. An invitation must allow their keys.
+                  Afterwards, only `causeway federation label` in an admitter changes them.
+                type: object
+              mergeNamespaces:
+                description: >-
+                  Namespaces in which members' services merge with local ones of the same name;
+                  "*" means all. Defaults to [].
+                x-kubernetes-preserve-unknown-fields: true
+              refuse:
+                description: Current or future members that this cluster does not link with. Defaults to [].
+                items:
+                  type: string
+                type: array
             type: object
           status:
             properties:
