@@ -63,10 +63,14 @@ fn a_zone_leaves_gradually_and_returns_without_a_failed_call() {
     let first = local.calls().len();
     println!("{}", run(&mesh, "iad", "evacuate --zone AD-1 --ramp 6s --wait").ok());
     let ramp = local.calls().split_off(first);
-    let third = ramp.len() / 3;
-    let moved: Vec<_> = ramp.chunks_exact(third).map(|it| 100 * far.received(it) / third).collect();
-    println!("percent moved in each third of the ramp: {moved:?}");
-    assert!(moved.is_sorted() && (10..90).contains(&moved[1]), "{moved:?}");
+    // From the first call that moved to the last one that stayed.
+    let start = ramp.chunks(1).position(|call| far.received(call) == 1).unwrap();
+    let end = ramp.chunks(1).rposition(|call| near.received(call) == 1).unwrap();
+    assert!(start + 10 < end, "all traffic moved between calls {start} and {end}");
+    let (early, late) = ramp[start..end].split_at((end - start) / 2);
+    let moved = [early, late].map(|half| 100 * far.received(half) / half.len());
+    println!("percent moved in each half of the ramp: {moved:?}");
+    assert!(moved[0] < moved[1], "{moved:?}");
     remote.wait_served_by(&far);
     assert_eq!(near.received(&local.next(100)), 0);
     assert_eq!(call_tcp(&open, 0).unwrap(), near.name());
