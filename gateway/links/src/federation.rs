@@ -16,7 +16,7 @@ use crate::LinkError;
 use crate::pairing::new_invitation;
 use causeway_catalog::{
     AdmissionTerms, CommandRefusal, EnterFederation, FederationMember, FederationRecord,
-    InviteMembers, MemberChange, StatementCause,
+    InviteMembers, RosterChange, StatementCause,
 };
 use causeway_gateway_state::GatewayState;
 use causeway_model::federation::{MemberId, Statement, StatementBody, StatementId};
@@ -98,7 +98,7 @@ pub async fn change_member(
     state: &GatewayState,
     by: &str,
     cluster: &ClusterName,
-    change: MemberChange,
+    change: RosterChange,
 ) -> Result<(), LinkError> {
     let catalog = state.replica.registry.current().await?;
     let federation = catalog.require_federation()?;
@@ -109,10 +109,10 @@ pub async fn change_member(
             federation.roster.draft_change(federation.own, unix_now(), member.id, change.clone());
         let draft = draft.map_err(CommandRefusal::from)?;
         let is_done = match &change {
-            MemberChange::Relabel(labels) => member.labels == *labels,
-            MemberChange::Promote => member.is_admitter(),
-            MemberChange::Demote => !member.is_admitter(),
-            MemberChange::Admit { .. } | MemberChange::Remove => false,
+            RosterChange::Relabel(labels) => member.labels == *labels,
+            RosterChange::Promote => member.is_admitter(),
+            RosterChange::Demote => !member.is_admitter(),
+            RosterChange::Admit { .. } | RosterChange::Remove => false,
         };
         if !is_done {
             statements.push(signer.sign(draft)?);
@@ -125,7 +125,7 @@ pub async fn change_member(
 fn subjects<'a>(
     federation: &'a FederationRecord,
     cluster: &'a ClusterName,
-    change: &MemberChange,
+    change: &RosterChange,
 ) -> Result<Vec<&'a FederationMember>, LinkError> {
     let roster = &federation.roster;
     let mut named: Vec<_> = roster.named(cluster).collect();
@@ -134,13 +134,13 @@ fn subjects<'a>(
     let is_last_admitter = admitters.map(|member| member.id).eq([federation.own]);
     let cause = match change {
         _ if named.is_empty() => return Err(LinkError::MemberUnknown { cluster: cluster.clone() }),
-        MemberChange::Remove if is_own => "is this cluster; use `causeway federation leave`",
-        MemberChange::Remove => {
+        RosterChange::Remove if is_own => "is this cluster; use `causeway federation leave`",
+        RosterChange::Remove => {
             named.retain(|member| member.id != federation.own);
             return Ok(named);
         }
         _ if named.len() > 1 => "is the name of several members; remove them and invite one again",
-        MemberChange::Demote if is_own && is_last_admitter => {
+        RosterChange::Demote if is_own && is_last_admitter => {
             "is the only admitter; first make another member one"
         }
         _ => return Ok(named),

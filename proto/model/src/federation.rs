@@ -180,9 +180,8 @@ impl Statement {
     pub fn keeps(&self) -> Option<&[StatementId]> {
         match (&self.body, self.decision()) {
             (StatementBody::Leave { keeps }, _)
-            | (_, Some(MemberDecision::Demote { keeps, .. } | MemberDecision::Remove { keeps })) => {
-                Some(keeps)
-            }
+            | (_, Some(MemberDecision::Demote { keeps, .. }))
+            | (_, Some(MemberDecision::Remove { keeps })) => Some(keeps),
             _ => None,
         }
     }

@@ -65,6 +65,6 @@ pub use record::{
 };
 pub use refusal::CommandRefusal;
 pub use roster::{
-    FederationMember, MemberChange, MemberDeparture, Roster, StatementError, StatementLog,
+    FederationMember, MemberDeparture, Roster, RosterChange, StatementError, StatementLog,
 };
 pub use secret::{LinkKey, ProbeKey, StoredCidKey, TokenVerifier};

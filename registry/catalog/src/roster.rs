@@ -7,7 +7,7 @@ mod member;
 mod statement_log;
 mod verdict;
 
-pub use drafts::MemberChange;
+pub use drafts::RosterChange;
 pub use member::{FederationMember, MemberDeparture};
 pub use statement_log::StatementLog;
 pub use verdict::StatementError;

@@ -100,7 +100,7 @@ impl StatementGossip {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_catalog::MemberChange;
+    use causeway_catalog::RosterChange;
     use causeway_model::federation::{MemberId, SignedStatement, Statement, StatementBody};
     use causeway_model::{ClusterFacts, ClusterId, ClusterLabels, Locality};
     use causeway_wire::federation::{MAX_STATEMENT_BYTES, statement_id, statement_len};
@@ -134,7 +134,7 @@ mod tests {
     fn admit(roster: &mut Roster, n: u32) {
         let labels: String = (0..16).map(|key| format!("{key:063}={n:063},")).collect();
         let labels = labels.parse().unwrap();
-        let change = MemberChange::Admit { cluster: cluster(n), labels, invite: [0; 8] };
+        let change = RosterChange::Admit { cluster: cluster(n), labels, invite: [0; 8] };
         let member = MemberId { incarnation: n.into(), ..FOUNDER };
         roster.accept(&signed(roster.draft_change(FOUNDER, 0, member, change).unwrap())).unwrap();
     }

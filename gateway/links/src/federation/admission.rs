@@ -7,7 +7,7 @@ use crate::LinkError;
 use crate::pairing::wait_for_invite;
 use crate::timeouts::WRITE_TIMEOUT;
 use causeway_catalog::{
-    AdmissionTerms, CommandRefusal, FederationRecord, InviteId, InviteState, MemberChange, Roster,
+    AdmissionTerms, CommandRefusal, FederationRecord, InviteId, InviteState, Roster, RosterChange,
     StatementCause, StatementError,
 };
 use causeway_gateway_state::{ClusterReplica, GatewayState, refusal};
@@ -122,10 +122,10 @@ async fn admit(replica: &ClusterReplica, request: &JoinFederation) -> Result<Ros
         let draft = roster.draft_change(*own, unix_now(), content.signer, change);
         signer.sign(draft.map_err(CommandRefusal::from)?)
     };
-    let admission = MemberChange::Admit { cluster: cluster.clone(), labels, invite: invite.0 };
+    let admission = RosterChange::Admit { cluster: cluster.clone(), labels, invite: invite.0 };
     let mut statements = vec![decide(admission)?, request.profile.clone()];
     if terms.admitter {
-        statements.push(decide(MemberChange::Promote)?);
+        statements.push(decide(RosterChange::Promote)?);
     }
     let by = format!("cluster {} with invite {invite}", cluster.name);
     record_own(replica, &by, StatementCause::Invite(invite), statements).await?;

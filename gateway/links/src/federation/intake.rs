@@ -89,7 +89,7 @@ pub(super) async fn select(
 mod tests {
     use super::*;
     use crate::fixture::cluster_facts;
-    use causeway_catalog::MemberChange;
+    use causeway_catalog::RosterChange;
     use causeway_identity::MemberKey;
     use causeway_model::ClusterLabels;
     use causeway_model::federation::{MemberId, Statement, StatementBody, StatementId};
@@ -109,7 +109,7 @@ mod tests {
         let mut roster = Roster::found(&founder.sign(founding).unwrap()).unwrap();
         let [prod, test] = ["env=prod", "env=test"].map(|labels| {
             roster
-                .draft_change(own, 2, own, MemberChange::Relabel(labels.parse().unwrap()))
+                .draft_change(own, 2, own, RosterChange::Relabel(labels.parse().unwrap()))
                 .unwrap()
         });
         let sender = "iad".parse().unwrap();

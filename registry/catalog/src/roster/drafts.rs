@@ -9,7 +9,7 @@ use causeway_model::{ClusterFacts, ClusterLabels};
 
 /// What an admitter wants to do with a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MemberChange {
+pub enum RosterChange {
     /// Admit it.
     Admit {
         /// Its cluster.
@@ -46,25 +46,25 @@ impl Roster {
         signer: MemberId,
         at: u64,
         member: MemberId,
-        change: MemberChange,
+        change: RosterChange,
     ) -> Result<Statement, StatementError> {
         let grant = self.member(&signer).and_then(|signer| signer.grants.first());
         let authority = *grant.ok_or(StatementError::NotAdmitter)?;
         let subject = self.member(&member).ok_or(StatementError::NotMember);
         let decision = match change {
-            MemberChange::Admit { cluster, labels, invite } => {
+            RosterChange::Admit { cluster, labels, invite } => {
                 MemberDecision::Admit { cluster, labels, invite }
             }
-            MemberChange::Relabel(labels) => {
+            RosterChange::Relabel(labels) => {
                 let version = subject?.labels_version.checked_add(1).ok_or(StatementError::Full)?;
                 MemberDecision::Relabel { version, labels }
             }
-            MemberChange::Promote => MemberDecision::Promote,
-            MemberChange::Demote => MemberDecision::Demote {
+            RosterChange::Promote => MemberDecision::Promote,
+            RosterChange::Demote => MemberDecision::Demote {
                 grants: bounded(subject?.grants.iter().copied()),
                 keeps: self.decisions_of(member),
             },
-            MemberChange::Remove => MemberDecision::Remove { keeps: self.decisions_of(member) },
+            RosterChange::Remove => MemberDecision::Remove { keeps: self.decisions_of(member) },
         };
         Ok(self.draft(signer, at, StatementBody::Decide { authority, member, decision }))
     }

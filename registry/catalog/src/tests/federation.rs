@@ -23,7 +23,7 @@ fn record(cause: StatementCause, statements: Vec<Statement>) -> RecordStatements
     RecordStatements { statements: statements.into_iter().map(verified).collect(), cause }
 }
 
-fn decide(r: &mut Replica, member: MemberId, change: MemberChange) -> Vec<CatalogEvent> {
+fn decide(r: &mut Replica, member: MemberId, change: RosterChange) -> Vec<CatalogEvent> {
     let statement = roster(r).draft_change(id(1), NOW, member, change).unwrap();
     r.effect(record(StatementCause::Local, vec![statement])).1
 }
@@ -59,7 +59,7 @@ pub(super) fn refusals() -> Vec<CommandRefusal> {
         r.refuse(RemoveLink { cluster: parsed("c2") }),
         r.apply(join(&r, StatementCause::Local, id(2), 2)).outcome.unwrap_err(),
     ];
-    decide(&mut r, id(1), MemberChange::Demote);
+    decide(&mut r, id(1), RosterChange::Demote);
     all.push(r.refuse(invitation(1)));
     all
 }
@@ -73,14 +73,14 @@ fn a_link_follows_its_member() {
         r.ok(record(StatementCause::Received, vec![statement]));
         assert_eq!(roots(&r), Some(vec![root]));
     }
-    decide(&mut r, id(2), MemberChange::Relabel(parsed("env=prod")));
+    decide(&mut r, id(2), RosterChange::Relabel(parsed("env=prod")));
     assert_eq!(r.catalog.cluster_labels(&name), Some(&parsed("env=prod")));
     assert_eq!(r.catalog.access_revision(), r.catalog.revision());
     for refused in [true, false] {
         r.ok(RefuseMember { cluster: parsed("c2"), refused });
         assert_eq!(roots(&r).is_none(), refused);
     }
-    assert_eq!(decide(&mut r, id(2), MemberChange::Remove), [CatalogEvent::LinkRemoved(name)]);
+    assert_eq!(decide(&mut r, id(2), RosterChange::Remove), [CatalogEvent::LinkRemoved(name)]);
     assert_eq!((roots(&r), r.catalog.trust_revision()), (None, r.catalog.revision()));
     assert_eq!(r.catalog.audit().last().unwrap().subject, "c2 by iad");
 }
@@ -90,12 +90,12 @@ fn an_admitter_cannot_give_a_name_to_another_key() {
     let mut r = pair();
     r.ok(join(&r, StatementCause::Received, id(9), 2));
     assert!(matches!(standing(&r, id(9)), MemberStanding::Conflict(_)));
-    decide(&mut r, id(2), MemberChange::Remove);
+    decide(&mut r, id(2), RosterChange::Remove);
     assert_eq!((standing(&r, id(9)), r.catalog.links().len()), (MemberStanding::KeyChanged, 0));
     let again = MemberId { incarnation: 1, ..id(2) };
     r.ok(join(&r, StatementCause::Received, again, 2));
     assert_eq!(standing(&r, again), MemberStanding::Linked);
-    decide(&mut r, again, MemberChange::Remove);
+    decide(&mut r, again, RosterChange::Remove);
     r.ok(RefuseMember { cluster: parsed("c2"), refused: false });
     assert_eq!(standing(&r, id(9)), MemberStanding::Linked);
 }
@@ -124,7 +124,7 @@ fn an_invitation_ends_with_its_uses_or_the_removal_of_a_user() {
         let taken = r.apply(join(&r, cause, id(3), 2)).outcome.unwrap_err();
         assert_eq!(taken.reason(), "membership-conflict");
         r.ok(join(&r, cause, id(3), 3));
-        decide(&mut r, id(3), MemberChange::Remove);
+        decide(&mut r, id(3), RosterChange::Remove);
         assert_eq!(r.apply(join(&r, cause, id(4), 4)).outcome.unwrap_err().reason(), reason);
     }
 }

@@ -28,9 +28,9 @@ pub(super) fn founding() -> Arc<SignedStatement> {
 }
 
 /// Admits the cluster `cN` with invitation 1.
-pub(super) fn admission(n: u8) -> MemberChange {
+pub(super) fn admission(n: u8) -> RosterChange {
     let cluster = facts(&format!("c{n}"), n.into());
-    MemberChange::Admit { cluster, labels: parsed("env=test"), invite: invite_id(1).0 }
+    RosterChange::Admit { cluster, labels: parsed("env=test"), invite: invite_id(1).0 }
 }
 
 /// A profile of the cluster `cN`, whose root is its revision.
@@ -46,7 +46,7 @@ pub(super) fn profile(n: u8, revision: u8) -> StatementBody {
     })
 }
 
-fn decide(roster: &mut Roster, by: u8, about: u8, change: MemberChange) -> Arc<SignedStatement> {
+fn decide(roster: &mut Roster, by: u8, about: u8, change: RosterChange) -> Arc<SignedStatement> {
     let statement = signed(roster.draft_change(id(by), NOW, id(about), change).unwrap());
     roster.accept(&statement).unwrap();
     statement
@@ -56,7 +56,7 @@ fn decide(roster: &mut Roster, by: u8, about: u8, change: MemberChange) -> Arc<S
 fn three() -> Roster {
     let mut roster = Roster::found(&founding()).unwrap();
     decide(&mut roster, 1, 2, admission(2));
-    decide(&mut roster, 1, 2, MemberChange::Promote);
+    decide(&mut roster, 1, 2, RosterChange::Promote);
     decide(&mut roster, 2, 3, admission(3));
     roster
 }
@@ -92,15 +92,15 @@ fn a_member_can_neither_decide_nor_describe_another() {
 #[test]
 fn a_withdrawal_annuls_the_decisions_that_it_does_not_list() {
     for (change, left) in
-        [(MemberChange::Remove, vec![1, 3]), (MemberChange::Demote, vec![1, 2, 3])]
+        [(RosterChange::Remove, vec![1, 3]), (RosterChange::Demote, vec![1, 2, 3])]
     {
         let (mut here, mut there) = (three(), three());
         decide(&mut here, 1, 2, change);
         decide(&mut there, 2, 4, admission(4));
-        decide(&mut there, 2, 4, MemberChange::Promote);
+        decide(&mut there, 2, 4, RosterChange::Promote);
         decide(&mut there, 4, 5, admission(5));
-        decide(&mut there, 4, 3, MemberChange::Relabel(parsed("env=prod")));
-        decide(&mut there, 2, 2, MemberChange::Promote);
+        decide(&mut there, 4, 3, RosterChange::Relabel(parsed("env=prod")));
+        decide(&mut there, 2, 2, RosterChange::Promote);
         exchange(&mut here, &mut there);
         for roster in [&here, &there] {
             assert_eq!(members(roster), left);
@@ -114,8 +114,8 @@ fn a_withdrawal_annuls_the_decisions_that_it_does_not_list() {
 #[test]
 fn of_two_admitters_that_remove_each_other_the_first_counts_and_the_other_is_shown() {
     let (mut here, mut there) = (three(), three());
-    decide(&mut here, 1, 2, MemberChange::Remove);
-    decide(&mut there, 2, 1, MemberChange::Remove);
+    decide(&mut here, 1, 2, RosterChange::Remove);
+    decide(&mut there, 2, 1, RosterChange::Remove);
     exchange(&mut here, &mut there);
     assert_eq!([members(&here), members(&there)], [[1, 3], [2, 3]]);
     assert_eq!(here.member(&id(1)).unwrap().disputed_by, Some(parsed("c2")));
@@ -125,7 +125,7 @@ fn of_two_admitters_that_remove_each_other_the_first_counts_and_the_other_is_sho
 #[test]
 fn a_removed_founder_cannot_annul_its_admissions_by_leaving() {
     let mut roster = three();
-    decide(&mut roster, 2, 1, MemberChange::Remove);
+    decide(&mut roster, 2, 1, RosterChange::Remove);
     let leave = StatementBody::Leave { keeps: DecisionIds::default() };
     roster.accept(&signed(roster.draft(id(1), 0, leave))).unwrap();
     decide(&mut roster, 2, 4, admission(4));
@@ -149,7 +149,7 @@ fn a_full_roster_still_removes_members() {
         let error = (0..300).find_map(|_| roster.accept(&large(&roster, count)).err());
         assert_eq!(error, Some(StatementError::Full));
     }
-    decide(&mut roster, 2, 1, MemberChange::Remove);
+    decide(&mut roster, 2, 1, RosterChange::Remove);
     assert_eq!(members(&roster), [2, 3]);
 }
 
@@ -175,10 +175,10 @@ proptest! {
                     next += 1;
                     (next, admission(next))
                 }
-                1 | 2 => (about, MemberChange::Promote),
-                3 => (about, MemberChange::Relabel(parsed(&format!("by={by}")))),
-                4 if by == 1 => (about, MemberChange::Demote),
-                5 if by == 1 => (about, MemberChange::Remove),
+                1 | 2 => (about, RosterChange::Promote),
+                3 => (about, RosterChange::Relabel(parsed(&format!("by={by}")))),
+                4 if by == 1 => (about, RosterChange::Demote),
+                5 if by == 1 => (about, RosterChange::Remove),
                 _ => {
                     sync(&mut rosters, [index, usize::from(about % 3)]);
                     continue;

@@ -7,7 +7,6 @@
 use super::TransitRib;
 use super::plan::{BestPath, MAX_DETOURS, TransitPlan};
 use causeway_model::ClusterId;
-use causeway_wire::cid::rendezvous;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many admitters and how many other members are asked. Admitters accept connections from
@@ -33,7 +32,8 @@ impl TransitPlan {
         let usable = reach.transit.intersection(up).filter(|it| rib.neighbors.contains_key(it));
         let usable: BTreeSet<ClusterId> = usable.copied().collect();
         let mut ranked = Vec::from_iter(usable.iter().copied());
-        ranked.sort_by_key(|via| rendezvous(rib.own.get().into(), via.get().into()));
+        // The oldest connections come first, so a member that joins or flaps moves no traffic.
+        ranked.sort_by_cached_key(|via| rib.neighbors.get(via)?.keys().map(|it| it.1).min());
         self.request_paths(reach, &ranked);
         self.use_offers(rib, reach, &ranked);
         self.offer_paths(rib, &usable);

@@ -9,7 +9,7 @@ use crate::name_check::federation::closest_member;
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{CreatedToken, FederationInfo, MemberInviteRequest, MemberUpdateRequest};
-use causeway_catalog::{AdmissionTerms, Catalog, FederationMember, MemberChange};
+use causeway_catalog::{AdmissionTerms, Catalog, FederationMember, RosterChange};
 use causeway_gateway_state::GatewayState;
 use causeway_model::{ClusterLabels, ClusterName};
 use causeway_runtime::suggest::{closest_name, did_you_mean};
@@ -51,10 +51,10 @@ pub(crate) async fn update(
     let member = require_member(&catalog, &cluster)?;
     let mut changes = Vec::new();
     if !request.labels.is_empty() || !request.remove_labels.is_empty() {
-        changes.push(MemberChange::Relabel(edited_labels(&member.labels, &request)?));
+        changes.push(RosterChange::Relabel(edited_labels(&member.labels, &request)?));
     }
     if let Some(is_admitter) = request.admitter {
-        changes.push(if is_admitter { MemberChange::Promote } else { MemberChange::Demote });
+        changes.push(if is_admitter { RosterChange::Promote } else { RosterChange::Demote });
     }
     for change in changes {
         membership::change_member(&state, &actor.0, &cluster, change).await?;
@@ -89,7 +89,7 @@ pub(crate) async fn remove(
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     let catalog = state.replica.registry.current().await?;
     require_member(&catalog, &cluster)?;
-    membership::change_member(&state, &actor.0, &cluster, MemberChange::Remove).await?;
+    membership::change_member(&state, &actor.0, &cluster, RosterChange::Remove).await?;
     Ok(respond(&state, remaining_link(&catalog, &cluster)))
 }
 

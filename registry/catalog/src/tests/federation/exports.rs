@@ -26,7 +26,7 @@ fn federate(r: &mut Replica) {
     r.ok(enter());
     for (n, labels) in [(2, "env=prod"), (3, "env=dev")] {
         r.ok(join(r, StatementCause::Local, id(n), n));
-        decide(r, id(n), MemberChange::Relabel(parsed(labels)));
+        decide(r, id(n), RosterChange::Relabel(parsed(labels)));
     }
 }
 
@@ -69,7 +69,7 @@ fn an_export_follows_labels_and_cannot_be_withdrawn_from_a_selected_cluster() {
     assert!(r.refuse(unexport(WEB, Some(&["c2"]))).to_string().contains("by its labels"));
     r.ok(unexport(WEB, Some(&["phx"])));
     assert_eq!(reached(&r), "c2");
-    decide(&mut r, id(3), MemberChange::Relabel(parsed("env=prod")));
+    decide(&mut r, id(3), RosterChange::Relabel(parsed("env=prod")));
     assert_eq!(reached(&r), "c2 c3");
     assert_eq!(r.refuse(export(WEB, 1, selected("env", &["iad"]))).reason(), "export-to-self");
 }

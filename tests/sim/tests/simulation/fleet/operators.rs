@@ -6,7 +6,7 @@ use super::{FOUNDER, FleetBug, SimulatedFleet, WITNESS};
 use crate::rng::Rng;
 use crate::world::facts;
 use causeway_catalog::{
-    EnterFederation, ExportTo, MemberChange, RefuseMember, ShareExports, Unexport,
+    EnterFederation, ExportTo, RefuseMember, RosterChange, ShareExports, Unexport,
 };
 use causeway_model::ClusterLabels;
 use causeway_model::federation::{
@@ -103,12 +103,12 @@ fn decide(fleet: &mut SimulatedFleet, author: usize, subject: MemberId, kind: Ac
     let statement = sign(match kind.clone() {
         ActKind::Admit(labels) => {
             let cluster = facts::cluster(site_of(subject));
-            draft(MemberChange::Admit { cluster, labels, invite: [0; 8] })
+            draft(RosterChange::Admit { cluster, labels, invite: [0; 8] })
         }
-        ActKind::Relabel(labels) => draft(MemberChange::Relabel(labels)),
-        ActKind::Promote => draft(MemberChange::Promote),
-        ActKind::Demote => draft(MemberChange::Demote),
-        ActKind::Remove => draft(MemberChange::Remove),
+        ActKind::Relabel(labels) => draft(RosterChange::Relabel(labels)),
+        ActKind::Promote => draft(RosterChange::Promote),
+        ActKind::Demote => draft(RosterChange::Demote),
+        ActKind::Remove => draft(RosterChange::Remove),
         ActKind::Leave => site.roster().draft_leave(site.id, 1),
     });
     fleet.history.add(statement.id, site.id, subject, kind, |id| site.holds(id));
