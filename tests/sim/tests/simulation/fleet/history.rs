@@ -51,10 +51,10 @@ impl OperatorAct {
 /// What all connected members must conclude about one membership.
 #[derive(Debug)]
 pub(super) enum ExpectedMember<'a> {
-    /// It has one of `labels`, the same everywhere.
+    /// It has one of `labels`, the same everywhere. A contested property is `None`.
     Current {
-        labels: Vec<&'a ClusterLabels>,
-        is_admitter: bool,
+        labels: Option<Vec<&'a ClusterLabels>>,
+        is_admitter: Option<bool>,
     },
     Ended,
     /// Its admitter was removed by someone who did not know of it.
@@ -126,13 +126,18 @@ impl FleetHistory {
         if self.about(member).any(|act| act.ends_membership() && !act.is_contested) {
             return ExpectedMember::Ended;
         }
-        if self.about(member).any(|act| act.is_contested) {
+        let is_certain = |concerns: fn(&OperatorAct) -> bool| {
+            !self.about(member).any(|act| act.is_contested && concerns(act))
+        };
+        if !is_certain(|act| act.ends_membership() || matches!(act.kind, ActKind::Admit(_))) {
             return ExpectedMember::Contested;
         }
         let latest = || self.about(member).filter(|act| !act.is_replaced);
         ExpectedMember::Current {
-            labels: latest().filter_map(OperatorAct::labels).collect(),
-            is_admitter: latest().any(|act| act.kind == ActKind::Promote),
+            labels: is_certain(|act| act.labels().is_some())
+                .then(|| latest().filter_map(OperatorAct::labels).collect()),
+            is_admitter: is_certain(|act| matches!(act.kind, ActKind::Promote | ActKind::Demote))
+                .then(|| latest().any(|act| act.kind == ActKind::Promote)),
         }
     }
 }
