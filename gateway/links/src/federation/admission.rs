@@ -54,6 +54,10 @@ fn explain(error: &LinkError) -> String {
         "invite-revoked" => {
             "was revoked, by an operator or because a member that used it was removed"
         }
+        "invite-for-another" => "is for another cluster",
+        "not-admitter" => {
+            return "it is no longer an admitter: get an invitation from one that is".to_owned();
+        }
         "invite-expired" => "has expired, by the admitter's clock",
         _ => return error.to_string(),
     };

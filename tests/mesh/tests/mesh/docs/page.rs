@@ -70,7 +70,9 @@ impl Page {
             match language {
                 "console" => page.commands.extend(parse_commands(&block, runner.as_ref())),
                 "yaml" => page.files.extend(
-                    block[0].strip_prefix("# ").map(|name| (name.to_owned(), block.join("\n"))),
+                    block[0]
+                        .strip_prefix("# ")
+                        .map(|name| (name.to_owned(), block.join("\n") + "\n")),
                 ),
                 "text" | "ini" => {}
                 _ => panic!("use a `console` block for commands, so that they are run: {block:?}"),
@@ -106,7 +108,7 @@ fn commands_output_and_files_are_separated() {
          ```console\n$ one |\n    two\nshown\n$ cat <<EOF\nbody\nEOF\nbody\n```\n\
          <!-- run by tests/run as last -->\n```console\n$ three\n```\n",
     );
-    assert_eq!(page.files, [("a.yaml".to_owned(), "# a.yaml\nkind: A".to_owned())]);
+    assert_eq!(page.files, [("a.yaml".to_owned(), "# a.yaml\nkind: A\n".to_owned())]);
     let [one, cat, three] = &page.commands[..] else { panic!("{page:?}") };
     assert_eq!([&one.text, &one.output[0]], ["one |\n    two", "shown"]);
     assert_eq!([&cat.text, &cat.output[0]], ["cat <<EOF\nbody\nEOF", "body"]);

@@ -19,7 +19,7 @@ fn only_admitters_decide_about_members() {
     assert_eq!(mesh.wait_member("iad", "phx", "up")["labels"], json!({"env": "dev", "team": "a"}));
     lhr.join(&token, "").refused(&["no uses left", "causeway federation invite"]);
     assert_eq!(column(&iad.json("token list"), "role"), ["federation"]);
-    lhr.join(&iad.ok("federation invite --for fra"), "").refused(&["fra"]);
+    lhr.join(&iad.ok("federation invite --for fra"), "").refused(&["for another cluster"]);
 
     for command in ["invite", "remove iad", "promote phx", "demote iad", "label phx env=prod"] {
         phx.run(&format!("federation {command}")).refused(&["not an admitter"]);
@@ -33,7 +33,7 @@ fn only_admitters_decide_about_members() {
     lhr.join(&token, "--dry-run").ok();
     iad.ok("federation demote phx");
     phx.wait_output("audit", "demote-member");
-    lhr.join(&token, "").refused(&[]);
+    lhr.join(&token, "").refused(&["no longer an admitter"]);
 
     let token = iad.ok("federation invite --uses 5");
     lhr.join(&token, "").ok();

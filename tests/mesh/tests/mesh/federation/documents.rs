@@ -40,7 +40,7 @@ fn documents_create_join_configure_and_leave() {
     converge(&phx, &spec, "created");
     assert_eq!(mesh.wait_member("phx", "iad", "up")["labels"], first["labels"]);
     assert_eq!(phx.json("link show iad")["merge_namespaces"], json!(["*"]));
-    let stored = phx.json("get federation shops");
+    let stored = phx.json("get federation shops")[0].take();
     assert_eq!(stored["status"], json!({ "members": 2, "admitters": ["iad"], "heldExports": 1 }));
     converge(&phx, &stored["spec"], "unchanged");
 
