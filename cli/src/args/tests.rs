@@ -41,6 +41,7 @@ const VALUES: &[&str] = &[
     "PORT",
     "ROLE",
     "ROOT",
+    "SELECTOR",
     "SHELL",
     "SIDE",
     "STALE",

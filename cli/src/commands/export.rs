@@ -12,7 +12,7 @@ const EXPORT_HELP: &str = "This replaces any earlier export of the same service.
     to clusters that are linked later. Access is checked again for each connection and stream.\n\n\
     Examples:\n  causeway export payments.shop                # to every linked cluster\n  \
     causeway export payments.shop --to phx,fra   # to these only\n  \
-    causeway export payments.shop -l env=prod    # to federation members with this label";
+    causeway export payments.shop -l env=prod    # to members with this label";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXPORT_HELP)]

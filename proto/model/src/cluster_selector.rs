@@ -12,10 +12,10 @@ use std::str::FromStr;
 /// `env=prod,region in (eu,us),!legacy`. Spacing and order do not affect equality.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "String")]
-pub struct ClusterSelector(BTreeSet<LabelRequirement>);
+pub struct ClusterSelector(BTreeSet<ClusterRequirement>);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct LabelRequirement {
+struct ClusterRequirement {
     key: String,
     /// Empty for any value.
     values: BTreeSet<String>,
@@ -36,14 +36,14 @@ impl ClusterSelector {
 
     /// The labels that it refers to, as `KEY` or `KEY=VALUE`.
     pub fn mentioned_labels(&self) -> impl Iterator<Item = String> {
-        self.0.iter().flat_map(|LabelRequirement { key, values, .. }| {
+        self.0.iter().flat_map(|ClusterRequirement { key, values, .. }| {
             let with_values = values.iter().map(move |value| format!("{key}={value}"));
             with_values.chain(values.is_empty().then(|| key.clone()))
         })
     }
 }
 
-impl LabelRequirement {
+impl ClusterRequirement {
     fn parse(text: &str) -> Option<Self> {
         let (key, values, is_negated) = if let Some((head, list)) = text.split_once('(') {
             let (key, operator) = head.trim_end().rsplit_once(' ')?;
@@ -78,13 +78,13 @@ impl FromStr for ClusterSelector {
             in_list = c == '(' || in_list && c != ')';
             c == ',' && !in_list
         });
-        let parsed: Option<_> = parts.map(|part| LabelRequirement::parse(part.trim())).collect();
+        let parsed: Option<_> = parts.map(|part| ClusterRequirement::parse(part.trim())).collect();
         // The stored form can have more spaces, and must parse again.
         parsed.map(Self).filter(|all| all.to_string().len() <= Self::MAX_LEN).ok_or_else(error)
     }
 }
 
-impl fmt::Display for LabelRequirement {
+impl fmt::Display for ClusterRequirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (key, values) = (&self.key, Vec::from_iter(self.values.iter().map(String::as_str)));
         let (sign, operator) = if self.is_negated { ("!", "notin") } else { ("", "in") };

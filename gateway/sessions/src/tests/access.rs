@@ -210,12 +210,13 @@ async fn a_sidecar_reports_dry_run_refusals_for_its_own_services() {
 
 #[test]
 fn earlier_releases_receive_a_network_as_an_id_that_no_workload_has() {
-    use causeway_model::CallerMatch;
+    use causeway_model::{CallerMatch, format};
     use causeway_wire::codec::{from_slice, to_vec};
     let caller: CallerMatch = serde_json::from_value(json!({ "cidr": "fd00::/8" })).unwrap();
     let released = [Some("spiffe://unauthenticated.invalid/fd00--/8"), None, None, None, None];
-    let bytes = to_vec(&caller).unwrap();
+    let (version, bytes) = format::encode(|| to_vec(&caller).unwrap());
     assert_eq!(bytes, to_vec(&released).unwrap());
-    assert_eq!(from_slice::<CallerMatch>(&bytes).unwrap(), caller);
+    let decoded = format::decode(version, || from_slice::<CallerMatch>(&bytes).unwrap());
+    assert_eq!(decoded.as_ref(), Some(&caller));
     assert_eq!(json!(caller)["cidr"], "fd00::/8");
 }
