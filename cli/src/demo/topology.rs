@@ -170,7 +170,7 @@ impl DemoSidecar {
         args.extend(serve.iter().flat_map(|serve| strings(&["--serve", serve])));
         args.extend(strings(&["--telemetry", &telemetry, "--drain", "2s"]));
         if self.zone() != self.cluster().zone() {
-            args.extend(strings(&["--zone", &self.zone()]));
+            args.extend(strings(&["--region", self.cluster().region(), "--zone", &self.zone()]));
         }
         for (addr, port) in self.listen().into_iter().flatten().zip([SERVICE_PORT, LOAD_PORT]) {
             args.extend(strings(&["--listen", &format!("{addr}={remote_service}:{port}")]));
