@@ -42,6 +42,9 @@ pub struct EdgeKey {
     pub caller_cluster: ClusterId,
 }
 
+/// An edge, the side that measured it, and its traffic.
+type SummedEdge = (EdgeKey, ObservedBy, TrafficCounts);
+
 /// One endpoint of a service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EndpointKey {
@@ -329,7 +332,7 @@ impl TrafficStore {
     }
 
     /// The edges with traffic in `span`, in order, each with the side that measured it.
-    pub fn edges(&self, span: &Span) -> Vec<(EdgeKey, ObservedBy, TrafficCounts)> {
+    pub fn edges(&self, span: &Span) -> Vec<SummedEdge> {
         let mut sums = Vec::new();
         self.sum_edges(span, None, usize::MAX, &mut sums);
         sums
@@ -341,7 +344,7 @@ impl TrafficStore {
         span: &Span,
         after: Option<&EdgeKey>,
         limit: usize,
-        sums: &mut Vec<(EdgeKey, ObservedBy, TrafficCounts)>,
+        sums: &mut Vec<SummedEdge>,
     ) -> Option<EdgeKey> {
         let (from, mut last) = (after.map_or(Bound::Unbounded, Bound::Excluded), None);
         for (key, edge) in self.edges.range::<EdgeKey, _>((from, Bound::Unbounded)).take(limit) {

@@ -3,19 +3,17 @@
 use causeway_catalog::Catalog;
 use causeway_gateway_state::ClusterReplica;
 use causeway_model::{ClusterFacts, ClusterId, SpiffeId, SpiffeRole, account};
-use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// This cluster and the linked ones.
 pub(crate) struct ClusterDirectory {
     own: ClusterFacts,
     catalog: Arc<Catalog>,
-    names: OnceLock<BTreeMap<ClusterId, String>>,
 }
 
 impl ClusterDirectory {
     pub(crate) fn new(replica: &ClusterReplica) -> Self {
-        Self { own: replica.cluster(), catalog: replica.catalog(), names: OnceLock::new() }
+        Self { own: replica.cluster(), catalog: replica.catalog() }
     }
 
     /// This cluster, then the linked ones.
@@ -25,8 +23,9 @@ impl ClusterDirectory {
 
     /// The cluster's name, or its ID if it is no longer linked.
     pub(crate) fn name(&self, id: ClusterId) -> String {
-        let index = || self.all().map(|cluster| (cluster.id, cluster.name.to_string())).collect();
-        self.names.get_or_init(index).get(&id).cloned().unwrap_or_else(|| id.to_string())
+        let linked = || self.catalog.link_by_id(id).map(|link| &link.peer);
+        let known = if id == self.own.id { Some(&self.own) } else { linked() };
+        known.map_or_else(|| id.to_string(), |cluster| cluster.name.to_string())
     }
 }
 

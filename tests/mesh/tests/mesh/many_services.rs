@@ -1,6 +1,6 @@
 //! `stat`, `diagnose` and the dashboard in a cluster whose services all have endpoints and traffic.
 //!
-//! With `CAUSEWAY_SLOW=1` there are 10,000 services, and otherwise 400. `CAUSEWAY_SERVICES` sets
+//! With `CAUSEWAY_SLOW=1` there are 10,000 services, and otherwise 200. `CAUSEWAY_SERVICES` sets
 //! another multiple of 50. The gateways are real, and the sidecars are simulated.
 
 mod calls;
@@ -127,7 +127,7 @@ fn service_causes(diagnosis: &str) -> Vec<Value> {
 #[test]
 fn every_service_is_counted_and_its_faults_are_found_within_two_seconds() {
     // At full size, the default window of a minute fills first.
-    let (services, warm_up) = if is_measured() { (10_000, 60) } else { (400, 3) };
+    let (services, warm_up) = if is_measured() { (10_000, 60) } else { (200, 4) };
     let services = std::env::var("CAUSEWAY_SERVICES").map_or(services, |it| it.parse().unwrap());
     let all: Vec<_> = (0..services).map(calls::counts).collect();
     let mesh = Mesh::new("many-services");

@@ -45,7 +45,8 @@ pub fn export_stats(
 
 fn paginate(seconds: u32, mut services: Vec<(ServiceName, TrafficCounts)>) -> Vec<ExportStats> {
     services.sort_by_key(|(_, all)| {
-        (all.failures.is_empty(), Reverse(all.requests.saturating_add(all.connections)))
+        let is_healthy = all.failed_requests == 0 && all.failed_connections == 0;
+        (is_healthy, Reverse(all.requests.saturating_add(all.connections)))
     });
     let empty = || ExportStats { seconds, services: Vec::new() };
     let (mut pages, mut page, mut bytes) = (Vec::new(), empty(), 0);
