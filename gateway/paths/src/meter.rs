@@ -18,6 +18,8 @@ const MIN_SAMPLES: usize = 20;
 /// A path is unresponsive after this many probes and this time, plus the RTT, without a reply.
 const SILENT_PROBES: u32 = 8;
 const SILENT_AFTER: Duration = Duration::from_millis(500);
+/// A delay lasts if all replies of this time had it, and the one before them.
+const LASTING_DELAY: Duration = Duration::from_secs(2);
 /// How many more packets than were sent may arrive between two probes, by reordering.
 const MAX_SURPLUS: i64 = 5_000;
 
@@ -118,6 +120,13 @@ impl PathMeter {
             count >= SILENT_PROBES && now > since + SILENT_AFTER + self.base_rtt()
         };
         !self.samples.is_empty() && !self.unanswered.is_some_and(is_silent)
+    }
+
+    /// The least extra delay of the latest replies. One stall of a gateway does not raise it.
+    pub(crate) fn lasting_delay(&self) -> Option<Duration> {
+        let end = self.samples.back()?.answered_at;
+        let start = self.samples.partition_point(|it| it.answered_at + LASTING_DELAY < end);
+        self.samples.range(start.saturating_sub(1)..).map(|sample| sample.extra_delay).min()
     }
 
     /// The start of the last second, or of the last few probes of an idle path.

@@ -54,7 +54,7 @@ impl PathQuality {
         (share(root(self.lost).saturating_sub(1000)), share(root(self.lost + 1) + 1000))
     }
 
-    fn delay_limit(&self) -> Duration {
+    pub(crate) fn delay_limit(&self) -> Duration {
         HEAVY_DELAY.max(self.base_rtt / 2)
     }
 

@@ -4,7 +4,7 @@ use crate::backoff::{MAX_PAUSE, SearchBackoff};
 use crate::candidates::{CandidateSet, LinkPathCandidate, LinkPathId, LinkPathRoute};
 use crate::diversion::{MIN_RETURN_INTERVAL, PathDiversion};
 use crate::meter::PathMeter;
-use crate::quality::PathQuality;
+use crate::quality::{PathFault, PathQuality};
 use crate::recent::RecentMaximum;
 use crate::report::{CandidateReport, CandidateRole, PathChoiceReport};
 use crate::search::{Degradation, PathSearch, SearchOutcome};
@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 
 /// The time over which the link's rate is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(1);
+/// A link with less traffic than this has only keep-alives.
+const IDLE_RATE: u64 = 200;
 /// A new diversion within this time of the last return lasts twice as long.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(120);
 
@@ -114,6 +116,13 @@ impl PathSelector {
         self.backoff.expire(now, traffic);
         let degraded = paths.working.iter().filter_map(|&id| {
             let quality = paths.recent(id)?;
+            // a gateway that is short of CPU time must not start to test all of its idle links
+            if traffic < IDLE_RATE
+                && matches!(quality.fault(), Some(PathFault::Delay(_)))
+                && paths.meters.get(&id)?.lasting_delay()? < quality.delay_limit()
+            {
+                return None;
+            }
             let fault = match self.role(id) {
                 CandidateRole::Default => paths.fault(&quality),
                 CandidateRole::Chosen => quality.fault(),

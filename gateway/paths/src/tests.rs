@@ -2,9 +2,12 @@
 
 mod network;
 
-use crate::PathFault;
+use crate::{LinkPathCandidate, LinkPathId, PathFault, PathSelector, SentCounts};
+use causeway_model::NodeId;
 use causeway_wire::cid::rendezvous;
+use causeway_wire::probe::ArrivalReport;
 use network::{MBIT, SimulatedHop, SimulatedLink, hop, transit, udp};
+use std::time::{Duration, Instant};
 
 fn seeds() -> impl Iterator<Item = u64> {
     let count = std::env::var("SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
@@ -227,5 +230,20 @@ fn traffic_does_not_return_to_a_degraded_path_that_is_silent_for_some_seconds() 
             link.run(seconds);
         }
         assert_eq!(link.selector.report().moves, 1, "silent after {start} s");
+    }
+}
+
+#[test]
+fn an_idle_link_is_tested_after_a_lasting_delay_and_not_after_a_stall() {
+    let (start, id) = (Instant::now(), LinkPathId { node: NodeId(1), route: udp(0) });
+    let at = |millis| start + Duration::from_millis(millis);
+    let mut selector = PathSelector::new(start);
+    for (seq, delay) in (1u32..).zip([0, 0, 900, 0, 0, 200, 200]) {
+        let sent = u64::from(seq) * 5000;
+        let (meter, now) = (selector.meter(id), at(sent + delay + 1));
+        meter.on_probe(at(sent), seq.into(), SentCounts::default());
+        meter.on_reply(now, seq.into(), ArrivalReport::new(seq, sent + delay));
+        let path = LinkPathCandidate { id, is_preferred: false, is_usable: true };
+        assert_eq!(selector.poll(now, vec![path]).watched.contains(&id), seq == 7, "probe {seq}");
     }
 }
