@@ -10,12 +10,14 @@ use data_encoding::HEXLOWER;
 use subtle::ConstantTimeEq;
 
 /// The routes below `/v1/` that the dashboard may read.
-const READABLE_ROUTES: [&str; 14] = [
+const READABLE_ROUTES: [&str; 16] = [
     "access",
     "audit",
     "ca",
     "diagnose",
     "edges",
+    "evacuations",
+    "federation",
     "gateways",
     "links",
     "resources",
