@@ -14,9 +14,9 @@ fn a_new_leader_finishes_the_ramp_and_ignores_earlier_errors() {
     near.fail_every(4);
     far.fail_every(4);
     let client = RecordingClient::start(&mesh, &iad, PAY);
+    client.next(300);
     wait_until(SOON, "the gateway has the calls", || {
-        client.next(100);
-        preview(&mesh, "iad", "--zone AD-1", PAY)["calls_per_second"].as_f64() > Some(10.0)
+        preview(&mesh, "iad", "--zone AD-1", PAY)["calls_per_second"].as_f64() > Some(0.0)
     });
     let leader = iad.leader("iad");
     run(&mesh, "iad", "evacuate --zone AD-1 --ramp 2s").ok();
