@@ -10,9 +10,12 @@
 //! the current state from `service_views`, so a slow session skips intermediate states.
 //! Sidecar sessions receive only the changes that they follow in the `session_index`.
 
+mod session_index;
+
+pub use session_index::{CatalogPart, ChangeTopic, SessionFeed, SessionUpdate};
+
 use super::ClusterReplica;
 use super::service_index::ServiceIndex;
-use super::session_index::{CatalogPart, SessionIndex};
 use crate::RequestError;
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
 use causeway_inventory::InventoryChange;
@@ -20,6 +23,7 @@ use causeway_model::{ClusterId, Revision, ServiceName, WorkloadId};
 use causeway_runtime::logs;
 use causeway_wire::telemetry::Taps;
 use causeway_wire::telemetry::siblings::RelayedLogFilter;
+use session_index::SessionIndex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
