@@ -12,7 +12,7 @@ use causeway_wire::control::ServedService;
 use causeway_wire::join_token::JoinToken;
 use causeway_wire::view::ServiceView;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// What a sidecar and its replacements have in common.
 pub(super) struct SimulatedWorkload {
@@ -27,7 +27,7 @@ pub(super) struct SimulatedSidecar {
     subscriptions: Vec<(ServiceName, ServiceSubscription)>,
     tasks: Tasks,
     /// Makes the metrics count it if a gateway declares it gone while it runs.
-    _watch: InstanceWatchGuard,
+    watch: Mutex<Option<InstanceWatchGuard>>,
 }
 
 impl SimulatedSidecar {
@@ -59,11 +59,12 @@ impl SimulatedSidecar {
         let client = ControlClient::start(joined, endpoint, &overlay, config, &tasks);
         let subscriptions =
             workload.uses.iter().map(|name| (name.clone(), client.subscribe(name))).collect();
-        let _watch = client.watch_instance(client.cluster().id, client.workload());
-        Self { client, subscriptions, tasks, _watch }
+        let watch = client.watch_instance(client.cluster().id, client.workload());
+        Self { client, subscriptions, tasks, watch: Mutex::new(Some(watch)) }
     }
 
     pub(super) async fn stop(&self) {
+        *self.watch.lock().unwrap() = None;
         self.client.deregister().await;
         self.tasks.cancel();
     }
