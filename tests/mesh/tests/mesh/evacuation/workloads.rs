@@ -147,7 +147,9 @@ impl RecordingClient {
     pub(crate) fn next(&self, count: usize) -> Vec<RecordedCall> {
         let made = || self.calls.lock().unwrap().len();
         let first = made();
-        wait_until(3 * SOON, "the client makes calls", || made() >= first + count);
+        for done in first..first + count {
+            wait_until(SOON, "the client makes a call", || made() > done);
+        }
         self.calls()[first..first + count].to_vec()
     }
 
