@@ -26,8 +26,8 @@ test("the start page loads within 2 s, and the map finds any call", async ({ pag
   try {
     await page.addInitScript(measureLoad);
     await page.goto(await firstLine(proxy));
-    const loadedAt = await page.waitForFunction<number>("window.loadedAt");
-    expectWithin("start page", await loadedAt.jsonValue(), 2000);
+    const loadedAt = await page.waitForFunction(() => (window as { loadedAt?: number }).loadedAt);
+    expectWithin("start page", (await loadedAt.jsonValue()) ?? Infinity, 2000);
     await expect(page.getByText(`${(SERVICES - 25).toLocaleString("en")} left`)).toBeVisible();
     await expect(rows(page, "Services")).toContainText([
       /service-7\..*failing/,
