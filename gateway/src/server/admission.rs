@@ -27,6 +27,15 @@ const SLOT_TIME: Duration = Duration::from_millis(100);
 const MAX_UNREAD_PACKETS: usize = 256;
 /// With more registry writes in progress, unknown clients wait, because a join would add one.
 const MAX_PENDING_WRITES: usize = 32;
+/// With more waiting handshakes, their number matters for Raft's timeouts.
+const BURST_LENGTH: usize = 8;
+/// If ready tasks take longer to run during a burst, unknown clients wait for a multiple of it.
+const MAX_TASK_DELAY: Duration = Duration::from_millis(10);
+const PAUSE_FACTOR: u32 = 4;
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// How long a burst of unknown clients is held back after the registry has lost its leader. Their
+/// joins would fail, and delay the election. After that, those with an identity must attach.
+const ELECTION_PRIORITY: Duration = Duration::from_secs(30);
 /// How often to check whether a waiting handshake can start.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// Maximum number of attempts that are queued or shed between two handshakes.
@@ -54,6 +63,10 @@ pub(super) struct HandshakeAdmission<'a> {
     queue: HandshakeQueue<Incoming>,
     slots: Arc<Semaphore>,
     logged_at: Option<Instant>,
+    paused_until: Instant,
+    /// Follows the next handshake, so that some start even on a host that is always slow.
+    next_pause: Duration,
+    leader_seen_at: Instant,
     /// Handshakes since memory was last returned.
     untrimmed: usize,
 }
@@ -61,15 +74,23 @@ pub(super) struct HandshakeAdmission<'a> {
 impl<'a> HandshakeAdmission<'a> {
     pub(super) fn new(state: &'a GatewayState) -> Self {
         let slots = Arc::new(Semaphore::new(SLOTS));
-        Self { state, queue: HandshakeQueue::new(), slots, logged_at: None, untrimmed: 0 }
+        Self {
+            state,
+            queue: HandshakeQueue::new(),
+            slots,
+            logged_at: None,
+            paused_until: Instant::now(),
+            next_pause: Duration::ZERO,
+            leader_seen_at: Instant::now(),
+            untrimmed: 0,
+        }
     }
 
     /// The next connection whose handshake may start. `None` once the endpoint is closed.
     pub(super) async fn next(&mut self) -> Option<(Incoming, HandshakeSlot)> {
         let endpoint = &self.state.endpoint;
         loop {
-            // Open connections get their turn between any two handshakes.
-            tokio::task::yield_now().await;
+            self.run_other_tasks().await;
             for _ in 0..ARRIVAL_BATCH {
                 tokio::select! {
                     biased;
@@ -81,6 +102,7 @@ impl<'a> HandshakeAdmission<'a> {
             self.state.metrics.handshakes_waiting.set(waiting.try_into().unwrap_or(i64::MAX));
             if admitted.is_some() {
                 self.untrimmed += 1;
+                self.paused_until = Instant::now() + std::mem::take(&mut self.next_pause);
                 return admitted;
             }
             // A trim takes longer with more connections, so it must be rarer.
@@ -93,6 +115,16 @@ impl<'a> HandshakeAdmission<'a> {
                     tokio::task::spawn_blocking(causeway_gateway_admin::trim_memory);
                 }
             }
+        }
+    }
+
+    /// Gives open connections their turn between any two handshakes.
+    async fn run_other_tasks(&mut self) {
+        let begun = Instant::now();
+        tokio::task::yield_now().await;
+        let delay = begun.elapsed();
+        if delay > MAX_TASK_DELAY {
+            self.next_pause = self.next_pause.max(delay * PAUSE_FACTOR).min(MAX_PAUSE);
         }
     }
 
@@ -119,18 +151,26 @@ impl<'a> HandshakeAdmission<'a> {
             self.shed(expired);
         }
         let slot = HandshakeSlot(self.slots.clone().try_acquire_owned().ok()?);
-        let replica = &self.state.replica;
-        // Without a leader no write completes, and sidecars with an identity must still attach.
-        let is_registry_busy = replica.pending_proposals() > MAX_PENDING_WRITES
-            && replica.registry.status().leader.is_some();
-        let last = if self.state.endpoint.unread_packets() > MAX_UNREAD_PACKETS {
+        let last = self.last_admitted_class(Instant::now());
+        Some((self.queue.pop(last)?, slot))
+    }
+
+    fn last_admitted_class(&mut self, now: Instant) -> HandshakeClass {
+        let (replica, is_burst) = (&self.state.replica, self.queue.len() > BURST_LENGTH);
+        let is_registry_busy = if replica.registry.status().leader.is_some() {
+            self.leader_seen_at = now;
+            replica.pending_proposals() > MAX_PENDING_WRITES
+        } else {
+            is_burst && now < self.leader_seen_at + ELECTION_PRIORITY
+        };
+        let is_paused = is_burst && now < self.paused_until;
+        if self.state.endpoint.unread_packets() > MAX_UNREAD_PACKETS {
             HandshakeClass::Gateway
-        } else if is_registry_busy {
+        } else if is_registry_busy || is_paused {
             HandshakeClass::Sidecar
         } else {
             HandshakeClass::Unknown
-        };
-        Some((self.queue.pop(last)?, slot))
+        }
     }
 
     fn shed(&mut self, incoming: Incoming) {
