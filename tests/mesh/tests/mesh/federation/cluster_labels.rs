@@ -59,9 +59,9 @@ fn a_policy_follows_label_changes_on_open_streams() {
     apply_policy(&iad, "dry-run", DENY_DEV).ok();
     wait_until(SOON, "the dry run reports lhr", || {
         assert!(lhr.calls(&iad) && phx.calls(&iad));
-        iad.ok("policy report").contains("lhr.")
+        iad.ok("policy report").contains("lhr")
     });
-    assert!(!iad.ok("policy report").contains("phx."));
+    assert!(!iad.ok("policy report").contains("phx"));
 
     apply_policy(&iad, "enforce", DENY_DEV).ok();
     ended(&from_lhr);
