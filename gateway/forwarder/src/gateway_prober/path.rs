@@ -21,6 +21,8 @@ use std::time::{Duration, Instant};
 
 /// The idle interval in a tunnel, which closes after 5 s of silence.
 const IDLE_TUNNEL_SECS: u8 = 2;
+/// Added to the timeout of idle probes, so that a short stall does not make all links active.
+const IDLE_GRACE: Duration = Duration::from_millis(300);
 /// How often a path is polled while its state depends on more than its probes' deadlines.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -91,9 +93,10 @@ impl ProbedPath {
         let now_ms = shared.millis(now);
         let unused_ms = now_ms.saturating_sub(self.path().last_sent_ms.load(Relaxed));
         self.observe_traffic(shared, unused_ms, now_ms);
-        let has_failed = self.state.on_timeout(now).is_some();
-        let fitted = !self.size.has_failed();
         let is_idle = self.target.cluster().is_some_and(|to| tables.is_idle(to, now_ms));
+        let grace = if is_idle && !self.is_in_use() { IDLE_GRACE } else { Duration::ZERO };
+        let has_failed = self.state.on_timeout(now.checked_sub(grace).unwrap_or(now)).is_some();
+        let fitted = !self.size.has_failed();
         if let Some(seq) = self.size.poll(now, self.small_probe_results()) {
             self.path().packets.fetch_add(1, Relaxed);
             send(&padded(&self.encode(tables, seq, is_idle)), &self.target);
@@ -113,7 +116,7 @@ impl ProbedPath {
             (self.last_seq, self.idle_pause) = (seq, is_idle.then(|| self.next_pause(now_ms)));
             self.set_interval(tables, is_idle);
         }
-        let due = self.next_due(now, unused_ms);
+        let due = self.next_due(now, unused_ms, grace);
         *self.due.insert(due)
     }
 
@@ -171,12 +174,12 @@ impl ProbedPath {
         Duration::from_millis(interval - (now_ms + phase) % interval)
     }
 
-    fn next_due(&self, now: Instant, unused_ms: u64) -> Instant {
+    fn next_due(&self, now: Instant, unused_ms: u64, grace: Duration) -> Instant {
         let is_changing = self.size.is_pending()
             || self.target.is_interrupted()
             || self.path().overdue.load(Relaxed);
         let deadlines = [
-            self.state.next_timeout(),
+            self.state.next_timeout().map(|at| at + grace),
             self.state.interrupted_at().filter(|at| *at > now),
             is_changing.then(|| now + POLL_INTERVAL),
             (unused_ms < IN_USE_MS).then(|| now + Duration::from_millis(IN_USE_MS - unused_ms)),
