@@ -154,14 +154,15 @@ impl ClusterReplica {
         }
     }
 
-    /// The trust domains of this and all linked clusters.
+    /// The trust domains for sidecars: of this cluster, and the linked ones that do not refuse it.
     pub fn trusted_domains(&self, catalog: &Catalog) -> TrustedDomains {
         let (mut cached, revision) = (self.trusted.lock(), catalog.trust_revision());
         if let Some((_, domains)) = cached.as_ref().filter(|(at, _)| *at == revision) {
             return domains.clone();
         }
-        let linked =
-            catalog.links().map(|link| (link.peer.trust_domain.clone(), link.trust_changed));
+        // A refusing member forwards no more packets, so its sidecars cannot close connections.
+        let linked = catalog.links().filter(|link| !catalog.is_refused_by(link));
+        let linked = linked.map(|link| (link.peer.trust_domain.clone(), link.trust_changed));
         let own = (self.node.cluster().trust_domain.clone(), catalog.own_trust_revision());
         cached.insert((revision, Arc::new(linked.chain([own]).collect()))).1.clone()
     }

@@ -337,7 +337,7 @@ fn peer_offer(
     requester: ViewRequester<'_>,
 ) -> Option<PeerOffer> {
     let peer = peers.get(&link.peer.id)?;
-    let import = peer.imports.by_name(name)?;
+    let import = peer.imports.by_name(name).filter(|_| !catalog.is_refused_by(link))?;
     let stale = peer.imports.stale_for(Instant::now());
     let endpoints = peer.endpoints.get(import.handle()).unwrap_or_default();
     let evacuated =

@@ -23,8 +23,11 @@ impl Catalog {
 
     /// Whether the federation made `link`, but the other member does not.
     pub fn is_refused_by(&self, link: &LinkRecord) -> bool {
+        self.federation().is_some_and(|federation| self.is_refused_in(&federation.roster, link))
+    }
+
+    fn is_refused_in(&self, roster: &Roster, link: &LinkRecord) -> bool {
         let refuses = || {
-            let roster = &self.federation()?.roster;
             let profile = roster.profile(roster.member(&link.member?)?)?;
             Some(profile.refuses.contains(&self.cluster.as_ref()?.facts.id))
         };
@@ -98,7 +101,9 @@ impl Catalog {
             if let Some(profile) = federation.roster.profile(member).filter(|_| moved) {
                 apply_profile(&mut link, profile);
             }
-            let retrusted = link.roots != old_link.roots || link.revoked != old_link.revoked;
+            let retrusted = link.roots != old_link.roots
+                || link.revoked != old_link.revoked
+                || self.is_refused_by(&link) != self.is_refused_in(before, &link);
             if !relabeled && !retrusted && link.gateways == old_link.gateways {
                 continue;
             }

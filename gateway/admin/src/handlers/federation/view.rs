@@ -51,7 +51,9 @@ fn member_to_api(
         MemberStanding::Conflict(_) => "conflict",
         MemberStanding::Pending | MemberStanding::Departed => "pending",
     };
-    let imports = link.and_then(|_| state.links.with_peer(cluster.id, |peer| peer.imports.len()));
+    let offering = link.filter(|link| !catalog.is_refused_by(link));
+    let imports =
+        offering.and_then(|_| state.links.with_peer(cluster.id, |peer| peer.imports.len()));
     FederationMemberInfo {
         cluster: cluster.name.to_string(),
         cluster_id: cluster.id.get(),

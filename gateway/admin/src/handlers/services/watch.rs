@@ -67,7 +67,8 @@ fn write_event(lines: &mut Vec<u8>, event: &ServiceEvent) {
 fn links_fingerprint(replica: &ClusterReplica) -> u64 {
     let mut hasher = DefaultHasher::new();
     for link in replica.catalog().links() {
-        let rules = (&link.merge_namespaces, &link.stale, link.paused, link.peer_paused);
+        let is_withheld = link.peer_paused || catalog.is_refused_by(link);
+        let rules = (&link.merge_namespaces, &link.stale, link.paused, is_withheld);
         (&link.peer, link.established.0, format!("{rules:?}")).hash(&mut hasher);
     }
     hasher.finish()

@@ -58,6 +58,7 @@ fn a_cluster_refuses_a_member_for_itself() {
     mesh.wait_member("phx", "lhr", "refused");
     mesh.wait_member("lhr", "phx", "refused-by-peer");
     assert!(!lhr.calls(&phx) && !phx.calls(&lhr));
+    assert!(!lhr.ok("services").contains("us-phoenix-1"));
     lhr.wait_output("diagnose", "phx does not accept this cluster");
     echo(&unrelated).unwrap();
     phx.ok("federation accept lhr");
