@@ -66,7 +66,8 @@ fn write_event(lines: &mut Vec<u8>, event: &ServiceEvent) {
 /// Hashes the link properties that affect services. Other properties change often and are ignored.
 fn links_fingerprint(replica: &ClusterReplica) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for link in replica.catalog().links() {
+    let catalog = replica.catalog();
+    for link in catalog.links() {
         let is_withheld = link.peer_paused || catalog.is_refused_by(link);
         let rules = (&link.merge_namespaces, &link.stale, link.paused, is_withheld);
         (&link.peer, link.established.0, format!("{rules:?}")).hash(&mut hasher);
