@@ -142,7 +142,6 @@ async fn dispatch<'a>(
             let svid_keys = peer_trust.iter().map(|peer_trust| *peer_trust.key()).collect();
             let protocol = hello.version.protocol;
             let sidecar = AttachedSidecar { identity, workload, release, protocol, svid_keys };
-            state.workloads.supersede_connections(workload, connection.stable_id());
             let session = SidecarSession::new(state, connection, sidecar, peer_trust, out, reader)?;
             Ok(Some(Box::new(session)))
         }

@@ -338,6 +338,10 @@ impl<'h> SidecarSession<'h> {
 
     /// Registers the services that the sidecar serves and sends what it needs to serve them.
     async fn register(&mut self, request: Register) -> Result<(), SidecarSessionError> {
+        // Not at the hello: a sidecar that only fetches its keys again keeps its session.
+        self.state
+            .workloads
+            .supersede_connections(self.sidecar.workload, self.connection.stable_id());
         let source = match self.assignment.instance {
             Some(_) => PortSource::Controller,
             None => PortSource::Configuration,

@@ -8,6 +8,7 @@ pub(crate) mod kubernetes;
 #[path = "../../../proto/identity/jwks/src/tests/tokens.rs"]
 pub(crate) mod login;
 mod near;
+mod reattach;
 mod routes;
 
 use crate::attached_sidecar::AttachedSidecar;

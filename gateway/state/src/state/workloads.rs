@@ -34,7 +34,7 @@ pub struct WorkloadTable {
     pub presence: PresenceTracker,
     /// Number of control connections from each sidecar.
     pub attached: BTreeMap<WorkloadId, usize>,
-    /// The latest control connection of each attached sidecar that has had several at once.
+    /// The control connection on which each attached sidecar last registered.
     newest: BTreeMap<WorkloadId, usize>,
     /// Trust reports from the attached sidecars.
     pub(super) trust_reports: TrustReports,
@@ -156,7 +156,7 @@ impl LiveWorkloads {
         }
     }
 
-    /// Whether `workload` has opened another control connection after this one.
+    /// Whether `workload` has last registered on another control connection.
     pub fn is_superseded(&self, workload: WorkloadId, connection: usize) -> bool {
         self.table.lock().newest.get(&workload).is_some_and(|newest| *newest != connection)
     }
