@@ -30,6 +30,9 @@ const REAL_SERVICE: &str = "real.shop:80";
 /// Runs once for each number of sidecars.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let _ = causeway_runtime::limits::raise_nofile();
+    if std::env::var_os("CAUSEWAY_LOG").is_some() {
+        causeway_runtime::init_logs(None, causeway_runtime::LogFormat::Text).expect("a log filter");
+    }
     for &count in &args.sidecars {
         let (needed, limit) = (u64::from(count) * 3 / 2, causeway_runtime::limits::nofile());
         assert!(needed <= limit, "{count} sidecars need {needed} descriptors: raise `ulimit -Hn`");
@@ -49,7 +52,9 @@ fn one(args: &Args, count: usize, figures: &mut Figures) {
     let addr = client.addr(REAL_SERVICE);
     wait_until(SOON, "the first response", || get(addr, "/").is_ok_and(|it| it.status == 200));
     let admin = Admin::of("iad", &mesh.path("contexts/iad.toml")).within(SOON);
-    let (all, of) = (SidecarPopulation::new(&admin, count), format!("{count} sidecars"));
+    let sockets = Runtime::new().unwrap();
+    let all = SidecarPopulation::new(&admin, count, sockets.handle().clone());
+    let of = format!("{count} sidecars");
     let (runtime, phase) = (Runtime::new().unwrap(), Duration::from_secs(args.churn_seconds));
     let mut run = SidecarScenario { runtime, cluster, all, phase, of, figures };
 

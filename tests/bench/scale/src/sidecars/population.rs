@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
@@ -26,6 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct SidecarPopulation {
     workloads: Vec<SimulatedWorkload>,
+    sockets: Handle,
     /// The sidecar of each workload, once it is attached.
     running: Mutex<BTreeMap<usize, Arc<SimulatedSidecar>>>,
     subscribers: BTreeMap<ServiceName, Vec<usize>>,
@@ -37,7 +39,7 @@ pub(super) struct SidecarPopulation {
 
 impl SidecarPopulation {
     /// Creates the services and tokens of `count` workloads.
-    pub(super) fn new(admin: &Admin, count: usize) -> Arc<Self> {
+    pub(super) fn new(admin: &Admin, count: usize, sockets: Handle) -> Arc<Self> {
         let name = |number: usize| format!("app{number}.shop").parse::<ServiceName>().unwrap();
         let services = count.div_ceil(REPLICAS);
         let tokens: Vec<_> =
@@ -52,7 +54,7 @@ impl SidecarPopulation {
             workloads.push(SimulatedWorkload { ip, token, serves: name(own), uses });
         }
         let (running, metrics, delays) = Default::default();
-        Arc::new(Self { workloads, running, subscribers, metrics, delays })
+        Arc::new(Self { workloads, sockets, running, subscribers, metrics, delays })
     }
 
     pub(super) fn attached(&self) -> usize {
@@ -76,7 +78,8 @@ impl SidecarPopulation {
     /// Returns when the new sidecar has reported that it is healthy.
     async fn start(&self, number: usize) -> WorkloadId {
         let workload = &self.workloads[number];
-        let sidecar = Arc::new(SimulatedSidecar::start(workload, self.metrics.clone()).await);
+        let sidecar =
+            Arc::new(SimulatedSidecar::start(workload, self.metrics.clone(), &self.sockets).await);
         sidecar.wait_attached(None).await;
         self.running.lock().unwrap().insert(number, sidecar.clone());
         sidecar.client.report_health(&workload.serves, Health::Healthy);

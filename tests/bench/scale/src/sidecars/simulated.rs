@@ -13,6 +13,7 @@ use causeway_wire::join_token::JoinToken;
 use causeway_wire::view::ServiceView;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
+use tokio::runtime::Handle;
 
 /// What a sidecar and its replacements have in common.
 pub(super) struct SimulatedWorkload {
@@ -32,7 +33,13 @@ pub(super) struct SimulatedSidecar {
 
 impl SimulatedSidecar {
     /// Joins with a new key, and starts to open sessions. Its endpoint is not healthy yet.
-    pub(super) async fn start(workload: &SimulatedWorkload, metrics: ClientMetrics) -> Self {
+    ///
+    /// As in a real sidecar, the socket has its own runtime, so probes do not wait for handshakes.
+    pub(super) async fn start(
+        workload: &SimulatedWorkload,
+        metrics: ClientMetrics,
+        sockets: &Handle,
+    ) -> Self {
         // Tunnels would need more file descriptors than one process has.
         let settings = TransportSettings {
             datagram_size: STANDARD_DATAGRAM,
@@ -51,10 +58,12 @@ impl SimulatedSidecar {
             ..WorkloadConfig::default()
         };
         let joined = Box::pin(bootstrap(config, workload.ip, &settings)).await.expect("it joins");
+        let entered = sockets.enter();
         let overlay = Overlay::bind((workload.ip, 0).into(), &settings).expect("a free port");
         let endpoint = OverlayEndpoint::new(&overlay, None, &settings).expect("an endpoint");
         let tasks = Tasks::new();
         tasks.spawn("prober", overlay.run_prober(tasks.token()));
+        drop(entered);
         let config = ControlConfig { metrics, ..ControlConfig::default() };
         let client = ControlClient::start(joined, endpoint, &overlay, config, &tasks);
         let subscriptions =
