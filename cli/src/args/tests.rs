@@ -38,6 +38,7 @@ const VALUES: &[&str] = &[
     "ORIGIN",
     "PATH",
     "PATTERN",
+    "PERCENT",
     "PORT",
     "ROLE",
     "ROOT",
