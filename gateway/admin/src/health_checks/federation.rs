@@ -160,3 +160,6 @@ fn remaining_link(
     );
     Some(MembershipProblem::new(Reason::RemovedMemberLinked, former, cause, fix))
 }
+
+#[cfg(test)]
+mod tests;
