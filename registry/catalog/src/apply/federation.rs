@@ -78,6 +78,15 @@ impl Catalog {
             );
             return Err(CommandRefusal::MembershipConflict { cause });
         }
+        // Leaving and joining again must not restore what an admitter has taken away.
+        let mut users = roster.all_members().filter(|member| member.invite == Some(id.0));
+        if users.any(|it| it.cluster.name == cluster.name && it.has_changed_terms(roster.log())) {
+            let cause = format!(
+                "{} was relabeled or demoted after it used this invitation; ask for a new one",
+                cluster.name
+            );
+            return Err(CommandRefusal::MembershipConflict { cause });
+        }
         // A new member gets its updates from its admitter until the others know it.
         if self.require_federation()?.refused.contains(&cluster.name) {
             let cause = format!("the admitter refuses {}; ask another admitter", cluster.name);

@@ -60,6 +60,13 @@ impl FederationMember {
         !self.grants.is_empty()
     }
 
+    /// Whether an admitter has relabeled or demoted it.
+    pub(crate) fn has_changed_terms(&self, log: &StatementLog) -> bool {
+        let mut decisions = self.history(log).filter_map(|it| it.content.decision());
+        decisions
+            .any(|it| matches!(it, MemberDecision::Relabel { .. } | MemberDecision::Demote { .. }))
+    }
+
     /// The member that `statement` adds, if any.
     pub(super) fn admitted(
         statement: &SignedStatement,

@@ -128,3 +128,21 @@ fn an_invitation_ends_with_its_uses_or_the_removal_of_a_user() {
         assert_eq!(r.apply(join(&r, cause, id(4), 4)).outcome.unwrap_err().reason(), reason);
     }
 }
+
+#[test]
+fn a_member_cannot_undo_a_decision_by_using_its_invitation_again() {
+    for (change, may_return) in [
+        (RosterChange::Promote, true),
+        (RosterChange::Demote, false),
+        (RosterChange::Relabel(parsed("quarantine=yes")), false),
+    ] {
+        let (mut r, cause) = (pair(), StatementCause::Invite(invite_id(1)));
+        r.ok(invitation(5));
+        r.ok(join(&r, cause, id(3), 3));
+        decide(&mut r, id(3), change);
+        r.ok(record(StatementCause::Received, vec![roster(&r).draft_leave(id(3), NOW)]));
+        let again = MemberId { incarnation: 1, ..id(3) };
+        assert_eq!(r.apply(join(&r, cause, again, 3)).outcome.is_ok(), may_return);
+        r.ok(join(&r, cause, id(4), 4));
+    }
+}
