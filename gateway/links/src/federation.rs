@@ -15,7 +15,7 @@ pub use join::{join, preview};
 use crate::LinkError;
 use crate::pairing::new_invitation;
 use causeway_catalog::{
-    AdmissionTerms, CommandRefusal, EnterFederation, FederationMember, FederationRecord,
+    AdmissionTerms, Catalog, CommandRefusal, EnterFederation, FederationMember, FederationRecord,
     InviteMembers, RosterChange, StatementCause,
 };
 use causeway_gateway_state::GatewayState;
@@ -93,14 +93,14 @@ pub async fn leave(state: &GatewayState, by: &str) -> Result<bool, LinkError> {
 }
 
 /// Applies an admitter's `change` to the member `cluster`. A removal applies to all other members
-/// with that name.
+/// with that name. New labels are refused if the member's have changed since `catalog`.
 pub async fn change_member(
     state: &GatewayState,
+    catalog: &Catalog,
     by: &str,
     cluster: &ClusterName,
     change: RosterChange,
 ) -> Result<(), LinkError> {
-    let catalog = state.replica.registry.current().await?;
     let federation = catalog.require_federation()?;
     let signer = MemberSigner::of(&state.replica)?;
     let mut statements = Vec::new();

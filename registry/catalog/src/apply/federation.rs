@@ -133,6 +133,9 @@ impl Catalog {
             {
                 self.check_member_admission(id, cluster, context.at)?;
             }
+            if c.cause == StatementCause::Local {
+                check_labels_version(&federation.roster, content)?;
+            }
             let was_member = federation.is_member();
             match federation.roster.accept(statement) {
                 Ok(()) => {}
@@ -286,6 +289,19 @@ impl Catalog {
         );
         event
     }
+}
+
+/// Refuses an edit of labels that have changed since, because one of the two would be lost.
+fn check_labels_version(roster: &Roster, content: &Statement) -> Result<(), CommandRefusal> {
+    if let Some(MemberDecision::Relabel { version, .. }) = content.decision()
+        && let Some(member) = roster.member(&content.subject())
+        && *version <= member.labels_version
+    {
+        let name = &member.cluster.name;
+        let cause = format!("the labels of {name} were changed at the same time; try again");
+        return Err(CommandRefusal::MembershipConflict { cause });
+    }
+    Ok(())
 }
 
 /// The command and subject with which an accepted statement appears in the audit log.

@@ -44,7 +44,7 @@ pub struct FederationMember {
     pub(crate) profile: Option<StatementId>,
     /// The statements that currently make it an admitter.
     pub(super) grants: Vec<StatementId>,
-    pub(super) labels_version: u64,
+    pub(crate) labels_version: u64,
     /// The statements about it, except profiles.
     history: Vec<StatementId>,
 }

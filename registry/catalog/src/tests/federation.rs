@@ -146,3 +146,13 @@ fn a_member_cannot_undo_a_decision_by_using_its_invitation_again() {
         r.ok(join(&r, cause, id(4), 4));
     }
 }
+
+#[test]
+fn the_second_of_two_concurrent_label_edits_is_refused() {
+    let mut r = pair();
+    let change = RosterChange::Relabel(parsed("env=test,team=search"));
+    let second = roster(&r).draft_change(id(1), NOW, id(2), change).unwrap();
+    decide(&mut r, id(2), RosterChange::Relabel(parsed("env=test,quarantine=yes")));
+    let outcome = r.apply(record(StatementCause::Local, vec![second])).outcome;
+    assert_eq!(outcome.unwrap_err().reason(), "membership-conflict");
+}

@@ -49,15 +49,15 @@ pub(crate) async fn update(
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     let catalog = state.replica.registry.current().await?;
     let member = require_member(&catalog, &cluster)?;
-    let mut changes = Vec::new();
     if !request.labels.is_empty() || !request.remove_labels.is_empty() {
-        changes.push(RosterChange::Relabel(edited_labels(&member.labels, &request)?));
+        let change = RosterChange::Relabel(edited_labels(&member.labels, &request)?);
+        membership::change_member(&state, &catalog, &actor.0, &cluster, change).await?;
     }
     if let Some(is_admitter) = request.admitter {
-        changes.push(if is_admitter { RosterChange::Promote } else { RosterChange::Demote });
-    }
-    for change in changes {
-        membership::change_member(&state, &actor.0, &cluster, change).await?;
+        // A cluster that demotes itself must keep the labels that it has just set.
+        let catalog = state.replica.registry.current().await?;
+        let change = if is_admitter { RosterChange::Promote } else { RosterChange::Demote };
+        membership::change_member(&state, &catalog, &actor.0, &cluster, change).await?;
     }
     Ok(respond(&state, None))
 }
@@ -89,7 +89,7 @@ pub(crate) async fn remove(
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     let catalog = state.replica.registry.current().await?;
     require_member(&catalog, &cluster)?;
-    membership::change_member(&state, &actor.0, &cluster, RosterChange::Remove).await?;
+    membership::change_member(&state, &catalog, &actor.0, &cluster, RosterChange::Remove).await?;
     Ok(respond(&state, remaining_link(&catalog, &cluster)))
 }
 
