@@ -158,7 +158,12 @@ impl Catalog {
         link.roots.clone_from(&c.roots);
         link.gateways = gateways;
         link.changed = context.revision;
-        Ok(done([CatalogEvent::LinkChanged(c.cluster.clone())]))
+        let mut events = vec![CatalogEvent::LinkChanged(c.cluster.clone())];
+        // A member's profile may confirm the new roots.
+        if link.member.is_none() {
+            events.extend(self.sync_member_links(context));
+        }
+        Ok(done(events))
     }
 
     pub(crate) fn pause_link(

@@ -156,3 +156,20 @@ fn the_second_of_two_concurrent_label_edits_is_refused() {
     let outcome = r.apply(record(StatementCause::Local, vec![second])).outcome;
     assert_eq!(outcome.unwrap_err().reason(), "membership-conflict");
 }
+
+#[test]
+fn a_conflict_ends_when_a_pairwise_link_gets_the_roots_of_the_member() {
+    let mut r = pair();
+    r.ok(EstablishLink { roots: vec![vec![4], vec![5]], ..link(None, facts("c3", 3)) });
+    r.ok(join(&r, StatementCause::Received, id(3), 3));
+    assert!(matches!(standing(&r, id(3)), MemberStanding::Conflict(_)));
+    r.ok(UpdateLinkPeer {
+        cluster: parsed("c3"),
+        gateways: vec![gateway(1)],
+        roots: vec![vec![5]],
+        peer_revision: causeway_model::Revision(9),
+        revoked: Vec::new(),
+        paused: false,
+    });
+    assert_eq!(standing(&r, id(3)), MemberStanding::Pairwise);
+}
