@@ -70,6 +70,14 @@ pub(crate) fn spec(
         SourceForm::GatewayRoute => Ok(gateway_api::route(&given, &namespace)),
         SourceForm::Service => Ok(Some(given)),
         SourceForm::Document => {
+            // Ignoring it could export the service to every cluster.
+            if source.kind == "Export"
+                && let Some((key, _)) = selector_annotations(object).next()
+            {
+                let message =
+                    format!("an Export has no annotation {key}: use spec.clusterSelector");
+                return Err(ObjectRejection::new("invalid", message));
+            }
             causeway_spec(source.kind, &object.name_any(), &namespace, given).map(Some)
         }
     }
@@ -332,6 +340,14 @@ pub(crate) mod tests {
         assert_eq!(annotated(CLUSTER_SELECTOR), Ok(json!({ "clusterSelector": "env=prod" })));
         assert_eq!(annotated("causeway.mesh/config"), Ok(json!({ "to": ["*"] })));
         assert!(annotated("causeway.mesh/clusterSelector").is_err());
+    }
+
+    #[test]
+    fn an_export_does_not_ignore_the_annotation_of_a_service_export() {
+        let object = json!({ "metadata": { "annotations": { CLUSTER_SELECTOR: "env=prod" } } });
+        let object: DynamicObject = serde_json::from_value(object).unwrap();
+        let rejection = spec(&crate::kinds::EXPORT, &object).unwrap_err();
+        assert!(rejection.message.contains("spec.clusterSelector"), "{}", rejection.message);
     }
 
     #[test]
