@@ -10,13 +10,41 @@ use causeway_wire::evacuation::{
     ServiceOutcomes,
 };
 use causeway_wire::telemetry::links::LinkQuery;
-use causeway_wire::telemetry::{ResponsibleParty, TrafficCounts};
+use causeway_wire::telemetry::{ResponsibleParty, TrafficCounts, WaitingRequests};
 use futures_util::future::join_all;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Statistics by endpoint are kept for this many seconds.
 const MAX_WINDOW: u32 = 60;
+/// An endpoint whose requests are all younger than this has no overdue ones.
+const MIN_STALL_MS: u32 = 4000;
+
+/// The requests that hang within an evacuated cluster. Callers do not report the endpoint, and an
+/// endpoint without earlier responses does not know that a request is overdue.
+#[derive(Debug, Default)]
+struct StalledRequests {
+    /// Those that the callers report as overdue.
+    overdue: u64,
+    /// Those that wait at stalled endpoints in the evacuated zone.
+    inside: u64,
+    /// The same for other zones.
+    outside: u64,
+}
+
+impl StalledRequests {
+    fn add_endpoint(&mut self, waiting: WaitingRequests, is_inside: bool) {
+        if waiting.oldest_ms >= MIN_STALL_MS {
+            let total = if is_inside { &mut self.inside } else { &mut self.outside };
+            *total += u64::from(waiting.count);
+        }
+    }
+
+    /// The overdue requests that can only be in other zones.
+    fn overdue_elsewhere(&self) -> u64 {
+        self.overdue.saturating_sub(self.inside).min(self.outside)
+    }
+}
 
 /// The traffic of one service, as this cluster sees it.
 #[derive(Debug, Default)]
@@ -26,6 +54,7 @@ pub struct ObservedService {
     /// Their bytes.
     pub bytes_inside: u64,
     outcomes: ServiceOutcomes,
+    stalled: StalledRequests,
     /// Whether any call entered or left this cluster.
     crosses_links: bool,
 }
@@ -169,6 +198,9 @@ async fn observe(
         if key.caller_cluster == own && places.contains_key(&key.service) {
             let is_elsewhere = key.cluster.is_some() && key.cluster != evacuated;
             add_calls(&mut service.outcomes.callers, counts, is_elsewhere);
+            if key.cluster == Some(own) && !is_elsewhere {
+                service.stalled.overdue += u64::from(counts.waiting.overdue);
+            }
         }
     }
     for (name, service) in &mut all {
@@ -204,11 +236,14 @@ impl ObservedService {
             }
             if key.cluster == state.replica.node.cluster().id {
                 add_calls(&mut self.outcomes.servers, &counts, !is_inside);
+                self.stalled.add_endpoint(counts.waiting, is_inside);
             } else if in_cluster && in_other_zone {
                 let failed = &mut self.outcomes.callers.failed_elsewhere;
                 *failed = failed.saturating_add(failures(&counts));
             }
         }
+        let failed = &mut self.outcomes.callers.failed_elsewhere;
+        *failed = failed.saturating_add(self.stalled.overdue_elsewhere());
     }
 }
 
@@ -231,5 +266,25 @@ fn add_calls(total: &mut CallOutcomes, counts: &TrafficCounts, is_elsewhere: boo
     total.failed = total.failed.saturating_add(failures(counts));
     if is_elsewhere {
         total.failed_elsewhere = total.failed_elsewhere.saturating_add(failures(counts));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overdue_requests_count_in_the_zone_where_they_wait() {
+        let elsewhere = |overdue, inside_ms, outside_ms| {
+            let waiting = |oldest_ms| WaitingRequests { count: 8, overdue: 0, oldest_ms };
+            let mut stalled = StalledRequests { overdue, ..StalledRequests::default() };
+            stalled.add_endpoint(waiting(inside_ms), true);
+            stalled.add_endpoint(waiting(outside_ms), false);
+            stalled.overdue_elsewhere()
+        };
+        assert_eq!(elsewhere(8, 10, 6000), 8, "the destination hangs");
+        assert_eq!(elsewhere(8, 6000, 10), 0, "the evacuated zone hangs");
+        assert_eq!(elsewhere(8, 6000, 6000), 0, "either may hang");
+        assert_eq!(elsewhere(0, 10, 6000), 0, "long polls");
     }
 }
