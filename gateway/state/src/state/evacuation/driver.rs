@@ -4,7 +4,7 @@
 //! could not undo it. Without an evacuation, no timer runs.
 
 use super::observation::observe_fleet;
-use super::rollback::RollbackCheck;
+use super::rollback::{RollbackCheck, WINDOW};
 use crate::state::GatewayState;
 use crate::state::replica::ClusterReplica;
 use causeway_catalog::{AdvanceEvacuation, EvacuationRecord, UndoCause, UndoEvacuation};
@@ -17,8 +17,6 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 const STEPS: u8 = 10;
 /// How often errors and the expiry are checked, which is the resolution of the statistics.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Errors count for this many seconds.
-const WINDOW: u32 = 20;
 
 /// Keeps one task running for each current evacuation, until shutdown.
 pub(crate) async fn run(state: GatewayState) {

@@ -53,6 +53,8 @@ pub struct ObservedService {
     pub calls_inside: u64,
     /// Their bytes.
     pub bytes_inside: u64,
+    /// The calls at all other endpoints.
+    pub(super) outside: CallOutcomes,
     outcomes: ServiceOutcomes,
     stalled: StalledRequests,
     /// Whether any call entered or left this cluster.
@@ -233,6 +235,8 @@ impl ObservedService {
                 let bytes = counts.bytes_to_client.saturating_add(counts.bytes_to_server);
                 self.calls_inside = self.calls_inside.saturating_add(calls(&counts));
                 self.bytes_inside = self.bytes_inside.saturating_add(bytes);
+            } else {
+                add_calls(&mut self.outside, &counts, true);
             }
             if key.cluster == state.replica.node.cluster().id {
                 add_calls(&mut self.outcomes.servers, &counts, !is_inside);

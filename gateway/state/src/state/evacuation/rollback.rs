@@ -10,8 +10,14 @@ use std::time::{Duration, Instant};
 
 /// The windows of a baseline, in seconds. The short one has an incident that has just begun.
 pub const BASELINE_WINDOWS: [u32; 2] = [60, 4];
-/// Fewer failures never undo an evacuation.
+/// Errors count for this many seconds.
+pub(super) const WINDOW: u32 = 20;
+/// Fewer failures do not undo an evacuation while other moved calls succeed.
 const MIN_FAILURES: u64 = 5;
+/// The same if none succeeds.
+const MIN_FAILED_TRIALS: u64 = 2;
+/// Above this earlier rate per thousand calls, so few failures may be chance.
+const MAX_TRIAL_BASELINE: u16 = 100;
 /// A baseline assumes at least this many calls, so that one failed call is not a rate of 100%.
 const MIN_CALLS: u64 = 20;
 /// Standard deviations by which failures must exceed the baseline. It is tested all the time.
@@ -117,9 +123,34 @@ impl<'a> RollbackCheck<'a> {
                     let (failed, calls) = (risen.failed_elsewhere, risen.calls);
                     return Some((cluster, format!("{failed} of {calls} calls to {name} failed")));
                 }
+                if cluster == self.own && self.has_fallen_back(name, outcomes, percent, observed) {
+                    return Some((cluster, format!("all moved calls to {name} failed")));
+                }
             }
         }
         None
+    }
+
+    /// Whether callers have ejected the destination and use the evacuated endpoints instead. Only
+    /// their trial calls fail then, which are too few to raise the error rate.
+    fn has_fallen_back(
+        &self,
+        name: &ServiceName,
+        outcomes: &ServiceOutcomes,
+        percent: u8,
+        observed: &FleetObservation,
+    ) -> bool {
+        let Some(load) = observed.load.get(name) else { return false };
+        let earlier_rate = || {
+            let before = self.baseline.services.iter().find(|it| it.service == *name);
+            before.map_or(self.baseline.others, |it| it.highest)
+        };
+        observed.seconds >= WINDOW
+            && outcomes.other_copy == OtherCopy::Available
+            && !outcomes.is_pinned
+            && load.outside.failed >= load.outside.calls.max(MIN_FAILED_TRIALS)
+            && load.calls_inside.saturating_mul(u64::from(percent)) / 100 >= MIN_CALLS
+            && earlier_rate() <= MAX_TRIAL_BASELINE
     }
 
     fn risen_errors(
@@ -195,6 +226,24 @@ mod tests {
         outcomes.callers.failed_elsewhere = 0;
         let mut check = RollbackCheck::new(cluster(1), &baseline, 5);
         assert_eq!(check.judge(Instant::now(), 50, &seen(1, outcomes)), None);
+    }
+
+    #[test]
+    fn an_ejected_destination_counts_although_few_calls_fail() {
+        let is_undone = |seconds, calls_inside, calls, failed| {
+            let mut observed = FleetObservation { seconds, ..seen(1, sample(0, 1000, 0)) };
+            let load = observed.load.entry("pay.shop".parse().unwrap()).or_default();
+            load.calls_inside = calls_inside;
+            load.outside = CallOutcomes { calls, failed, failed_elsewhere: failed };
+            let baseline = ErrorBaseline::default();
+            let mut check = RollbackCheck::new(cluster(1), &baseline, 5);
+            check.judge(Instant::now(), 100, &observed).is_some()
+        };
+        assert!(is_undone(WINDOW, 1000, 3, 3));
+        assert!(!is_undone(4, 1000, 3, 3), "it has just begun");
+        assert!(!is_undone(WINDOW, 1000, 4, 3), "a moved call succeeded");
+        assert!(!is_undone(WINDOW, 1000, 1, 1), "a single failure");
+        assert!(!is_undone(WINDOW, 0, 3, 3), "no call fell back");
     }
 
     #[test]
