@@ -181,7 +181,7 @@ def large_backup(test: Trial) -> None:
 
     def is_backed_up(name: str) -> bool:
         data = {it["metadata"]["name"]: it.get("data", {}) for it in SYSTEM.all("Secret")}
-        value = b64decode(data["causeway-state"]["registry"])
+        value = b64decode(data["causeway-state"].get("registry", ""))
         index = json.loads(value) if value.startswith(b"{") else {"parts": 0}
         parts = [data[f"causeway-state-{index['set']}{it}"] for it in range(index["parts"])]
         return name.encode() in b"".join(b64decode(it["registry"]) for it in parts)
