@@ -39,11 +39,15 @@ pub(crate) async fn compute<T: Send + 'static>(
 }
 
 /// Says that calls of the last `seconds` were not counted, if so.
-pub(crate) fn series_gap(telemetry: &TelemetryState, seconds: u32) -> Option<String> {
+pub(crate) fn series_gaps(telemetry: &TelemetryState, seconds: u32) -> Vec<String> {
     let store = telemetry.store();
-    let text = "some calls are not counted, because the gateway keeps no more callers or \
+    let span = store.span(seconds, telemetry.now());
+    let series = "some calls are not counted, because the gateway keeps no more callers or \
         endpoints: look in `causeway edges` for a caller of very many names";
-    store.lacks_series(&store.span(seconds, telemetry.now())).then(|| text.to_owned())
+    let reports = "counts may be too low, because another gateway received more reports than it \
+        could pass on: look in `causeway diagnose` for a slow gateway, or add gateways";
+    let series = store.lacks_series(&span).then(|| series.to_owned());
+    series.into_iter().chain(store.lacks_reports(&span).then(|| reports.to_owned())).collect()
 }
 
 /// The same for routes and paths.
@@ -234,4 +238,21 @@ pub(crate) async fn sibling_causes(
         }
     });
     futures_util::future::join_all(requests).await.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::series_gaps;
+    use crate::fixture::Fixture;
+    use causeway_wire::telemetry::siblings::RelayedReports;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn reports_that_a_sibling_dropped_are_a_gap() {
+        let fixture = Fixture::start().await;
+        let telemetry = &fixture.state.telemetry;
+        assert!(series_gaps(telemetry, 60).is_empty());
+        telemetry.handle_relayed_reports(&RelayedReports { reports: vec![Vec::new()] });
+        assert!(series_gaps(telemetry, 60).concat().contains("another gateway"));
+        fixture.stop().await;
+    }
 }

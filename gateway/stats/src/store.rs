@@ -184,6 +184,8 @@ pub struct TrafficStore {
     dropped_at: Option<u64>,
     /// The same for routes and paths.
     group_dropped_at: Option<u64>,
+    /// When reports were last dropped on their way here.
+    missed_at: Option<u64>,
 }
 
 impl TrafficStore {
@@ -203,6 +205,7 @@ impl TrafficStore {
             dropped_rows: 0,
             dropped_at: None,
             group_dropped_at: None,
+            missed_at: None,
         }
     }
 
@@ -431,6 +434,16 @@ impl TrafficStore {
     /// The memory of finished intervals, in bytes.
     pub fn bytes(&self) -> usize {
         self.retention.bytes + self.group_retention.bytes
+    }
+
+    /// Records that reports were dropped on their way here.
+    pub fn record_missed_reports(&mut self, now: u64) {
+        self.missed_at = Some(now);
+    }
+
+    /// Whether such reports are missing from `span`.
+    pub fn lacks_reports(&self, span: &Span) -> bool {
+        self.missed_at >= Some(span.times.start)
     }
 
     /// Whether edges or endpoints are missing from `span` because they found no room.

@@ -184,7 +184,7 @@ fn select_edges(state: &GatewayState, selection: &StatsSelection, limit: usize) 
     }
     edges.sort_by_cached_key(|e| (e.service.clone(), e.cluster.clone(), e.caller.clone()));
     traffic::add_caller_services(&mut edges, &offers);
-    let gaps = traffic::series_gap(&state.telemetry, selection.window).into_iter().collect();
+    let gaps = traffic::series_gaps(&state.telemetry, selection.window);
     EdgesResponse { window_seconds: sums.seconds, edges, omitted, gaps }
 }
 

@@ -87,7 +87,7 @@ impl ServiceTotals {
                  there are too many for one answer: run `causeway stat` there"
             )
         });
-        super::series_gap(telemetry, self.seconds()).into_iter().chain(linked).collect()
+        super::series_gaps(telemetry, self.seconds()).into_iter().chain(linked).collect()
     }
 
     /// The time that this cluster's counts cover.

@@ -197,14 +197,22 @@ impl TelemetryState {
 
     /// Records the reports that a sibling received.
     pub fn handle_relayed_reports(&self, relayed: &RelayedReports) {
+        self.record_relay_overflow(relayed);
         let reports = relayed.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
         reports.for_each(|report| self.add(report));
     }
 
     /// The same for their second parts.
     pub fn handle_relayed_details(&self, relayed: &RelayedDetails) {
+        self.record_relay_overflow(&relayed.0);
         let reports = relayed.0.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
         reports.for_each(|details| self.add_details(&details));
+    }
+
+    fn record_relay_overflow(&self, relayed: &RelayedReports) {
+        if relayed.reports.iter().any(Vec::is_empty) {
+            self.store().record_missed_reports(self.now());
+        }
     }
 
     /// Starts a tap on all sidecars of the cluster, or keeps it active.

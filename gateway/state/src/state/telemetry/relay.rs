@@ -1,4 +1,6 @@
 //! Passes the reports of attached sidecars to the cluster's other gateways.
+//!
+//! An empty entry stands for reports that found no room. Older releases skip it as undecodable.
 
 use crate::ClusterPeers;
 use crate::state::ClusterReplica;
@@ -44,8 +46,10 @@ impl RelayQueue {
         if encoded.len() <= MAX_BATCH_BYTES && waiting.bytes + encoded.len() <= MAX_QUEUED_BYTES {
             waiting.bytes += encoded.len();
             waiting.reports.push_back(encoded);
-            self.added.notify_one();
+        } else if !waiting.reports.back().is_some_and(Vec::is_empty) {
+            waiting.reports.push_back(Vec::new());
         }
+        self.added.notify_one();
     }
 
     fn next_batch(&self) -> Option<RelayedReports> {
@@ -99,5 +103,26 @@ pub(crate) async fn run(
         () = expire => {}
         () = telemetry.relay.send(replica, &peers, Into::into) => {}
         () = telemetry.details_relay.send(replica, &peers, |it| RelayedDetails(it).into()) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_model::WorkloadId;
+
+    #[test]
+    fn reports_that_find_no_room_leave_one_empty_entry() {
+        let queue = RelayQueue::default();
+        let report = AttributedReport {
+            workload: WorkloadId(1),
+            identity: "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap(),
+            report: "x".repeat(MAX_BATCH_BYTES / 2),
+        };
+        let fitting = MAX_QUEUED_BYTES / to_vec(&report).unwrap().len();
+        (0..fitting + 3).for_each(|_| queue.push(&report));
+        let batches = std::iter::from_fn(|| queue.next_batch());
+        let sent: Vec<Vec<u8>> = batches.flat_map(|batch| batch.reports).collect();
+        assert_eq!((sent.len(), sent.iter().position(Vec::is_empty)), (fitting + 1, Some(fitting)));
     }
 }
