@@ -36,7 +36,6 @@ pub(super) struct VerifiedProbe {
 /// What a reply reports besides the tables' state.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ResponderStatus {
-    pub(super) interval_ms: u32,
     pub(super) failovers: u8,
 }
 
@@ -63,7 +62,7 @@ pub(super) fn verify_probe(
     let answer = ProbeReply {
         scope: probe.scope,
         state,
-        interval_ms: status.interval_ms,
+        interval_ms: 0,
         failovers: status.failovers,
         responder: tables.node.0,
         seq: probe.seq,
@@ -129,6 +128,37 @@ fn cookie(secret: &[u8; 32], from: SocketAddr, probe: &Probe) -> [u8; 16] {
     cookie
 }
 
+/// Throttles sidecars and gateways separately, so that many sidecars do not slow down the failover
+/// between gateways.
+pub(super) struct ProbeThrottles {
+    sidecars: ProbeThrottle,
+    gateways: ProbeThrottle,
+}
+
+impl ProbeThrottles {
+    pub(super) fn new() -> Self {
+        Self { sidecars: ProbeThrottle::new(), gateways: ProbeThrottle::new() }
+    }
+
+    /// [`ProbeThrottle::interval`] for a sender of `class`.
+    pub(super) fn interval(&self, class: SourceClass) -> u32 {
+        match class {
+            SourceClass::Workload(_) => self.sidecars.interval(),
+            _ => self.gateways.interval(),
+        }
+    }
+
+    /// [`ProbeThrottle::record_reply`] for a sender of `class`.
+    pub(super) fn record_reply(&mut self, class: SourceClass, in_use: bool, now_ms: u64) {
+        match class {
+            SourceClass::Workload(_) if in_use => self.sidecars.record_reply(now_ms),
+            // An unused path is already probed at the longest interval.
+            SourceClass::Workload(_) => self.sidecars.advance(now_ms),
+            _ => self.gateways.record_reply(now_ms),
+        }
+    }
+}
+
 /// Measures the probe reply rate and requests a probe interval that keeps replies under 5 % of a
 /// core.
 pub(super) struct ProbeThrottle {
@@ -160,6 +190,10 @@ impl ProbeThrottle {
     /// else can slow down probing.
     pub(super) fn record_reply(&mut self, now_ms: u64) {
         self.replies += 1;
+        self.advance(now_ms);
+    }
+
+    fn advance(&mut self, now_ms: u64) {
         let elapsed = now_ms.saturating_sub(self.window_start_ms);
         if elapsed >= 1000 {
             let rate = self.replies * 1000 / elapsed;
@@ -269,5 +303,19 @@ mod tests {
             asked = pace.interval();
         }
         assert_eq!(asked, 0);
+    }
+
+    #[test]
+    fn only_sidecars_with_traffic_slow_down_probes_and_only_those_of_sidecars() {
+        let sidecar = SourceClass::Workload(WorkloadId(1));
+        let mut throttles = ProbeThrottles::new();
+        for (phase, in_use, expected) in [(0, false, 0), (1, true, 500), (2, false, 0)] {
+            // 20,000 replies per second for 20 s
+            for reply in 0..400_000_u64 {
+                throttles.record_reply(sidecar, in_use, phase * 20_000 + reply / 20);
+            }
+            assert_eq!(throttles.interval(sidecar), expected, "phase {phase}");
+            assert_eq!(throttles.interval(SourceClass::Sibling(NodeId(2))), 0);
+        }
     }
 }

@@ -10,7 +10,7 @@ use super::envelope_arena::{ArenaCursor, EnvelopeArena};
 use super::failover_notices::FailoverNotices;
 use super::gateway_paths::{ForwardTarget, GatewayPath, LinkSockets};
 use super::gateway_prober::GatewayProber;
-use super::probing::ProbeThrottle;
+use super::probing::ProbeThrottles;
 use super::route::{PacketAction, route};
 use super::shared::ForwarderShared;
 use super::source::{AdmittedSource, SourceClass};
@@ -58,7 +58,7 @@ struct WorkerState {
     queues: Vec<SendQueue>,
     arena: EnvelopeArena,
     prober: GatewayProber,
-    throttle: ProbeThrottle,
+    throttle: ProbeThrottles,
     notices: FailoverNotices,
     counts: BatchCounters,
     arrivals: ArrivalCounts,
@@ -71,7 +71,7 @@ struct BatchProcessor<'t, 'q, 'd> {
     egress: [Option<SendBatch<'q, 'd>>; MAX_SEND_SOCKETS],
     cursor: ArenaCursor<'d>,
     prober: &'t mut GatewayProber,
-    throttle: &'t mut ProbeThrottle,
+    throttle: &'t mut ProbeThrottles,
     notices: &'t mut FailoverNotices,
     counts: &'t mut BatchCounters,
     arrivals: &'t mut ArrivalCounts,
@@ -93,7 +93,7 @@ impl ForwarderWorker {
             queues: (0..egress).map(|_| SendQueue::new()).collect(),
             arena: EnvelopeArena::new(),
             prober: GatewayProber::new(self.index, Arc::clone(&self.shared)),
-            throttle: ProbeThrottle::new(),
+            throttle: ProbeThrottles::new(),
             notices: FailoverNotices::default(),
             counts: BatchCounters::default(),
             arrivals: ArrivalCounts::default(),

@@ -75,15 +75,13 @@ impl BatchProcessor<'_, '_, '_> {
         if known.is_some_and(|source| !source.probes.try_acquire(self.now_ns, 1)) {
             return Err(DropReason::RateLimit);
         }
-        let status = ResponderStatus {
-            interval_ms: self.throttle.interval(),
-            failovers: shared.failovers.load(Relaxed),
-        };
+        let status = ResponderStatus { failovers: shared.failovers.load(Relaxed) };
         let verified = verify_probe(self.tables, &shared.cookie_secret, bytes, from, status)
             .ok_or(DropReason::BadProbe)?;
         let VerifiedProbe { mut reply, key, class, cookie_echoed, in_use, .. } = verified;
+        reply.interval_ms = self.throttle.interval(class);
         if cookie_echoed {
-            self.throttle.record_reply(now_ms);
+            self.throttle.record_reply(class, in_use, now_ms);
             if reply.scope == ProbeScope::Link {
                 reply.arrivals = self.arrivals.report(self.flow(message), now_ms);
             }
