@@ -262,7 +262,6 @@ impl TableReplica {
         if self.rows.get(&workload).is_some_and(|held| held.orphan_until.is_some()) {
             self.rows.remove(&workload);
             view.remove(self.node, workload);
-            self.next_orphan = self.first_orphan();
         }
     }
 
@@ -516,5 +515,17 @@ mod tests {
         assert_eq!((held(&view), replica.next_orphan()), (vec![1], None));
         replica.clear(&mut view);
         assert_eq!((view.len(), replica.incarnation()), (0, None));
+    }
+
+    #[test]
+    fn dropping_one_orphan_leaves_the_scan_to_the_deadline() {
+        let (mut replica, mut view) = fixture();
+        let until = Instant::now() + Duration::from_secs(5);
+        replica.apply(0, 1, vec![up(1, 1)], ROOM, &mut view);
+        replica.fence(Incarnation(2), until, &mut view);
+        replica.drop_orphan(WorkloadId(1), &mut view);
+        assert_eq!((view.len(), replica.next_orphan()), (0, Some(until)));
+        replica.drop_orphans(until, &mut view);
+        assert_eq!(replica.next_orphan(), None);
     }
 }
