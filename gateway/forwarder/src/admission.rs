@@ -4,7 +4,7 @@
 use super::config::{MAX_LISTENERS, MAX_THREADS};
 use super::sharded_map::ShardedMap;
 use super::source::{AdmittedSource, ProbeArrival, SourceClass, SourceLimits};
-use causeway_model::WorkloadId;
+use causeway_model::{ClusterId, NodeId, WorkloadId};
 use causeway_transport::tunnel::is_tunnel_addr;
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::net::SocketAddr;
@@ -89,6 +89,17 @@ impl SourceTable {
             source.last_seen_ms.load(Relaxed) + source.idle_interval_ms.load(Relaxed) >= since_ms
                 && !source.suspect.load(Relaxed)
         })
+    }
+
+    /// The gateways of `cluster` that were seen since `since_ms`.
+    pub(super) fn heard_from(&self, cluster: ClusterId, since_ms: u64) -> Vec<NodeId> {
+        let heard = self.ports.iter().filter_map(|(class, addrs)| {
+            let SourceClass::Link(of, node) = *class else { return None };
+            let mut sources = addrs.iter().filter_map(|addr| self.by_addr.get(addr));
+            (of == cluster && sources.any(|source| source.last_seen_ms.load(Relaxed) >= since_ms))
+                .then_some(node)
+        });
+        heard.collect()
     }
 
     /// Whether a gateway has asked for a tunnel since `since_ms`.
@@ -261,7 +272,6 @@ impl SourceTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_model::NodeId;
     use proptest::prelude::*;
     use std::collections::{BTreeMap, BTreeSet};
 
@@ -282,6 +292,18 @@ mod tests {
         );
         sources.sync_gateways(FxHashSet::default(), |_| false);
         assert_eq!((sources.by_addr().len(), sources.probed, sources.ports.len()), (0, 0, 0));
+    }
+
+    #[test]
+    fn recently_seen_gateways_are_listed_once() {
+        let mut sources = SourceTable::new(SourceLimits::default());
+        let [peer, other] = [1, 2].map(|id| ClusterId::new(id).unwrap());
+        let seen = [(1, peer, 7, 100), (2, peer, 7, 100), (3, peer, 8, 99), (4, other, 9, 100)];
+        for (last, cluster, node, at_ms) in seen {
+            let class = SourceClass::Link(cluster, NodeId(node));
+            sources.admit(addr(last), class, Default::default(), at_ms);
+        }
+        assert_eq!(sources.heard_from(peer, 100), [NodeId(7)]);
     }
 
     #[test]

@@ -214,13 +214,9 @@ impl Forwarder {
 
     /// The gateways of `cluster` from which packets arrived in the last `within`.
     pub fn heard_from(&self, cluster: ClusterId, within: Duration) -> Vec<NodeId> {
-        let (now_ms, tables) = (self.shared.millis(Instant::now()), self.shared.tables.load());
-        let heard = tables.sources.iter().filter_map(|(_, source)| {
-            let SourceClass::Link(of, node) = source.class else { return None };
-            let ago = now_ms.saturating_sub(source.last_seen_ms.load(Relaxed));
-            (of == cluster && Duration::from_millis(ago) <= within).then_some(node)
-        });
-        heard.collect()
+        let now_ms = self.shared.millis(Instant::now());
+        let since_ms = now_ms.saturating_sub(u64::try_from(within.as_millis()).unwrap_or(u64::MAX));
+        self.shared.inputs().sources.heard_from(cluster, since_ms)
     }
 
     /// Whether a linked gateway reaches this one only by return paths, and so cannot dial it.
