@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-/// Maximum number of tunnels. Each takes a descriptor.
-const MAX_TUNNELS: usize = 10_000;
+/// Maximum number of tunnels. Each takes a descriptor. Without UDP, each sidecar needs one.
+const MAX_TUNNELS: usize = 30_000;
 /// Maximum tunnels per listener that are not admitted, in total and from one IP address. The oldest
 /// is closed, so that idle connections cannot lock others out.
 const MAX_UNADMITTED: usize = 256;
