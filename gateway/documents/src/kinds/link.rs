@@ -296,6 +296,19 @@ spec:
         errors: &mut FieldErrors,
     ) -> Vec<PlanStep> {
         if let Some(from) = from {
+            // A document that only pauses the link would otherwise let the member serve any name.
+            if to.merge_namespaces == MergeSpec::default()
+                && from.merge_namespaces != to.merge_namespaces
+                && context.catalog.link(name).is_some_and(|link| link.federated)
+            {
+                let rule = format!(
+                    "\"*\", the default, would merge all services of the federation member {name} \
+                     with local ones: list the namespaces, use [] for none, or first run \
+                     `causeway link set {name} --merge '*'`"
+                );
+                errors.add("spec.mergeNamespaces", None, "invalid", rule);
+                return Vec::new();
+            }
             return to.policy_steps(name, from);
         }
         let Some(token) = to.usable_token(context, name, errors) else { return Vec::new() };

@@ -48,6 +48,11 @@ fn documents_create_join_configure_and_leave() {
     assert!(phx.links().is_empty());
     converge(&phx, &json!({}), "configured");
     iad.wait_call(&phx);
+    let link = mesh.path("link.yaml");
+    let paused =
+        "{apiVersion: causeway/v1, kind: Link, metadata: {name: iad}, spec: {paused: true}}";
+    std::fs::write(&link, paused).unwrap();
+    phx.run(&format!("apply -f {}", link.display())).refused(&["would merge all services"]);
     let warned = apply(&phx, "shops", &json!({ "labels": { "env": "prod" }, "refuse": ["iadd"] }));
     for part in ["causeway federation label phx env=prod", "did you mean \"iad\""] {
         assert!(warned.stderr.contains(part), "{warned:?}");
