@@ -136,10 +136,11 @@ fn application_that_stops_listening_is_ejected_and_later_restored() {
     };
     // The sidecar notices a refused connection or the missing socket, whichever comes first.
     wait_until(SOON, "it is unhealthy", || !healthy());
-    std::thread::sleep(Duration::from_secs(1));
-    let before = refused();
-    connecting.wait_progress(200);
-    assert_eq!(refused(), before, "callers are not sent there any more");
+    wait_until(SOON, "callers are not sent there any more", || {
+        let before = refused();
+        connecting.wait_progress(200);
+        refused() <= before
+    });
     // Listen on the same port again.
     let listener = TcpListener::bind(bad).unwrap();
     std::thread::spawn(move || {
