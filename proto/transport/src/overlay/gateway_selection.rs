@@ -112,7 +112,9 @@ impl NextHopTable {
 
     fn addressed_gateway_hop(&self, cid: &Cid) -> Option<&Arc<NextHop>> {
         let node = cid.node().filter(|&node| node != NodeId::ANY)?;
-        self.gateways.iter().find(|gateway| gateway.node == node)?.live_hop()
+        let gateway = self.gateways.iter().find(|gateway| gateway.node == node)?;
+        // A draining gateway still serves its sessions, and waits for their close.
+        gateway.live_hop().or_else(|| gateway.hops.iter().find(|hop| hop.is_draining()))
     }
 
     /// Selects a responsive gateway by rendezvous hashing, preferring UDP and then this zone. If
