@@ -3,7 +3,6 @@
 use crate::traffic::{ConnectionLoad, echo, echoes, echoing, ended};
 use causeway_test_mesh::{Mesh, SOON, Service, wait_until};
 use std::net::TcpListener;
-use std::time::Duration;
 
 #[test]
 fn a_sidecar_is_replaced_and_no_connection_is_refused() {

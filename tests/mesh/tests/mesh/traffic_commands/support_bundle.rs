@@ -59,7 +59,7 @@ fn a_bundle_has_every_part_and_no_secret() {
     }
     assert!(text.contains("/kept") && text.contains("x-key"), "{text}");
     let parts = &serde_json::from_str::<Value>(&text).unwrap()["parts"];
-    assert_eq!(parts.as_object().unwrap().len(), 16);
+    assert_eq!(parts.as_object().unwrap().len(), 17);
     assert_eq!([&parts["status"]["cluster"], &parts["diagnosis"]["cluster"]], ["iad", "iad"]);
     assert_eq!(parts["services"][0]["name"], "orders.shop");
     assert_eq!(parts["documents"].as_array().unwrap().len(), 3);
