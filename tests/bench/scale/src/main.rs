@@ -15,17 +15,16 @@
 mod args;
 mod election;
 mod fake_cluster;
-mod fake_sidecar;
 mod imports;
 mod latencies;
 mod memory;
 mod mesh;
 mod operator;
-mod probes;
 mod process;
 mod results;
 mod services;
 mod sidecars;
+mod simulated;
 mod visibility;
 mod workloads;
 mod writes;
@@ -71,8 +70,6 @@ fn outside(args: &Args) -> ExitCode {
         command
             .args(args.again(scenario, &file))
             .env("CAUSEWAY_BIN", args.causeway())
-            // Each QUIC endpoint reserves megabytes, which only stay virtual if they are mapped.
-            .env("MALLOC_MMAP_THRESHOLD_", "1048576")
             .env("CAUSEWAY_VOTERS", "1");
         let status = command.status().expect("this executable starts again");
         match Figures::read(&file) {

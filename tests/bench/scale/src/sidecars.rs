@@ -2,19 +2,20 @@
 //! of the registry's leader, while real sidecars carry requests.
 
 mod population;
-mod simulated;
 mod usage;
 
 use crate::args::Args;
 use crate::latencies::Latencies;
 use crate::results::Figures;
+use crate::simulated::SimulatedNetwork;
 use causeway_model::Health;
 use causeway_test_chaos::{Admin, Requests};
 use causeway_test_mesh::{Cluster, Mesh, SOON, Service, get, wait_until};
 use population::SidecarPopulation;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 use usage::GatewayUsage;
 
@@ -29,13 +30,7 @@ const REAL_SERVICE: &str = "real.shop:80";
 
 /// Runs once for each number of sidecars.
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
-    let _ = causeway_runtime::limits::raise_nofile();
-    if std::env::var_os("CAUSEWAY_LOG").is_some() {
-        causeway_runtime::init_logs(None, causeway_runtime::LogFormat::Text).expect("a log filter");
-    }
     for &count in &args.sidecars {
-        let (needed, limit) = (u64::from(count) * 3 / 2, causeway_runtime::limits::nofile());
-        assert!(needed <= limit, "{count} sidecars need {needed} descriptors: raise `ulimit -Hn`");
         one(args, count as usize, figures);
     }
 }
@@ -52,27 +47,28 @@ fn one(args: &Args, count: usize, figures: &mut Figures) {
     let addr = client.addr(REAL_SERVICE);
     wait_until(SOON, "the first response", || get(addr, "/").is_ok_and(|it| it.status == 200));
     let admin = Admin::of("iad", &mesh.path("contexts/iad.toml")).within(SOON);
-    let sockets = Runtime::new().unwrap();
-    let all = SidecarPopulation::new(&admin, count, sockets.handle().clone());
+    // With one thread, the simulation cannot take more than a core from the gateways.
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let network = runtime.block_on(async { SimulatedNetwork::start(&cluster) });
+    let all = SidecarPopulation::new(&admin, count, network);
     let of = format!("{count} sidecars");
-    let (runtime, phase) = (Runtime::new().unwrap(), Duration::from_secs(args.churn_seconds));
+    let phase = Duration::from_secs(args.churn_seconds);
     let mut run = SidecarScenario { runtime, cluster, all, phase, of, figures };
 
     // Requests pause while usage is measured, because their bytes would count.
     let mut requests = Requests::start(addr, 1);
     run.cold_start(args.starting as usize);
     let first = requests.end();
-    let lost = run.all.metrics.reconnects.get();
     run.measure_idle();
     run.measure_churn("churn");
     let mut requests = Requests::start(addr, 1);
     run.time_changes();
-    let lost = run.all.metrics.reconnects.get() - lost;
-    run.expect_none("sessions lost between the start and the kill", lost as f64);
     run.kill_leader();
     let second = requests.end();
     run.measure_churn("churn, one gateway down");
-    let gone = run.all.metrics.instances_gone.get();
+    let lost = run.all.network.lost_sessions.load(Relaxed);
+    run.expect_none("sessions lost with running gateways", lost as f64);
+    let gone = run.all.network.declared_gone.load(Relaxed);
     run.expect_none("running sidecars declared gone", gone as f64);
     let failures = [first.failures, second.failures].concat();
     failures.iter().take(10).for_each(|failure| eprintln!("a request failed {failure}"));
@@ -144,11 +140,10 @@ impl SidecarScenario<'_> {
     fn kill_leader(&mut self) {
         let leader = self.cluster.leader("iad");
         let mut gateway = self.cluster.gateways.remove(leader);
-        let dead = gateway.node().parse().expect("a node id");
         let begun = Instant::now();
         gateway.process.kill();
         let took = begun.elapsed()
-            + self.runtime.block_on(self.all.replace_during(self.all.time_reattachment(dead)));
+            + self.runtime.block_on(self.all.replace_during(self.all.time_reattachment(leader)));
         let what = format!("{}: leader killed: until all have two sessions again", self.of);
         self.figures.record_with_goal(what, took.as_secs_f64(), "s", REATTACH_GOAL_S);
         // The dead gateway's presence expires only now, which must not fail requests either.

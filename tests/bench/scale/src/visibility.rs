@@ -1,10 +1,9 @@
 //! Propagation delay from one cluster to a sidecar of another, through two real gateways.
 
 use crate::args::Args;
-use crate::fake_sidecar::{Identity, Session, Update, User, endpoint, token};
 use crate::latencies::Latencies;
-use crate::probes;
 use crate::results::Figures;
+use crate::simulated::{SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token};
 use causeway_model::{Health, ServiceName};
 use causeway_test_chaos::Admin;
 use causeway_test_mesh::{Cluster, Mesh, loopback};
@@ -12,11 +11,10 @@ use causeway_wan::{Impairment, Relay};
 use causeway_wire::view::ServiceView;
 use rand::RngExt;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
+use tokio::time::timeout;
 
 /// Services whose endpoints change, in turn.
 const SERVICES: usize = 10;
@@ -55,12 +53,8 @@ fn one(args: &Args, delay: Duration, of: &str, figures: &mut Figures) {
     mesh.link(&iad, &phx);
     let [near, far] =
         ["iad", "phx"].map(|name| Admin::of(name, &mesh.path(&format!("contexts/{name}.toml"))));
-    let mut world = World::start(&runtime, &iad, &near, &phx, &far);
-    world.health(args, &runtime).record(
-        figures,
-        &format!("{of}: health of a workload"),
-        Some(GOAL),
-    );
+    let world = World::start(&runtime, &iad, &near, &phx, &far);
+    world.health(args).record(figures, &format!("{of}: health of a workload"), Some(GOAL));
     let (exports, withdrawals) = world.exports(args, &near);
     exports.record(figures, &format!("{of}: a new export"), Some(GOAL));
     withdrawals.record(figures, &format!("{of}: an export withdrawn"), Some(GOAL));
@@ -71,11 +65,10 @@ struct World {
     services: Vec<ServiceName>,
     /// The service that is exported and withdrawn.
     coming: ServiceName,
-    /// Two workloads serve everything; the second one's health changes.
-    serving: Vec<Session>,
-    updates: Receiver<Update>,
-    known: BTreeMap<ServiceName, ServiceView>,
-    _probing: std::sync::mpsc::Sender<probes::Probed>,
+    /// One of two sidecars that serve everything. Its health changes.
+    server: Arc<SimulatedSidecar>,
+    client: Arc<SimulatedSidecar>,
+    runtime: Handle,
 }
 
 impl World {
@@ -84,32 +77,22 @@ impl World {
             (0..SERVICES).map(|number| format!("pay{number}.shop").parse().unwrap()).collect();
         let coming: ServiceName = "coming.shop".parse().unwrap();
         let all: Vec<ServiceName> = services.iter().chain([&coming]).cloned().collect();
-        let (serving_token, using_token) = (token(near, &all, "pay"), token(far, &[], "web"));
-        let (probing, (sender, updates)) = (probes::start(), channel());
-        let serving = runtime.block_on(async {
-            let (here, there) = (endpoint(0), endpoint(1));
-            let identity = Identity::join(&here, iad.gateways[0].overlay(), &serving_token).await;
-            let mut serving = Vec::new();
-            for _ in 0..2 {
-                let attached = identity.attach(&here).await.expect("the sidecar attaches");
-                probing.send(identity.probed(&attached)).unwrap();
-                serving.push(
-                    identity
-                        .session(&here, attached.workload, &all)
-                        .await
-                        .expect("the sidecar registers"),
-                );
-            }
-            let identity = Identity::join(&there, phx.gateways[0].overlay(), &using_token).await;
-            let user = User { number: 0, identity, endpoint: there, services: all, sender };
-            user.start(probing.clone(), Arc::default()).await;
-            serving
+        let serving = SimulatedWorkload {
+            token: token(near, &all, "pay"),
+            serves: all.clone(),
+            uses: vec![],
+        };
+        let using = SimulatedWorkload { token: token(far, &[], "web"), serves: vec![], uses: all };
+        let (server, client) = runtime.block_on(async {
+            let [here, there] = [iad, phx].map(SimulatedNetwork::start);
+            SimulatedSidecar::start(&here, &serving).await;
+            let server = SimulatedSidecar::start(&here, &serving).await;
+            (server, SimulatedSidecar::start(&there, &using).await)
         });
         for service in &services {
             near.put(&format!("/v1/exports/{service}"), &json!({})).done();
         }
-        let mut world =
-            Self { services, coming, serving, updates, known: BTreeMap::new(), _probing: probing };
+        let world = Self { services, coming, server, client, runtime: runtime.handle().clone() };
         for service in world.services.clone() {
             world.wait(&service, Instant::now(), |view| offered(view) == Some((2, 2)));
         }
@@ -119,30 +102,18 @@ impl World {
     /// Waits until the sidecar's view of a service satisfies `wanted`. Returns the time from
     /// `since` to that update.
     fn wait(
-        &mut self,
+        &self,
         service: &ServiceName,
         since: Instant,
         wanted: impl Fn(&ServiceView) -> bool,
     ) -> Duration {
-        let begun = Instant::now();
-        if self.known.get(service).is_some_and(&wanted) {
-            return Duration::ZERO;
-        }
-        loop {
-            let left = PATIENCE.saturating_sub(begun.elapsed());
-            let (_, at, view) = self.updates.recv_timeout(left).unwrap_or_else(|_| {
-                panic!("no update in time for {service}: {:?}", self.known.get(service))
-            });
-            let found = view.name == *service && wanted(&view);
-            self.known.insert(view.name.clone(), view);
-            if found {
-                return at.saturating_duration_since(since);
-            }
-        }
+        let seen = async { timeout(PATIENCE, self.client.wait_seen(service, wanted)).await };
+        let at = self.runtime.block_on(seen).ok().flatten();
+        at.unwrap_or_else(|| panic!("no update in time for {service}")) - since
     }
 
     /// Times how long a health change takes to show in the sidecar's offer and endpoints.
-    fn health(&mut self, args: &Args, runtime: &Runtime) -> Latencies {
+    fn health(&self, args: &Args) -> Latencies {
         let mut times = Latencies::default();
         for round in 0..args.changes as usize {
             let service = self.services[round % SERVICES].clone();
@@ -151,16 +122,14 @@ impl World {
                 if is_even { (Health::Unhealthy, 1) } else { (Health::Healthy, 2) };
             pause();
             let begun = Instant::now();
-            runtime
-                .block_on(self.serving[1].report(service.clone(), health))
-                .expect("the message is sent");
+            self.server.report_health(&service, health);
             times.add(self.wait(&service, begun, |view| offered(view) == Some((want, want))));
         }
         times
     }
 
     /// Times exporting and withdrawing a service.
-    fn exports(&mut self, args: &Args, near: &Admin) -> (Latencies, Latencies) {
+    fn exports(&self, args: &Args, near: &Admin) -> (Latencies, Latencies) {
         let (mut exports, mut withdrawals) = (Latencies::default(), Latencies::default());
         let (service, path) = (self.coming.clone(), format!("/v1/exports/{}", self.coming));
         for _ in 0..args.changes.div_ceil(2) {

@@ -1,16 +1,13 @@
 //! The simulated sidecars of one cluster: starts and replaces them, and times their changes.
 
-use super::simulated::{SimulatedSidecar, SimulatedWorkload};
-use crate::fake_sidecar::token;
 use crate::latencies::Latencies;
-use causeway_control::ClientMetrics;
-use causeway_model::{Health, NodeId, ServiceName, WorkloadId};
+use crate::simulated::{SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token};
+use causeway_model::{Health, ServiceName, WorkloadId};
 use causeway_test_chaos::Admin;
+use causeway_wire::view::ServiceView;
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
@@ -27,34 +24,32 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct SidecarPopulation {
     workloads: Vec<SimulatedWorkload>,
-    sockets: Handle,
+    pub(super) network: Arc<SimulatedNetwork>,
     /// The sidecar of each workload, once it is attached.
     running: Mutex<BTreeMap<usize, Arc<SimulatedSidecar>>>,
     subscribers: BTreeMap<ServiceName, Vec<usize>>,
-    /// The sum over all sidecars.
-    pub(super) metrics: ClientMetrics,
     /// How long each change of a replacement took to reach its last subscriber.
     pub(super) delays: Mutex<Latencies>,
 }
 
 impl SidecarPopulation {
     /// Creates the services and tokens of `count` workloads.
-    pub(super) fn new(admin: &Admin, count: usize, sockets: Handle) -> Arc<Self> {
+    pub(super) fn new(admin: &Admin, count: usize, network: Arc<SimulatedNetwork>) -> Arc<Self> {
         let name = |number: usize| format!("app{number}.shop").parse::<ServiceName>().unwrap();
         let services = count.div_ceil(REPLICAS);
         let tokens: Vec<_> =
             (0..services).map(|it| token(admin, &[name(it)], &format!("app{it}"))).collect();
         let (mut workloads, mut subscribers) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        for (number, ip) in (0..count).zip(Ipv4Addr::new(127, 20, 0, 1).to_bits()..) {
+        for number in 0..count {
             let own = number / REPLICAS;
             let others = (own..own + USED).map(|next| 1 + next % (services - 1));
             let uses: Vec<_> = others.chain([0]).map(name).collect();
             uses.iter().for_each(|it| subscribers.entry(it.clone()).or_default().push(number));
-            let (ip, token) = (Ipv4Addr::from_bits(ip).into(), tokens[own].clone());
-            workloads.push(SimulatedWorkload { ip, token, serves: name(own), uses });
+            let (token, serves) = (tokens[own].clone(), vec![name(own)]);
+            workloads.push(SimulatedWorkload { token, serves, uses });
         }
-        let (running, metrics, delays) = Default::default();
-        Arc::new(Self { workloads, sockets, running, subscribers, metrics, delays })
+        let (running, delays) = Default::default();
+        Arc::new(Self { workloads, network, running, subscribers, delays })
     }
 
     pub(super) fn attached(&self) -> usize {
@@ -70,20 +65,17 @@ impl SidecarPopulation {
             }
             tick.tick().await;
             let all = self.clone();
-            starting.spawn(async move { all.start(number).await });
+            starting.spawn(async move {
+                let sidecar = SimulatedSidecar::start(&all.network, &all.workloads[number]).await;
+                all.add_when_attached(number, sidecar).await;
+            });
         }
         starting.join_all().await;
     }
 
-    /// Returns when the new sidecar has reported that it is healthy.
-    async fn start(&self, number: usize) -> WorkloadId {
-        let workload = &self.workloads[number];
-        let sidecar =
-            Arc::new(SimulatedSidecar::start(workload, self.metrics.clone(), &self.sockets).await);
+    async fn add_when_attached(&self, number: usize, sidecar: Arc<SimulatedSidecar>) {
         sidecar.wait_attached(None).await;
-        self.running.lock().unwrap().insert(number, sidecar.clone());
-        sidecar.client.report_health(&workload.serves, Health::Healthy);
-        sidecar.client.workload()
+        self.running.lock().unwrap().insert(number, sidecar);
     }
 
     /// Replaces sidecars at a steady rate until `end` completes, and waits for those replacements.
@@ -110,11 +102,12 @@ impl SidecarPopulation {
 
     async fn replace(self: Arc<Self>, number: usize) {
         let Some(old) = self.running.lock().unwrap().remove(&number) else { return };
-        let (removed, ()) =
-            tokio::join!(self.time_change(number, old.client.workload(), None), old.stop());
-        drop(old);
-        let new = self.start(number).await;
-        let added = self.time_change(number, new, Some(Health::Healthy)).await;
+        old.stop();
+        let removed = self.time_change(number, old.workload(), None).await;
+        let new = SimulatedSidecar::start(&self.network, &self.workloads[number]).await;
+        new.wait_registered().await;
+        let added = self.time_change(number, new.workload(), Some(Health::Healthy)).await;
+        self.add_when_attached(number, new).await;
         let mut delays = self.delays.lock().unwrap();
         delays.add(removed);
         delays.add(added);
@@ -123,8 +116,8 @@ impl SidecarPopulation {
     /// Changes an endpoint of the service that all use. Returns the time until all see it.
     pub(super) async fn change_common_service(&self, health: Health) -> Duration {
         let server = self.running.lock().unwrap()[&0].clone();
-        server.client.report_health(&self.workloads[0].serves, health);
-        self.time_change(0, server.client.workload(), Some(health)).await
+        server.report_health(&self.workloads[0].serves[0], health);
+        self.time_change(0, server.workload(), Some(health)).await
     }
 
     async fn time_change(
@@ -133,17 +126,21 @@ impl SidecarPopulation {
         instance: WorkloadId,
         health: Option<Health>,
     ) -> Duration {
-        let service = &self.workloads[of].serves;
+        let service = &self.workloads[of].serves[0];
+        let is_current = |view: &ServiceView| {
+            let mut endpoints = view.offers.iter().flat_map(|offer| &offer.endpoints);
+            endpoints.find(|it| it.instance == instance).map(|it| it.health) == health
+        };
         time(async {
             for subscriber in self.sidecars(self.subscribers[service].iter().copied()) {
-                subscriber.wait_seen(service, instance, health).await;
+                subscriber.wait_seen(service, is_current).await;
             }
         })
         .await
     }
 
     /// The time until every sidecar has two sessions without the `dead` gateway.
-    pub(super) async fn time_reattachment(&self, dead: NodeId) -> Duration {
+    pub(super) async fn time_reattachment(&self, dead: usize) -> Duration {
         time(async {
             for sidecar in self.sidecars(0..self.workloads.len()) {
                 sidecar.wait_attached(Some(dead)).await;
