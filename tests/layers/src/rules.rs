@@ -117,6 +117,9 @@ pub const EXCLUSIVE: &[(&str, &str)] = &[
     ("bincode", "causeway-wire"),
 ];
 
+/// May also use quinn, because its simulated sidecars share one socket.
+const SCALE_BENCHMARK: &str = "causeway-bench-scale";
+
 /// Libraries that a pure crate may not use, not even in its tests: runtimes, sockets, files,
 /// clocks, randomness.
 pub const IMPURE: &[&str] = &[
@@ -246,6 +249,7 @@ fn broken_rule(
 ) -> Option<String> {
     if let Some((library, owner)) = EXCLUSIVE.iter().find(|(library, _)| *library == edge.package)
         && *owner != from.package
+        && !(from.package == SCALE_BENCHMARK && library.starts_with("quinn"))
     {
         return Some(format!("only {owner} may use {library}"));
     }

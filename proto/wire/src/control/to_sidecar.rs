@@ -161,7 +161,8 @@ pub struct LinkRtt {
     pub rtt_us: u32,
 }
 
-/// The reply to [`super::AskVip`] and [`super::FindVip`]. The mapping is permanent and cluster-wide.
+/// The reply to [`super::AskVip`] and [`super::FindVip`]. The mapping is permanent and
+/// cluster-wide.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VipIs {
     /// The request ID.
