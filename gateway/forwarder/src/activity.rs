@@ -3,7 +3,7 @@
 use rustix::event::{EventfdFlags, eventfd};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// The time between probes on the paths of an idle link. NAT mappings last at least 30 s.
 pub(super) const IDLE_PROBE_SECS: u8 = 5;
@@ -33,6 +33,7 @@ pub(super) struct LinkActivity {
     pub(super) traffic: RecentEvent,
     /// Traffic, or a change or fault of a path.
     pub(super) any: RecentEvent,
+    pub(super) was_used: AtomicBool,
 }
 
 /// Ends a forwarder thread's wait for packets.

@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 /// A new link may use a return path briefly, until the first probes of the other side succeed.
 const LASTING_RETURN_MS: u64 = 2_000;
+/// Testing all paths of so many links takes little CPU time.
+const FEW_LINKS: usize = 4;
 
 /// A running forwarder.
 #[derive(Clone)]
@@ -57,18 +59,9 @@ impl Forwarder {
         self.update(|inputs| inputs.sources.remove_workload(workload));
     }
 
-    /// The workloads seen in the last `within`, with the time each was last seen. One that uses
-    /// both UDP and TCP appears twice.
-    pub fn recently_seen(&self, within: Duration) -> Vec<(WorkloadId, Instant)> {
-        let now = Instant::now();
-        let (now_ms, tables) = (self.shared.millis(now), self.shared.tables.load());
-        let recently_seen = tables.workloads.iter().chain(tables.tunneled.iter()).filter_map(
-            |(&workload, source)| {
-                let ago = Duration::from_millis(now_ms.saturating_sub(source.seen_until_ms()));
-                Some((workload, now.checked_sub(ago)?)).filter(|_| ago <= within)
-            },
-        );
-        recently_seen.collect()
+    /// The workloads that have a tunnel. When it closes, [`Self::last_seen`] forgets its probes.
+    pub fn workloads_with_tunnel(&self) -> Vec<WorkloadId> {
+        self.shared.tables.load().tunneled.iter().map(|(&workload, _)| workload).collect()
     }
 
     /// When `workload` was last seen probing, if it is admitted.
@@ -229,8 +222,14 @@ impl Forwarder {
 
     /// Whether more than keep-alives went to `cluster` in the last few seconds.
     pub fn has_link_traffic(&self, cluster: ClusterId) -> bool {
-        let (now_ms, tables) = (self.shared.millis(Instant::now()), self.shared.tables.load());
-        tables.activity.get(&cluster).is_some_and(|link| link.traffic.is_recent(now_ms))
+        self.shared.has_link_traffic(cluster)
+    }
+
+    /// Records whether this process is short of CPU time. All paths then look slow, and testing or
+    /// replacing those with little traffic would take enough time to keep it that way.
+    pub fn set_cpu_starved(&self, is_starved: bool) {
+        let has_many_links = self.shared.tables.load().links.len() > FEW_LINKS;
+        self.shared.is_cpu_starved.store(is_starved && has_many_links, Relaxed);
     }
 
     /// Probes all paths to `cluster` twice a second for the next few seconds.

@@ -200,6 +200,7 @@ fn to_draining<'a>(
     cluster: ClusterId,
     dcid: &Cid,
 ) -> PacketAction<'a> {
+    tables.record_use(cluster);
     let targets = tables.links.get(&cluster).map(Vec::as_slice).unwrap_or_default();
     select_draining_path(targets, dcid.flow_hash(), tables.ports)
         .map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Send)

@@ -69,6 +69,8 @@ pub(super) struct ForwarderShared {
     /// The activity of any link, or a change of the path to a sibling.
     pub(super) activity: RecentEvent,
     pub(super) activity_began: Notify,
+    /// See [`crate::Forwarder::set_cpu_starved`].
+    pub(super) is_cpu_starved: AtomicBool,
 }
 
 impl ForwarderShared {
@@ -119,6 +121,11 @@ impl ForwarderShared {
             link.traffic.record(now_ms);
         }
         self.record_path_change(Some(cluster));
+    }
+
+    pub(super) fn has_link_traffic(&self, cluster: ClusterId) -> bool {
+        let (now_ms, tables) = (self.millis(Instant::now()), self.tables.load());
+        tables.activity.get(&cluster).is_some_and(|link| link.traffic.is_recent(now_ms))
     }
 
     /// Records that a path may have changed. If it leads to a linked `cluster` that was idle, all

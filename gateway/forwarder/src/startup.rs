@@ -117,6 +117,7 @@ impl BoundForwarder {
             wakers: (0..ports).map(|_| ThreadWaker::new()).collect::<io::Result<_>>()?,
             activity: RecentEvent::default(),
             activity_began: Notify::new(),
+            is_cpu_starved: false.into(),
             params,
         });
         let links = Arc::new(self.links);
@@ -180,8 +181,7 @@ mod tests {
         while queries < 5 || admitted_at.elapsed() < Duration::from_millis(100) {
             assert!(Instant::now() < deadline, "the tables were not published");
             tokio::time::sleep(Duration::from_millis(10)).await;
-            for (workload, at) in forwarder.recently_seen(Duration::from_secs(60)) {
-                assert_eq!(workload, WorkloadId(5));
+            if let Some(at) = forwarder.last_seen(WorkloadId(5)) {
                 assert!(
                     at <= admitted_at + Duration::from_millis(2),
                     "{:?} too late",
@@ -190,7 +190,6 @@ mod tests {
                 queries += 1;
             }
         }
-        assert!(forwarder.recently_seen(Duration::from_millis(50)).is_empty());
         tasks.shutdown(Duration::from_secs(5)).await.unwrap();
     }
 }

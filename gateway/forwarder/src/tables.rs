@@ -167,6 +167,15 @@ impl ForwardingTables {
         self.activity.get(&cluster).is_some_and(|link| !link.any.is_recent(now_ms))
     }
 
+    pub(super) fn record_use(&self, cluster: ClusterId) {
+        self.activity.get(&cluster).inspect(|link| link.was_used.store(true, Relaxed));
+    }
+
+    /// Whether there have ever been packets for the link to `cluster`, even without a path.
+    pub(super) fn was_used(&self, cluster: ClusterId) -> bool {
+        self.activity.get(&cluster).is_some_and(|link| link.was_used.load(Relaxed))
+    }
+
     pub(super) fn detours_to(&self, cluster: ClusterId) -> &[TransitDetour] {
         self.detours.get(&cluster).map_or(&[], Vec::as_slice)
     }

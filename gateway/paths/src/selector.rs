@@ -8,6 +8,7 @@ use crate::quality::{PathFault, PathQuality};
 use crate::recent::RecentMaximum;
 use crate::report::{CandidateReport, CandidateRole, PathChoiceReport};
 use crate::search::{Degradation, PathSearch, SearchOutcome};
+use crate::trial::MIN_TRIAL_RATE;
 use causeway_model::NodeId;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -49,6 +50,7 @@ pub struct PathSelector {
     moves: u64,
     /// When a direct path last worked.
     direct_at: Option<Instant>,
+    is_cpu_starved: bool,
 }
 
 impl PathSelector {
@@ -64,12 +66,19 @@ impl PathSelector {
             hold: MIN_RETURN_INTERVAL,
             moves: 0,
             direct_at: None,
+            is_cpu_starved: false,
         }
     }
 
     /// The meter of a path. It is dropped by the first poll that does not list the path.
     pub fn meter(&mut self, path: LinkPathId) -> &mut PathMeter {
         self.paths.meters.entry(path).or_default()
+    }
+
+    /// While the gateway is short of CPU time, a link is only tested if it has recently had more
+    /// traffic than a test would send.
+    pub fn set_cpu_starved(&mut self, is_starved: bool) {
+        self.is_cpu_starved = is_starved;
     }
 
     /// Call about ten times a second, with each gateway's addresses in order of preference.
@@ -90,6 +99,8 @@ impl PathSelector {
         };
         if self.diversion.take_if(ends).is_some() {
             self.record_move();
+        } else if self.is_cpu_starved && self.peak.get() < Some(MIN_TRIAL_RATE) {
+            self.search = None;
         } else if let Some(search) = &mut self.search {
             if let Some(outcome) = search.poll(paths) {
                 self.finish_search(outcome);

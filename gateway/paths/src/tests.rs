@@ -247,3 +247,19 @@ fn an_idle_link_is_tested_after_a_lasting_delay_and_not_after_a_stall() {
         assert_eq!(selector.poll(now, vec![path]).watched.contains(&id), seq == 7, "probe {seq}");
     }
 }
+
+#[test]
+fn a_gateway_that_is_short_of_cpu_time_tests_only_busy_links() {
+    for (window, expected) in [(1, 0), (80, 3)] {
+        let mut link = with_transit(1, 40);
+        link.window = window;
+        link.run(5);
+        link.selector.set_cpu_starved(true);
+        link.hops[1] = hop(100, 240);
+        link.run(10);
+        assert_eq!((link.current(), link.padding_share() > 0), (expected, expected > 0));
+        link.selector.set_cpu_starved(false);
+        link.run(5);
+        assert_eq!(link.current(), 3);
+    }
+}

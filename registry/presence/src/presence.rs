@@ -211,6 +211,11 @@ impl PresenceTracker {
         self.leases.expiring(now)
     }
 
+    /// The local workloads whose leases have expired and can be restored, in any order.
+    pub fn lapsed(&self) -> impl Iterator<Item = WorkloadId> {
+        self.lapsed.keys().copied()
+    }
+
     /// Handles expired timers.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.compensate_stall(now);

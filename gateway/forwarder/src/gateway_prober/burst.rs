@@ -6,6 +6,8 @@ use causeway_paths::SentCounts;
 /// A keep-alive with its acknowledgments fits in these limits.
 const MAX_PACKETS: u64 = 3;
 const MAX_BYTES: u64 = 160;
+/// In packets.
+const LONG_BURST: u64 = 100;
 
 /// The packets on one path since it last paused.
 #[derive(Default)]
@@ -39,9 +41,14 @@ impl PacketBurst {
             || self.latest.traffic > self.start.traffic + MAX_BYTES
     }
 
-    /// Whether the path needs the fast probe interval.
-    pub(super) fn needs_probes(&self) -> bool {
-        self.is_traffic() || self.awaited.is_some()
+    /// Whether it is more than a few connections send when they start or resume.
+    pub(super) fn is_long(&self) -> bool {
+        self.latest.packets > self.start.packets + LONG_BURST
+    }
+
+    /// Whether no probe after the latest packet has been answered.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.awaited.is_some()
     }
 }
 
@@ -59,10 +66,10 @@ mod tests {
         for n in 1..10 {
             burst.on_sent(sent(n, 50 * n), n);
             burst.on_reply(n - 1);
-            assert!(burst.needs_probes() && !burst.is_traffic());
+            assert!(burst.is_unconfirmed() && !burst.is_traffic());
             burst.on_reply(n);
             burst.on_sent(sent(n, 50 * n), n + 1);
-            assert!(!burst.needs_probes());
+            assert!(!burst.is_unconfirmed());
             burst.on_pause(sent(n, 50 * n));
         }
     }
@@ -73,9 +80,9 @@ mod tests {
             let mut burst = PacketBurst::default();
             burst.on_sent(counts, 1);
             burst.on_reply(1);
-            assert!(burst.needs_probes());
+            assert!(burst.is_traffic());
             burst.on_pause(counts);
-            assert!(!burst.needs_probes());
+            assert!(!burst.is_traffic());
         }
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct ProbedPath {
     idle_pause: Option<Duration>,
     /// When a probe last ended such a pause, before which no replies were expected.
     resumed_at: Option<Instant>,
+    /// Whether it leads to a linked cluster, and this gateway is short of CPU time.
+    saves_cpu: bool,
     last_seq: u64,
     due: Option<Instant>,
 }
@@ -62,6 +64,7 @@ impl ProbedPath {
             accepts_idle: false,
             idle_pause: None,
             resumed_at: None,
+            saves_cpu: false,
             last_seq: 0,
             due: None,
         }
@@ -92,9 +95,14 @@ impl ProbedPath {
         self.path().sleeping.swap(true, AcqRel);
         let now_ms = shared.millis(now);
         let unused_ms = now_ms.saturating_sub(self.path().last_sent_ms.load(Relaxed));
+        self.saves_cpu = self.target.cluster().is_some() && shared.is_cpu_starved.load(Relaxed);
         self.observe_traffic(shared, unused_ms, now_ms);
+        if let Some(cluster) = self.target.cluster().filter(|_| self.path().sent().traffic > 0) {
+            tables.record_use(cluster);
+        }
         let is_idle = self.target.cluster().is_some_and(|to| tables.is_idle(to, now_ms));
-        let grace = if is_idle && !self.is_in_use() { IDLE_GRACE } else { Duration::ZERO };
+        let may_wait = is_idle && !self.is_in_use() || self.tolerates_delay();
+        let grace = if may_wait { IDLE_GRACE } else { Duration::ZERO };
         let has_failed = self.state.on_timeout(now.checked_sub(grace).unwrap_or(now)).is_some();
         let fitted = !self.size.has_failed();
         if let Some(seq) = self.size.poll(now, self.small_probe_results()) {
@@ -127,7 +135,7 @@ impl ProbedPath {
         } else {
             self.burst.on_pause(sent);
         }
-        if self.burst.is_traffic() {
+        if self.has_traffic() {
             self.path().sleeping.store(false, Relaxed);
             if let Some(cluster) = self.target.cluster() {
                 shared.record_link_traffic(cluster, now_ms);
@@ -135,8 +143,20 @@ impl ProbedPath {
         }
     }
 
+    /// After a reported failover, sidecars send a few packets on every link. A gateway that is
+    /// short of CPU time would take their delay for the next failure, again and again.
+    fn tolerates_delay(&self) -> bool {
+        self.saves_cpu && !self.burst.is_long()
+    }
+
+    fn has_traffic(&self) -> bool {
+        self.burst.is_traffic() && !self.tolerates_delay()
+    }
+
     fn is_in_use(&self) -> bool {
-        self.burst.needs_probes() || self.path().watched.load(Relaxed)
+        let needs_check = self.burst.is_unconfirmed()
+            && !(self.tolerates_delay() && self.state.is_awaiting_answer());
+        self.has_traffic() || needs_check || self.path().watched.load(Relaxed)
     }
 
     fn responds(&self) -> bool {
@@ -147,7 +167,7 @@ impl ProbedPath {
         (self.checks_size && self.responds()).then_some(SmallProbeResults {
             rtt: self.state.srtt()?,
             last_answer: self.state.last_answer()?,
-            in_use: self.burst.is_traffic(),
+            in_use: self.has_traffic(),
             is_lossy: self.state.is_lossy(),
         })
     }
@@ -195,6 +215,7 @@ impl ProbedPath {
         let before = liveness();
         let since = self.state.last_answer().max(self.resumed_at);
         let silence = since.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
+        let now = now.checked_sub(IDLE_GRACE).filter(|_| self.tolerates_delay()).unwrap_or(now);
         let is_interrupted = self.target.update(self.port, &self.state, &self.size, silence, now);
         path.missed.store(self.state.missed(), Relaxed);
         if is_interrupted || liveness() != before {
@@ -229,7 +250,11 @@ impl ProbedPath {
         let micros = |srtt: Duration| u32::try_from(srtt.as_micros()).unwrap_or(u32::MAX);
         self.path().srtt_us.store(self.state.srtt().map_or(0, micros), Relaxed);
         self.publish(shared, now);
-        if change == Some(PathTransition::Alive) && !self.path().avoided.load(Relaxed) {
+        // no connection waits for a link that none has used
+        if change == Some(PathTransition::Alive)
+            && !self.path().avoided.load(Relaxed)
+            && self.target.cluster().is_none_or(|cluster| shared.tables.load().was_used(cluster))
+        {
             shared.record_failover();
         }
     }

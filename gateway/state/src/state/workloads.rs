@@ -214,12 +214,19 @@ impl LiveWorkloads {
         self.wake();
     }
 
-    /// Refreshes workloads from their probes. Uses the arrival time, so that polling does not
-    /// extend a lease.
+    /// Looks for probes that cannot wait until a lease is about to end: those that restore one, and
+    /// those in a tunnel, which may close before then.
     pub(super) fn record_probes(&self) {
-        for seen in self.forwarder.recently_seen(PROBE_POLL_INTERVAL * 2).chunks(BATCH_SIZE) {
+        let mut workloads = self.forwarder.workloads_with_tunnel();
+        workloads.extend(self.table.lock().presence.lapsed());
+        for batch in workloads.chunks(BATCH_SIZE) {
             let mut table = self.table.lock();
-            seen.iter().for_each(|&(workload, at)| table.presence.handle_seen(at, workload));
+            for &workload in batch {
+                let seen = self.forwarder.last_seen(workload);
+                if let Some(at) = seen.filter(|at| at.elapsed() <= PROBE_POLL_INTERVAL * 2) {
+                    table.presence.handle_seen(at, workload);
+                }
+            }
         }
     }
 
