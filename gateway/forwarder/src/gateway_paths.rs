@@ -38,7 +38,7 @@ pub(super) struct PortPath {
     /// Whether it answers probes, but no padded ones. The path is then only a last resort.
     pub too_small: AtomicBool,
     /// Whether the replies have just stopped.
-    interrupted: AtomicBool,
+    pub interrupted: AtomicBool,
     /// Smoothed round-trip time in microseconds; 0 before the first reply.
     pub srtt_us: AtomicU32,
     /// When a packet was last sent on the path, in milliseconds since the forwarder started.

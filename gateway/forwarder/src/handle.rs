@@ -19,8 +19,6 @@ use std::time::{Duration, Instant};
 
 /// A new link may use a return path briefly, until the first probes of the other side succeed.
 const LASTING_RETURN_MS: u64 = 2_000;
-/// Testing all paths of so many links takes little CPU time.
-const FEW_LINKS: usize = 4;
 
 /// A running forwarder.
 #[derive(Clone)]
@@ -225,11 +223,10 @@ impl Forwarder {
         self.shared.has_link_traffic(cluster)
     }
 
-    /// Records whether this process is short of CPU time. All paths then look slow, and testing or
-    /// replacing those with little traffic would take enough time to keep it that way.
-    pub fn set_cpu_starved(&self, is_starved: bool) {
-        let has_many_links = self.shared.tables.load().links.len() > FEW_LINKS;
-        self.shared.is_cpu_starved.store(is_starved && has_many_links, Relaxed);
+    /// Records the share of the last seconds in which this process waited for a CPU.
+    pub fn record_cpu_wait(&self, percent: u8) {
+        let (now_ms, tables) = (self.shared.millis(Instant::now()), self.shared.tables.load());
+        self.shared.overload.record_cpu_wait(now_ms, percent, tables.links.len());
     }
 
     /// Probes all paths to `cluster` twice a second for the next few seconds.

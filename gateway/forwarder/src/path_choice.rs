@@ -98,7 +98,7 @@ impl LinkPathState {
         if self.next_poll.is_none()
             && let Some(selector) = shared.selectors().get_mut(&cluster)
         {
-            selector.set_cpu_starved(shared.is_cpu_starved.load(Relaxed));
+            selector.pause_searches(shared.defers_link(cluster));
             let plan = selector.poll(now, paths(tables, cluster).map(|(path, _)| path).collect());
             mark(tables, cluster, &plan);
             if plan.watched != self.plan.watched {

@@ -3,6 +3,7 @@
 use super::activity::{RecentEvent, ThreadWaker};
 use super::counters::SharedCounters;
 use super::gateway_paths::GatewayPath;
+use super::overload::OverloadState;
 use super::path_measurement::PathEvent;
 use super::source::{ProbeArrival, SourceClass, UnknownSourceLimiter};
 use super::tables::{ForwarderInputs, ForwarderParams, ForwardingTables};
@@ -69,8 +70,7 @@ pub(super) struct ForwarderShared {
     /// The activity of any link, or a change of the path to a sibling.
     pub(super) activity: RecentEvent,
     pub(super) activity_began: Notify,
-    /// See [`crate::Forwarder::set_cpu_starved`].
-    pub(super) is_cpu_starved: AtomicBool,
+    pub(super) overload: OverloadState,
 }
 
 impl ForwarderShared {
@@ -140,6 +140,11 @@ impl ForwarderShared {
         if self.activity.record(now_ms) {
             self.activity_began.notify_waiters();
         }
+    }
+
+    /// Whether testing or replacing the paths to `cluster` must wait for the end of an overload.
+    pub(super) fn defers_link(&self, cluster: ClusterId) -> bool {
+        self.overload.is_overloaded(self.millis(Instant::now())) && !self.has_link_traffic(cluster)
     }
 
     pub(super) fn is_active(&self) -> bool {

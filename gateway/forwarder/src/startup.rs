@@ -117,7 +117,7 @@ impl BoundForwarder {
             wakers: (0..ports).map(|_| ThreadWaker::new()).collect::<io::Result<_>>()?,
             activity: RecentEvent::default(),
             activity_began: Notify::new(),
-            is_cpu_starved: false.into(),
+            overload: Default::default(),
             params,
         });
         let links = Arc::new(self.links);

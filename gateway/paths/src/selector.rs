@@ -8,7 +8,6 @@ use crate::quality::{PathFault, PathQuality};
 use crate::recent::RecentMaximum;
 use crate::report::{CandidateReport, CandidateRole, PathChoiceReport};
 use crate::search::{Degradation, PathSearch, SearchOutcome};
-use crate::trial::MIN_TRIAL_RATE;
 use causeway_model::NodeId;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -50,7 +49,7 @@ pub struct PathSelector {
     moves: u64,
     /// When a direct path last worked.
     direct_at: Option<Instant>,
-    is_cpu_starved: bool,
+    is_paused: bool,
 }
 
 impl PathSelector {
@@ -66,7 +65,7 @@ impl PathSelector {
             hold: MIN_RETURN_INTERVAL,
             moves: 0,
             direct_at: None,
-            is_cpu_starved: false,
+            is_paused: false,
         }
     }
 
@@ -75,10 +74,9 @@ impl PathSelector {
         self.paths.meters.entry(path).or_default()
     }
 
-    /// While the gateway is short of CPU time, a link is only tested if it has recently had more
-    /// traffic than a test would send.
-    pub fn set_cpu_starved(&mut self, is_starved: bool) {
-        self.is_cpu_starved = is_starved;
+    /// Sets whether searches are paused, which also ends a running one.
+    pub fn pause_searches(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
     }
 
     /// Call about ten times a second, with each gateway's addresses in order of preference.
@@ -99,7 +97,7 @@ impl PathSelector {
         };
         if self.diversion.take_if(ends).is_some() {
             self.record_move();
-        } else if self.is_cpu_starved && self.peak.get() < Some(MIN_TRIAL_RATE) {
+        } else if self.is_paused {
             self.search = None;
         } else if let Some(search) = &mut self.search {
             if let Some(outcome) = search.poll(paths) {

@@ -249,17 +249,16 @@ fn an_idle_link_is_tested_after_a_lasting_delay_and_not_after_a_stall() {
 }
 
 #[test]
-fn a_gateway_that_is_short_of_cpu_time_tests_only_busy_links() {
-    for (window, expected) in [(1, 0), (80, 3)] {
-        let mut link = with_transit(1, 40);
-        link.window = window;
-        link.run(5);
-        link.selector.set_cpu_starved(true);
-        link.hops[1] = hop(100, 240);
-        link.run(10);
-        assert_eq!((link.current(), link.padding_share() > 0), (expected, expected > 0));
-        link.selector.set_cpu_starved(false);
-        link.run(5);
-        assert_eq!(link.current(), 3);
-    }
+fn a_pause_ends_a_search_and_only_delays_the_move() {
+    let mut link = with_transit(1, 40);
+    link.window = 1;
+    link.run(5);
+    link.hops[1] = hop(100, 240);
+    link.run(1);
+    link.selector.pause_searches(true);
+    link.run(10);
+    assert_eq!((link.current(), link.padding_share()), (0, 0));
+    link.selector.pause_searches(false);
+    link.run(5);
+    assert_eq!(link.current(), 3);
 }

@@ -40,8 +40,8 @@ pub(super) struct ProbedPath {
     idle_pause: Option<Duration>,
     /// When a probe last ended such a pause, before which no replies were expected.
     resumed_at: Option<Instant>,
-    /// Whether it leads to a linked cluster, and this gateway is short of CPU time.
-    saves_cpu: bool,
+    /// Whether it leads to a linked cluster, and this gateway is overloaded.
+    is_overloaded: bool,
     last_seq: u64,
     due: Option<Instant>,
 }
@@ -64,7 +64,7 @@ impl ProbedPath {
             accepts_idle: false,
             idle_pause: None,
             resumed_at: None,
-            saves_cpu: false,
+            is_overloaded: false,
             last_seq: 0,
             due: None,
         }
@@ -95,7 +95,8 @@ impl ProbedPath {
         self.path().sleeping.swap(true, AcqRel);
         let now_ms = shared.millis(now);
         let unused_ms = now_ms.saturating_sub(self.path().last_sent_ms.load(Relaxed));
-        self.saves_cpu = self.target.cluster().is_some() && shared.is_cpu_starved.load(Relaxed);
+        self.is_overloaded =
+            self.target.cluster().is_some() && shared.overload.is_overloaded(now_ms);
         self.observe_traffic(shared, unused_ms, now_ms);
         if let Some(cluster) = self.target.cluster().filter(|_| self.path().sent().traffic > 0) {
             tables.record_use(cluster);
@@ -143,10 +144,10 @@ impl ProbedPath {
         }
     }
 
-    /// After a reported failover, sidecars send a few packets on every link. A gateway that is
-    /// short of CPU time would take their delay for the next failure, again and again.
+    /// After a reported failover, sidecars send a few packets on every link. An overloaded gateway
+    /// would take their delay for the next failure, again and again.
     fn tolerates_delay(&self) -> bool {
-        self.saves_cpu && !self.burst.is_long()
+        self.is_overloaded && !self.burst.is_long()
     }
 
     fn has_traffic(&self) -> bool {
@@ -249,6 +250,10 @@ impl ProbedPath {
             self.state.on_answer(now, reply.seq, reply.state, reply.interval_ms, reply.cookie);
         let micros = |srtt: Duration| u32::try_from(srtt.as_micros()).unwrap_or(u32::MAX);
         self.path().srtt_us.store(self.state.srtt().map_or(0, micros), Relaxed);
+        let is_late = self.path().interrupted.load(Relaxed) && !self.state.is_lossy();
+        if let Some(cluster) = self.target.cluster().filter(|_| is_late) {
+            shared.overload.record_late_reply(shared.millis(now), cluster);
+        }
         self.publish(shared, now);
         // no connection waits for a link that none has used
         if change == Some(PathTransition::Alive)

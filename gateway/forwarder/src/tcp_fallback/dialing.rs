@@ -18,8 +18,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const FALLBACK_AFTER: Duration = Duration::from_millis(150);
 /// The same for a new gateway, whose first probes need two round trips.
 const FIRST_FALLBACK_AFTER: Duration = Duration::from_secs(1);
-/// The same for a link without traffic, while this gateway is short of CPU time.
-const STARVED_FALLBACK_AFTER: Duration = Duration::from_secs(5);
+/// The same for a link without traffic, while this gateway is overloaded.
+const OVERLOADED_FALLBACK_AFTER: Duration = Duration::from_secs(5);
 /// How long UDP must work before the tunnel closes. Traffic returns to it at once.
 const CLOSE_AFTER: Duration = Duration::from_secs(10);
 /// The time without a probe after which the other gateway's packets count as blocked. It probes
@@ -197,9 +197,8 @@ impl TcpFallback {
         let is_wanted = own.into_iter().chain([&targets[0]]).any(|to| self.wants_tunnel(to, now));
         let has_tunnel = gateway.tunnel.is_some() || tunnels.iter().any(|target| responds(&target));
         gateway.udp.record(now, works && !is_wanted);
-        let is_deferred = self.shared.is_cpu_starved.load(Relaxed)
-            && now < gateway.udp.since + STARVED_FALLBACK_AFTER
-            && targets[0].cluster().is_some_and(|to| !self.shared.has_link_traffic(to));
+        let is_deferred = now < gateway.udp.since + OVERLOADED_FALLBACK_AFTER
+            && targets[0].cluster().is_some_and(|to| self.shared.defers_link(to));
         match gateway.udp.demand(now, has_tunnel || is_deferred) {
             TunnelDemand::Open if !udp.is_empty() => {
                 let mut addrs: Vec<_> = udp.iter().map(|target| target.addr).collect();

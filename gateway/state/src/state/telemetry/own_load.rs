@@ -9,10 +9,6 @@ use tokio_util::sync::CancellationToken;
 
 /// The time over which the load is averaged.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// From this share of waiting for a CPU, measurements of paths include the gateway's own delays.
-const STARVED_PERCENT: u8 = 25;
-/// For how many intervals they do so afterwards.
-const STARVED_INTERVALS: u8 = 3;
 
 /// The load in the latest interval.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,7 +28,6 @@ pub(crate) async fn run(
     let mut meter = CpuWaitMeter::new();
     let read = || (Instant::now(), forwarder.totals().packets_out);
     let (mut since, mut before) = read();
-    let mut starved_for: u8 = 0;
     while stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
         let (now, packets) = read();
         let rate = (u128::from(packets.saturating_sub(before)) * 1000)
@@ -40,11 +35,7 @@ pub(crate) async fn run(
         let packets_per_second = rate.and_then(|rate| u64::try_from(rate).ok());
         let load = OwnLoad { cpu_wait_percent: meter.percent(), packets_per_second };
         *telemetry.load.lock() = load;
-        starved_for = match load.cpu_wait_percent {
-            STARVED_PERCENT.. => STARVED_INTERVALS,
-            _ => starved_for.saturating_sub(1),
-        };
-        forwarder.set_cpu_starved(starved_for > 0);
+        forwarder.record_cpu_wait(load.cpu_wait_percent);
         (since, before) = (now, packets);
     }
 }

@@ -64,9 +64,15 @@ impl SplitFleet {
         println!("{} calls between clusters after {:.1?}", size * (size - 1), began.elapsed());
     }
 
+    /// Reads metrics, because a command for each cluster would take longer than a removal.
+    fn has_link(&self, at: usize, other: &ServingCluster) -> bool {
+        let series = format!("causeway_link_up{{cluster=\"{}\"}}", other.name());
+        self.at(at).cluster.gateways[0].scrape().text().contains(&series)
+    }
+
     fn wait_unlinked(&self, at: usize, removed: &ServingCluster) {
         let what = format!("cluster {at} has no link with {}", removed.name());
-        wait_until(SOON, &what, || !self.at(at).links().iter().any(|it| it == removed.name()));
+        wait_until(SOON, &what, || !self.has_link(at, removed));
     }
 
     fn remove_while_connected(&self, index: usize) {
@@ -77,6 +83,7 @@ impl SplitFleet {
         };
         let streams: Vec<_> = others.clone().flat_map(both_ways).collect();
         let unrelated = self.at(0).connect(self.clusters.last().unwrap());
+        assert!(others.clone().all(|other| self.has_link(other, removed)));
 
         let began = Instant::now();
         self.at(0).ok(&format!("federation remove {}", removed.name()));
