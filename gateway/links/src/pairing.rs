@@ -11,20 +11,21 @@ use causeway_gateway_state::{ClusterReplica, GatewayState};
 use causeway_identity::{ServerRule, client_config, fingerprint};
 use causeway_model::{ClusterName, GatewayRole, HostPort, NodeId};
 use causeway_runtime::clock::unix_now;
-use causeway_transport::gateway::{GatewayEndpoint, transit_addr};
+use causeway_transport::gateway::transit_addr;
 use causeway_transport::tunnel::{proxy_failure, resolve_gateway};
 use causeway_transport::{
-    Connection, FrameError, FrameReader, FrameWriter, close, close_reason_text, exporter,
+    Connection, FrameError, FrameReader, FrameWriter, HandshakeAttemptError, close, exporter,
+    race_connect,
 };
 use causeway_wire::join_token::{
     EXPORTER_LABEL, LinkToken, PairSide, TokenCore, pair_proof, verify_pair_proof,
 };
 use causeway_wire::link::{Introduction, LinkMessage, Pair, Paired};
 use causeway_wire::{CloseCode, alpn};
+use futures_util::future::join_all;
 use precheck::precheck;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -162,34 +163,23 @@ pub(crate) async fn connect_to_inviter(
         trust_domain: core.trust_domain.clone(),
     };
     let tls = client_config(rule, state.replica.node.bundles(), None, alpn::LINK)?;
-    let (mut tried, mut silent) = (Vec::new(), Vec::new());
-    for gateway in core.gateways.iter().take(MAX_TOKEN_ADDRESSES) {
-        let addrs = match timeout(CONNECT_TIMEOUT, resolve_gateway(gateway)).await {
-            Ok(Ok(addrs)) if !addrs.is_empty() => addrs,
-            Ok(Ok(_)) | Err(_) => {
-                tried.push(format!("{gateway}: the name does not resolve"));
-                continue;
-            }
-            Ok(Err(error)) => {
-                tried.push(error.to_string());
-                continue;
-            }
-        };
-        for addr in addrs.into_iter().take(MAX_RESOLVED) {
-            match connect(&state.endpoint, core, addr, tls.clone()).await {
-                Ok(connection) => return Ok(connection),
-                Err(cause) => {
-                    silent.extend(matches!(cause, InviterDialError::NoResponse).then_some(addr));
-                    tried.push(format!("{addr}: {cause}"));
-                }
-            }
-        }
-    }
+    let dial = |addrs| {
+        race_connect(addrs, CONNECT_TIMEOUT, |addr| {
+            state.endpoint.connect(addr, core.cluster_id, NodeId::ANY, tls.clone(), SERVER_NAME)
+        })
+    };
+    let (addrs, mut tried) = resolve_inviter(core).await;
+    let attempts = match dial(addrs).await {
+        Ok(connection) => return Ok(connection),
+        Err(error) => error.attempts,
+    };
+    tried.extend(attempts.iter().map(|(addr, cause)| format!("{addr}: {cause}")));
     if state.transit.path_to(core.cluster_id).is_some() {
-        match connect(&state.endpoint, core, transit_addr(core.cluster_id), tls).await {
+        let attempts = match dial(vec![transit_addr(core.cluster_id)]).await {
             Ok(connection) => return Ok(connection),
-            Err(cause) => tried.push(format!("through other clusters: {cause}")),
-        }
+            Err(error) => error.attempts,
+        };
+        tried.extend(attempts.iter().map(|(_, cause)| format!("through other clusters: {cause}")));
     } else if state.replica.catalog().links().any(|link| link.transit && !link.federated) {
         tried.push(
             "through other clusters: no known path, transit must be on at both ends of each link"
@@ -197,36 +187,29 @@ pub(crate) async fn connect_to_inviter(
         );
     }
     let (cluster, tried) = (core.cluster.clone(), tried.join("; "));
-    for addr in silent {
-        if let Some(failure) = proxy_failure(addr).await {
+    for (addr, cause) in attempts {
+        if matches!(cause, HandshakeAttemptError::Timeout(_))
+            && let Some(failure) = proxy_failure(addr).await
+        {
             return Err(LinkError::Proxy { cluster, tried, failure: Box::new(failure) });
         }
     }
     Err(LinkError::Unreachable { cluster, tried })
 }
 
-#[derive(Debug, thiserror::Error)]
-enum InviterDialError {
-    #[error("no response within {} s", CONNECT_TIMEOUT.as_secs())]
-    NoResponse,
-    #[error("{0}")]
-    Failed(String),
-}
-
-async fn connect(
-    endpoint: &GatewayEndpoint,
-    core: &TokenCore,
-    addr: SocketAddr,
-    tls: Arc<rustls::ClientConfig>,
-) -> Result<Connection, InviterDialError> {
-    let connecting = endpoint
-        .connect(addr, core.cluster_id, NodeId::ANY, tls, SERVER_NAME)
-        .map_err(|error| InviterDialError::Failed(error.to_string()))?;
-    match timeout(CONNECT_TIMEOUT, connecting).await {
-        Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(InviterDialError::Failed(close_reason_text(&error))),
-        Err(_) => Err(InviterDialError::NoResponse),
+/// The addresses of the token's gateways, and the errors of names that have none.
+async fn resolve_inviter(core: &TokenCore) -> (Vec<SocketAddr>, Vec<String>) {
+    let gateways = core.gateways.iter().take(MAX_TOKEN_ADDRESSES);
+    let lookups = gateways.map(|gateway| timeout(CONNECT_TIMEOUT, resolve_gateway(gateway)));
+    let (mut all, mut errors) = (Vec::new(), Vec::new());
+    for (resolved, gateway) in join_all(lookups).await.into_iter().zip(&core.gateways) {
+        match resolved {
+            Ok(Ok(addrs)) if !addrs.is_empty() => all.extend(addrs.into_iter().take(MAX_RESOLVED)),
+            Ok(Ok(_)) | Err(_) => errors.push(format!("{gateway}: the name does not resolve")),
+            Ok(Err(error)) => errors.push(error.to_string()),
+        }
     }
+    (all, errors)
 }
 
 /// Proves knowledge of the token's secret and exchanges introductions.

@@ -203,3 +203,17 @@ fn unexport_closes_open_streams() {
     let answer = get(web.addr("payments.shop:80"), "/");
     assert!(!answer.as_ref().is_ok_and(|answer| answer.status == 200), "{answer:?}");
 }
+
+#[test]
+fn silent_addresses_in_an_invitation_are_tried_together() {
+    let (mesh, ip) = (Mesh::new("link-silent-addresses"), causeway_test_mesh::loopback());
+    let silent = [(); 7].map(|()| std::net::UdpSocket::bind((ip, 0)).unwrap());
+    let addrs = silent.iter().map(|it| it.local_addr().unwrap()).chain([(ip, 7443).into()]);
+    let iad = mesh.cluster("iad").at(&[ip]).flag("--advertise", &format!("cluster={ip}:7443"));
+    let iad = addrs.fold(iad, |iad, addr| iad.flag("--advertise", &format!("link={addr}")));
+    let _clusters = (iad.start(), mesh.cluster("phx").start());
+    let token = mesh.ok(&["link", "invite", "--context", "iad"]);
+    let began = Instant::now();
+    mesh.ok(&["link", "accept", token.trim(), "--context", "phx"]);
+    assert!(began.elapsed() < 7 * Duration::from_secs(3), "each address timed out in turn");
+}
