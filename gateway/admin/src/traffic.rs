@@ -44,8 +44,8 @@ pub(crate) fn series_gaps(telemetry: &TelemetryState, seconds: u32) -> Vec<Strin
     let span = store.span(seconds, telemetry.now());
     let series = "some calls are not counted, because the gateway keeps no more callers or \
         endpoints: look in `causeway edges` for a caller of very many names";
-    let reports = "counts may be too low, because another gateway received more reports than it \
-        could pass on: look in `causeway diagnose` for a slow gateway, or add gateways";
+    let reports = "counts may be too low, because another gateway could not pass on all its \
+        reports: look in `causeway diagnose` for a slow or unreachable gateway";
     let series = store.lacks_series(&span).then(|| series.to_owned());
     series.into_iter().chain(store.lacks_reports(&span).then(|| reports.to_owned())).collect()
 }

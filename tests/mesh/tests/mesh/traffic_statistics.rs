@@ -1,6 +1,7 @@
 //! Every gateway has its cluster's statistics, and linked clusters learn only about exports.
 
 use causeway_test_mesh::{Mesh, SOON, Service, Sidecar, get, wait_until};
+use rustix::process::Signal;
 use serde_json::Value;
 
 /// The requests to `service` in the last hour according to `context`, or `None` if it is unknown.
@@ -31,6 +32,28 @@ fn statistics_are_the_same_everywhere_and_outlive_the_gateways_that_received_the
     }
     iad.gateways[..2].iter_mut().for_each(|gateway| gateway.process.kill());
     assert_eq!(requests(&mesh, &iad.gateways[2].context, "pay.shop"), Some(25));
+}
+
+#[test]
+fn a_gateway_that_has_missed_reports_says_so() {
+    let mesh = Mesh::new("statistics-missed");
+    let iad = mesh.cluster("iad").gateways(3).start();
+    let application = Service::http("pay");
+    let _pay = mesh.sidecar(&iad, "pay").serve("pay.shop:80/http", application.addr()).start();
+    let web = mesh.sidecar(&iad, "web").listen("pay.shop:80").start();
+    mesh.wait_offer("iad", "pay.shop", "iad", 1);
+    let (running, frozen) = (&iad.gateways[0], &iad.gateways[2]);
+    frozen.process.signal(Signal::STOP);
+    running.process.wait_log("cannot connect to a gateway of this cluster");
+    call(&web, "pay.shop", 5);
+    wait_until(SOON, "the calls are counted", || {
+        requests(&mesh, &running.context, "pay.shop") == Some(5)
+    });
+    frozen.process.signal(Signal::CONT);
+    wait_until(SOON, "the gateway warns of the gap", || {
+        let stats = mesh.json(&["stat", "--window", "1h", "--context", &frozen.context]);
+        stats["gaps"].to_string().contains("counts may be too low")
+    });
 }
 
 #[test]

@@ -1,18 +1,21 @@
 //! Passes the reports of attached sidecars to the cluster's other gateways.
 //!
-//! An empty entry stands for reports that found no room. Older releases skip it as undecodable.
+//! An empty entry stands for reports that found no room or were not confirmed. Older releases skip
+//! it as undecodable.
 
 use crate::ClusterPeers;
 use crate::state::ClusterReplica;
 use crate::state::telemetry::TelemetryState;
+use causeway_model::{GatewayRole, NodeId};
 use causeway_wire::codec::to_vec;
 use causeway_wire::peer::PeerMessage;
 use causeway_wire::telemetry::siblings::{
     AttributedReport, MAX_RELAYED, RelayedDetails, RelayedReports,
 };
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::Serialize;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -72,6 +75,7 @@ impl RelayQueue {
         peers: &ClusterPeers,
         message: fn(RelayedReports) -> PeerMessage,
     ) {
+        let mut unconfirmed = BTreeSet::new();
         loop {
             self.added.notified().await;
             tokio::time::sleep(BATCH_DELAY).await;
@@ -80,9 +84,24 @@ impl RelayQueue {
             while let Some(batch) = self.next_batch() {
                 sent.push(replica.tell_gateways(peers, message(batch)));
             }
-            futures_util::future::join_all(sent).await;
+            let connected = peers.connected();
+            let returned = std::mem::replace(&mut unconfirmed, absent(replica, &connected));
+            let returned = returned.into_iter().filter(|node| connected.contains(node));
+            let notices = returned.map(|node| async move {
+                let notice = message(RelayedReports { reports: vec![Vec::new()] });
+                peers.request(node, notice, BATCH_DELAY).await.is_err().then_some(node)
+            });
+            let (sent, notices) = tokio::join!(join_all(sent), join_all(notices));
+            unconfirmed.extend(sent.into_iter().flatten().chain(notices.into_iter().flatten()));
         }
     }
+}
+
+/// The other gateways that keep statistics, but are not `connected`.
+fn absent(replica: &ClusterReplica, connected: &[NodeId]) -> BTreeSet<NodeId> {
+    let all = replica.gateways().into_iter().filter(|it| it.role == GatewayRole::Gateway);
+    let others = all.map(|it| it.node).filter(|node| *node != replica.node.id());
+    others.filter(|node| !connected.contains(node)).collect()
 }
 
 /// Sends the queued reports, and frees old telemetry.
