@@ -34,6 +34,10 @@ use clap::Parser;
 use results::Figures;
 use std::process::{Command, ExitCode};
 
+/// Saves the simulation page faults and TLB misses. Gateways do not inherit it.
+const HUGE_PAGES: &str =
+    "glibc.malloc.hugetlb=1:glibc.malloc.arena_max=1:glibc.malloc.top_pad=67108864";
+
 fn main() -> ExitCode {
     let args = Args::parse();
     match args.inside {
@@ -71,6 +75,9 @@ fn outside(args: &Args) -> ExitCode {
             .args(args.again(scenario, &file))
             .env("CAUSEWAY_BIN", args.causeway())
             .env("CAUSEWAY_VOTERS", "1");
+        if matches!(scenario, Scenario::Sidecars) {
+            command.env("GLIBC_TUNABLES", HUGE_PAGES);
+        }
         let status = command.status().expect("this executable starts again");
         match Figures::read(&file) {
             Some(figures) if status.success() => all.extend(figures),

@@ -18,7 +18,6 @@ use causeway_wire::control::{
 };
 use causeway_wire::join_token::JoinToken;
 use causeway_wire::telemetry::{IDLE_STATUS_INTERVAL, SidecarStatus, TrafficReport};
-use causeway_wire::view::ServiceView;
 use enrollment::SimulatedInstance;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -42,8 +41,14 @@ pub(crate) struct SimulatedWorkload {
     pub(crate) uses: Vec<ServiceName>,
 }
 
+/// What is kept of the first offer in a view.
+pub(crate) struct SeenOffer {
+    pub(crate) healthy: u32,
+    pub(crate) endpoints: Vec<(WorkloadId, Health)>,
+}
+
 /// The latest view of each service in one session, and when it arrived.
-type ReceivedViews = BTreeMap<ServiceName, (Instant, ServiceView)>;
+type ReceivedViews = BTreeMap<ServiceName, (Instant, Option<SeenOffer>)>;
 
 pub(crate) struct SimulatedSidecar {
     network: Arc<SimulatedNetwork>,
@@ -111,12 +116,13 @@ impl SimulatedSidecar {
     pub(crate) async fn wait_seen(
         &self,
         service: &ServiceName,
-        is_wanted: impl Fn(&ServiceView) -> bool,
+        is_wanted: impl Fn(Option<&SeenOffer>) -> bool,
     ) -> Option<Instant> {
         let mut sessions = self.sessions.subscribe();
         let seen = sessions.wait_for(|sessions| {
             let mut views = sessions.values().map(|views| views.get(service));
-            !sessions.is_empty() && views.all(|it| it.is_some_and(|(_, view)| is_wanted(view)))
+            !sessions.is_empty()
+                && views.all(|it| it.is_some_and(|(_, offer)| is_wanted(offer.as_ref())))
         });
         let seen = self.stop.run_until_cancelled(seen).await?.ok()?;
         seen.values().map(|views| views[service].0).max()
@@ -203,7 +209,11 @@ impl SimulatedSidecar {
             }
             ToSidecar::Service(view) => self.sessions.send_modify(|all| {
                 let views = all.get_mut(&gateway).expect("views follow the registration");
-                views.insert(view.name.clone(), (Instant::now(), view));
+                let offer = view.offers.first().map(|offer| SeenOffer {
+                    healthy: offer.healthy,
+                    endpoints: offer.endpoints.iter().map(|it| (it.instance, it.health)).collect(),
+                });
+                views.insert(view.name, (Instant::now(), offer));
             }),
             ToSidecar::InstancesGone(_) if !self.stop.is_cancelled() => {
                 self.network.declared_gone.fetch_add(1, Relaxed);

@@ -3,12 +3,11 @@
 use crate::args::Args;
 use crate::latencies::Latencies;
 use crate::results::Figures;
-use crate::simulated::{SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token};
+use crate::simulated::{SeenOffer, SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token};
 use causeway_model::{Health, ServiceName};
 use causeway_test_chaos::Admin;
 use causeway_test_mesh::{Cluster, Mesh, loopback};
 use causeway_wan::{Impairment, Relay};
-use causeway_wire::view::ServiceView;
 use rand::RngExt;
 use serde_json::json;
 use std::sync::Arc;
@@ -105,7 +104,7 @@ impl World {
         &self,
         service: &ServiceName,
         since: Instant,
-        wanted: impl Fn(&ServiceView) -> bool,
+        wanted: impl Fn(Option<&SeenOffer>) -> bool,
     ) -> Duration {
         let seen = async { timeout(PATIENCE, self.client.wait_seen(service, wanted)).await };
         let at = self.runtime.block_on(seen).ok().flatten();
@@ -153,9 +152,8 @@ fn pause() {
 }
 
 /// The healthy count that the other cluster reports, and the number of healthy endpoints listed.
-fn offered(view: &ServiceView) -> Option<(u32, u32)> {
-    let offer = view.offers.iter().find(|offer| offer.cluster.name.as_str() == "iad")?;
-    let known =
-        offer.endpoints.iter().filter(|endpoint| endpoint.health == Health::Healthy).count();
+fn offered(offer: Option<&SeenOffer>) -> Option<(u32, u32)> {
+    let offer = offer?;
+    let known = offer.endpoints.iter().filter(|(_, health)| *health == Health::Healthy).count();
     Some((offer.healthy, u32::try_from(known).expect("few")))
 }

@@ -1,10 +1,9 @@
 //! The simulated sidecars of one cluster: starts and replaces them, and times their changes.
 
 use crate::latencies::Latencies;
-use crate::simulated::{SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token};
+use crate::simulated::{SeenOffer, SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token};
 use causeway_model::{Health, ServiceName, WorkloadId};
 use causeway_test_chaos::Admin;
-use causeway_wire::view::ServiceView;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -20,7 +19,7 @@ const START_INTERVAL: Duration = Duration::from_millis(1);
 /// The time in which as many sidecars are replaced as there are: 1% every 10 s.
 const LIFETIME: Duration = Duration::from_secs(1000);
 /// A change or reattachment that is not complete by then is recorded with this time.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) struct SidecarPopulation {
     workloads: Vec<SimulatedWorkload>,
@@ -93,7 +92,7 @@ impl SidecarPopulation {
                     replacing.spawn(self.clone().replace(REPLICAS + position));
                 }
                 result = &mut end => {
-                    timeout(5 * TIMEOUT, replacing.join_all()).await.expect("replacements attach");
+                    timeout(TIMEOUT, replacing.join_all()).await.expect("replacements attach");
                     return result;
                 }
             }
@@ -127,9 +126,9 @@ impl SidecarPopulation {
         health: Option<Health>,
     ) -> Duration {
         let service = &self.workloads[of].serves[0];
-        let is_current = |view: &ServiceView| {
-            let mut endpoints = view.offers.iter().flat_map(|offer| &offer.endpoints);
-            endpoints.find(|it| it.instance == instance).map(|it| it.health) == health
+        let is_current = |offer: Option<&SeenOffer>| {
+            let mut endpoints = offer.iter().flat_map(|offer| &offer.endpoints);
+            endpoints.find(|it| it.0 == instance).map(|it| it.1) == health
         };
         time(async {
             for subscriber in self.sidecars(self.subscribers[service].iter().copied()) {

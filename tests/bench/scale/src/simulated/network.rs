@@ -21,8 +21,6 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// An idle sidecar notices a dead gateway after at most this time.
-const DEAD_AFTER: Duration = Duration::from_millis(1300);
 /// The socket is read in batches, because a wake-up costs more than a probe reply.
 const READ_INTERVAL: Duration = Duration::from_millis(2);
 const ADMISSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -84,6 +82,8 @@ impl SimulatedNetwork {
         });
         let (weak, mut buffer) = (Arc::downgrade(&network), vec![0; RECEIVE_BATCH_BYTES]);
         std::thread::spawn(move || {
+            // Real sidecars do not probe late because a gateway is busy. This needs privileges.
+            let _ = rustix::process::setpriority_process(None, -10);
             while let Some(network) = weak.upgrade() {
                 while network.serve_socket(&mut buffer) {}
                 std::thread::sleep(READ_INTERVAL);
@@ -97,7 +97,7 @@ impl SimulatedNetwork {
         let (mut probes, now) = (self.probes.lock(), Instant::now());
         self.socket.receive(buffer, |path, datagram| probes.handle_reply(path, datagram));
         for (gateway, dead) in self.dead.iter().enumerate() {
-            if probes.silence(gateway, now) >= DEAD_AFTER && !dead.is_cancelled() {
+            if probes.is_dead(gateway, now) && !dead.is_cancelled() {
                 eprintln!("gateway {} does not respond to probes", gateway + 1);
                 dead.cancel();
             }

@@ -7,32 +7,19 @@ use causeway_wire::control::Attached;
 use causeway_wire::probe::{Probe, ProbeReply, ProbeScope};
 use std::time::{Duration, Instant};
 
-/// An unanswered probe is repeated at this interval, at which each sidecar is also checked.
+/// An unanswered probe is repeated at this interval, which is the length of a round.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval for a gateway that has not responded to that many probes.
-const SILENT_INTERVAL: Duration = Duration::from_millis(500);
-const MAX_RETRIES: u64 = 7;
+/// An idle sidecar notices a dead gateway after at most this time.
+const DEAD_AFTER: Duration = Duration::from_millis(1300);
 /// The sidecars are checked in this many groups.
 const GROUPS: u32 = 10;
 
 #[derive(Clone)]
 struct ProbedGateway {
     probe: Probe,
-    sent_at: Option<Instant>,
-    /// The probes since the last reply.
-    unanswered: u64,
+    /// The round of the last probe.
+    sent_in: u32,
     is_admitted: bool,
-}
-
-impl ProbedGateway {
-    fn is_due(&self, now: Instant) -> bool {
-        let interval = match self.unanswered {
-            0 if self.is_admitted => IDLE_PROBE_INTERVAL,
-            0..=MAX_RETRIES => RETRY_INTERVAL,
-            _ => SILENT_INTERVAL,
-        };
-        self.sent_at.is_none_or(|at| at + interval <= now + RETRY_INTERVAL / 2)
-    }
 }
 
 struct ProbingHost {
@@ -42,6 +29,9 @@ struct ProbingHost {
 
 pub(super) struct SimulatedProbes {
     hosts: Vec<Option<ProbingHost>>,
+    /// By gateway and host: the round of the next probe. Separate, so that checks read little.
+    due_in: Vec<Vec<u32>>,
+    round: u32,
     /// When each gateway got the first probe since its last reply to anyone.
     unanswered_since: Vec<Option<Instant>>,
     next_group: usize,
@@ -51,11 +41,20 @@ pub(super) struct SimulatedProbes {
 impl SimulatedProbes {
     pub(super) fn new(gateways: usize) -> Self {
         let unanswered_since = vec![None; gateways];
-        Self { hosts: Vec::new(), unanswered_since, next_group: 0, next_group_at: Instant::now() }
+        let due_in = vec![Vec::new(); gateways];
+        Self {
+            hosts: Vec::new(),
+            due_in,
+            round: 0,
+            unanswered_since,
+            next_group: 0,
+            next_group_at: Instant::now(),
+        }
     }
 
     pub(super) fn new_host(&mut self) -> usize {
         self.hosts.push(None);
+        self.due_in.iter_mut().for_each(|hosts| hosts.push(0));
         self.hosts.len() - 1
     }
 
@@ -74,7 +73,7 @@ impl SimulatedProbes {
             has_udp: false,
             idle_interval_s: IDLE_PROBE_INTERVAL.as_secs().try_into().unwrap(),
         };
-        let gateway = ProbedGateway { probe, sent_at: None, unanswered: 0, is_admitted: false };
+        let gateway = ProbedGateway { probe, sent_in: 0, is_admitted: false };
         let gateways = vec![gateway; self.unanswered_since.len()];
         self.hosts[host] = Some(ProbingHost { key: attached.probe_key.key, gateways });
     }
@@ -87,8 +86,8 @@ impl SimulatedProbes {
         Some(self.hosts[path.host].as_ref()?.gateways[path.gateway].is_admitted)
     }
 
-    pub(super) fn silence(&self, gateway: usize, now: Instant) -> Duration {
-        self.unanswered_since[gateway].map_or(Duration::ZERO, |since| now - since)
+    pub(super) fn is_dead(&self, gateway: usize, now: Instant) -> bool {
+        self.unanswered_since[gateway].is_some_and(|since| now >= since + DEAD_AFTER)
     }
 
     /// Sends the probes of the next group. Returns `false` if it is too early.
@@ -96,20 +95,22 @@ impl SimulatedProbes {
         if now < self.next_group_at {
             return false;
         }
-        for (gateway, unanswered_since) in self.unanswered_since.iter_mut().enumerate() {
-            let group = self.hosts.iter_mut().enumerate().skip(self.next_group);
-            for (host, probing) in group.step_by(GROUPS as usize) {
-                let Some(ProbingHost { key, gateways }) = probing else { continue };
+        for (gateway, due_in) in self.due_in.iter().enumerate() {
+            // Real sidecars go on, but not on the cores of the other gateways.
+            if self.is_dead(gateway, now) {
+                continue;
+            }
+            let group = due_in.iter().enumerate().skip(self.next_group).step_by(GROUPS as usize);
+            for (host, _) in group.filter(|(_, due_in)| **due_in <= self.round) {
+                let Some(ProbingHost { key, gateways }) = &mut self.hosts[host] else { continue };
                 let probed = &mut gateways[gateway];
-                if probed.is_due(now) {
-                    probed.probe.seq += 1;
-                    (probed.sent_at, probed.unanswered) = (Some(now), probed.unanswered + 1);
-                    socket.send(SimulatedPath { host, gateway }, &probed.probe.encode(key));
-                    unanswered_since.get_or_insert(now);
-                }
+                (probed.probe.seq, probed.sent_in) = (probed.probe.seq + 1, self.round);
+                socket.send(SimulatedPath { host, gateway }, &probed.probe.encode(key));
+                self.unanswered_since[gateway].get_or_insert(now);
             }
         }
         self.next_group = (self.next_group + 1) % GROUPS as usize;
+        self.round += u32::from(self.next_group == 0);
         self.next_group_at += RETRY_INTERVAL / GROUPS;
         true
     }
@@ -123,7 +124,12 @@ impl SimulatedProbes {
         if let Some(Some(host)) = self.hosts.get_mut(path.host) {
             let probed = &mut host.gateways[path.gateway];
             probed.is_admitted = probed.probe.cookie == reply.cookie;
-            (probed.probe.cookie, probed.unanswered) = (reply.cookie, 0);
+            probed.probe.cookie = reply.cookie;
+            if probed.is_admitted {
+                let rounds = IDLE_PROBE_INTERVAL.as_millis() / RETRY_INTERVAL.as_millis();
+                self.due_in[path.gateway][path.host] =
+                    probed.sent_in + u32::try_from(rounds).unwrap();
+            }
         }
         true
     }
