@@ -10,6 +10,7 @@ mod handshake_queue;
 
 use crate::cluster_peers::{self, SiblingIdentity};
 use admission::{HandshakeAdmission, HandshakeSlot};
+use causeway_forwarder::SourceClass;
 use causeway_gateway_links as links;
 use causeway_gateway_sessions as sessions;
 use causeway_gateway_state::revalidation::wait_until_untrusted;
@@ -113,8 +114,13 @@ async fn handshake(
     slot: HandshakeSlot,
 ) -> Option<Connection> {
     let remote = incoming.remote_address();
+    let connecting = match state.forwarder.source_class(remote) {
+        Some(SourceClass::Workload(_)) => state.endpoint.accept_session(incoming),
+        _ => incoming.accept(),
+    };
+    let connecting = async { connecting?.await };
     let handshake = tokio::select! {
-        handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming) => handshake,
+        handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting) => handshake,
         // Dropping the handshake closes the connection, and the other gateway dials again.
         () = state.forwarder.wait_identified(remote) => return None,
         never = slot.hold() => match never {},

@@ -171,9 +171,6 @@ impl<'h> SidecarSession<'h> {
                 _ = self.connection.closed() => return Ok(()),
             };
             is_shutting_down |= matches!(wakeup, SessionWakeup::Shutdown);
-            if matches!(wakeup, SessionWakeup::Updates) {
-                self.feed.wait_turn().await;
-            }
             Box::pin(self.handle_wakeup(wakeup)).await?;
         }
     }

@@ -138,8 +138,11 @@ impl<'a> HandshakeAdmission<'a> {
         let is_busy = open > RETRY_THRESHOLD || self.queue.len() >= RETRY_QUEUE_LENGTH;
         match self.queue.place(from, class).filter(|_| open <= MAX_CONNECTIONS) {
             None => self.shed(incoming),
-            // A real client returns with the retry token. A spoofed address cannot.
-            Some(_) if is_busy && !incoming.remote_address_validated() && incoming.may_retry() => {
+            // A real client returns with the retry token. A spoofed address cannot. Sidecars need
+            // none, because the forwarder has checked their connection ID against their address.
+            Some(HandshakeClass::Gateway | HandshakeClass::Unknown)
+                if is_busy && !incoming.remote_address_validated() && incoming.may_retry() =>
+            {
                 let _ = incoming.retry();
             }
             Some(class) => self.queue.push(Instant::now(), from, class, incoming),

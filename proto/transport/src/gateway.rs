@@ -48,6 +48,7 @@ pub struct GatewayEndpoint {
     packets: LocalPacketQueue,
     control: Arc<quinn::TransportConfig>,
     link: Arc<quinn::TransportConfig>,
+    sessions: Arc<quinn::ServerConfig>,
 }
 
 impl GatewayEndpoint {
@@ -65,15 +66,21 @@ impl GatewayEndpoint {
         let mut control = settings.control();
         control.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
         let control = Arc::new(control);
-        let mut accepted = settings.control_server();
-        accepted
-            .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE))
-            .max_concurrent_bidi_streams(FIRST_STREAMS.into())
-            .max_concurrent_uni_streams(FIRST_STREAMS.into());
-        let mut server = server_config(server, &Arc::new(accepted))?;
+        let accepted = || {
+            let mut config = settings.control_server();
+            config
+                .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE))
+                .max_concurrent_bidi_streams(FIRST_STREAMS.into())
+                .max_concurrent_uni_streams(FIRST_STREAMS.into());
+            config
+        };
+        let mut server = server_config(server, &Arc::new(accepted()))?;
         server
             .incoming_buffer_size(INCOMING_BUFFER_SIZE)
             .incoming_buffer_size_total(INCOMING_BUFFER_TOTAL);
+        let (mut sessions, mut transport) = (server.clone(), accepted());
+        transport.mtu_discovery_config(None);
+        sessions.transport_config(Arc::new(transport));
         let config = endpoint_config(move || Cid::gateway(cluster, node, rand::random()), None);
         let sources = sockets.iter().map(|socket| socket.local_addr().ip()).collect();
         let mut socket: Arc<dyn quinn::AsyncUdpSocket> =
@@ -91,7 +98,8 @@ impl GatewayEndpoint {
         .map_err(ConnectError::Endpoint)?;
         let mut link = settings.link();
         link.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
-        Ok(Self { endpoint, link: Arc::new(link), packets: packets.clone(), control })
+        let (link, sessions) = (Arc::new(link), Arc::new(sessions));
+        Ok(Self { endpoint, packets: packets.clone(), control, link, sessions })
     }
 
     /// The same endpoint, for opening connections that have heartbeats.
@@ -117,6 +125,14 @@ impl GatewayEndpoint {
     /// The next incoming handshake; `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<quinn::Incoming> {
         self.endpoint.accept().await
+    }
+
+    /// Starts the handshake of a [sidecar's session](TransportSettings::sidecar_session).
+    pub fn accept_session(
+        &self,
+        incoming: quinn::Incoming,
+    ) -> Result<quinn::Connecting, quinn::ConnectionError> {
+        incoming.accept_with(self.sessions.clone())
     }
 
     /// Number of received packets that the endpoint has not read yet.

@@ -260,7 +260,10 @@ impl TransportSettings {
     /// [`SessionWatchdog`](crate::SessionWatchdog). An older gateway negotiates a shorter idle
     /// timeout, and sends the keep-alives for it.
     pub fn sidecar_session(&self) -> TransportConfig {
-        self.quiet_control(0.4)
+        let mut config = self.quiet_control(0.4);
+        // Its messages are small, and the search would double the packets of a new session.
+        config.mtu_discovery_config(None);
+        config
     }
 
     /// The configuration for connections that a gateway accepts. The client's idle timeout and

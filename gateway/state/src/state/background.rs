@@ -18,6 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How often to expire imports and measure the replica's lag.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
+/// With more unread packets and waiting tasks, updates for sidecars slow down.
+const MAX_BACKLOG: usize = 64;
 
 /// Starts the background tasks.
 pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
@@ -34,6 +36,7 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
     tasks.spawn_critical("presence", presence);
     repeat(&tasks, "heard", PROBE_POLL_INTERVAL, move || workloads.record_probes());
     tasks.spawn_critical("catalog", follow_catalog(state.clone()));
+    tasks.spawn_critical("session updates", wake_sessions(state.clone()));
     tasks.spawn_critical("tables", tables.run(tasks.clone()));
     repeat(&tasks, "imports", EXPIRY_INTERVAL, move || {
         siblings.record_lag(Instant::now());
@@ -59,6 +62,13 @@ fn repeat(tasks: &Tasks, name: &'static str, period: Duration, work: impl Fn() +
             work();
         }
     });
+}
+
+async fn wake_sessions(state: GatewayState) {
+    let runtime = tokio::runtime::Handle::current().metrics();
+    let is_behind = || state.endpoint.unread_packets() + runtime.global_queue_depth() > MAX_BACKLOG;
+    let waking = state.changes.sessions.wake_sessions(is_behind);
+    state.tasks.token().run_until_cancelled(waking).await;
 }
 
 /// The forwarder and the platform learn of a workload before any session does.

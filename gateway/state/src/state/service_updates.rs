@@ -72,7 +72,7 @@ impl ChangeFeed {
         Self {
             sender: broadcast::Sender::new(CHANGE_BUFFER),
             index: ServiceIndex::new(replica.clone()),
-            sessions: SessionIndex::new(),
+            sessions: SessionIndex::default(),
             replica,
         }
     }

@@ -12,14 +12,20 @@ use rustc_hash::FxBuildHasher;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use tokio::sync::{Notify, Semaphore};
+use std::sync::atomic::{
+    AtomicBool, AtomicU64,
+    Ordering::{AcqRel, Relaxed},
+};
+use std::time::Duration;
+use tokio::sync::Notify;
 
 /// How many updates other than services a session may lag behind before it must resync.
 const MAX_PENDING: usize = 1024;
-/// How many sessions start to handle their updates at a time. Thousands of runnable sessions would
-/// delay Raft's heartbeats and the reading of packets, which share their threads.
-const CONCURRENT_SESSIONS: usize = 32;
+/// How many sessions are woken at a time. Thousands of runnable sessions would delay Raft's
+/// heartbeats and the reading of packets, which share their threads.
+const WAKE_BATCH: usize = 16;
+/// How long each batch may wait for the gateway to catch up, in steps of a millisecond.
+const MAX_WAKE_DELAY_MS: usize = 10;
 
 /// What a session can follow, and the type of its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,6 +108,8 @@ impl PendingUpdates {
 struct SessionInbox {
     pending: Mutex<PendingUpdates>,
     added: Notify,
+    /// Whether it is in [`SessionIndex::wake_queue`].
+    is_queued: AtomicBool,
 }
 
 /// A topic and the hash of a key.
@@ -116,17 +124,40 @@ fn topic_keys(topic: ChangeTopic, keys: impl IntoIterator<Item: Hash>) -> Vec<To
 }
 
 /// The sidecar sessions of a gateway, by what they follow.
+#[derive(Default)]
 pub struct SessionIndex {
     /// By key and session number.
     followers: Mutex<BTreeMap<(TopicKey, u64), Arc<SessionInbox>>>,
     next_session: AtomicU64,
-    turns: Semaphore,
+    /// The sessions with updates that have not been woken yet.
+    wake_queue: Mutex<VecDeque<Arc<SessionInbox>>>,
+    queued: Notify,
 }
 
 impl SessionIndex {
-    pub(super) fn new() -> Self {
-        let turns = Semaphore::new(CONCURRENT_SESSIONS);
-        Self { followers: Mutex::default(), next_session: AtomicU64::new(0), turns }
+    /// Wakes the sessions that have updates, more slowly while the gateway `is_behind`. Runs until
+    /// it is dropped.
+    pub(in crate::state) async fn wake_sessions(&self, is_behind: impl Fn() -> bool) {
+        loop {
+            self.queued.notified().await;
+            while self.wake_batch() {
+                tokio::task::yield_now().await;
+                for _ in (0..MAX_WAKE_DELAY_MS).take_while(|_| is_behind()) {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            }
+        }
+    }
+
+    /// Returns whether more sessions are waiting.
+    fn wake_batch(&self) -> bool {
+        let mut queue = self.wake_queue.lock();
+        let count = queue.len().min(WAKE_BATCH);
+        for inbox in queue.drain(..count) {
+            inbox.is_queued.swap(false, AcqRel);
+            inbox.added.notify_one();
+        }
+        !queue.is_empty()
     }
 
     /// Adds a session that follows [`ChangeTopic::Cluster`], until the result is dropped.
@@ -179,7 +210,10 @@ impl SessionIndex {
         drop(followers);
         for inbox in inboxes.into_values() {
             inbox.pending.lock().push(update);
-            inbox.added.notify_one();
+            if !inbox.is_queued.swap(true, AcqRel) {
+                self.wake_queue.lock().push_back(inbox);
+                self.queued.notify_one();
+            }
         }
     }
 }
@@ -231,13 +265,6 @@ impl SessionFeed<'_> {
         self.inbox.added.notified().await;
     }
 
-    /// Waits for this session's turn to handle its updates.
-    pub async fn wait_turn(&self) {
-        // The turn ends before the session writes, so a sidecar that does not read delays no other.
-        let _turn = self.index.turns.acquire().await;
-        tokio::task::yield_now().await;
-    }
-
     /// Takes the updates.
     pub fn take(&self) -> VecDeque<SessionUpdate> {
         std::mem::take(&mut *self.inbox.pending.lock()).queue
@@ -271,7 +298,7 @@ mod tests {
                 (0usize..4, any::<bool>(), prop::collection::vec(0u64..6, 0..5), 0u64..6), 1..50
             ),
         ) {
-            let index = SessionIndex::new();
+            let index = SessionIndex::default();
             let mut sessions: Vec<_> = (0..4).map(|_| (index.subscribe(), Vec::new())).collect();
             for (session, is_watch, keys, published) in steps {
                 let (feed, watched) = &mut sessions[session];
@@ -284,6 +311,7 @@ mod tests {
                 }
                 index.publish(&gone(published));
                 for (feed, watched) in &sessions {
+                    while index.wake_batch() {}
                     let is_woken = feed.changed().now_or_never().is_some();
                     prop_assert_eq!(is_woken, watched.contains(&published));
                 }
@@ -295,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_slow_session_skips_repeated_changes_and_resyncs_after_too_many() {
-        let (index, name) = (SessionIndex::new(), "pay.shop".parse::<ServiceName>().unwrap());
+        let (index, name) = (SessionIndex::default(), "pay.shop".parse::<ServiceName>().unwrap());
         let mut feed = index.subscribe();
         feed.follow(ChangeTopic::UsedService, [&name]);
         feed.follow(ChangeTopic::LocalInstance, [WorkloadId(1)]);
@@ -312,7 +340,7 @@ mod tests {
 
     #[test]
     fn only_a_change_of_the_summary_reaches_every_instance() {
-        let (index, ip) = (SessionIndex::new(), IpAddr::from([192, 0, 2, 1]));
+        let (index, ip) = (SessionIndex::default(), IpAddr::from([192, 0, 2, 1]));
         let (mut concerned, other) = (index.subscribe(), index.subscribe());
         concerned.follow(ChangeTopic::Address, [ip]);
         concerned.follow(ChangeTopic::Inventory, [()]);
@@ -321,5 +349,19 @@ mod tests {
         assert_eq!((concerned.take().len(), other.take().len()), (1, 0));
         publish(InventoryChange { blocks: [ip].into(), ..Default::default() });
         assert_eq!((concerned.take().len(), other.take().len()), (1, 1));
+    }
+
+    #[test]
+    fn changes_for_all_sessions_wake_each_once_and_a_few_at_a_time() {
+        let index = SessionIndex::default();
+        let feeds: Vec<_> = (0..2 * WAKE_BATCH + 1).map(|_| index.subscribe()).collect();
+        let woken = || feeds.iter().filter_map(|feed| feed.changed().now_or_never()).count();
+        for _ in 0..2 {
+            index.publish_catalog(CatalogPart::Routes);
+            index.publish_catalog(CatalogPart::Policies);
+            assert_eq!(woken(), 0);
+            let batches = [(); 3].map(|()| (index.wake_batch(), woken()));
+            assert_eq!(batches, [(true, WAKE_BATCH), (true, WAKE_BATCH), (false, 1)]);
+        }
     }
 }
