@@ -206,7 +206,7 @@ fn unexport_closes_open_streams() {
 
 #[test]
 fn silent_addresses_in_an_invitation_are_tried_together() {
-    let (mesh, ip) = (Mesh::new("link-silent-addresses"), causeway_test_mesh::loopback());
+    let (mesh, ip) = (Mesh::new("link-silent-addresses"), loopback());
     let silent = [(); 7].map(|()| std::net::UdpSocket::bind((ip, 0)).unwrap());
     let addrs = silent.iter().map(|it| it.local_addr().unwrap()).chain([(ip, 7443).into()]);
     let iad = mesh.cluster("iad").at(&[ip]).flag("--advertise", &format!("cluster={ip}:7443"));

@@ -11,7 +11,7 @@ use causeway_test_mesh::{
     Cluster, CommandOutput, Mesh, SOON, StoredIdentity, binary, is_measured, skip, wait_until,
     within,
 };
-use causeway_wire::control::ToGateway;
+use causeway_wire::Message;
 use causeway_wire::telemetry::TrafficCounts;
 use reporter::ReportingSidecar;
 use rustix::process::Signal;
@@ -24,7 +24,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-type SidecarWithReport = (ReportingSidecar, [ToGateway; 2]);
+/// The report is encoded once, because the simulation shares the cores with the gateway.
+type SidecarWithReport = (ReportingSidecar, Vec<u8>);
 
 fn start_sidecars(
     mesh: &Mesh,
@@ -47,7 +48,8 @@ fn start_sidecars(
         let sidecar = ReportingSidecar::start(ip, gateway.overlay(), &tokens[team], served);
         let called = (1..=CALLERS).flat_map(|next| services_of((team + next) % teams));
         let called: Vec<_> = called.skip(number % REPLICAS).step_by(REPLICAS).collect();
-        sidecars.push((runtime.block_on(sidecar), calls::report(&cluster, all, team, &called)));
+        let frames = calls::report(&cluster, all, team, &called).map(|it| it.to_frame().unwrap());
+        sidecars.push((runtime.block_on(sidecar), frames.concat()));
     }
     sidecars
 }
@@ -71,11 +73,9 @@ async fn report(
     let pause = Duration::from_secs(1) / u32::try_from(sidecars.len()).unwrap();
     let mut turn = tokio::time::interval(pause);
     while !rounds.is_closed() {
-        for (sidecar, messages) in &mut sidecars {
+        for (sidecar, frames) in &mut sidecars {
             turn.tick().await;
-            for message in messages.clone() {
-                sidecar.send(message).await;
-            }
+            sidecar.send_frames(frames).await;
         }
         rounds.send_modify(|rounds| *rounds += 1);
     }

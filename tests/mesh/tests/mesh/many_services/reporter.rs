@@ -86,7 +86,11 @@ impl ReportingSidecar {
         session
     }
 
-    pub(super) async fn send(&mut self, message: impl Into<ToGateway>) {
+    pub(super) async fn send_frames(&mut self, frames: &[u8]) {
+        self.writer.get_mut().write_all(frames).await.expect("the session stays open");
+    }
+
+    async fn send(&mut self, message: impl Into<ToGateway>) {
         self.writer.send(&message.into()).await.expect("the session stays open");
     }
 }
