@@ -44,8 +44,8 @@ pub(crate) fn series_gaps(telemetry: &TelemetryState, seconds: u32) -> Vec<Strin
     let span = store.span(seconds, telemetry.now());
     let series = "some calls are not counted, because the gateway keeps no more callers or \
         endpoints: look in `causeway edges` for a caller of very many names";
-    let reports = "counts may be too low, because another gateway could not pass on all its \
-        reports: look in `causeway diagnose` for a slow or unreachable gateway";
+    let reports = "counts may be too low, because a gateway was overloaded or unreachable \
+        and has missed reports: look in `causeway diagnose` for it";
     let series = store.lacks_series(&span).then(|| series.to_owned());
     series.into_iter().chain(store.lacks_reports(&span).then(|| reports.to_owned())).collect()
 }
@@ -251,8 +251,8 @@ mod tests {
         let fixture = Fixture::start().await;
         let telemetry = &fixture.state.telemetry;
         assert!(series_gaps(telemetry, 60).is_empty());
-        telemetry.handle_relayed_reports(&RelayedReports { reports: vec![Vec::new()] });
-        assert!(series_gaps(telemetry, 60).concat().contains("another gateway"));
+        telemetry.handle_relayed_reports(&RelayedReports { reports: vec![Vec::new()] }).await;
+        assert!(series_gaps(telemetry, 60).concat().contains("too low"));
         fixture.stop().await;
     }
 }

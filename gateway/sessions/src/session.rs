@@ -268,16 +268,14 @@ impl<'h> SidecarSession<'h> {
             }
             ToGateway::Traffic(report) => {
                 let identity = self.sidecar.identity.clone();
-                self.state.telemetry.handle_report(AttributedReport { workload, identity, report });
+                let report = AttributedReport { workload, identity, report };
+                self.state.telemetry.handle_report(report).await;
                 Ok(())
             }
             ToGateway::Details(report) => {
                 let identity = self.sidecar.identity.clone();
-                self.state.telemetry.handle_details(AttributedReport {
-                    workload,
-                    identity,
-                    report,
-                });
+                let details = AttributedReport { workload, identity, report };
+                self.state.telemetry.handle_details(details).await;
                 Ok(())
             }
             ToGateway::DryRuns(report) => {

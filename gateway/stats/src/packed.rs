@@ -16,9 +16,9 @@ fn totals(counts: &mut TrafficCounts) -> [&mut u64; 7] {
 }
 
 /// Encodes `counts`, without examples and waiting requests.
-pub(crate) fn pack(mut counts: TrafficCounts) -> Vec<u8> {
+pub(crate) fn pack(counts: &mut TrafficCounts) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
-    totals(&mut counts).into_iter().for_each(|total| put_varint(&mut bytes, *total));
+    totals(counts).into_iter().for_each(|total| put_varint(&mut bytes, *total));
     put_varint(&mut bytes, counts.latency.indexed().len() as u64);
     for &(index, count) in counts.latency.indexed() {
         bytes.push(index);
@@ -127,7 +127,7 @@ mod tests {
                     counts.add_failure(&format!("é-{}", number() % 12), number(), "");
                 }
                 expected.add(&counts);
-                sum.add_packed(&pack(counts));
+                sum.add_packed(&pack(&mut counts));
             }
             assert_eq!(sum.finish(), expected, "seed {seed}");
         }

@@ -97,14 +97,17 @@ fn take_interval<'a>(bytes: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
 impl CountSeries {
     /// Adds `counts` to the interval that begins at `start`.
     pub(crate) fn add(&mut self, start: u64, counts: &TrafficCounts) {
-        if let Some((at, done)) = self.latest.take_if(|(at, _)| *at < start) {
-            let (packed, used) = (pack(done), self.finished.len());
+        if let Some((at, mut done)) = self.latest.take_if(|(at, _)| *at < start) {
+            let (packed, used) = (pack(&mut done), self.finished.len());
             if used + MAX_HEADER + packed.len() > self.finished.capacity() {
                 // doubling would waste up to half
                 self.finished.reserve_exact(MAX_HEADER + packed.len() + used / 8);
             }
             put_varint(&mut self.finished, at);
             put_prefixed(&mut self.finished, &packed);
+            let mut latency = done.latency;
+            latency.clear();
+            self.latest = Some((start, TrafficCounts { latency, ..TrafficCounts::default() }));
         }
         self.latest.get_or_insert_with(|| (start, TrafficCounts::default())).1.add(counts);
     }

@@ -9,6 +9,7 @@ use causeway_wire::telemetry::{
     MAX_FAILURES, ObservedBy, TrafficCounts, TrafficRow, WaitingRequests, bounded_text,
     is_response_timeout,
 };
+use std::borrow::Cow;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -513,15 +514,21 @@ fn add_to_edge(
     edge.keep_latest(now, by, &row.counts);
 }
 
-/// A copy with consistent totals, short reasons, and no examples or waiting requests.
-fn without_examples(counts: &TrafficCounts) -> TrafficCounts {
+/// The counts with consistent totals, short reasons, and no examples or waiting requests.
+fn without_examples(counts: &TrafficCounts) -> Cow<'_, TrafficCounts> {
+    if counts.failures.is_empty()
+        && counts.failed_requests == 0
+        && counts.waiting == WaitingRequests::default()
+    {
+        return Cow::Borrowed(counts);
+    }
     let (failures, waiting) = Default::default();
     let mut copy = TrafficCounts { failures, waiting, ..counts.clone() };
     copy.failed_requests = copy.failed_requests.min(copy.requests);
     for failure in &counts.failures {
         copy.add_failure(&short_reason(&failure.reason), failure.count, "");
     }
-    copy
+    Cow::Owned(copy)
 }
 
 fn short_reason(reason: &str) -> String {

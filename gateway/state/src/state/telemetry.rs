@@ -38,6 +38,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const CACHED_WINDOWS: usize = 4;
 /// Edges added up per hold of the lock for which reports wait.
 const EDGES_PER_LOCK: usize = 512;
+/// A report that has waited this long for its turn is dropped, because its session waits too.
+const MAX_REPORT_WAIT: Duration = Duration::from_secs(2);
 
 type WindowAndInterval = (u32, u64);
 
@@ -59,6 +61,9 @@ pub struct TelemetryState {
     /// The Unix time at `started`.
     origin: Duration,
     store: Mutex<TrafficStore>,
+    /// Reports are added one at a time. Otherwise a backlog would occupy all threads, until
+    /// connections time out.
+    turn: tokio::sync::Mutex<()>,
     /// Sums by window and fine interval, since dashboards poll the same ones.
     sums: Mutex<Vec<(WindowAndInterval, Arc<EdgeSums>)>>,
     pub(super) statuses: Arc<Mutex<SidecarStatuses>>,
@@ -86,6 +91,7 @@ impl TelemetryState {
             started: Instant::now(),
             origin,
             store: Mutex::new(TrafficStore::new(replica.node.cluster().id, origin.as_secs())),
+            turn: tokio::sync::Mutex::default(),
             sums: Mutex::default(),
             statuses: Arc::default(),
             events: Mutex::default(),
@@ -165,7 +171,13 @@ impl TelemetryState {
 
     /// Records the report of an attached sidecar. It may only speak as the server of services that
     /// it may serve, and as a client only for itself.
-    pub fn handle_report(&self, mut received: AttributedReport) {
+    pub async fn handle_report(&self, mut received: AttributedReport) {
+        let has_rows = !received.report.rows.is_empty();
+        let turn = if has_rows { self.wait_turn().await } else { None };
+        if has_rows && turn.is_none() {
+            received.report.rows.clear();
+            self.relay.push_gap();
+        }
         let (catalog, identity) = (self.replica.catalog(), &received.identity);
         let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
         received.report.rows.retain(|row| self.may_report(&catalog, identity, &row.key));
@@ -178,7 +190,8 @@ impl TelemetryState {
     }
 
     /// The same for the second part of a report.
-    pub fn handle_details(&self, mut received: AttributedReport<TrafficDetails>) {
+    pub async fn handle_details(&self, mut received: AttributedReport<TrafficDetails>) {
+        let Some(_turn) = self.wait_turn().await else { return self.details_relay.push_gap() };
         let (catalog, identity) = (self.replica.catalog(), &received.identity);
         received.report.peers.retain(|row| self.may_report(&catalog, identity, &row.key));
         received.report.groups.retain(|row| {
@@ -186,6 +199,12 @@ impl TelemetryState {
         });
         self.details_relay.push(&received);
         self.add_details(&received);
+    }
+
+    /// `None` if the gateway is too far behind, which is recorded as a gap.
+    async fn wait_turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        let turn = tokio::time::timeout(MAX_REPORT_WAIT, self.turn.lock()).await;
+        turn.inspect_err(|_| self.store().record_missed_reports(self.now())).ok()
     }
 
     fn may_report(&self, catalog: &Catalog, identity: &SpiffeId, key: &TrafficKey) -> bool {
@@ -196,14 +215,16 @@ impl TelemetryState {
     }
 
     /// Records the reports that a sibling received.
-    pub fn handle_relayed_reports(&self, relayed: &RelayedReports) {
+    pub async fn handle_relayed_reports(&self, relayed: &RelayedReports) {
+        let Some(_turn) = self.wait_turn().await else { return };
         self.record_relay_overflow(relayed);
         let reports = relayed.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
         reports.for_each(|report| self.add(report));
     }
 
     /// The same for their second parts.
-    pub fn handle_relayed_details(&self, relayed: &RelayedDetails) {
+    pub async fn handle_relayed_details(&self, relayed: &RelayedDetails) {
+        let Some(_turn) = self.wait_turn().await else { return };
         self.record_relay_overflow(&relayed.0);
         let reports = relayed.0.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
         reports.for_each(|details| self.add_details(&details));
@@ -245,7 +266,8 @@ impl TelemetryState {
         let size = self.replica.catalog().services().len().max(self.statuses().latest.len());
         let mut store = self.store();
         store.set_cluster_size(size);
-        report.rows.iter().for_each(|row| store.add(self.now(), reporter, row));
+        let now = self.now();
+        report.rows.iter().for_each(|row| store.add(now, reporter, row));
         drop(store);
         let mut skipped = report.events_skipped;
         for event in report.events {
@@ -273,6 +295,26 @@ mod tests {
     use causeway_wire::telemetry::{TrafficKey, TrafficReport};
 
     #[tokio::test]
+    async fn a_gateway_that_is_behind_drops_counts_visibly_and_keeps_the_status() {
+        let fixture = Fixture::start().await;
+        let telemetry = &fixture.state.telemetry;
+        let (side, service) = (ObservedBy::Client, "pay.shop".parse().unwrap());
+        let key = TrafficKey { side, service, caller: None, peer_cluster: None, endpoint: None };
+        let counts = TrafficCounts { requests: 1, ..TrafficCounts::default() };
+        let (rows, status) = (vec![TrafficRow { key, counts }], Some(Default::default()));
+        let report = TrafficReport { rows, status, ..TrafficReport::default() };
+        let (workload, identity) =
+            (WorkloadId(1), "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap());
+        let turn = telemetry.wait_turn().await;
+        telemetry.handle_report(AttributedReport { workload, identity, report }).await;
+        drop(turn);
+        let span = telemetry.store().span(3600, telemetry.now());
+        assert!(telemetry.store().lacks_reports(&span));
+        assert!(telemetry.edges(3600).edges.is_empty() && telemetry.status(workload).is_some());
+        fixture.stop().await;
+    }
+
+    #[tokio::test]
     async fn a_sidecar_cannot_report_for_other_workloads_or_unknown_clusters() {
         let fixture = Fixture::start().await;
         let (state, own) = (&fixture.state, fixture.state.replica.cluster());
@@ -294,11 +336,10 @@ mod tests {
         ];
         let (identity, report) =
             (identity("web").unwrap(), TrafficReport { rows, ..TrafficReport::default() });
-        state.telemetry.handle_report(AttributedReport {
-            workload: WorkloadId(1),
-            identity,
-            report,
-        });
+        state
+            .telemetry
+            .handle_report(AttributedReport { workload: WorkloadId(1), identity, report })
+            .await;
         let sums = state.telemetry.edges(3600);
         let edges = sums.edges.iter().map(|(key, ..)| (key.caller.path(), key.service.to_string()));
         assert_eq!(edges.collect::<Vec<_>>(), [("/ns/shop/sa/web", "pay.shop".to_owned())]);

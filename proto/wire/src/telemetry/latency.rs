@@ -29,7 +29,21 @@ impl LatencyHistogram {
 
     /// Adds the counts of `other`.
     pub fn add(&mut self, other: &Self) {
-        other.buckets.iter().for_each(|&(index, count)| self.add_to_bucket(index, count));
+        self.buckets.reserve(other.buckets.len().saturating_sub(self.buckets.len()));
+        // Both are normally sorted, so one pass finds the buckets that exist.
+        let mut at = 0;
+        for &(index, count) in &other.buckets {
+            at += self.buckets[at..].iter().take_while(|bucket| bucket.0 < index).count();
+            match self.buckets.get_mut(at) {
+                Some(bucket) if bucket.0 == index => bucket.1 = bucket.1.saturating_add(count),
+                _ => self.add_to_bucket(index, count),
+            }
+        }
+    }
+
+    /// Removes all counts, and keeps the memory.
+    pub fn clear(&mut self) {
+        self.buckets.clear();
     }
 
     /// The index and the count of each used bucket.
@@ -40,6 +54,9 @@ impl LatencyHistogram {
     /// Adds `count` to a bucket of [`Self::indexed`].
     pub fn add_to_bucket(&mut self, index: u8, count: u32) {
         let index = index.min(u8::try_from(BUCKETS - 1).unwrap_or(u8::MAX));
+        if self.buckets.last().is_none_or(|last| last.0 < index) {
+            return self.buckets.push((index, count));
+        }
         match self.buckets.binary_search_by_key(&index, |&(index, _)| index) {
             Ok(at) => self.buckets[at].1 = self.buckets[at].1.saturating_add(count),
             Err(at) => self.buckets.insert(at, (index, count)),

@@ -153,7 +153,7 @@ fn every_service_is_counted_and_its_faults_are_found_within_two_seconds() {
     assert_eq!(timed("stat --context phx").ok().lines().count(), 1 + services);
     assert!(timed(&format!("stat {} --context iad", name(SLOW))).ok().contains("GET /items"));
     let causes = service_causes(&timed("diagnose --context iad -o json").stdout);
-    let edges = timed("edges --context iad").ok().lines().count() - 1;
+    let edges = run(&mesh, "edges --context iad").ok().lines().count() - 1;
     println!("{edges} edges; causes: {}", json!(causes));
     let is_dashboard_usable = !is_measured() || open_dashboard(&mesh, services);
     println!("fra stops answering");

@@ -46,10 +46,19 @@ impl RelayQueue {
     pub(super) fn push(&self, report: &AttributedReport<impl Serialize>) {
         let Ok(encoded) = to_vec(report) else { return };
         let mut waiting = self.waiting.lock();
-        if encoded.len() <= MAX_BATCH_BYTES && waiting.bytes + encoded.len() <= MAX_QUEUED_BYTES {
-            waiting.bytes += encoded.len();
-            waiting.reports.push_back(encoded);
-        } else if !waiting.reports.back().is_some_and(Vec::is_empty) {
+        if encoded.len() > MAX_BATCH_BYTES || waiting.bytes + encoded.len() > MAX_QUEUED_BYTES {
+            drop(waiting);
+            return self.push_gap();
+        }
+        waiting.bytes += encoded.len();
+        waiting.reports.push_back(encoded);
+        self.added.notify_one();
+    }
+
+    /// Tells the siblings that a report was dropped.
+    pub(super) fn push_gap(&self) {
+        let mut waiting = self.waiting.lock();
+        if !waiting.reports.back().is_some_and(Vec::is_empty) {
             waiting.reports.push_back(Vec::new());
         }
         self.added.notify_one();
