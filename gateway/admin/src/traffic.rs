@@ -251,7 +251,7 @@ mod tests {
         let fixture = Fixture::start().await;
         let telemetry = &fixture.state.telemetry;
         assert!(series_gaps(telemetry, 60).is_empty());
-        telemetry.handle_relayed_reports(&RelayedReports { reports: vec![Vec::new()] }).await;
+        telemetry.handle_relayed_reports(RelayedReports { reports: vec![Vec::new()] });
         assert!(series_gaps(telemetry, 60).concat().contains("too low"));
         fixture.stop().await;
     }

@@ -31,6 +31,8 @@ impl RecentEvent {
 #[derive(Debug, Default)]
 pub(super) struct LinkActivity {
     pub(super) traffic: RecentEvent,
+    /// The traffic that counts during an overload.
+    pub(super) long_burst: RecentEvent,
     /// Traffic, or a change or fault of a path.
     pub(super) any: RecentEvent,
     pub(super) was_used: AtomicBool,

@@ -220,7 +220,8 @@ impl Forwarder {
 
     /// Whether more than keep-alives went to `cluster` in the last few seconds.
     pub fn has_link_traffic(&self, cluster: ClusterId) -> bool {
-        self.shared.has_link_traffic(cluster)
+        let (now_ms, tables) = (self.shared.millis(Instant::now()), self.shared.tables.load());
+        tables.activity.get(&cluster).is_some_and(|link| link.traffic.is_recent(now_ms))
     }
 
     /// Records the share of the last seconds in which this process waited for a CPU.

@@ -1,6 +1,6 @@
 //! The state that the forwarder's threads, its table task and its handle share.
 
-use super::activity::{RecentEvent, ThreadWaker};
+use super::activity::{LinkActivity, RecentEvent, ThreadWaker};
 use super::counters::SharedCounters;
 use super::gateway_paths::GatewayPath;
 use super::overload::OverloadState;
@@ -123,11 +123,6 @@ impl ForwarderShared {
         self.record_path_change(Some(cluster));
     }
 
-    pub(super) fn has_link_traffic(&self, cluster: ClusterId) -> bool {
-        let (now_ms, tables) = (self.millis(Instant::now()), self.tables.load());
-        tables.activity.get(&cluster).is_some_and(|link| link.traffic.is_recent(now_ms))
-    }
-
     /// Records that a path may have changed. If it leads to a linked `cluster` that was idle, all
     /// paths to that are probed at once.
     pub(super) fn record_path_change(&self, cluster: Option<ClusterId>) {
@@ -144,7 +139,10 @@ impl ForwarderShared {
 
     /// Whether testing or replacing the paths to `cluster` must wait for the end of an overload.
     pub(super) fn defers_link(&self, cluster: ClusterId) -> bool {
-        self.overload.is_overloaded(self.millis(Instant::now())) && !self.has_link_traffic(cluster)
+        let now_ms = self.millis(Instant::now());
+        let is_quiet = |link: &Arc<LinkActivity>| !link.long_burst.is_recent(now_ms);
+        self.overload.is_overloaded(now_ms)
+            && self.tables.load().activity.get(&cluster).is_some_and(is_quiet)
     }
 
     pub(super) fn is_active(&self) -> bool {

@@ -268,14 +268,16 @@ impl<'h> SidecarSession<'h> {
             }
             ToGateway::Traffic(report) => {
                 let identity = self.sidecar.identity.clone();
-                let report = AttributedReport { workload, identity, report };
-                self.state.telemetry.handle_report(report).await;
+                self.state.telemetry.handle_report(AttributedReport { workload, identity, report });
                 Ok(())
             }
             ToGateway::Details(report) => {
                 let identity = self.sidecar.identity.clone();
-                let details = AttributedReport { workload, identity, report };
-                self.state.telemetry.handle_details(details).await;
+                self.state.telemetry.handle_details(AttributedReport {
+                    workload,
+                    identity,
+                    report,
+                });
                 Ok(())
             }
             ToGateway::DryRuns(report) => {

@@ -258,11 +258,11 @@ async fn reply(
             state.telemetry.dry_runs().counts(Instant::now()).into()
         }
         PeerMessage::Reports(reports) if role == GatewayRole::Gateway => {
-            state.telemetry.handle_relayed_reports(&reports).await;
+            state.telemetry.handle_relayed_reports(reports);
             FactsUpdated {}.into()
         }
         PeerMessage::Details(details) if role == GatewayRole::Gateway => {
-            state.telemetry.handle_relayed_details(&details).await;
+            state.telemetry.handle_relayed_details(details);
             FactsUpdated {}.into()
         }
         PeerMessage::Taps(taps) if role == GatewayRole::Gateway => {

@@ -40,8 +40,9 @@ pub(super) struct ProbedPath {
     idle_pause: Option<Duration>,
     /// When a probe last ended such a pause, before which no replies were expected.
     resumed_at: Option<Instant>,
-    /// Whether it leads to a linked cluster, and this gateway is overloaded.
-    is_overloaded: bool,
+    /// After a reported failover, sidecars send a few packets on every link. An overloaded gateway
+    /// would take their delay for the next failure, again and again.
+    tolerates_delay: bool,
     last_seq: u64,
     due: Option<Instant>,
 }
@@ -64,7 +65,7 @@ impl ProbedPath {
             accepts_idle: false,
             idle_pause: None,
             resumed_at: None,
-            is_overloaded: false,
+            tolerates_delay: false,
             last_seq: 0,
             due: None,
         }
@@ -95,14 +96,9 @@ impl ProbedPath {
         self.path().sleeping.swap(true, AcqRel);
         let now_ms = shared.millis(now);
         let unused_ms = now_ms.saturating_sub(self.path().last_sent_ms.load(Relaxed));
-        self.is_overloaded =
-            self.target.cluster().is_some() && shared.overload.is_overloaded(now_ms);
-        self.observe_traffic(shared, unused_ms, now_ms);
-        if let Some(cluster) = self.target.cluster().filter(|_| self.path().sent().traffic > 0) {
-            tables.record_use(cluster);
-        }
+        self.observe_traffic(shared, tables, unused_ms, now_ms);
         let is_idle = self.target.cluster().is_some_and(|to| tables.is_idle(to, now_ms));
-        let may_wait = is_idle && !self.is_in_use() || self.tolerates_delay();
+        let may_wait = is_idle && !self.is_in_use() || self.tolerates_delay;
         let grace = if may_wait { IDLE_GRACE } else { Duration::ZERO };
         let has_failed = self.state.on_timeout(now.checked_sub(grace).unwrap_or(now)).is_some();
         let fitted = !self.size.has_failed();
@@ -129,34 +125,42 @@ impl ProbedPath {
         *self.due.insert(due)
     }
 
-    fn observe_traffic(&mut self, shared: &ForwarderShared, unused_ms: u64, now_ms: u64) {
+    fn observe_traffic(
+        &mut self,
+        shared: &ForwarderShared,
+        tables: &ForwardingTables,
+        unused_ms: u64,
+        now_ms: u64,
+    ) {
         let sent = self.path().sent();
         if unused_ms < IN_USE_MS {
             self.burst.on_sent(sent, self.last_seq + 1);
         } else {
             self.burst.on_pause(sent);
         }
-        if self.has_traffic() {
+        if self.burst.is_traffic() {
             self.path().sleeping.store(false, Relaxed);
-            if let Some(cluster) = self.target.cluster() {
-                shared.record_link_traffic(cluster, now_ms);
-            }
+        }
+        let Some(cluster) = self.target.cluster() else { return };
+        if self.burst.is_long() {
+            tables.activity.get(&cluster).inspect(|link| _ = link.long_burst.record(now_ms));
+        }
+        self.tolerates_delay = shared.defers_link(cluster);
+        if self.has_traffic() {
+            shared.record_link_traffic(cluster, now_ms);
+        }
+        if sent.traffic > 0 {
+            tables.record_use(cluster);
         }
     }
 
-    /// After a reported failover, sidecars send a few packets on every link. An overloaded gateway
-    /// would take their delay for the next failure, again and again.
-    fn tolerates_delay(&self) -> bool {
-        self.is_overloaded && !self.burst.is_long()
-    }
-
     fn has_traffic(&self) -> bool {
-        self.burst.is_traffic() && !self.tolerates_delay()
+        self.burst.is_traffic() && !self.tolerates_delay
     }
 
     fn is_in_use(&self) -> bool {
         let needs_check = self.burst.is_unconfirmed()
-            && !(self.tolerates_delay() && self.state.is_awaiting_answer());
+            && !(self.tolerates_delay && self.state.is_awaiting_answer());
         self.has_traffic() || needs_check || self.path().watched.load(Relaxed)
     }
 
@@ -216,7 +220,7 @@ impl ProbedPath {
         let before = liveness();
         let since = self.state.last_answer().max(self.resumed_at);
         let silence = since.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
-        let now = now.checked_sub(IDLE_GRACE).filter(|_| self.tolerates_delay()).unwrap_or(now);
+        let now = now.checked_sub(IDLE_GRACE).filter(|_| self.tolerates_delay).unwrap_or(now);
         let is_interrupted = self.target.update(self.port, &self.state, &self.size, silence, now);
         path.missed.store(self.state.missed(), Relaxed);
         if is_interrupted || liveness() != before {

@@ -43,6 +43,10 @@ pub fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
         links.expire_imports(Instant::now());
     });
     tasks.spawn_critical("gateway addresses", addresses.follow_probes(tasks.token()));
+    let (statistics, stop) = (state.telemetry.clone(), tasks.token());
+    tasks.spawn_critical("statistics", async move {
+        stop.run_until_cancelled(statistics.add_backlog()).await;
+    });
     let reports = state.telemetry.clone();
     tasks.spawn_critical(
         "reports",

@@ -4,6 +4,7 @@
 //! of the whole cluster, and none is lost with a gateway. `taps` sends requests
 //! the other way. `link_queries` asks linked clusters, and `exported` answers them.
 
+mod backlog;
 mod exported;
 pub mod link_queries;
 mod own_load;
@@ -22,13 +23,16 @@ pub use taps::TooManyTaps;
 use super::{ChangeFeed, ClusterReplica, StateChange};
 use crate::ClusterPeers;
 use crate::dry_runs::DryRunStats;
+use backlog::{QueuedStatistics, StatisticsBacklog};
 use causeway_catalog::Catalog;
 use causeway_model::{ServiceName, SpiffeId, WorkloadId};
 use causeway_stats::{EdgeKey, FINE_STEP, LoggedEvent, Reporter, TapLog, TrafficStore};
 use causeway_wire::codec::from_slice;
 use causeway_wire::telemetry::details::TrafficDetails;
 use causeway_wire::telemetry::siblings::{AttributedReport, RelayedDetails, RelayedReports};
-use causeway_wire::telemetry::{ObservedBy, TapFilter, Taps, TrafficCounts, TrafficKey};
+use causeway_wire::telemetry::{
+    ObservedBy, TapFilter, Taps, TrafficCounts, TrafficKey, TrafficReport,
+};
 use link_queries::LinkQueries;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -38,8 +42,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const CACHED_WINDOWS: usize = 4;
 /// Edges added up per hold of the lock for which reports wait.
 const EDGES_PER_LOCK: usize = 512;
-/// A report that has waited this long for its turn is dropped, because its session waits too.
-const MAX_REPORT_WAIT: Duration = Duration::from_secs(2);
 
 type WindowAndInterval = (u32, u64);
 
@@ -61,9 +63,7 @@ pub struct TelemetryState {
     /// The Unix time at `started`.
     origin: Duration,
     store: Mutex<TrafficStore>,
-    /// Reports are added one at a time. Otherwise a backlog would occupy all threads, until
-    /// connections time out.
-    turn: tokio::sync::Mutex<()>,
+    backlog: StatisticsBacklog,
     /// Sums by window and fine interval, since dashboards poll the same ones.
     sums: Mutex<Vec<(WindowAndInterval, Arc<EdgeSums>)>>,
     pub(super) statuses: Arc<Mutex<SidecarStatuses>>,
@@ -91,7 +91,7 @@ impl TelemetryState {
             started: Instant::now(),
             origin,
             store: Mutex::new(TrafficStore::new(replica.node.cluster().id, origin.as_secs())),
-            turn: tokio::sync::Mutex::default(),
+            backlog: StatisticsBacklog::default(),
             sums: Mutex::default(),
             statuses: Arc::default(),
             events: Mutex::default(),
@@ -169,15 +169,56 @@ impl TelemetryState {
         self.dry_runs.lock()
     }
 
-    /// Records the report of an attached sidecar. It may only speak as the server of services that
-    /// it may serve, and as a client only for itself.
-    pub async fn handle_report(&self, mut received: AttributedReport) {
-        let has_rows = !received.report.rows.is_empty();
-        let turn = if has_rows { self.wait_turn().await } else { None };
-        if has_rows && turn.is_none() {
-            received.report.rows.clear();
-            self.relay.push_gap();
+    /// Records the report of an attached sidecar. Its status and events never wait for a backlog.
+    pub fn handle_report(&self, mut received: AttributedReport) {
+        let (workload, rows) = (received.workload, std::mem::take(&mut received.report.rows));
+        if !rows.is_empty() {
+            let report = TrafficReport { rows, ..TrafficReport::default() };
+            let rows = AttributedReport { workload, identity: received.identity.clone(), report };
+            if !self.queue(QueuedStatistics::Rows(Box::new(rows))) {
+                self.relay.push_gap();
+            }
         }
+        if received.report.status.is_some() || !received.report.events.is_empty() {
+            self.accept_report(received);
+        }
+    }
+
+    /// Records the second part of a report.
+    pub fn handle_details(&self, received: AttributedReport<TrafficDetails>) {
+        if !self.queue(QueuedStatistics::Details(received)) {
+            self.details_relay.push_gap();
+        }
+    }
+
+    fn queue(&self, statistics: QueuedStatistics) -> bool {
+        let is_queued = self.backlog.push(statistics);
+        if !is_queued {
+            self.store().record_missed_reports(self.now());
+        }
+        is_queued
+    }
+
+    /// Adds the queued statistics, until the future is dropped.
+    pub(super) async fn add_backlog(&self) {
+        let add = |statistics| match statistics {
+            QueuedStatistics::Rows(received) => self.accept_report(*received),
+            QueuedStatistics::Details(received) => self.accept_details(received),
+            QueuedStatistics::RelayedRows(relayed) => {
+                let reports = relayed.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
+                reports.for_each(|report| self.add(report));
+            }
+            QueuedStatistics::RelayedDetails(relayed) => {
+                let reports = relayed.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
+                reports.for_each(|details| self.add_details(&details));
+            }
+        };
+        self.backlog.run(add).await;
+    }
+
+    /// A sidecar may only speak as the server of services that it may serve, and as a client only
+    /// for itself.
+    fn accept_report(&self, mut received: AttributedReport) {
         let (catalog, identity) = (self.replica.catalog(), &received.identity);
         let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
         received.report.rows.retain(|row| self.may_report(&catalog, identity, &row.key));
@@ -189,9 +230,7 @@ impl TelemetryState {
         self.add(received);
     }
 
-    /// The same for the second part of a report.
-    pub async fn handle_details(&self, mut received: AttributedReport<TrafficDetails>) {
-        let Some(_turn) = self.wait_turn().await else { return self.details_relay.push_gap() };
+    fn accept_details(&self, mut received: AttributedReport<TrafficDetails>) {
         let (catalog, identity) = (self.replica.catalog(), &received.identity);
         received.report.peers.retain(|row| self.may_report(&catalog, identity, &row.key));
         received.report.groups.retain(|row| {
@@ -199,12 +238,6 @@ impl TelemetryState {
         });
         self.details_relay.push(&received);
         self.add_details(&received);
-    }
-
-    /// `None` if the gateway is too far behind, which is recorded as a gap.
-    async fn wait_turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        let turn = tokio::time::timeout(MAX_REPORT_WAIT, self.turn.lock()).await;
-        turn.inspect_err(|_| self.store().record_missed_reports(self.now())).ok()
     }
 
     fn may_report(&self, catalog: &Catalog, identity: &SpiffeId, key: &TrafficKey) -> bool {
@@ -215,19 +248,15 @@ impl TelemetryState {
     }
 
     /// Records the reports that a sibling received.
-    pub async fn handle_relayed_reports(&self, relayed: &RelayedReports) {
-        let Some(_turn) = self.wait_turn().await else { return };
-        self.record_relay_overflow(relayed);
-        let reports = relayed.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
-        reports.for_each(|report| self.add(report));
+    pub fn handle_relayed_reports(&self, relayed: RelayedReports) {
+        self.record_relay_overflow(&relayed);
+        self.queue(QueuedStatistics::RelayedRows(relayed));
     }
 
     /// The same for their second parts.
-    pub async fn handle_relayed_details(&self, relayed: &RelayedDetails) {
-        let Some(_turn) = self.wait_turn().await else { return };
-        self.record_relay_overflow(&relayed.0);
-        let reports = relayed.0.reports.iter().filter_map(|encoded| from_slice(encoded).ok());
-        reports.for_each(|details| self.add_details(&details));
+    pub fn handle_relayed_details(&self, RelayedDetails(relayed): RelayedDetails) {
+        self.record_relay_overflow(&relayed);
+        self.queue(QueuedStatistics::RelayedDetails(relayed));
     }
 
     fn record_relay_overflow(&self, relayed: &RelayedReports) {
@@ -263,12 +292,13 @@ impl TelemetryState {
 
     fn add(&self, AttributedReport { workload, identity, report }: AttributedReport) {
         let reporter = Reporter { workload, identity: &identity };
-        let size = self.replica.catalog().services().len().max(self.statuses().latest.len());
-        let mut store = self.store();
-        store.set_cluster_size(size);
-        let now = self.now();
-        report.rows.iter().for_each(|row| store.add(now, reporter, row));
-        drop(store);
+        if !report.rows.is_empty() {
+            let size = self.replica.catalog().services().len().max(self.statuses().latest.len());
+            let mut store = self.store();
+            store.set_cluster_size(size);
+            let now = self.now();
+            report.rows.iter().for_each(|row| store.add(now, reporter, row));
+        }
         let mut skipped = report.events_skipped;
         for event in report.events {
             let (position, skipped) = (self.now_micros(), std::mem::take(&mut skipped));
@@ -292,27 +322,6 @@ mod tests {
     use crate::fixture::Fixture;
     use causeway_model::ClusterId;
     use causeway_wire::telemetry::TrafficRow;
-    use causeway_wire::telemetry::{TrafficKey, TrafficReport};
-
-    #[tokio::test]
-    async fn a_gateway_that_is_behind_drops_counts_visibly_and_keeps_the_status() {
-        let fixture = Fixture::start().await;
-        let telemetry = &fixture.state.telemetry;
-        let (side, service) = (ObservedBy::Client, "pay.shop".parse().unwrap());
-        let key = TrafficKey { side, service, caller: None, peer_cluster: None, endpoint: None };
-        let counts = TrafficCounts { requests: 1, ..TrafficCounts::default() };
-        let (rows, status) = (vec![TrafficRow { key, counts }], Some(Default::default()));
-        let report = TrafficReport { rows, status, ..TrafficReport::default() };
-        let (workload, identity) =
-            (WorkloadId(1), "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap());
-        let turn = telemetry.wait_turn().await;
-        telemetry.handle_report(AttributedReport { workload, identity, report }).await;
-        drop(turn);
-        let span = telemetry.store().span(3600, telemetry.now());
-        assert!(telemetry.store().lacks_reports(&span));
-        assert!(telemetry.edges(3600).edges.is_empty() && telemetry.status(workload).is_some());
-        fixture.stop().await;
-    }
 
     #[tokio::test]
     async fn a_sidecar_cannot_report_for_other_workloads_or_unknown_clusters() {
@@ -336,10 +345,11 @@ mod tests {
         ];
         let (identity, report) =
             (identity("web").unwrap(), TrafficReport { rows, ..TrafficReport::default() });
-        state
-            .telemetry
-            .handle_report(AttributedReport { workload: WorkloadId(1), identity, report })
-            .await;
+        state.telemetry.accept_report(AttributedReport {
+            workload: WorkloadId(1),
+            identity,
+            report,
+        });
         let sums = state.telemetry.edges(3600);
         let edges = sums.edges.iter().map(|(key, ..)| (key.caller.path(), key.service.to_string()));
         assert_eq!(edges.collect::<Vec<_>>(), [("/ns/shop/sa/web", "pay.shop".to_owned())]);

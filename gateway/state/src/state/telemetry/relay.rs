@@ -27,6 +27,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(200);
 const MAX_BATCH_BYTES: usize = 512 << 10;
 /// Maximum size of the waiting reports, in bytes. Further ones are not passed on.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Encoded reports that wait to be sent.
@@ -98,7 +99,7 @@ impl RelayQueue {
             let returned = returned.into_iter().filter(|node| connected.contains(node));
             let notices = returned.map(|node| async move {
                 let notice = message(RelayedReports { reports: vec![Vec::new()] });
-                peers.request(node, notice, BATCH_DELAY).await.is_err().then_some(node)
+                peers.request(node, notice, NOTICE_TIMEOUT).await.is_err().then_some(node)
             });
             let (sent, notices) = tokio::join!(join_all(sent), join_all(notices));
             unconfirmed.extend(sent.into_iter().flatten().chain(notices.into_iter().flatten()));
