@@ -114,10 +114,10 @@ pub(crate) async fn run(
     let (queue, frames) = mpsc::channel(SEND_QUEUE);
     // A busy session may use up the task's budget. The short queue bounds the writer's work.
     let mut writing = pin!(tokio::task::unconstrained(write(FrameWriter::new(send), frames)));
-    let mut hello_done = false;
+    // Dropping the reader would fail the peer's writes, and so end its session too early.
+    let (mut reader, mut hello_done) = (FrameReader::new(recv), false);
     let end = {
-        let running =
-            session(state, connection, &peer, queue, FrameReader::new(recv), &mut hello_done);
+        let running = session(state, connection, &peer, queue, &mut reader, &mut hello_done);
         tokio::select! {
             // The writer runs right after the session, so frames share a packet with a heartbeat.
             biased;
@@ -168,7 +168,11 @@ async fn write(
     while let Some(frame) = frames.recv().await {
         match timeout(WRITE_TIMEOUT, writer.send(&frame)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => return LinkCloseReason::from_write(error),
+            Ok(Err(error)) => {
+                // The session may not have read the peer's last messages yet, which say why.
+                tokio::time::sleep(CLOSE_TIMEOUT).await;
+                return LinkCloseReason::from_write(error);
+            }
             Err(_) => return LinkCloseReason::WriteTimeout,
         }
     }
@@ -183,7 +187,7 @@ async fn session(
     connection: &Connection,
     peer: &LinkedGateway,
     queue: mpsc::Sender<LinkMessage>,
-    mut frames: FrameReader,
+    frames: &mut FrameReader,
     hello_done: &mut bool,
 ) -> LinkCloseReason {
     // Subscribe before reading any state, so that no change is missed.
@@ -197,7 +201,7 @@ async fn session(
             LinkCloseReason::RemovedLocally
         };
     };
-    let hello = match exchange_hello(&state.replica, peer, have, &queue, &mut frames).await {
+    let hello = match exchange_hello(&state.replica, peer, have, &queue, frames).await {
         Ok(hello) => hello,
         Err(end) => return end,
     };
@@ -240,7 +244,7 @@ async fn session(
         limits,
         meter,
     };
-    let end = session.run(&mut frames, changes).await;
+    let end = session.run(frames, changes).await;
     let end = match end {
         // A message may arrive between the removal of the link and its notification.
         LinkCloseReason::Inconsistent => session.check_link().err().unwrap_or(end),

@@ -1,5 +1,6 @@
 use super::*;
-use crate::fixture::cluster_facts as facts;
+use crate::fixture::{Fixture, cluster_facts as facts};
+use futures_util::FutureExt;
 
 fn peer() -> LinkedGateway {
     LinkedGateway {
@@ -45,4 +46,20 @@ fn a_hello_with_the_wrong_identity_closes_the_connection() {
     let mut long = hello();
     long.version.release = "x".repeat(65);
     assert_eq!(check_hello(&peer(), long, 1000).unwrap_err().reason(), "protocol-violation");
+}
+
+#[tokio::test]
+async fn a_failed_write_leaves_time_to_read_the_peers_last_messages() {
+    let gateway = Fixture::start().await;
+    let accept = async { gateway.state.endpoint.accept().await.unwrap().await.unwrap() };
+    let (client, server) = tokio::join!(gateway.dial(causeway_wire::alpn::LINK, None), accept);
+    let (send, _recv) = client.connection.open_bi().await.unwrap();
+    drop(server);
+    client.connection.closed().await;
+    let (queue, frames) = mpsc::channel(1);
+    queue.send(hello().into()).await.unwrap();
+    let mut writing = pin!(write(FrameWriter::new(send), frames));
+    assert!(writing.as_mut().now_or_never().is_none());
+    assert!(matches!(writing.await, LinkCloseReason::Lost(_)));
+    gateway.stop().await;
 }
