@@ -17,13 +17,13 @@ const CPU_WAIT_PERCENT: u8 = 25;
 const HOLD_MS: u64 = 30_000;
 
 #[derive(Debug, Default)]
-pub(super) struct OverloadState {
+pub(super) struct OverloadDetector {
     until_ms: AtomicU64,
     /// The links with recent late replies, and the time of the last one.
     late: Mutex<Vec<(ClusterId, u64)>>,
 }
 
-impl OverloadState {
+impl OverloadDetector {
     pub(super) fn is_overloaded(&self, now_ms: u64) -> bool {
         now_ms < self.until_ms.load(Relaxed)
     }
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn late_replies_count_only_on_many_links_at_once() {
         for (links, gap_ms, expected) in [(4, 10, false), (40, 1_000, false), (5, 10, true)] {
-            let state = OverloadState::default();
+            let state = OverloadDetector::default();
             for (step, id) in (0..50).zip((1..=links).cycle()) {
                 state.record_late_reply(step * gap_ms, ClusterId::new(id).unwrap());
             }
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn a_gateway_with_few_links_keeps_its_timing_when_it_waits_for_a_cpu() {
         for (percent, links, expected) in [(90, 4, false), (10, 40, false), (30, 5, true)] {
-            let state = OverloadState::default();
+            let state = OverloadDetector::default();
             state.record_cpu_wait(0, percent, links);
             assert_eq!(state.is_overloaded(1), expected, "{percent} %, {links} links");
         }

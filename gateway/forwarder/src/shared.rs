@@ -3,7 +3,7 @@
 use super::activity::{LinkActivity, RecentEvent, ThreadWaker};
 use super::counters::SharedCounters;
 use super::gateway_paths::GatewayPath;
-use super::overload::OverloadState;
+use super::overload::OverloadDetector;
 use super::path_measurement::PathEvent;
 use super::source::{ProbeArrival, SourceClass, UnknownSourceLimiter};
 use super::tables::{ForwarderInputs, ForwarderParams, ForwardingTables};
@@ -70,7 +70,7 @@ pub(super) struct ForwarderShared {
     /// The activity of any link, or a change of the path to a sibling.
     pub(super) activity: RecentEvent,
     pub(super) activity_began: Notify,
-    pub(super) overload: OverloadState,
+    pub(super) overload: OverloadDetector,
 }
 
 impl ForwarderShared {

@@ -42,13 +42,13 @@ pub(crate) struct SimulatedWorkload {
 }
 
 /// What is kept of the first offer in a view.
-pub(crate) struct SeenOffer {
+pub(crate) struct ReceivedOfferSummary {
     pub(crate) healthy: u32,
     pub(crate) endpoints: Vec<(WorkloadId, Health)>,
 }
 
 /// The latest view of each service in one session, and when it arrived.
-type ReceivedViews = BTreeMap<ServiceName, (Instant, Option<SeenOffer>)>;
+type ReceivedViews = BTreeMap<ServiceName, (Instant, Option<ReceivedOfferSummary>)>;
 
 pub(crate) struct SimulatedSidecar {
     network: Arc<SimulatedNetwork>,
@@ -116,7 +116,7 @@ impl SimulatedSidecar {
     pub(crate) async fn wait_seen(
         &self,
         service: &ServiceName,
-        is_wanted: impl Fn(Option<&SeenOffer>) -> bool,
+        is_wanted: impl Fn(Option<&ReceivedOfferSummary>) -> bool,
     ) -> Option<Instant> {
         let mut sessions = self.sessions.subscribe();
         let seen = sessions.wait_for(|sessions| {
@@ -209,7 +209,7 @@ impl SimulatedSidecar {
             }
             ToSidecar::Service(view) => self.sessions.send_modify(|all| {
                 let views = all.get_mut(&gateway).expect("views follow the registration");
-                let offer = view.offers.first().map(|offer| SeenOffer {
+                let offer = view.offers.first().map(|offer| ReceivedOfferSummary {
                     healthy: offer.healthy,
                     endpoints: offer.endpoints.iter().map(|it| (it.instance, it.health)).collect(),
                 });

@@ -3,7 +3,9 @@
 use crate::args::Args;
 use crate::latencies::Latencies;
 use crate::results::Figures;
-use crate::simulated::{SeenOffer, SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token};
+use crate::simulated::{
+    ReceivedOfferSummary, SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token,
+};
 use causeway_model::{Health, ServiceName};
 use causeway_test_chaos::Admin;
 use causeway_test_mesh::{Cluster, Mesh, loopback};
@@ -104,7 +106,7 @@ impl World {
         &self,
         service: &ServiceName,
         since: Instant,
-        wanted: impl Fn(Option<&SeenOffer>) -> bool,
+        wanted: impl Fn(Option<&ReceivedOfferSummary>) -> bool,
     ) -> Duration {
         let seen = async { timeout(PATIENCE, self.client.wait_seen(service, wanted)).await };
         let at = self.runtime.block_on(seen).ok().flatten();
@@ -152,7 +154,7 @@ fn pause() {
 }
 
 /// The healthy count that the other cluster reports, and the number of healthy endpoints listed.
-fn offered(offer: Option<&SeenOffer>) -> Option<(u32, u32)> {
+fn offered(offer: Option<&ReceivedOfferSummary>) -> Option<(u32, u32)> {
     let offer = offer?;
     let known = offer.endpoints.iter().filter(|(_, health)| *health == Health::Healthy).count();
     Some((offer.healthy, u32::try_from(known).expect("few")))

@@ -1,7 +1,9 @@
 //! The simulated sidecars of one cluster: starts and replaces them, and times their changes.
 
 use crate::latencies::Latencies;
-use crate::simulated::{SeenOffer, SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token};
+use crate::simulated::{
+    ReceivedOfferSummary, SimulatedNetwork, SimulatedSidecar, SimulatedWorkload, token,
+};
 use causeway_model::{Health, ServiceName, WorkloadId};
 use causeway_test_chaos::Admin;
 use std::collections::BTreeMap;
@@ -126,7 +128,7 @@ impl SidecarPopulation {
         health: Option<Health>,
     ) -> Duration {
         let service = &self.workloads[of].serves[0];
-        let is_current = |offer: Option<&SeenOffer>| {
+        let is_current = |offer: Option<&ReceivedOfferSummary>| {
             let mut endpoints = offer.iter().flat_map(|offer| &offer.endpoints);
             endpoints.find(|it| it.0 == instance).map(|it| it.1) == health
         };
