@@ -71,7 +71,7 @@ class IdleConnections:
                 peer = socket.create_connection(self.path.web, timeout=10)
                 self.sockets.append(peer)
                 peer.sendall(request)
-                _read_response(peer, number)
+                read_response(peer, number)
         except OSError as error:
             self.__exit__()
             raise BenchError(
@@ -85,15 +85,13 @@ class IdleConnections:
             peer.close()
 
 
-def _read_response(peer, number):
+def read_response(peer, number):
     data = b""
     while True:
         head, blank, body = data.partition(b"\r\n\r\n")
         if blank and len(body) >= backends.BODY_BYTES:
             if not head.startswith(b"HTTP/1.1 200"):
-                raise BenchError(
-                    f"idle connection {number}: unexpected status {head.splitlines()[0]!r}"
-                )
+                raise BenchError(f"request {number}: unexpected status {head.splitlines()[0]!r}")
             return
         part = peer.recv(65536)
         if not part:

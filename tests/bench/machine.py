@@ -21,9 +21,9 @@ TOOLS = {
 }
 
 
-def require_tools(install):
+def require_tools(install: bool, tools: dict[str, str] = TOOLS) -> None:
     """Fails if a tool is missing. With `install`, first tries to install it, which needs root."""
-    missing = _missing()
+    missing = _missing(tools)
     if missing and install:
         apt = ["apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing]
         print(f"installing {', '.join(missing)}", file=sys.stderr)
@@ -34,7 +34,7 @@ def require_tools(install):
             env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"},
             check=False,
         )
-        missing = _missing()
+        missing = _missing(tools)
     if missing:
         packages = " ".join(missing)
         raise BenchError(
@@ -43,11 +43,11 @@ def require_tools(install):
         )
 
 
-def _missing():
+def _missing(tools: dict[str, str]) -> list[str]:
     # Debian keeps nginx in /usr/sbin, which an ordinary user's PATH may lack.
     if "/usr/sbin" not in os.environ["PATH"].split(":"):
         os.environ["PATH"] += ":/usr/sbin"
-    return [package for program, package in TOOLS.items() if shutil.which(program) is None]
+    return [package for program, package in tools.items() if shutil.which(program) is None]
 
 
 def undisturbed(measure, stolen, attempts):

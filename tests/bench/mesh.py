@@ -82,6 +82,9 @@ class Mesh(Path):
         self.binary, self.size = File(binary), size
         # Further TOML by process name.
         self.settings: dict[str, str] = {}
+        # Further flags and a command prefix by sidecar name.
+        self.flags: dict[str, list[str]] = {}
+        self.wrappers: dict[str, list[str]] = {}
         self.env = {"CAUSEWAY_CONTEXT_DIR": str(self.workdir / "contexts")}
 
     def start_clusters(self):
@@ -133,7 +136,9 @@ class Mesh(Path):
             *(arg for what in serve for arg in ("--serve", what)),
             *(arg for what in listen for arg in ("--listen", what)),
             *(("--capture", "redirect", "--dns-listen", dns_listen) if dns_listen else ()),
+            *self.flags.get(name, ()),
         ]
+        wrapper = wrapper or self.wrappers.get(name, ())
         self.start(name, [*wrapper, self.binary, *argv], self.workdir, self.env)
         return name
 
@@ -253,6 +258,15 @@ class CausewayHttp(CausewaySame):
 
     kind = HTTP
     protocol = "http"
+
+
+class WebOnly(CausewayHttp):
+    """Serves only the web port. Waiting for another one to open would cost CPU time."""
+
+    def start_server(self) -> None:
+        cluster, web = self.clusters[0], f"{WEB}/{self.protocol}"
+        served = f"{web}={backends.HOST}:{backends.WEB_PORT}"
+        self.start_sidecar(cluster, self.token(cluster, web), 1, serve=[served])
 
 
 class ManyConnections(Mesh):

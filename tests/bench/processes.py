@@ -41,6 +41,7 @@ class Process:
                 start_new_session=new_session,
                 preexec_fn=die_with_parent if new_session else _start_group,  # noqa: PLW1509
             )
+        self.pid = self._child.pid
 
     def running(self):
         return self._child.poll() is None

@@ -16,7 +16,7 @@ from typing import Optional
 
 import backends
 from alternating_load import cpu_per_request
-from mesh import IAD, READY_SECONDS, WEB, CausewayHttp, Cluster, Mesh, sidecar_name
+from mesh import IAD, READY_SECONDS, Cluster, Mesh, WebOnly, sidecar_name
 from paths import SAME_CLUSTER
 from processes import BenchError, listening
 
@@ -73,16 +73,7 @@ class Build:
             mesh.settings["gateway-iad"] = otlp
 
 
-class FirstSetup(CausewayHttp):
-    """Serves only the web port. Waiting for another one to open would cost CPU time in both."""
-
-    def start_server(self) -> None:
-        cluster, web = self.clusters[0], f"{WEB}/http"
-        served = f"{web}={backends.HOST}:{backends.WEB_PORT}"
-        self.start_sidecar(cluster, self.token(cluster, web), 1, serve=[served])
-
-
-class SecondSetup(FirstSetup):
+class SecondSetup(WebOnly):
     """The same setup on other addresses, so that both can run at once."""
 
     clusters = (Cluster(IAD.name, IAD.region, IAD.zone, "127.0.23"),)
@@ -111,7 +102,7 @@ def _run(builds: list[Build], log: str, seconds: int) -> list[dict[str, float]]:
     exported = receiver.span_requests
     with ExitStack() as stack:
         meshes = []
-        for build, setup in zip(builds, (FirstSetup, SecondSetup)):
+        for build, setup in zip(builds, (WebOnly, SecondSetup)):
             mesh = setup(build.workdir, build.binary, 1452)
             stack.callback(shutil.rmtree, mesh.workdir)
             mesh.log = log
