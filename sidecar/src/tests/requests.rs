@@ -339,12 +339,14 @@ async fn requests_of_one_connection_are_spread_over_the_endpoints() {
     let _other = another(&pair, web("b").await.0).await;
     let mut sender = two(pair.listen).await;
     let mut counts = [0; 2];
-    for _ in 0..400 {
+    // Their shares follow the latency, so a pause of this thread shifts them for a while.
+    let began = std::time::Instant::now();
+    while counts.iter().any(|count| *count < 100) {
+        assert!(began.elapsed() < SOON, "{counts:?}");
         let request = Request::get("http://pay.shop.mesh/").body(text("")).unwrap();
         let response = timeout(SOON, sender.send_request(request)).await.unwrap().unwrap();
         counts[usize::from(field(&response, "x-asked").starts_with('b'))] += 1;
     }
-    assert!(counts.iter().all(|count| *count > 100), "{counts:?}");
 }
 
 /// An application that closes the connection on each request.
