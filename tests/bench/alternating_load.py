@@ -36,7 +36,7 @@ def _cpu(setup: Path) -> float:
 
 def _start_paused(stack: ExitStack, setup: Path, seconds: int) -> "subprocess.Popen[str]":
     client = subprocess.Popen(
-        load.wrk_command(setup, CONNECTIONS, seconds, []),
+        load.wrk_command(setup.web, CONNECTIONS, seconds, []),
         stdout=subprocess.PIPE,
         text=True,
         preexec_fn=die_with_parent,  # noqa: PLW1509

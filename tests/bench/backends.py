@@ -1,4 +1,4 @@
-"""The servers behind every path: nginx, which serves 1 KiB from memory, and iperf3."""
+"""The servers behind every path: nginx, which serves 1 KiB or a gRPC message, and iperf3."""
 
 import http.client
 from pathlib import Path
@@ -8,7 +8,10 @@ from processes import BenchError, ProcessSet, listening, require_free
 HOST = "127.0.0.1"
 WEB_PORT = 18090
 IPERF_PORT = 15290
+GRPC_PORT = 17090
 BODY_BYTES = 1024
+# The gRPC prefix, and a Protobuf message with a string of 100 bytes in field 1.
+GRPC_MESSAGE = bytes([0, 0, 0, 0, 102, 0x0A, 100]) + b"x" * 100
 
 # A single process without a master, so that /proc has its CPU time in one place. `return` serves
 # the body from memory.
@@ -33,6 +36,14 @@ http {{
         default_type application/octet-stream;
         location / {{ return 200 "{body}"; }}
     }}
+    server {{
+        listen {host}:{grpc_port} http2;
+        default_type application/grpc;
+        # The mirror makes nginx read the request before it responds, like a gRPC server.
+        location / {{ mirror /discard; try_files /none @respond; }}
+        location = /discard {{ return 204; }}
+        location @respond {{ add_trailer grpc-status 0; return 200 "{message}"; }}
+    }}
 }}
 """
 
@@ -45,10 +56,17 @@ class Web(ProcessSet):
         self.workdir, self.host = Path(workdir), host
 
     def up(self):
-        require_free([(HOST, WEB_PORT), (HOST, IPERF_PORT)])
+        require_free([(HOST, WEB_PORT), (HOST, IPERF_PORT), (HOST, GRPC_PORT)])
         config = self.workdir / "nginx.conf"
         config.write_text(
-            NGINX.format(dir=self.workdir, host=self.host, port=WEB_PORT, body="x" * BODY_BYTES)
+            NGINX.format(
+                dir=self.workdir,
+                host=self.host,
+                port=WEB_PORT,
+                body="x" * BODY_BYTES,
+                grpc_port=GRPC_PORT,
+                message=GRPC_MESSAGE.decode(),
+            )
         )
         self.start(
             "nginx", ["nginx", "-p", self.workdir, "-c", config, "-e", "stderr"], self.workdir

@@ -21,6 +21,11 @@ def parser(name: str, description: str | None) -> argparse.ArgumentParser:
     return flags
 
 
+def add_number(flags: argparse.ArgumentParser, name: str, default: int, what: str) -> None:
+    text = f"{what} ({default})"
+    flags.add_argument(name, type=positive, default=default, metavar="N", help=text)
+
+
 def positive(text: str) -> int:
     value = int(text)
     if value <= 0:

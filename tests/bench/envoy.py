@@ -10,13 +10,11 @@ import sys
 from pathlib import Path as File
 
 import backends
-from paths import HTTP, PROXIES, SAME, SAME_CLUSTER, Path, suffix
+from paths import HTTP, SAME, SAME_CLUSTER, Path, suffix
 from processes import BenchError, require_free
 
 HERE = File(__file__).resolve().parent
 VENV = HERE / ".venv"
-# Matches the worker threads of a Causeway gateway on two cores, and Envoy's default there.
-CONCURRENCY = 2
 TRUST_DOMAIN = "bench.mesh"
 # Envoy's TLS settings: (parameters, session keys kept per upstream). None selects Envoy's default.
 TLS_CHOICES = {
@@ -46,6 +44,7 @@ ADDRESS = {
 PORTS = {
     "web": (18081, 18443, backends.WEB_PORT),
     "iperf": (15281, 15443, backends.IPERF_PORT),
+    "grpc": (17081, 17443, backends.GRPC_PORT),
 }
 
 
@@ -91,7 +90,6 @@ class Envoy(Path):
     """Envoy between two clusters."""
 
     name = "envoy"
-    chain: tuple[str, ...] = PROXIES
     addresses = ADDRESS
     # Whether the web service is routed by HTTP request.
     http = False
@@ -113,7 +111,7 @@ class Envoy(Path):
                 for i, p in enumerate(self.chain)
             }
         )
-        _certificates(self.workdir, self.chain)
+        certificates(self.workdir, self.chain)
         # Start at the server's end, so that each proxy's upstream is already running.
         for position in reversed(range(len(self.chain))):
             name = self.chain[position]
@@ -124,7 +122,7 @@ class Envoy(Path):
                 "-c",
                 config,
                 "--concurrency",
-                CONCURRENCY,
+                self.peer_threads(),
                 "--disable-hot-restart",
                 "--log-level",
                 "warn",
@@ -147,6 +145,7 @@ class EnvoyHttp(EnvoySame):
 
     name = f"envoy{suffix(HTTP)}"
     http = True
+    grpc = (ADDRESS["sidecar-iad"], PORTS["grpc"][0])
 
 
 def _port(ports, position):
@@ -154,7 +153,7 @@ def _port(ports, position):
     return ports[0] if position == 0 else ports[1]
 
 
-def _certificates(workdir, chain):
+def certificates(workdir, chain):
     """Creates a CA, and a P-256 leaf with a SPIFFE ID for each process.
 
     Uses openssl, because Python's standard library cannot issue certificates.
@@ -220,6 +219,8 @@ def _bootstrap(setup, position):
     host = backends.HOST if last else setup.addresses[upstream]
     listeners, clusters = [], []
     for service, ports in PORTS.items():
+        if service == "grpc" and not setup.grpc:
+            continue
         downstream_tls = _tls(workdir, own, downstream, "Downstream", version)
         upstream_tls = _tls(workdir, own, upstream, "Upstream", version)
         listeners.append(
@@ -228,7 +229,7 @@ def _bootstrap(setup, position):
                 setup.addresses[own],
                 _port(ports, position),
                 downstream_tls,
-                setup.http and service == "web",
+                setup.http and service != "iperf",
             )
         )
         clusters.append(_cluster(service, host, ports[2] if last else ports[1], upstream_tls))
@@ -321,4 +322,12 @@ def _cluster(service, host, port, tls):
     }
     if tls:
         cluster["transport_socket"] = tls
+    if service == "grpc":
+        options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+        cluster["typed_extension_protocol_options"] = {
+            options: {
+                "@type": f"type.googleapis.com/{options}",
+                "explicit_http_config": {"http2_protocol_options": {}},
+            }
+        }
     return cluster

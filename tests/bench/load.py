@@ -5,6 +5,7 @@ Keys are `group.metric`; CPU keys end in the process name. Units are part of the
 """
 
 import json
+import re
 import socket
 import subprocess
 import time
@@ -17,6 +18,8 @@ from processes import BenchError, children_cpu
 
 HERE = File(__file__).resolve().parent
 IDLE_CONNECTIONS = 1000
+# An upper bound of the CPU time that a proxy spends on a TLS handshake.
+HANDSHAKE_CPU_MS = 6
 
 
 def bulk(path, web, streams, seconds, workdir):
@@ -34,6 +37,13 @@ def bulk(path, web, streams, seconds, workdir):
 
 def requests(path, web, connections, seconds, workdir):
     """Keep-alive requests of a 1 KiB body."""
+    if path.cpu_limit and connections > 1:
+        # At 100 millicores the peers' handshakes take seconds, which wrk would count.
+        warm_up_ms = max(1000, 1000 * connections * HANDSHAKE_CPU_MS // path.cpu_limit)
+        flags = ["--h1", f"-c{connections}", f"--warm-up-time={warm_up_ms}ms"]
+        url = "http://{}:{}/".format(*path.web)
+        count = h2load(path, [*flags, url], seconds)
+        return {f"rps{connections}.per_s": count / seconds}
     return _wrk(path, web, f"rps{connections}", connections, seconds, [])
 
 
@@ -67,11 +77,11 @@ class IdleConnections:
     def __enter__(self):
         request = f"GET / HTTP/1.1\r\nHost: {self.path.web[0]}\r\n\r\n".encode()
         try:
-            for number in range(self.count):
+            for _ in range(self.count):
                 peer = socket.create_connection(self.path.web, timeout=10)
                 self.sockets.append(peer)
                 peer.sendall(request)
-                read_response(peer, number)
+                read_response(peer)
         except OSError as error:
             self.__exit__()
             raise BenchError(
@@ -85,18 +95,22 @@ class IdleConnections:
             peer.close()
 
 
-def read_response(peer, number):
-    data = b""
-    while True:
-        head, blank, body = data.partition(b"\r\n\r\n")
-        if blank and len(body) >= backends.BODY_BYTES:
-            if not head.startswith(b"HTTP/1.1 200"):
-                raise BenchError(f"request {number}: unexpected status {head.splitlines()[0]!r}")
-            return
-        part = peer.recv(65536)
-        if not part:
-            raise OSError(f"closed after {len(data)} bytes of the response")
-        data += part
+def read_response(peer: socket.socket) -> None:
+    response = bytearray()
+    while not read_part(peer, response):
+        pass
+
+
+def read_part(peer: socket.socket, response: bytearray) -> bool:
+    """Reads once into `response`, and returns whether it is complete."""
+    part = peer.recv(65536)
+    if not part:
+        raise OSError(f"closed after {len(response)} bytes of the response")
+    response += part
+    head, blank, body = bytes(response).partition(b"\r\n\r\n")
+    if blank and not head.startswith(b"HTTP/1.1 200"):
+        raise OSError(f"unexpected status {head.splitlines()[0]!r}")
+    return len(body) >= backends.BODY_BYTES
 
 
 def _settled(path, limit=6.0):
@@ -130,7 +144,9 @@ def _warm_up_iperf(path, workdir, deadline=30.0):
 def _iperf(path, streams, seconds, workdir):
     """Returns (bytes, seconds) as measured by the server."""
     host, port = path.iperf
-    with backends.IperfServer(workdir):
+    with path.at_server():
+        server = backends.IperfServer(workdir)
+    with server:
         argv = [
             "iperf3",
             "-c",
@@ -145,7 +161,7 @@ def _iperf(path, streams, seconds, workdir):
             "--connect-timeout",
             "5000",
         ]
-        out = _output(argv, seconds + 30)
+        out = output(argv, seconds + 30)
         try:
             result = json.loads(out)
         except ValueError as error:
@@ -157,7 +173,8 @@ def _iperf(path, streams, seconds, workdir):
 
 
 def _wrk(path, web, key, connections, seconds, extra):
-    _wrk_once(path, connections, 1, extra)
+    # The warm-up may end before the first handshake does, so its result is not checked.
+    output(wrk_command(path.web, connections, 1, extra), 30)
     before, others, server = path.cpu(), children_cpu(), web["nginx"].cpu()
     result = _wrk_once(path, connections, seconds, extra)
     spent = _spent(path.cpu(), before)
@@ -172,11 +189,12 @@ def _wrk(path, web, key, connections, seconds, extra):
 
 
 def _wrk_once(path, connections, seconds, extra):
-    return wrk_result(path, _output(wrk_command(path, connections, seconds, extra), seconds + 30))
+    argv = wrk_command(path.web, connections, seconds, extra)
+    return wrk_result(path, output(argv, seconds + 30))
 
 
-def wrk_command(path: Path, connections: int, seconds: int, extra: list[str]) -> list[str]:
-    host, port = path.web
+def wrk_command(at: tuple[str, int], connections: int, seconds: int, extra: list[str]) -> list[str]:
+    host, port = at
     argv = [
         "wrk",
         "-t1",
@@ -203,7 +221,22 @@ def wrk_result(path: Path, out: str) -> dict[str, Any]:
     return result
 
 
-def _output(argv, limit):
+def h2load(path: Path, flags: list[str], seconds: int, body_bytes: int | None = None) -> int:
+    """Returns the number of requests. Fails if one did, or lacked a body of `body_bytes`."""
+    out = output(["h2load", f"-D{seconds}", *flags], seconds + 60)
+    found = re.search(r"(?s)(\d+) succeeded, (\d+) failed.*\((\d+)\) data", out)
+    if not found:
+        raise BenchError(f"{path.name}: h2load gave no result: {out[:300]!r}")
+    succeeded, failed, received = map(int, found.groups())
+    if body_bytes:
+        failed += max(succeeded - received // body_bytes, 0)
+    if failed or not succeeded:
+        what = f"{failed} requests failed" if failed else "h2load received no response"
+        raise BenchError(f"{path.name}: {what}\n{out}\n{path.logs()}")
+    return succeeded
+
+
+def output(argv, limit):
     try:
         return subprocess.run(
             argv, capture_output=True, text=True, timeout=limit, check=False

@@ -1,7 +1,5 @@
 """Runs Causeway between two clusters (a sidecar and a gateway in each of `iad` and `phx`), or
 sidecar to sidecar within `iad`.
-
-Only this module uses Causeway's command line. The others use the `Path` interface.
 """
 
 import os
@@ -19,6 +17,7 @@ from processes import BenchError, listening, require_free
 ROOT = File(__file__).resolve().parents[2]
 WEB = "web.bench:80"
 IPERF = "iperf.bench:5201"
+GRPC = "grpc.bench:9090"
 GATEWAY_PORT, ADMIN_PORT, GATEWAY_TELEMETRY, SIDECAR_TELEMETRY = 7443, 7444, 7445, 7446
 READY_SECONDS = 30
 # No per-connection log lines, because Envoy writes none in this benchmark either.
@@ -187,10 +186,14 @@ class Causeway(Mesh):
         require_free({self.web, self.iperf})
         self.start_clusters()
         self.start_server()
-        listen = [f"{self.web[0]}:{self.web[1]}={WEB}", f"{self.iperf[0]}:{self.iperf[1]}={IPERF}"]
-        self.start_sidecar(self.clusters[0], self.token(self.clusters[0]), listen=listen)
+        self.start_client()
         self.wait_for_response(READY_SECONDS)
         return self
+
+    def start_client(self) -> None:
+        services = {WEB: self.web, IPERF: self.iperf, GRPC: self.grpc}
+        listen = [f"{at[0]}:{at[1]}={service}" for service, at in services.items() if at]
+        self.start_sidecar(self.clusters[0], self.token(self.clusters[0]), listen=listen)
 
     def start_server(self):
         """Starts the sidecar of the services and exports them."""
@@ -199,18 +202,18 @@ class Causeway(Mesh):
             self.export(PHX, service)
 
     def serve(self, cluster, number=0):
-        web = f"{WEB}/{self.protocol}"
-        serve = [
-            f"{web}={backends.HOST}:{backends.WEB_PORT}",
-            f"{IPERF}={backends.HOST}:{backends.IPERF_PORT}",
-        ]
-        self.start_sidecar(cluster, self.token(cluster, web, IPERF), number, serve=serve)
+        ports = {f"{WEB}/{self.protocol}": backends.WEB_PORT, IPERF: backends.IPERF_PORT}
+        if self.grpc:
+            ports[f"{GRPC}/grpc"] = backends.GRPC_PORT
+        serve = [f"{service}={backends.HOST}:{port}" for service, port in ports.items()]
+        self.start_sidecar(cluster, self.token(cluster, *ports), number, serve=serve)
 
 
 class CausewaySame(Causeway):
     """The same-cluster setup: both sidecars in iad. The gateway only runs the registry."""
 
     clusters = (IAD,)
+    chain = SAME_CLUSTER
     kind = SAME
     # Only control connections still use the gateway.
     DIRECT_SHARE = 0.99
@@ -258,10 +261,13 @@ class CausewayHttp(CausewaySame):
 
     kind = HTTP
     protocol = "http"
+    grpc: tuple[str, int] | None = ("127.0.0.1", 17080)
 
 
 class WebOnly(CausewayHttp):
     """Serves only the web port. Waiting for another one to open would cost CPU time."""
+
+    grpc = None
 
     def start_server(self) -> None:
         cluster, web = self.clusters[0], f"{WEB}/{self.protocol}"
@@ -340,11 +346,15 @@ def measure_connections(workdir, binary, size):
 
 def overlay_metrics(at):
     """The overlay socket metrics of the sidecar at `at`, without their prefix."""
+    return metrics(at, "causeway_overlay_")
+
+
+def metrics(at: str, prefix: str = "causeway_") -> dict[str, float]:
+    """A sidecar's series that start with `prefix`, by the rest of their name and their labels."""
     with urllib.request.urlopen(f"http://{at}:{SIDECAR_TELEMETRY}/metrics", timeout=5) as response:
         lines = response.read().decode().splitlines()
-    prefix = "causeway_overlay_"
-    found = (line.removeprefix(prefix).split() for line in lines if line.startswith(prefix))
-    return {fields[0]: float(fields[1]) for fields in found}
+    found = (line.rpartition(" ") for line in lines if line.startswith(prefix))
+    return {name.removeprefix(prefix): float(value) for name, _, value in found}
 
 
 def version(binary):

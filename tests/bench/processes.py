@@ -60,6 +60,13 @@ class Process:
                 times[thread.name] = int((thread / "schedstat").read_text().split()[0]) / 1e9
         return times
 
+    def thread_names(self) -> dict[str, str]:
+        names = {}
+        for thread in Path(f"/proc/{self.pid}/task").glob("*"):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                names[thread.name] = (thread / "comm").read_text().strip()
+        return names
+
     def memory(self):
         """Memory in KiB: `pss` with this process's share of the binary's pages, `anon` without."""
         sizes = dict(line.split()[:2] for line in self._proc("smaps_rollup").splitlines())
@@ -117,6 +124,8 @@ class ProcessSet:
 
     def __init__(self):
         self.processes = {}
+        # Runs after the processes have exited.
+        self.cleanup = contextlib.ExitStack()
 
     def start(self, name, argv, workdir, env=None, new_session=True):
         self.processes[name] = Process(name, argv, workdir, env, new_session)
@@ -153,6 +162,7 @@ class ProcessSet:
         for process in reversed(self.processes.values()):
             process.stop()
         self.processes.clear()
+        self.cleanup.close()
 
     def __enter__(self):
         return self

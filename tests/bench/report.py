@@ -7,19 +7,19 @@ from paths import CROSS, HTTP, KINDS, PROXIES, SAME, SAME_CLUSTER, SIDECARS, suf
 
 # The project's goals relative to Envoy: (label, key, datagram size, path, comparison, bound).
 RATIO_GOALS = [
-    ("requests/s, 64 connections", "rps64.per_s", 1452, CROSS, ">=", 2.6),
+    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 1452, SAME, ">=", 1.0),
+    ("requests/s, 64 connections", "rps64.per_s", 1452, SAME, ">=", 1.6),
+    ("p50, 1 connection, µs", "rps1.p50_us", 1452, SAME, "<=", 0.9),
+    ("requests/s, 64 connections", "rps64.per_s", 1452, HTTP, ">=", 3.0),
+    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 1452, CROSS, ">=", 1.2),
+    ("requests/s, 64 connections", "rps64.per_s", 1452, CROSS, ">=", 3.0),
+    ("p50, 1 connection, µs", "rps1.p50_us", 1452, CROSS, "<=", 0.8),
     ("new connections/s", "newconn.per_s", 1452, CROSS, ">=", 6.0),
-    ("p50, 1 connection, µs", "rps1.p50_us", 1452, CROSS, "<=", 0.9),
-    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 1452, CROSS, ">=", 0.9),
+    ("new connections/s", "newconn.per_s", 1452, SAME, ">=", 3.0),
     ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 8900, CROSS, ">=", 1.5),
-    ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 1452, SAME, ">=", 0.55),
     ("bulk, 8 streams, Gbit/s", "bulk8.gbps", 8900, SAME, ">=", 1.1),
     ("a gateway's CPU per GB, s", "bulk8.cpu_s_per_gb.gateway", 1452, CROSS, "<=", 0.65),
     ("a gateway's CPU per GB, s", "bulk8.cpu_s_per_gb.gateway", 8900, CROSS, "<=", 0.35),
-    ("requests/s, 64 connections", "rps64.per_s", 1452, SAME, ">=", 1.3),
-    ("p50, 1 connection, µs", "rps1.p50_us", 1452, SAME, "<=", 1.15),
-    ("new connections/s", "newconn.per_s", 1452, SAME, ">=", 3.0),
-    ("requests/s, 64 connections", "rps64.per_s", 1452, HTTP, ">=", 2.2),
     ("p50, 1 connection, µs", "rps1.p50_us", 1452, HTTP, "<=", 1.2),
     (
         "CPU per 1,000 requests, 64 connections, ms",
@@ -49,6 +49,25 @@ SIZE_GOALS = [
         64,
     ),
 ]
+MET = {True: "yes", False: "**no**", None: "not measured"}
+# The figures that are compared with both peers.
+COMPARED = {
+    "bulk8.gbps": "bulk, 8 streams, Gbit/s",
+    "rps64.per_s": "requests/s, 64 connections",
+    "rps1.p50_us": "p50, 1 connection, µs",
+    "newconn.per_s": "new connections/s",
+    "latency.p50_us": "fixed rate, p50, µs",
+    "latency.p99_us": "fixed rate, p99, µs",
+    "latency.p999_us": "fixed rate, p99.9, µs",
+    "grpc.per_s": "gRPC calls/s",
+}
+
+
+def has_goal(measurement: str, setup: str, sizes: tuple[int, ...]) -> bool:
+    return any(
+        key.startswith(f"{measurement}.") and path == kind(setup) and size in sizes
+        for _, key, size, path, _, _ in RATIO_GOALS
+    )
 
 
 def medians(results):
@@ -62,13 +81,13 @@ def medians(results):
     return result
 
 
-def ratios(by_setup):
-    """{setup: {key: Causeway / Envoy}} for each key that both have, unless Envoy's value is 0."""
+def ratios(by_setup, peer="envoy"):
+    """{setup: {key: Causeway / peer}} for each key that both have, unless the peer's value is 0."""
     result = {}
     for name, figures in by_setup.items():
         if name.startswith("causeway-"):
-            envoy = by_setup.get("envoy" + suffix(kind(name)), {})
-            result[name] = {k: v / envoy[k] for k, v in figures.items() if envoy.get(k)}
+            theirs = by_setup.get(peer + suffix(kind(name)), {})
+            result[name] = {k: v / theirs[k] for k, v in figures.items() if theirs.get(k)}
     return result
 
 
@@ -118,6 +137,7 @@ def write_json(file, machine, results, failures):
         "machine": machine,
         "medians": by_setup,
         "ratios": ratios(by_setup),
+        "haproxy_ratios": ratios(by_setup, "haproxy"),
         "goals": goals(by_setup),
         "turns": results,
         "failures": failures,
@@ -126,7 +146,8 @@ def write_json(file, machine, results, failures):
     file.write_text(json.dumps(document, indent=1) + "\n")
 
 
-def markdown(machine, results, failures):
+def markdown(machine, results, failures, conditions):
+    """`conditions` names what differs from plain loopback, for which the goals are set."""
     by_setup = medians(results)
     parts = []
     for k, where, proxies in (
@@ -143,7 +164,8 @@ def markdown(machine, results, failures):
             _cpu(f"CPU time{where}", figures, cpu),
             _memory(f"Memory (PSS){where}", figures, proxies),
         ]
-    return with_conditions(machine, [*parts, _connections(by_setup), _goals(by_setup)], failures)
+    parts += [_connections(by_setup), _peers(by_setup, conditions)]
+    return with_conditions(machine, [*parts, "" if conditions else _goals(by_setup)], failures)
 
 
 def with_conditions(machine: dict[str, str], tables: list[str], failures: list[str]) -> str:
@@ -167,6 +189,10 @@ def _traffic(title, by_setup):
         ("new conns/s", "newconn.per_s", 1, 0),
         ("p50, ms", "newconn.p50_us", 1e-3, 2),
         ("p99, ms", "newconn.p99_us", 1e-3, 2),
+        ("fixed rate, p50, us", "latency.p50_us", 1, 0),
+        ("p99, us", "latency.p99_us", 1, 0),
+        ("p99.9, us", "latency.p999_us", 1, 0),
+        ("gRPC calls/s", "grpc.per_s", 1, 0),
         ("stolen, %", "stolen", 100, 1),
     ]
     columns = [
@@ -201,6 +227,7 @@ def _cpu(title, by_setup, processes):
         ("bulk 8, s/GB", "bulk8.cpu_s_per_gb", 3),
         ("64 conns, ms/1,000 req", "rps64.cpu_ms_per_1000", 1),
         ("1 conn, ms/1,000 req", "rps1.cpu_ms_per_1000", 1),
+        ("ms/1,000 gRPC calls", "grpc.cpu_ms_per_1000", 1),
         ("ms/1,000 new conns", "newconn.cpu_ms_per_1000", 1),
     ]
     rows = []
@@ -261,12 +288,27 @@ def _connections(by_setup):
     return table("Many end-to-end connections", head, rows)
 
 
+def _peers(by_setup: dict[str, dict[str, float]], conditions: list[str]) -> str:
+    rows = []
+    for name in (name for name in by_setup if name.startswith("causeway-")):
+        path, size = ", ".join([kind(name), *conditions]), name.split("-")[1]
+        for key in (key for key in COMPARED if key in by_setup[name]):
+            ours = by_setup[name][key]
+            row = [COMPARED[key], path, size, significant(ours)]
+            for peer in ("envoy", "haproxy"):
+                theirs = by_setup.get(peer + suffix(kind(name)), {}).get(key)
+                row += [significant(theirs), significant(ours / theirs)] if theirs else ["", ""]
+            rows.append(row)
+    head = ["", "path", "datagrams", "Causeway", "Envoy", "ratio", "HAProxy", "ratio"]
+    return table("Compared with both peers", head, rows)
+
+
 def _goals(by_setup):
-    if not any(name.startswith("causeway-") for name in by_setup):
+    if all(goal["ours"] is None for goal in goals(by_setup)):
         return ""
     rows = []
     for g in goals(by_setup):
-        met = {True: "yes", False: "**no**", None: "not measured"}[g["met"]]
+        met = MET[g["met"]]
         figures = [significant(g[k]) for k in ("ours", "envoy", "ratio")]
         rows.append([g["what"], g["path"], str(g["size"]), *figures, g["goal"], met])
     return table(

@@ -34,10 +34,11 @@ def find_or_build(given: Path | None) -> Path:
     return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release" / "causeway-wan"
 
 
-def run(*argv: str, stdin: str = "") -> None:
+def run(*argv: str, stdin: str = "") -> str:
     done = subprocess.run(argv, input=stdin, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise BenchError(f"{' '.join(argv)} failed: {done.stderr.strip()}")
+    return done.stdout
 
 
 @contextmanager
@@ -52,12 +53,16 @@ def entered(namespace: str) -> Iterator[None]:
             _libc.setns(before.fileno(), CLONE_NEWNET)
 
 
+def namespace_name(label: str) -> str:
+    return f"causeway-bench-{os.getpid()}-{label}"
+
+
 @contextmanager
 def temporary_namespace(label: str, mtu: int) -> Iterator[str]:
     """Creates a namespace whose loopback device has this MTU, and returns its name."""
     if os.geteuid() != 0:
         raise BenchError("this measurement creates network namespaces: run it as root")
-    name = f"causeway-bench-{os.getpid()}-{label}"
+    name = namespace_name(label)
     run("ip", "netns", "add", name)
     try:
         run("ip", "-n", name, "link", "set", "lo", "up", "mtu", str(mtu))
@@ -66,13 +71,31 @@ def temporary_namespace(label: str, mtu: int) -> Iterator[str]:
         run("ip", "netns", "delete", name)
 
 
-class Network(ExitStack):
+@contextmanager
+def own_loopback(mtu: int) -> Iterator[None]:
+    with temporary_namespace("lo", mtu) as name, entered(f"/run/netns/{name}"):
+        yield
+
+
+class Sides(ExitStack):
+    """The namespaces at the ends of a link."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.names: dict[str, str] = {}
+
+    @contextmanager
+    def inside(self, side: str) -> Iterator[None]:
+        with entered(f"/run/netns/{self.names[side]}"):
+            yield
+
+
+class Network(Sides):
     """The link has an MTU of 1500, 1 Gbit/s and a 4 MiB queue. Each side has an MTU of 9000."""
 
     def __init__(self, emulator: Path, workdir: str, seed: int) -> None:
         super().__init__()
         self.binary, self.workdir, self.seed = emulator, workdir, seed
-        self.names: dict[str, str] = {}
         self.rtt_ms = 0
         self.idle_loops = ProcessSet()
 
@@ -115,11 +138,6 @@ class Network(ExitStack):
         """The time that nothing else has used, as the mean of the cores."""
         loops = self.idle_loops.cpu()
         return float(sum(loops.values()) / len(loops))
-
-    @contextmanager
-    def inside(self, side: str) -> Iterator[None]:
-        with entered(f"/run/netns/{self.names[side]}"):
-            yield
 
     def use_congestion_control(self, name: str) -> None:
         """Selects TCP's congestion control for new connections over the link."""

@@ -9,7 +9,7 @@ import envoy
 import mesh
 from paths import Path
 from processes import Process
-from wan_network import PREFIX, Network
+from wan_network import PREFIX, Sides
 
 IAD = mesh.Cluster("iad", "us-ashburn-1", "AD-1", PREFIX["iad"])
 PHX = mesh.Cluster("phx", "us-phoenix-1", "AD-1", PREFIX["phx"])
@@ -20,7 +20,7 @@ class OverLink(Path):
     """Starts each process in the namespace that its name contains, and in the session of the
     idle loops, which then yield to it."""
 
-    network: Network
+    network: Sides
 
     def start(
         self, name: str, argv: list[Any], workdir: Any, env: Any = None, new_session: bool = False
