@@ -1,5 +1,5 @@
-//! Process infrastructure: named tasks, shutdown and drain, readiness, configuration, logs,
-//! metrics, HTTP servers, atomic files, TCP reads and socket handover.
+//! Process infrastructure: named tasks, workers, shutdown and drain, readiness, configuration,
+//! logs, metrics, HTTP servers, atomic files, TCP reads and socket handover.
 //!
 //! This crate has no mesh concepts (clusters, services, gateways) or protocols. Its only global
 //! state is the release, the log subscriber and the signal handlers.
@@ -27,6 +27,7 @@ pub mod suggest;
 pub mod tasks;
 pub mod tcp;
 pub mod telemetry;
+pub mod workers;
 
 mod http_connections;
 
@@ -50,3 +51,4 @@ pub use runtimes::{DataRuntime, control_runtime};
 pub use signals::shutdown_signal;
 pub use tasks::{TaskFailure, TaskOutput, Tasks};
 pub use telemetry::TelemetryServer;
+pub use workers::{WorkerPlacement, Workers};

@@ -3,6 +3,7 @@
 //! Panics are always logged with the task's name. If a critical task fails, panics or exits early,
 //! all tasks are cancelled and the cause is recorded, so a process never keeps running half broken.
 
+use crate::workers::WorkerPlacement;
 use futures_util::FutureExt;
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -185,6 +186,14 @@ impl Tasks {
         F: Future<Output: TaskOutput> + Send + 'static,
     {
         handle.spawn(self.supervise(name.into(), Criticality::Normal, task))
+    }
+
+    /// Like [`spawn`](Self::spawn), on the worker of `placement`.
+    pub fn spawn_placed<F>(&self, placement: WorkerPlacement, name: impl Into<String>, task: F)
+    where
+        F: Future<Output: TaskOutput> + Send + 'static,
+    {
+        placement.spawn(self.supervise(name.into(), Criticality::Normal, task));
     }
 
     /// Runs a task that must last until it is cancelled. If it fails, panics or exits early, all

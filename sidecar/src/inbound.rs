@@ -45,10 +45,13 @@ use application::AppPoolKey;
 use authorization::{PortPolicies, authorize_connection, wait_revoked};
 use causeway_model::{PortKey, Protocol, ServiceName, ServicePort};
 use causeway_policy::InboundPolicy;
-use causeway_runtime::{Drain, Tasks};
-use causeway_transport::{TransportSettings, VarInt, read_frame};
+use causeway_runtime::workers::spawn_in_place;
+use causeway_runtime::{Drain, Tasks, Workers};
+use causeway_transport::{
+    DataRecvStream, DataSendStream, FrameError, TransportSettings, VarInt, read_frame,
+};
 use causeway_wire::data::{
-    DataMessage, EarlyDataPolicy, MAX_STREAM_HEADER, StreamAnswer, StreamHeader,
+    CompressionStart, DataMessage, EarlyDataPolicy, MAX_STREAM_HEADER, StreamAnswer, StreamHeader,
 };
 use causeway_wire::{CloseCode, Message};
 use dry_run::record_dry_run_on_data;
@@ -92,6 +95,7 @@ pub(crate) struct InboundProxy {
     pub(crate) metrics: SidecarMetrics,
     pub(crate) drain: Drain,
     pub(crate) tasks: Tasks,
+    pub(crate) workers: Arc<Workers>,
     /// One permit for each peer that may be connected.
     pub(crate) peers: Arc<Semaphore>,
     /// Connection counts by identity.
@@ -137,10 +141,11 @@ impl InboundProxy {
                 peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
             }
             let (this, peer) = (Arc::clone(self), Arc::clone(peer));
-            tokio::spawn(Box::pin(async move {
+            self.workers.count_stream();
+            spawn_in_place(async move {
                 let _lease = lease;
                 serve_stream(&this, &peer, halves).await;
-            }));
+            });
         }
     }
 }
@@ -150,9 +155,10 @@ impl InboundProxy {
 pub(crate) async fn serve_stream(
     inbound: &InboundProxy,
     peer: &Arc<PeerConnection>,
-    (send, mut recv): StreamHalves,
+    (mut send, mut recv): StreamHalves,
 ) {
-    let first = timeout(HEADER_TIMEOUT, read_frame(&mut recv, MAX_STREAM_HEADER)).await;
+    let first =
+        timeout(HEADER_TIMEOUT, read_first_message(inbound, peer, &mut send, &mut recv)).await;
     match &first {
         Ok(Ok(DataMessage::HalfClosed(half))) => return peer.half_closed.insert(half.stream),
         Ok(Ok(DataMessage::Unpin(pin))) => {
@@ -198,6 +204,31 @@ pub(crate) async fn serve_stream(
     match header.protocol {
         Protocol::Udp => Box::pin(serve_flow(inbound, peer, stream, header, &mut access)).await,
         _ => serve_connection(inbound, peer, &mut stream, header, &mut access).await,
+    }
+}
+
+/// Reads a stream's first message, and starts compression if both sides want it.
+async fn read_first_message(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    send: &mut DataSendStream,
+    recv: &mut DataRecvStream,
+) -> Result<DataMessage, FrameError> {
+    let compressed = &inbound.membership.compressed;
+    let is_offered = !compressed.is_empty() && peer.cluster != inbound.membership.cluster;
+    match read_frame(recv, MAX_STREAM_HEADER).await? {
+        DataMessage::CompressionStart(_) if is_offered => recv.decompress(),
+        first => return Ok(first),
+    }
+    match read_frame(recv, MAX_STREAM_HEADER).await? {
+        DataMessage::Header(header)
+            if compressed.contains(&header.service) && header.protocol != Protocol::Udp =>
+        {
+            send.compress(None, inbound.metrics.compression.counters(&header.service));
+            Ok(header.into())
+        }
+        // refused like any stream without a header
+        _ => Ok(CompressionStart.into()),
     }
 }
 

@@ -172,9 +172,9 @@ impl LoadBalancers {
         self.suspected.load(Relaxed) > 0 && self.suspects.lock().suspects.contains(cluster)
     }
 
-    /// Waits until any cluster becomes suspect.
-    pub(crate) async fn wait_for_suspicion(&self) {
-        self.suspicion_notify.notified().await;
+    /// Waits until any cluster becomes suspect after this call.
+    pub(crate) fn wait_for_suspicion(&self) -> impl Future<Output = ()> {
+        self.suspicion_notify.notified()
     }
 
     /// The class of the path to `cluster`.

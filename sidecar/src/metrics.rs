@@ -2,10 +2,12 @@
 //! `causeway-transport`.
 
 mod balance;
+mod compression;
 mod direction;
 mod udp;
 
 pub(crate) use balance::{BalanceMetrics, PortBalancerMetrics};
+pub(crate) use compression::CompressionMetrics;
 pub(crate) use direction::TrafficDirection;
 pub(crate) use udp::{FlowCounters, UdpDirectionMetrics, UdpDropReason, UdpMetrics};
 
@@ -95,6 +97,7 @@ pub(crate) struct SidecarMetricHandles {
     pub(crate) proxy: ProxyMetrics,
     pub(crate) udp: UdpMetrics,
     pub(crate) balance: BalanceMetrics,
+    pub(crate) compression: CompressionMetrics,
     directions: [Arc<DirectionMetrics>; 2],
     /// Key fetches from end-user token issuers.
     pub(crate) keys: JwksMetrics,
@@ -129,6 +132,7 @@ impl Default for SidecarMetricHandles {
             proxy,
             udp: UdpMetrics::default(),
             balance: BalanceMetrics::default(),
+            compression: CompressionMetrics::default(),
             directions,
             keys: JwksMetrics::default(),
             dry_runs: DryRunBuffer::default(),
@@ -141,8 +145,9 @@ impl Default for SidecarMetricHandles {
 }
 
 impl SidecarMetricHandles {
-    /// Adds the metrics to `registry`, under `sidecar_`.
+    /// Adds the metrics to `registry`, most under `sidecar_`.
     pub(crate) fn register(&self, registry: &mut Registry) {
+        self.compression.register(registry);
         let r = registry.sub_registry_with_prefix("sidecar");
         self.proxy.register(r);
         self.keys.register(r);

@@ -64,7 +64,8 @@ use crate::tcp_options::set_tcp_options;
 use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
 use causeway_model::{Protocol, SpiffeId};
-use causeway_runtime::Drain;
+use causeway_runtime::WorkerPlacement;
+use causeway_runtime::workers::allow_moves;
 use causeway_transport::{DataSendStream, read_frame};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{MAX_STREAM_HEADER, StreamHeader};
@@ -129,6 +130,8 @@ impl ConnectionProxy {
         };
         if remaining == RemainingWork::Requests {
             access.mark_http_connection();
+            // each request uses the connections of the worker that it starts on
+            allow_moves();
             let served = Box::pin(self.requests.serve(tcp, &route, access.src_addr));
             if let Some(refusal) = served.await {
                 access.record_bad_request(&refusal);
@@ -241,14 +244,14 @@ impl ConnectionProxy {
         listener: std::net::TcpListener,
         route: OutboundRoute,
     ) -> io::Result<()> {
-        let on_accept = |tcp, from| {
+        let on_accept = |tcp, from, worker: WorkerPlacement| {
             if let Some(accepted) = self.admit(tcp, from, &route) {
-                tokio::spawn(Box::pin(Arc::clone(&self).proxy_connection(accepted, route.clone())));
+                worker.spawn(Arc::clone(&self).proxy_connection(accepted, route.clone()));
             }
             ControlFlow::Continue(())
         };
         tokio::select! {
-            ended = accept_loop(listener, &self.admission.drain, Some(&route), on_accept) => ended,
+            ended = accept_loop(listener, &self.admission, Some(&route), on_accept) => ended,
             never = self.preconnector.keep_connected(route.clone()) => match never {},
         }
     }
@@ -270,27 +273,30 @@ impl ConnectionProxy {
     }
 }
 
-/// Passes each new connection to `on_accept`, until that breaks or the drain begins. `route` is
-/// `None` for a listener of captured connections.
+/// Passes each new connection and its worker to `on_accept`, until that breaks or the drain begins.
+/// `route` is `None` for a listener of captured connections.
 pub(crate) async fn accept_loop(
     listener: std::net::TcpListener,
-    drain: &Drain,
+    OutboundAdmission { drain, workers, .. }: &OutboundAdmission,
     route: Option<&OutboundRoute>,
-    mut on_accept: impl FnMut(TcpStream, SocketAddr) -> ControlFlow<()>,
+    mut on_accept: impl FnMut(TcpStream, SocketAddr, WorkerPlacement) -> ControlFlow<()>,
 ) -> io::Result<()> {
     let listener = with_tcp_options(listener)?;
     // Otherwise the drain could end just before a new connection takes its guard, and reset it.
     let _accepting = drain.guard();
     let mut draining = pin!(drain.started());
+    let mut turn: usize = rand::random::<u16>().into();
     loop {
         let accepted = tokio::select! {
             biased;
             () = &mut draining => return Ok(()),
             accepted = listener.accept() => accepted,
         };
-        match accepted {
+        turn += 1;
+        let worker = workers.place(turn);
+        match accepted.and_then(|(tcp, from)| Ok((worker.adopt(tcp)?, from))) {
             Ok((tcp, from)) => {
-                if on_accept(tcp, from).is_break() {
+                if on_accept(tcp, from, worker).is_break() {
                     return Ok(());
                 }
             }
@@ -484,6 +490,7 @@ impl StreamOpener for TcpOpener<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_runtime::{Drain, Workers};
 
     #[tokio::test]
     async fn accepted_connections_have_nodelay() {
@@ -502,12 +509,19 @@ mod tests {
         let addr = listener.local_addr().unwrap();
         let _clients = [(); 2].map(|()| std::net::TcpStream::connect(addr).unwrap());
         let ((trigger, drain), mut guards_when_accepting) = (Drain::new(), Vec::new());
-        let on_accept = |_, _| {
+        let on_accept = |_, _, _| {
             trigger.begin();
             guards_when_accepting.push(drain.live());
             ControlFlow::Continue(())
         };
-        accept_loop(listener, &drain, None, on_accept).await.unwrap();
+        let workers = Arc::new(Workers::on(tokio::runtime::Handle::current(), Default::default()));
+        let admission = OutboundAdmission::new(
+            &Default::default(),
+            &workers,
+            drain.clone(),
+            Default::default(),
+        );
+        accept_loop(listener, &admission, None, on_accept).await.unwrap();
         assert_eq!((guards_when_accepting, drain.live()), (vec![1], 0));
     }
 }

@@ -23,10 +23,15 @@ use causeway_identity::{MAX_CLOCK_SKEW, not_after};
 use causeway_model::{ClusterId, Locality, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
 use causeway_runtime::clock::next_tick;
+use causeway_runtime::workers::spawn_in_place;
 use causeway_transport::{
-    Connection, ConnectionError, Overlay, ZeroRttAccepted, close_reason, peer_chain,
+    Connection, ConnectionError, Overlay, OverlayEndpoint, ZeroRttAccepted, close_reason,
+    peer_chain,
 };
-use causeway_wire::data::{DataHello, DataMessage, HTTP_SIGNALS, STRIPES, WorkloadDescription};
+use causeway_wire::data::{
+    CompressedServices, DataHello, DataMessage, HTTP_SIGNALS, LARGE_PACKETS, STRIPES,
+    WorkloadDescription,
+};
 use causeway_wire::{CloseCode, Message};
 use futures_util::FutureExt;
 use futures_util::future::Shared;
@@ -76,6 +81,8 @@ pub(crate) struct PeerConnection {
     pub(crate) locality: OnceLock<Arc<Locality>>,
     /// What it says about its workload. Older releases say nothing.
     pub(crate) description: OnceLock<Arc<WorkloadDescription>>,
+    /// Set if a server in another cluster has services with compression.
+    pub(crate) compressed: OnceLock<CompressedServices>,
     /// The address that a local client says it has.
     pub(crate) claimed_ip: Option<IpAddr>,
     /// What the registry says about that, and when it was asked.
@@ -162,6 +169,7 @@ impl PeerConnection {
             identity_header: IdentityHeader::default(),
             locality: OnceLock::new(),
             description: OnceLock::new(),
+            compressed: OnceLock::new(),
             claimed_ip: hello.direct.first().map(SocketAddr::ip),
             platform_answer: OnceLock::new(),
             verified_ips: OnceLock::new(),
@@ -188,6 +196,9 @@ impl PeerConnection {
     pub(crate) fn set_details(&self, details: hello::HelloDetails) {
         if let Some(locality) = details.locality {
             self.locality.get_or_init(|| locality);
+        }
+        if let Some(compressed) = details.compressed {
+            self.compressed.get_or_init(|| compressed);
         }
         if let Some(description) = details.description {
             self.description.get_or_init(|| description);
@@ -391,11 +402,15 @@ impl PeerConnection {
     pub(crate) async fn supervise(
         &self,
         membership: &MeshMembership,
+        endpoint: &OverlayEndpoint,
         direct: &[SocketAddr],
         idle: Option<Duration>,
     ) -> ConnectionError {
+        let large_packets = membership
+            .large_packets(endpoint, &self.identity)
+            .filter(|_| self.protocol >= LARGE_PACKETS);
         // a task of its own, because it delivers what arrived before the connection closed
-        tokio::spawn(Arc::clone(self.readers.flow_control()).run());
+        spawn_in_place(Arc::clone(self.readers.flow_control()).run(large_packets));
         let same = self.cluster == membership.cluster && self.instance != membership.instance;
         let guard = same.then(|| {
             membership.direct_paths.add(self.instance, &self.identity, &self.connection, direct)

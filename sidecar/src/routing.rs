@@ -56,8 +56,10 @@ impl OutboundRouting {
     /// The routes for `port` of `service`, if any, compiled on first use. Must be called inside a
     /// runtime.
     pub(crate) fn table(&self, service: &ServiceName, port: u16) -> Option<Arc<PortRouteTable>> {
-        let cached = Arc::clone(self.cached.borrow().get(service)?);
+        self.cached.borrow().get(service)?;
         let mut tables = self.tables.lock();
+        // read under the lock, or this worker could replace another's newer version
+        let cached = Arc::clone(self.cached.borrow().get(service)?);
         let before = tables.get(service).and_then(|ports| ports.get(&port));
         if let Some(table) = before.filter(|table| table.is_compiled_from(&cached)) {
             return Some(Arc::clone(table));

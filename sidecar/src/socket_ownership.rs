@@ -70,10 +70,10 @@ impl SocketOwnership {
     }
 }
 
-/// Runs the tasks that serve listening sockets on the data thread.
+/// Runs the tasks that serve listening sockets on the first worker.
 #[derive(Clone)]
 pub(crate) struct ListenerTasks {
-    /// The runtime of the data thread.
+    /// The runtime of the first worker.
     pub(crate) data: Handle,
     pub(crate) tasks: Tasks,
     pub(crate) ownership: SocketOwnership,

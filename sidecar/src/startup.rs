@@ -1,14 +1,13 @@
 //! Sidecar startup and shutdown.
 //!
 //! Defines the order in which components start and stop. Control tasks run on the caller's runtime;
-//! everything that touches traffic runs on a dedicated thread.
+//! everything that touches traffic runs on the workers.
 
 mod addresses;
 mod capture;
 mod control;
 mod credential;
 mod data_path;
-mod data_thread;
 mod directory;
 mod dns;
 mod error;
@@ -40,7 +39,7 @@ use causeway_control::{
 use causeway_identity::{ClientAuth, server_config};
 use causeway_model::{HostPort, WorkloadId};
 use causeway_runtime::{
-    DirLock, Drain, LogError, Metrics, Readiness, Tasks, TelemetryServer, bind_error,
+    DirLock, Drain, LogError, Metrics, Readiness, Tasks, TelemetryServer, Workers, bind_error,
     control_runtime, init_logs, limits, shutdown_signal,
 };
 use causeway_transport::{Overlay, OverlayEndpoint};
@@ -49,7 +48,6 @@ use causeway_wire::control::ServedService;
 use control::registration;
 use credential::credential;
 use data_path::DataPathBuilder;
-use data_thread::DataThread;
 use error::system_error;
 use futures_util::FutureExt;
 use hot_restart::SidecarHotRestart;
@@ -112,12 +110,18 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     let listeners = bind_listeners(&config, &mut sockets)?;
     let capture = CaptureSockets::open(&config, &mut sockets)?;
     serve_telemetry(&config, &metrics, &readiness, &tasks, &mut sockets, &ownership)?;
-    let data = DataThread::start().map_err(system_error("cannot start the data thread"))?;
+    let stop_workers = CancellationToken::new();
+    let workers_guard = stop_workers.clone().drop_guard();
+    let data = Workers::start(config.workers.min.into(), stop_workers)
+        .map_err(system_error("cannot start the data threads"))?;
+    metrics.registry(|registry| data.metrics().register(registry));
+    let scaling = Arc::clone(&data).scale(config.workers.limit());
+    tasks.spawn("workers", tasks.token().run_until_cancelled_owned(scaling).map(drop));
     // drain outbound traffic last: the application may need it to serve inbound requests
     let (incoming, drain) = Drain::new();
     let (outgoing, outbound_drain) = Drain::new();
     let admission =
-        OutboundAdmission::new(&config.limits, outbound_drain, tasks.token().child_token());
+        OutboundAdmission::new(&config.limits, &data, outbound_drain, tasks.token().child_token());
     observability::configure(&config, &admission.metrics, &metrics);
     let runtime = ListenerTasks {
         data: data.handle().clone(),
@@ -147,7 +151,10 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     }
     let over = overlay.clone();
     let settings = config.peer_transport();
-    let endpoint = data.run(move || OverlayEndpoint::new(&over, Some(tls), &settings)).await??;
+    let endpoint = data
+        .handle()
+        .spawn(async move { OverlayEndpoint::new(&over, Some(tls), &settings) })
+        .await??;
     let prober = overlay.run_prober(tasks.token());
     tasks.spawn_critical_on(data.handle(), "prober", prober);
     let client_metrics = ClientMetrics::default();
@@ -207,7 +214,7 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
         exporter,
         tasks,
         data,
-        _end: end,
+        _end: [end, workers_guard],
     })
 }
 
@@ -249,12 +256,13 @@ fn serve_telemetry(
 /// process holds the configured one until it exits.
 async fn overlay(
     config: &SidecarConfig,
-    data: &DataThread,
+    data: &Workers,
     successor: bool,
 ) -> Result<Overlay, SidecarError> {
     let bind = async |addr: SocketAddr| {
         let settings = config.transport.clone();
-        data.run(move || Overlay::bind(addr, &settings)).await
+        // a socket belongs to the runtime that creates it
+        data.handle().spawn(async move { Overlay::bind(addr, &settings) }).await
     };
     let addr = config.overlay;
     let bound = match bind(addr).await? {

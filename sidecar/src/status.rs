@@ -19,6 +19,7 @@ use causeway_wire::telemetry::{
 };
 use metrics::StatusMetrics;
 use paths::{PathSample, PathSampler};
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,7 +42,7 @@ pub(crate) struct StatusMonitor {
 
 impl StatusMonitor {
     /// Checks the sidecar until the future is dropped. Reads files under `/proc`, so it must not
-    /// run on the data thread.
+    /// run on a worker.
     pub(crate) async fn run(self, all: Metrics) {
         let mut gauges = StatusMetrics::default();
         all.registry(|registry| gauges.register(registry));
@@ -58,7 +59,11 @@ impl StatusMonitor {
             let paths = sampler.sample(&self.pool.peers(), |peer| self.is_direct(peer));
             gauges.set_gateways(&gateways);
             gauges.set_paths(paths.iter().map(|path| (self.cluster_name(path), &path.status)));
-            let busiest = paths.iter().take(MAX_PEER_PATHS).map(|path| path.status.clone());
+            // each worker has its own connection to an endpoint
+            let mut seen = HashSet::new();
+            let busiest = paths.iter().map(|path| path.status.clone());
+            let busiest =
+                busiest.filter(|it| seen.insert((it.cluster, it.endpoint))).take(MAX_PEER_PATHS);
             measured.send_replace((busiest.collect(), waited));
             let mut found = self.find_problems(&gateways, &paths);
             found.extend(small_buffers.clone());

@@ -3,10 +3,11 @@
 //! Maps destinations to connection IDs. The caller's rustls configuration authenticates peers.
 
 mod bootstrap;
+mod large_packets;
 
 use crate::congestion::CongestionHandle;
 use crate::error::ConnectError;
-use crate::overlay::{Overlay, virtual_addr};
+use crate::overlay::{Overlay, fragment_size, virtual_addr};
 use crate::quinn_config::{client_config, endpoint_config, server_config};
 use crate::settings::TransportSettings;
 use causeway_model::{ClusterId, NodeId, ServiceHandle};
@@ -18,6 +19,7 @@ use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::Duration;
 
 pub use bootstrap::BootstrapEndpoint;
+pub(crate) use large_packets::LargePacketEndpoint;
 
 /// How long a connection uses one ID. Far above the idle timeout, because rotating IDs is traffic
 /// and would keep idle connections alive. Finite, because an epoch's key can be retired only when
@@ -92,6 +94,7 @@ pub struct OverlayEndpoint {
     /// The datagram size that the server is configured for.
     server_datagram: Arc<AtomicU16>,
     control: Arc<TransportConfig>,
+    large_packets: Option<Arc<LargePacketEndpoint>>,
 }
 
 impl OverlayEndpoint {
@@ -115,7 +118,7 @@ impl OverlayEndpoint {
         // fallback is unroutable.
         let generate = move || cids.mint().unwrap_or_else(|| Cid(rand::random()));
         let mut config = endpoint_config(generate, Some(CID_LIFETIME));
-        limit_datagram_size(&mut config, settings)?;
+        limit_packet_size(&mut config, settings.max_packet())?;
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             config,
             server.clone(),
@@ -123,8 +126,12 @@ impl OverlayEndpoint {
             overlay.runtime(),
         )
         .map_err(ConnectError::Endpoint)?;
+        let large_packets = server.as_ref().filter(|_| settings.has_large_packets());
+        let large_packets = large_packets
+            .map(|server| Arc::new(LargePacketEndpoint::new(&endpoint, overlay, server, settings)));
         Ok(Self {
             endpoint,
+            large_packets,
             overlay: overlay.clone(),
             settings: Arc::new(settings.clone()),
             server: server.map(Arc::new),
@@ -182,7 +189,14 @@ impl OverlayEndpoint {
 
     /// The next incoming handshake; `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<Incoming> {
-        let incoming = self.endpoint.accept().await;
+        let mut incoming = self.endpoint.accept().await?;
+        while fragment_size(incoming.remote_address()).is_some() {
+            match &self.large_packets {
+                Some(large_packets) => large_packets.dispatch(incoming),
+                None => incoming.ignore(),
+            }
+            incoming = self.endpoint.accept().await?;
+        }
         let size = self.overlay.max_datagram();
         if self.server_datagram.swap(size, Relaxed) != size
             && let Some(server) = &self.server
@@ -193,7 +207,12 @@ impl OverlayEndpoint {
             ));
             self.endpoint.set_server_config(Some(server));
         }
-        incoming
+        Some(incoming)
+    }
+
+    /// Set if large packets are enabled. Their handshakes need a caller of `accept`.
+    pub(crate) fn large_packets(&self) -> Option<Arc<LargePacketEndpoint>> {
+        self.large_packets.clone()
     }
 
     /// Makes every connection send an ack-eliciting packet. After an outage, both sides then detect
@@ -226,13 +245,10 @@ fn for_routes(settings: &TransportSettings, overlay: &Overlay) -> TransportSetti
     TransportSettings { datagram_size: overlay.max_datagram(), ..settings.clone() }
 }
 
-/// Limits the datagram size, because quinn reserves 2,048 times that size for receiving.
-fn limit_datagram_size(
-    config: &mut EndpointConfig,
-    settings: &TransportSettings,
-) -> Result<(), ConnectError> {
+/// Limits the packets that peers may send. quinn sizes its receive buffers by that.
+fn limit_packet_size(config: &mut EndpointConfig, bytes: u16) -> Result<(), ConnectError> {
     config
-        .max_udp_payload_size(settings.clamped().datagram_size)
+        .max_udp_payload_size(bytes)
         .map_err(|error| ConnectError::Endpoint(io::Error::other(error)))?;
     Ok(())
 }

@@ -7,14 +7,19 @@
 //! [`WindowBudget`].
 //!
 //! `control` exchanges the messages, and `writer` and `reader` are the two ends of a transfer.
+//! On short paths, stripes also let a transfer use `large_packets`.
 
 mod budget;
 mod control;
 mod demand;
+mod large_packets;
+mod path_quality;
 mod reader;
+mod stripe_sender;
 mod writer;
 
 pub use budget::WindowBudget;
+pub use large_packets::LargePackets;
 pub(crate) use reader::StripeReader;
 pub(crate) use writer::StripeWriter;
 
@@ -23,7 +28,8 @@ use crate::settings::{TransportSettings, UNI_STREAMS};
 use budget::WindowReservation;
 use causeway_wire::data::DataMessage;
 use demand::WindowDemand;
-use quinn::{Connection, VarInt};
+use large_packets::{LargePacketDemand, StripeConnections};
+use quinn::{Connection, ConnectionError, VarInt};
 use reader::InboundTransfer;
 use rustc_hash::FxHashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -60,6 +66,7 @@ pub struct FlowControl {
     /// Wakes `run` to send messages, or to review the windows.
     outbox_filled: Notify,
     review_due: Notify,
+    demand: LargePacketDemand,
 }
 
 #[derive(Debug)]
@@ -74,6 +81,7 @@ struct FlowControlState {
     /// Receive window for stalled readers, in bytes.
     stalled: u64,
     uni_streams: u64,
+    stripe_connections: StripeConnections,
     /// The position in the send order that is being served. See `writer::next_position`.
     virtual_time: i32,
     /// This side's control stream is open, so stripes may follow.
@@ -126,6 +134,7 @@ impl FlowControl {
             ),
             stalled: 0,
             uni_streams: UNI_STREAMS.into(),
+            stripe_connections: StripeConnections::default(),
             virtual_time: 0,
             has_control_stream: false,
             closed: false,
@@ -140,12 +149,25 @@ impl FlowControl {
             state: Mutex::new(state),
             outbox_filled: Notify::new(),
             review_due: Notify::new(),
+            demand: LargePacketDemand::default(),
         })
     }
 
     /// The connection.
     pub fn connection(&self) -> &Connection {
         &self.connection
+    }
+
+    /// The frames with stream data that were sent to the peer, also in large packets.
+    pub fn sent_stream_frames(&self) -> u64 {
+        let stripes = &self.lock().stripe_connections.sending;
+        let all = stripes.iter().map(|stripes| &stripes.connection).chain([&self.connection]);
+        all.map(|connection| connection.stats().frame_tx.stream).sum()
+    }
+
+    /// Why a stripe was lost: the main connection's close, or else its own `error`.
+    fn loss_cause(&self, error: ConnectionError) -> ConnectionError {
+        self.connection.close_reason().unwrap_or(error)
     }
 
     /// Adds `bytes` to the receive window for readers that have stalled, replacing the last value.
@@ -204,19 +226,23 @@ impl FlowControl {
         let stripes = state.outbound.values().map(OutboundTransfer::reserved).sum();
         if let Some(window) = state.send.update(stripes) {
             self.connection.set_send_window(window);
+            if let Some(stripes) = &state.stripe_connections.sending {
+                stripes.connection.set_send_window(window);
+            }
         }
     }
 
     fn apply_receive_window(&self, state: &mut FlowControlState) {
         let stripes: u64 = state.inbound.values().map(InboundTransfer::reserved).sum();
+        let connections = || state.stripe_connections.receiving.iter().chain([&self.connection]);
         if let Some(window) = state.receive.update(stripes + state.stalled) {
-            self.connection.set_receive_window(varint(window));
+            connections().for_each(|each| each.set_receive_window(varint(window)));
         }
         // doubled, because quinn announces freed streams in batches
         let needed = stripes / STRIPE + FREE_STRIPES * state.inbound.len() as u64;
         let allowed = u64::from(UNI_STREAMS) + 2 * needed;
         if std::mem::replace(&mut state.uni_streams, allowed) != allowed {
-            self.connection.set_max_concurrent_uni_streams(varint(allowed));
+            connections().for_each(|each| each.set_max_concurrent_uni_streams(varint(allowed)));
         }
     }
 

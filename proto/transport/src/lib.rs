@@ -12,6 +12,7 @@
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
 mod close_reason;
+pub mod compression;
 mod congestion;
 mod connection;
 pub mod endpoint;
@@ -41,7 +42,7 @@ pub use close_reason::{
 pub use connection::{alpn, close, exporter, peer_chain, peer_identity, unloaded_rtt};
 pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
-pub use flow_control::{FlowControl, WindowBudget};
+pub use flow_control::{FlowControl, LargePackets, WindowBudget};
 pub use frames::{FrameReader, FrameSource, FrameWriter, read_frame};
 pub use happy_eyeballs::{
     HandshakeAttemptError, HappyEyeballsError, race_connect, race_targets, resolve,

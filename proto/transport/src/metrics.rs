@@ -16,6 +16,10 @@ pub struct OverlayMetrics {
     pub cross_zone_bytes: Counter,
     /// Datagrams sent directly to a peer in the local cluster.
     pub direct_datagrams: Counter,
+    /// Datagrams sent for connections with large packets.
+    pub sent_fragments: Counter,
+    /// Returns from large packets to normal ones because of loss.
+    pub large_packet_fallbacks: Counter,
     /// Second copies of datagrams, for services that request redundancy.
     pub redundant_datagrams: Counter,
     /// Second copies of the first datagrams of connections to other clusters.
@@ -89,6 +93,16 @@ impl OverlayMetrics {
                 "redundancy_skipped",
                 "Second copies not sent because of the redundancy budget",
                 &self.redundancy_skipped,
+            ),
+            (
+                "sent_fragments",
+                "Datagrams sent as fragments of large packets",
+                &self.sent_fragments,
+            ),
+            (
+                "large_packet_fallbacks",
+                "Returns to normal packets because large ones were lost",
+                &self.large_packet_fallbacks,
             ),
             ("received_datagrams", "QUIC datagrams received", &self.received_datagrams),
             ("received_bytes", "Bytes of QUIC datagrams received", &self.received_bytes),

@@ -6,8 +6,10 @@
 //! caller sets them.
 
 mod addr;
+mod backlog;
 mod batching;
 mod bind;
+mod fragments;
 mod gateway_selection;
 mod next_hop;
 mod probe_schedule;
@@ -18,6 +20,7 @@ mod socket_readiness;
 mod tcp_fallback;
 #[cfg(test)]
 mod tests;
+mod timer;
 
 use crate::congestion::KnownPaths;
 use crate::metrics::OverlayMetrics;
@@ -26,9 +29,12 @@ use crate::settings::{STANDARD_DATAGRAM, TransportSettings};
 use crate::tunnel::TunnelBatch;
 use crate::udp::route_datagram_size;
 use arc_swap::ArcSwap;
-use batching::{BatchingRuntime, HeldBatch};
+use backlog::ReceiveBacklog;
+use batching::{BatchingRuntime, WorkerBatch};
 use causeway_model::{ClusterId, NodeId, WorkloadId};
+use causeway_runtime::workers::MAX_WORKERS;
 use causeway_wire::CidKeys;
+use fragments::ReceivedFragments;
 use gateway_selection::NextHopTable;
 use quinn_udp::UdpSocketState;
 use resend::KeptTransmits;
@@ -36,12 +42,13 @@ use socket_readiness::PolledSocket;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use fragments::{fragment_size, fragmenting_addr};
 pub use probe_schedule::IDLE_PROBE_INTERVAL;
 
 /// Maximum number of gateways. Further ones are ignored.
@@ -133,9 +140,13 @@ struct Inner {
     datagram_limit: u16,
     /// The largest datagram that the routes to the gateways may carry.
     route_datagram: AtomicU16,
-    held: Mutex<HeldBatch>,
-    /// Whether `held` has datagrams, readable without the lock.
-    is_holding: AtomicBool,
+    /// The largest QUIC packet that the endpoint accepts.
+    max_packet: u16,
+    backlog: Arc<ReceiveBacklog>,
+    batches: [WorkerBatch; MAX_WORKERS],
+    /// The number of the next fragmented packet.
+    fragmented: AtomicU32,
+    fragments: Mutex<ReceivedFragments>,
     redundancy: RedundancyBudget,
     kept: Mutex<KeptTransmits>,
     /// Number of buffers for the next receive call: about twice what the last one filled.
@@ -213,8 +224,11 @@ impl Overlay {
             local,
             datagram_limit: settings.clamped().datagram_size,
             route_datagram: AtomicU16::new(STANDARD_DATAGRAM),
-            held: Mutex::default(),
-            is_holding: AtomicBool::new(false),
+            max_packet: settings.max_packet(),
+            backlog: Arc::default(),
+            batches: Default::default(),
+            fragmented: AtomicU32::new(rand::random()),
+            fragments: Mutex::default(),
             redundancy: RedundancyBudget::new(settings.redundancy_budget, Instant::now()),
             kept: Mutex::default(),
             slots: AtomicUsize::new(quinn_udp::BATCH_SIZE),
@@ -320,6 +334,14 @@ impl Overlay {
         self.inner.edit(|table| table.with_direct(workload, addr, key, self.inner.local));
     }
 
+    /// Sets all keys that the probes of `workload` may have. With several connections, the two
+    /// sides may choose different ones. Call it after each [`set_direct`](Self::set_direct).
+    pub fn set_accepted_keys(&self, workload: WorkloadId, keys: Vec<[u8; 32]>) {
+        if let Some(hop) = self.inner.table.load().direct.get(&workload) {
+            *hop.accepted_keys() = keys;
+        }
+    }
+
     /// Removes the direct address of `workload`.
     pub fn remove_direct(&self, workload: WorkloadId) {
         self.inner.edit(|table| table.without_direct(workload));
@@ -396,6 +418,11 @@ impl Overlay {
     /// Lets connections to `cluster` start with `rtt`, until one of them has measured it.
     pub fn suggest_rtt(&self, cluster: ClusterId, rtt: Duration) {
         self.inner.paths.suggest_rtt(cluster, rtt);
+    }
+
+    /// Frees the packets that wait for fragments.
+    pub(crate) fn drop_partial_packets(&self) {
+        self.inner.fragments().drop_partial();
     }
 
     /// What is known about the paths to other clusters.

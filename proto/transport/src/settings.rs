@@ -4,6 +4,7 @@ use crate::congestion::CongestionFactory;
 use crate::udp::MIN_DATAGRAM;
 use causeway_runtime::config::setting::{duration, millis, secs, value};
 use causeway_runtime::{ConfigSection, settings};
+use causeway_wire::fragment::{MAX_LARGE_PACKET, large_packet_size};
 use quinn::{Connection, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -65,6 +66,10 @@ settings! {
         /// To send and to accept: 1,200 to 8,900 bytes. Path MTU discovery finds the actual limit
         /// of each path.
         pub datagram_size: u16 = value("BYTES", MAX_DATAGRAM),
+        /// Use QUIC packets of up to 32 KB for long transfers on short paths without loss.
+        ///
+        /// They are split into datagrams that fit the path. A lower datagram-size disables them.
+        pub large_packets: bool = value("BOOL", true),
         /// Receive window per stream.
         ///
         /// 64 KiB to 2,400 KiB. The maximum keeps reassembly within 1,024 gaps.
@@ -170,6 +175,7 @@ impl TransportSettings {
         let datagrams = |size: u32| size.clamp(*DATAGRAM_BUFFER.start(), *DATAGRAM_BUFFER.end());
         Self {
             datagram_size: self.datagram_size.clamp(MIN_DATAGRAM, MAX_DATAGRAM),
+            large_packets: self.large_packets,
             stream_receive_window: stream,
             connection_receive_window: self.connection_receive_window.clamp(stream, 1 << 30),
             stalled_receive_window: self.stalled_receive_window.min(1 << 30),
@@ -211,6 +217,37 @@ impl TransportSettings {
     pub fn data_client(&self) -> TransportConfig {
         let mut config = self.clamped().data_config();
         config.max_concurrent_bidi_streams(0u32.into());
+        config
+    }
+
+    /// Whether large packets are sent and accepted. QUIC has one limit for accepted packets, which
+    /// also keeps peers below a lower datagram size.
+    pub(crate) fn has_large_packets(&self) -> bool {
+        self.large_packets && self.datagram_size >= MAX_DATAGRAM
+    }
+
+    /// The largest QUIC packet that an endpoint on the overlay accepts, in bytes.
+    pub(crate) fn max_packet(&self) -> u16 {
+        if self.has_large_packets() { MAX_LARGE_PACKET } else { self.clamped().datagram_size }
+    }
+
+    /// The configuration for receiving stripes in large packets. Streams are allowed later.
+    pub(crate) fn stripe_receiver(&self) -> TransportConfig {
+        let mut config = self.data_client();
+        config
+            .max_concurrent_uni_streams(0u32.into())
+            .datagram_receive_buffer_size(None)
+            .initial_mtu(MIN_DATAGRAM)
+            .mtu_discovery_config(None);
+        config
+    }
+
+    /// The configuration for sending them, on a path for datagrams of `datagram_size` bytes.
+    pub(crate) fn stripe_sender(&self, datagram_size: u16) -> TransportConfig {
+        let mut config = self.stripe_receiver();
+        config
+            .initial_mtu(large_packet_size(datagram_size))
+            .keep_alive_interval(Some(self.clamped().keep_alive));
         config
     }
 
@@ -350,6 +387,7 @@ mod tests {
     fn all_errors_are_reported_together_and_fixed_by_clamping() {
         let wrong = TransportSettings {
             datagram_size: 12_000,
+            large_packets: true,
             stream_receive_window: 8 << 20,
             connection_receive_window: 1 << 20,
             stalled_receive_window: u32::MAX,

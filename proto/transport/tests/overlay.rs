@@ -256,6 +256,10 @@ async fn a_direct_path_with_another_key_is_not_used() {
     })
     .await;
     assert!(!a.is_direct(WorkloadId(11)) && !b.is_direct(WorkloadId(10)));
+    // Each side has chosen the key of another of their connections.
+    a.set_accepted_keys(WorkloadId(11), vec![[1; 32], [2; 32]]);
+    b.set_accepted_keys(WorkloadId(10), vec![[1; 32], [2; 32]]);
+    until("both use the path", || a.is_direct(WorkloadId(11)) && b.is_direct(WorkloadId(10))).await;
 }
 
 /// Echoes a message over one stream.

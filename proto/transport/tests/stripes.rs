@@ -6,13 +6,14 @@ mod support;
 
 use bytes::Bytes;
 use causeway_transport::{
-    DataRecvStream, DataSendStream, FlowControl, ReadError, TransportSettings, VarInt,
-    WindowBudget, WriteError, close_reason,
+    DataRecvStream, FlowControl, ReadError, TransportSettings, VarInt, WindowBudget, WriteError,
+    close_reason,
 };
 use causeway_wire::Message;
 use causeway_wire::data::{DataMessage, StripeStart};
 use std::sync::Arc;
 use std::time::Duration;
+use support::numbers::{Numbers, verify};
 use support::{FakeGateway, Identities, Sidecar, until};
 
 const MIB: usize = 1 << 20;
@@ -40,7 +41,7 @@ impl LongPath {
         let [client, server] = connections.map(|connection| {
             let flow_control =
                 FlowControl::new(connection, &TransportSettings::default(), &budget, peer_stripes);
-            tokio::spawn(Arc::clone(&flow_control).run());
+            tokio::spawn(Arc::clone(&flow_control).run(None));
             flow_control
         });
         Self { client, server, budget, gateway, _sidecars: [a, b] }
@@ -80,44 +81,6 @@ impl LongPath {
         until("the budget is returned", || self.budget.sending() + self.budget.receiving() == 0)
             .await;
     }
-}
-
-/// Writes a stream in which every eight bytes are their own offset.
-struct Numbers {
-    send: DataSendStream,
-    written: usize,
-}
-
-impl Numbers {
-    async fn write(&mut self, until: usize) -> Result<(), WriteError> {
-        while self.written < until {
-            let end = until.min(self.written + 100_000);
-            let chunk: Vec<[u8; 8]> =
-                (self.written..end).step_by(8).map(usize::to_be_bytes).collect();
-            self.send.write_chunk(chunk.into_flattened().into()).await?;
-            self.written = end;
-        }
-        Ok(())
-    }
-}
-
-/// Reads from `offset` to `until` or the end, checks the data, and returns the new offset.
-async fn verify(
-    recv: &mut DataRecvStream,
-    mut offset: usize,
-    until: usize,
-) -> Result<usize, ReadError> {
-    while offset < until {
-        let read = tokio::time::timeout(Duration::from_secs(60), recv.read_chunk(until - offset));
-        let Some(chunk) = read.await.unwrap()? else { break };
-        // Chunks are packets, so a misplaced stripe shows in any of them.
-        let skip = offset.next_multiple_of(8) - offset;
-        if let Some(word) = chunk.get(skip..skip + 8) {
-            assert_eq!(word, (offset + skip).to_be_bytes());
-        }
-        offset += chunk.len();
-    }
-    Ok(offset)
 }
 
 #[tokio::test]

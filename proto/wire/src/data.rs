@@ -11,11 +11,13 @@
 //! A UDP stream carries one flow. [`FlowStart`] follows the header, and payloads travel in capsules
 //! on the stream or in DATAGRAM frames ([`crate::datagram`]). The flow ends with the stream.
 
+use crate::cid::Cid;
 use crate::codec::messages;
 use crate::datagram::FlowId;
 use crate::view::VersionInfo;
 use causeway_model::{ClusterId, Locality, Protocol, ServiceName, WorkloadId};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
@@ -36,9 +38,15 @@ pub const STRIPES: u16 = 3;
 /// The first protocol version that supports [`UnpinConnection`].
 pub const PINNED_CONNECTIONS: u16 = 4;
 
+/// The first protocol version that supports [`LargePacketRequest`].
+pub const LARGE_PACKETS: u16 = 5;
+
+/// The most services in [`CompressedServices`].
+pub const MAX_COMPRESSED_SERVICES: usize = 64;
+
 /// The version that this release sends in [`DataHello`].
 pub fn own_version() -> VersionInfo {
-    VersionInfo { protocol: PINNED_CONNECTIONS, ..VersionInfo::current() }
+    VersionInfo { protocol: LARGE_PACKETS, ..VersionInfo::current() }
 }
 
 /// Identifies the sender, once per connection.
@@ -62,8 +70,8 @@ pub struct ClientLocality {
     pub locality: Locality,
 }
 
-/// What a sidecar says about its workload, for metrics and diagnosis. It is the last message on
-/// the stream of the [`DataHello`]. Nothing verifies it, and unknown values are empty.
+/// What a sidecar says about its workload, for metrics and diagnosis. It follows the
+/// [`DataHello`] on its stream. Nothing verifies it, and unknown values are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkloadDescription {
     /// What its replicas are deployed as, such as the name of a Deployment.
@@ -205,6 +213,65 @@ pub struct StripeClose {
     pub code: Option<u64>,
 }
 
+/// The writer wants to send its stripes on a second connection, whose packets are
+/// [fragmented](crate::fragment). That replaces its earlier one. The reader need not reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LargePacketRequest;
+
+/// The reader accepts one such connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LargePacketOffer {
+    /// The destination of its first flight.
+    pub destination: Cid,
+}
+
+/// The reader has accepted the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LargePacketBinding {
+    /// A key exported from it. If the writer exports the same, both connections have the same ends.
+    pub key: [u8; 32],
+}
+
+/// Announces the next unidirectional stream of that connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LargePacketStripe {
+    /// Its place in the transfer.
+    pub start: StripeStart,
+}
+
+/// All of its stripes have arrived, and no more follow. The reader closes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LargePacketEnd;
+
+/// The services whose streams from other clusters should be compressed. If there are any, this is
+/// the last message after each of the server's hellos.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompressedServices {
+    /// The start of each name's SHA-256, because the client may not know all of the names.
+    pub digests: Vec<[u8; 8]>,
+}
+
+impl CompressedServices {
+    /// Lists `services`.
+    pub fn new(services: &[ServiceName]) -> Self {
+        Self { digests: services.iter().map(Self::digest).collect() }
+    }
+
+    /// Whether `service` is listed.
+    pub fn contains(&self, service: &ServiceName) -> bool {
+        self.digests.contains(&Self::digest(service))
+    }
+
+    fn digest(service: &ServiceName) -> [u8; 8] {
+        Sha256::digest(service.to_string()).first_chunk().copied().unwrap_or_default()
+    }
+}
+
+/// Precedes the header of a stream to one of those services. All further data of the stream is in
+/// compression blocks, in both directions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompressionStart;
+
 messages! {
     /// Messages between sidecars, sent before any application data.
     DataMessage {
@@ -236,5 +303,19 @@ messages! {
         13 = Description(WorkloadDescription),
         /// Releases a pinned connection to the application.
         14 = Unpin(UnpinConnection),
+        /// Asks for a connection with large packets.
+        15 = LargePacketRequest(LargePacketRequest),
+        /// Allows it.
+        16 = LargePacketOffer(LargePacketOffer),
+        /// Confirms it.
+        17 = LargePacketBinding(LargePacketBinding),
+        /// Announces a stripe on it.
+        18 = LargePacketStripe(LargePacketStripe),
+        /// Releases it.
+        19 = LargePacketEnd(LargePacketEnd),
+        /// Lists the services with compression.
+        20 = CompressedServices(CompressedServices),
+        /// Starts a compressed stream.
+        21 = CompressionStart(CompressionStart),
     }
 }

@@ -15,6 +15,7 @@ pub mod envelope;
 pub mod evacuation;
 pub mod evidence;
 pub mod federation;
+pub mod fragment;
 mod invite;
 pub mod join_token;
 pub mod link;

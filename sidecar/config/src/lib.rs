@@ -18,6 +18,7 @@ mod probe;
 mod sidecar;
 mod spec;
 mod validation;
+mod workers;
 
 pub use access_log::{AccessLogConfig, AccessLogFormat, AccessLogRules};
 pub use balance::BalanceConfig;
@@ -33,6 +34,7 @@ pub use loading::{check_text, flag_replaces_key};
 pub use probe::{ProbeAction, ProbeSource, ProbeSpec, ProbeSyntaxError};
 pub use sidecar::{SidecarConfig, services};
 pub use spec::{ListenSpec, ServeSpec};
+pub use workers::WorkersConfig;
 
 #[cfg(test)]
 mod tests;

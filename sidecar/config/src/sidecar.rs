@@ -10,6 +10,7 @@ use crate::join::JoinWith;
 use crate::limits::SidecarLimits;
 use crate::probe::ProbeSource;
 use crate::spec::{ListenSpec, ServeSpec};
+use crate::workers::WorkersConfig;
 use causeway_control::METADATA_SERVICE;
 use causeway_model::{Locality, PortSet, ServiceName};
 use causeway_otlp::{OtlpConfig, Sampler};
@@ -124,6 +125,10 @@ settings! {
         ///
         /// The file also takes an array.
         pub redundancy: Vec<ServiceName> = list("SERVICE").repeatable(false),
+        /// A served service whose traffic with other clusters is compressed; repeatable.
+        ///
+        /// The compressed sizes can reveal secrets to someone who also controls part of the data.
+        pub compression: Vec<ServiceName> = list("SERVICE"),
         /// Additional CAs (PEM) for fetching the keys of JWT issuers.
         pub issuer_ca_file: Option<PathBuf> = path("FILE"),
         /// istio adds Istio's standard metrics to /metrics.
@@ -150,6 +155,8 @@ settings! {
         pub balance: BalanceConfig = table().heading("Load balancing"),
         /// Limits and timeouts.
         pub limits: SidecarLimits = table().heading("Limits"),
+        /// The threads that proxy traffic.
+        pub workers: WorkersConfig = table().heading("Workers"),
         /// QUIC settings.
         pub transport: TransportSettings = table().heading("QUIC"),
     }

@@ -4,9 +4,10 @@ use crate::capture::AddressSource;
 use crate::health::check_coverage;
 use crate::sidecar::SidecarConfig;
 use crate::spec::ServeSpec;
-use causeway_model::{Locality, PortSet};
+use causeway_model::{Locality, PortSet, ServiceName};
 use causeway_runtime::ConfigSection;
 use causeway_wire::control::{MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS};
+use causeway_wire::data::MAX_COMPRESSED_SERVICES;
 use causeway_wire::join_token::JoinToken;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -17,18 +18,22 @@ pub(crate) fn validate(file: &ConfigSection, config: &SidecarConfig) {
     check_token(file, config);
     check_serve(file, &config.serve);
     check_listen(file, config);
-    check_redundancy(file, config);
+    check_served(file, config, "redundancy", &config.redundancy);
+    check_served(file, config, "compression", &config.compression);
+    if config.compression.len() > MAX_COMPRESSED_SERVICES {
+        file.reject("compression", format!("list at most {MAX_COMPRESSED_SERVICES} services"));
+    }
     check_locality(file, config);
     check_values(file, config);
 }
 
 /// With an instance name, a controller may assign further services later.
-fn check_redundancy(file: &ConfigSection, config: &SidecarConfig) {
+fn check_served(file: &ConfigSection, config: &SidecarConfig, key: &str, names: &[ServiceName]) {
     let is_served = |name: &&_| config.serve.iter().any(|spec| spec.service == **name);
-    let unserved = config.redundancy.iter().find(|name| !is_served(name));
+    let unserved = names.iter().find(|name| !is_served(name));
     if let Some(name) = unserved.filter(|_| config.instance.is_none()) {
         file.reject(
-            "redundancy",
+            key,
             format!("this sidecar does not serve {name}; set it where the service is served"),
         );
     }

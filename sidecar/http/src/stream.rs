@@ -4,6 +4,7 @@ use crate::frame::{HeadCodec, HttpFrameDecoder, MessagePiece, part, read_trailer
 use crate::headers::content_length;
 use crate::stream_error::{HttpFrameError, MessageReadError, MessageWriteError};
 use bytes::Bytes;
+use causeway_runtime::workers::spawn_in_place;
 use causeway_transport::{DataRecvStream, DataSendStream, VarInt, WriteError};
 use causeway_wire::CloseCode;
 use http::HeaderMap;
@@ -431,7 +432,7 @@ impl<P: StallTracker> MeshBody<P> {
         let (frames, receiver) = mpsc::channel(1);
         self.source = match std::mem::replace(&mut self.source, MeshBodySource::End) {
             MeshBodySource::Stream(body) => {
-                tokio::spawn(read_body(body, frames, Arc::clone(&self.peer)));
+                spawn_in_place(read_body(body, frames, Arc::clone(&self.peer)));
                 MeshBodySource::Task(receiver)
             }
             other => other,

@@ -28,8 +28,8 @@ type AppUpstreams = FxHashMap<(ServiceName, PortKey), Arc<AppUpstream>>;
 /// What requests must have in common to share a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum AppPoolKey {
-    /// The application's address, and the client's if the application sees it.
-    Shared(SocketAddr, Option<IpAddr>),
+    /// The application's address, the client's if the application sees it, and the worker.
+    Shared(SocketAddr, Option<IpAddr>, usize),
     /// The application's address, and the connection on which a client has logged in.
     Pinned(SocketAddr, u64),
 }

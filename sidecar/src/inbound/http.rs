@@ -19,6 +19,7 @@ use causeway_http::{
     MessageReader, MessageWriteError, ReplayBody, RequestHead, ResponseHead, SendRequestError,
     TunnelSource, binds_connection, frame, is_grpc,
 };
+use causeway_runtime::workers::current_worker;
 use causeway_transport::{DataRecvStream, VarInt};
 use causeway_wire::CloseCode;
 use causeway_wire::data::{EarlyDataPolicy, REQUEST_ACCEPT_DELAY, StreamHeader};
@@ -150,7 +151,8 @@ async fn forward_request(
     };
     let bytes = body.bytes();
     let pin = pin.filter(|_| head.version != Version::HTTP_2);
-    let shared = AppPoolKey::Shared(addr, inbound.source_ips(peer).first().copied());
+    let shared =
+        AppPoolKey::Shared(addr, inbound.source_ips(peer).first().copied(), current_worker());
     let key = pin.map_or(shared, |id| AppPoolKey::Pinned(addr, id));
     let request = UpstreamRequest { inbound, peer, header, head, key, half_close };
     match request.send(body, responder, access).await {

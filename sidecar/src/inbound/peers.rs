@@ -4,13 +4,16 @@ use super::InboundProxy;
 use crate::metrics::TrafficDirection;
 use crate::peer::{LocalClose, PeerConnection, TIMED_OUT, TrustGuard, hello, valid_until};
 use crate::udp::discard_datagrams;
+use crate::wake_filter::poll_when_woken;
 use causeway_model::{SpiffeId, SpiffeRole};
+use causeway_runtime::workers::allow_moves;
 use causeway_transport::{
     Connection, ConnectionError, Incoming, OverlayEndpoint, ZeroRttAccepted, close, close_reason,
     close_reason_text, peer_chain, peer_identity,
 };
 use causeway_wire::CloseCode;
 use causeway_wire::data::{DataHello, EarlyHello};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -20,6 +23,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 impl InboundProxy {
     /// Accepts peers until the endpoint is closed.
     pub(crate) async fn accept(self: Arc<Self>, endpoint: OverlayEndpoint) {
+        let mut turn = 0;
         while let Some(incoming) = endpoint.accept().await {
             let Ok(permit) = Arc::clone(&self.peers).try_acquire_owned() else {
                 self.metrics.peer_refused(CloseCode::Overloaded.reason());
@@ -27,8 +31,10 @@ impl InboundProxy {
                 continue;
             };
             let (this, endpoint) = (Arc::clone(&self), endpoint.clone());
-            self.tasks.spawn("inbound peer", async move {
+            turn += 1;
+            self.tasks.spawn_placed(self.workers.place(turn), "inbound peer", async move {
                 let _permit = permit;
+                allow_moves();
                 this.handle_peer(&endpoint, incoming).await;
             });
         }
@@ -86,7 +92,7 @@ impl InboundProxy {
                 );
                 peer.set_details(details);
                 resuming.into_iter().for_each(|handshake| peer.set_handshake(handshake));
-                self.serve(&Arc::new(peer), &hello.direct).await;
+                self.serve(endpoint, &Arc::new(peer), &hello.direct).await;
             }
             Err(error) => {
                 self.metrics.peer_refused(error.reason());
@@ -112,7 +118,11 @@ impl InboundProxy {
         };
         let hello =
             DataHello { direct: Vec::new(), ..self.membership.hello(self.membership.cluster) };
-        hello::send_early(&connection, EarlyHello { hello, early_data: self.early_data });
+        hello::send_early(
+            &connection,
+            &self.membership,
+            EarlyHello { hello, early_data: self.early_data },
+        );
         if peer_chain(&connection).is_some() {
             return Ok((connection, Some(handshake)));
         }
@@ -130,15 +140,21 @@ impl InboundProxy {
         Ok((identity, self.membership.trust.watch(connection)?))
     }
 
-    async fn serve(self: Arc<Self>, peer: &Arc<PeerConnection>, direct: &[std::net::SocketAddr]) {
+    async fn serve(
+        self: Arc<Self>,
+        endpoint: &OverlayEndpoint,
+        peer: &Arc<PeerConnection>,
+        direct: &[std::net::SocketAddr],
+    ) {
         let _datagrams = peer
             .flows
             .read(&peer.connection, self.metrics.udp.direction(TrafficDirection::Inbound));
         let open = &self.metrics.direction(TrafficDirection::Inbound).peers;
         open.inc();
         tracing::debug!(%peer, identity = %peer.identity, "a peer connected");
+        let supervised = pin!(peer.supervise(&self.membership, endpoint, direct, None));
         let end = tokio::select! {
-            end = peer.supervise(&self.membership, direct, None) => end,
+            end = poll_when_woken(supervised) => end,
             end = self.accept_streams(peer) => end,
         };
         open.dec();

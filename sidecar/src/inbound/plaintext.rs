@@ -22,6 +22,7 @@ use causeway_capture::original_destination;
 use causeway_model::{AccessMode, PortKey};
 use causeway_policy::{Caller, PortScope};
 use causeway_runtime::Drain;
+use causeway_runtime::workers::allow_moves;
 use causeway_wire::CloseCode;
 use socket2::{SockRef, TcpKeepalive};
 use std::io;
@@ -79,9 +80,9 @@ impl PlaintextProxy {
     /// The listener cannot be used on this runtime.
     pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
         SockRef::from(&listener).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE))?;
-        accept_loop(listener, &self.admission.drain, None, |tcp, from| {
+        accept_loop(listener, &self.admission, None, |tcp, from, worker| {
             match original_destination(&tcp) {
-                Ok(to) => self.spawn(tcp, from, to),
+                Ok(to) => worker.spawn(self.serve(tcp, from, to)),
                 // it dialed this listener, so proxying it would loop
                 Err(_) => reset_tcp(&tcp),
             }
@@ -90,8 +91,13 @@ impl PlaintextProxy {
         .await
     }
 
-    /// Serves a connection whose original destination is `to`, in a task of its own.
-    pub(crate) fn spawn(self: &Arc<Self>, tcp: TcpStream, from: SocketAddr, to: SocketAddr) {
+    /// Serves a connection whose original destination is `to`. It counts as open at once.
+    pub(crate) fn serve(
+        self: &Arc<Self>,
+        tcp: TcpStream,
+        from: SocketAddr,
+        to: SocketAddr,
+    ) -> impl Future<Output = ()> + use<> {
         let OutboundAdmission { metrics, drain, force_close, .. } = &self.admission;
         metrics.proxy.plaintext_connections.inc();
         let mut access =
@@ -100,7 +106,8 @@ impl PlaintextProxy {
         let call = PlaintextCall { proxy: Arc::clone(self), caller, from, to };
         call.describe(&mut access);
         let (guard, force_close) = (drain.guard(), force_close.clone());
-        tokio::spawn(Box::pin(async move {
+        async move {
+            allow_moves();
             let (_guard, tcp) = (guard, Arc::new(tcp));
             match force_close.run_until_cancelled(call.serve(&tcp, &mut access)).await {
                 Some(Ok(())) => return,
@@ -108,7 +115,7 @@ impl PlaintextProxy {
                 None => {}
             }
             reset_tcp(&tcp);
-        }));
+        }
     }
 
     fn descriptor(&self) -> Result<OwnedSemaphorePermit, StreamRefusal> {

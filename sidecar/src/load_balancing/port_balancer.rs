@@ -7,7 +7,7 @@ use causeway_balance::{
     TrafficVolume,
 };
 use causeway_model::{PortKey, ServiceName};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 /// How long to wait for the first bytes, plus up to 1 ms of timer slack. Local HTTP requests start
@@ -65,14 +65,11 @@ impl PortBalancer {
         *self.detection_timeout.lock() = detection_timeout;
     }
 
-    /// The endpoint that the client has affinity to.
-    pub(crate) fn affinity(&self) -> Option<PeerTarget> {
-        self.affinity.lock().filter(|(_, until)| Instant::now() < *until).map(|(target, _)| target)
-    }
-
-    /// Keeps the client with `target` until it has been idle for `timeout`.
-    pub(crate) fn set_affinity(&self, target: PeerTarget, timeout: Duration) {
-        *self.affinity.lock() = Instant::now().checked_add(timeout).map(|until| (target, until));
+    /// Locks the client's affinity for a pick, so that all workers choose the same endpoint.
+    pub(crate) fn affinity(&self) -> MutexGuard<'_, Option<(PeerTarget, Instant)>> {
+        let mut affinity = self.affinity.lock();
+        affinity.take_if(|(_, until)| *until <= Instant::now());
+        affinity
     }
 
     /// The class of recent traffic.

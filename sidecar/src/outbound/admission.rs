@@ -7,7 +7,7 @@ use crate::descriptors::DescriptorBudget;
 use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::relay::reset_tcp;
 use causeway_model::{ServiceName, SpiffeId};
-use causeway_runtime::Drain;
+use causeway_runtime::{Drain, Workers};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpStream;
@@ -21,6 +21,7 @@ pub(crate) struct OutboundAdmission {
     pub(crate) limits: SidecarLimits,
     pub(crate) metrics: SidecarMetrics,
     pub(crate) drain: Drain,
+    pub(crate) workers: Arc<Workers>,
     /// One permit for each connection that may be open.
     pub(crate) permits: Arc<Semaphore>,
     /// Each connection takes one descriptor from this budget.
@@ -33,12 +34,14 @@ impl OutboundAdmission {
     /// Creates the admission state from the configured limits.
     pub(crate) fn new(
         limits: &SidecarLimits,
+        workers: &Arc<Workers>,
         drain: Drain,
         force_close: CancellationToken,
     ) -> Self {
         Self {
             metrics: SidecarMetrics::default(),
             drain,
+            workers: Arc::clone(workers),
             permits: Arc::new(Semaphore::new(limits.max_connections as usize)),
             descriptors: DescriptorBudget::for_process(limits.reserved_descriptors),
             force_close,

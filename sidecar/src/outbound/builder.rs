@@ -60,8 +60,13 @@ impl OutboundBuilder {
             self.preconnects,
             limits.peer_idle_timeout.get(),
         ));
-        let streams =
-            Arc::new(StreamConnector::new(picker, failover, pool.clone(), membership.svid.clone()));
+        let streams = Arc::new(StreamConnector::new(
+            picker,
+            failover,
+            pool.clone(),
+            membership.svid.clone(),
+            admission.metrics.compression.clone(),
+        ));
         let flows = Arc::new(FlowProxy::new(admission.clone(), Arc::clone(&streams)));
         let requests =
             RequestProxy::new(&admission, &streams, &routing, &config.balance, membership.instance);

@@ -7,7 +7,7 @@ use super::candidates::OfferCandidate;
 use super::error::OutboundError;
 use super::sessions::{ResumableSession, ResumableSessions};
 use crate::metrics::SidecarMetrics;
-use crate::peer::hello::{DataHelloError, HelloDetails};
+use crate::peer::hello::DataHelloError;
 use crate::peer::{
     LocalClose, MeshMembership, PeerConnection, PeerTarget, SpareWindows, TIMED_OUT, TrustGuard,
     hello, valid_until,
@@ -203,8 +203,8 @@ impl PeerConnector {
         let mut reply = pin!(hello::receive_reply(&connection, &mut stream, self.timeout));
         let (early, (first, details)) = tokio::select! {
             biased;
-            Some(early) = hello::receive_early(&connection),
-            if is_remote => (Some(early.early_data), (early.hello, HelloDetails::default())),
+            Some((early, details)) = hello::receive_early(&connection),
+            if is_remote => (Some(early.early_data), (early.hello, details)),
             reply = &mut reply => (None, reply.map_err(failed)?),
             // no stream waits on this connection, so another endpoint can be tried
             error = hello::overdue(&connection) => return Err(failed(error)),

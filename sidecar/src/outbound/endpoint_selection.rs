@@ -240,8 +240,8 @@ impl EndpointPicker {
         let (found, offered) = (&found[..kept], &all[..kept]);
         let bound = session.and_then(|session| session_endpoint(session, offered, balancer));
         let affinity = Duration::from_secs(rules.affinity_seconds.into());
-        let has_affinity = !affinity.is_zero() && session.is_none();
-        let previous = round.pinned.or_else(|| has_affinity.then(|| balancer.affinity())?);
+        let favored = (!affinity.is_zero() && session.is_none()).then(|| balancer.affinity());
+        let previous = round.pinned.or_else(|| favored.as_ref()?.map(|(target, _)| target));
         let bound = previous_endpoint(previous, offered, balancer).or(bound);
         let pick = EndpointPick::new(
             balancer,
@@ -250,8 +250,8 @@ impl EndpointPicker {
             counting,
         )?;
         let choice = pick.choice();
-        if has_affinity {
-            balancer.set_affinity(choice.key, affinity);
+        if let Some(mut favored) = favored {
+            *favored = Instant::now().checked_add(affinity).map(|until| (choice.key, until.into()));
         }
         let is_alternative = |candidate: &BalancerCandidate| {
             candidate.healthy
@@ -391,7 +391,8 @@ impl EndpointPicker {
     /// Chooses the error to report, given the `last` failure.
     fn explain(&self, last: Option<OutboundError>, route: &OutboundRoute) -> OutboundError {
         let service = route.service.clone();
-        let view = route.view.borrow();
+        // not borrowed, because the control plane locks the balancing rules before the view
+        let view = route.view.borrow().clone();
         let offers = || view.iter().flat_map(|view| &view.offers);
         let unreachable = |failure: &OutboundError| {
             matches!(

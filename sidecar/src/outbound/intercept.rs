@@ -31,6 +31,7 @@ use causeway_capture::original_destination;
 use causeway_control::{AddressStatus, ControlClient};
 use causeway_dns::MeshNameError;
 use causeway_model::{PortKey, Transport, VipRange};
+use causeway_runtime::WorkerPlacement;
 use futures_util::future::BoxFuture;
 use registry_addresses::NO_ANSWER;
 use std::io;
@@ -92,15 +93,15 @@ impl Interceptor {
     /// # Errors
     /// The listener cannot be used on this runtime.
     pub(crate) async fn listen(self: Arc<Self>, listener: std::net::TcpListener) -> io::Result<()> {
-        let on_accept = |tcp, from| {
+        let on_accept = |tcp, from, worker: WorkerPlacement| {
             let src = self.mesh.get().map(|mesh| mesh.outbound.identity());
             if let Some(accepted) = self.admission.admit(tcp, from, src, None) {
                 let this = Arc::clone(&self);
-                tokio::spawn(async move { this.handle_connection(accepted).await });
+                worker.spawn(async move { this.handle_connection(accepted).await });
             }
             ControlFlow::Continue(())
         };
-        accept_loop(listener, &self.admission.drain, None, on_accept).await
+        accept_loop(listener, &self.admission, None, on_accept).await
     }
 
     async fn handle_connection(&self, accepted: AcceptedConnection) {

@@ -12,6 +12,7 @@ use super::pool::PeerPool;
 use super::unresponsive_cluster::ClusterFailover;
 use crate::access_log::{AccessLogEntry, AwaitedStep, ByteMeter};
 use crate::load_balancing::ByteCounting;
+use crate::metrics::CompressionMetrics;
 use crate::peer::{PeerConnection, PeerTarget, StreamLease};
 use crate::quic_stream::StreamHalves;
 use crate::routing::OutboundRoute;
@@ -20,7 +21,9 @@ use causeway_balance::EndpointFault;
 use causeway_identity::SvidSource;
 use causeway_model::{Locality, SpiffeId};
 use causeway_transport::{FrameError, close_reason, close_reason_text, is_admission_refusal};
-use causeway_wire::data::{DataMessage, REQUEST_ACCEPT_DELAY, StreamAnswer, StreamHeader};
+use causeway_wire::data::{
+    CompressionStart, DataMessage, REQUEST_ACCEPT_DELAY, StreamAnswer, StreamHeader,
+};
 use causeway_wire::{CloseCode, Message};
 use std::future::pending;
 use std::pin::{Pin, pin};
@@ -33,6 +36,7 @@ pub(super) struct StreamConnector {
     failover: ClusterFailover,
     pool: PeerPool,
     svid: SvidSource,
+    compression: CompressionMetrics,
 }
 
 impl StreamConnector {
@@ -41,8 +45,9 @@ impl StreamConnector {
         failover: ClusterFailover,
         pool: PeerPool,
         svid: SvidSource,
+        compression: CompressionMetrics,
     ) -> Self {
-        Self { picker, failover, pool, svid }
+        Self { picker, failover, pool, svid, compression }
     }
 
     /// The workload's current identity.
@@ -171,7 +176,8 @@ impl StreamConnector {
         access.await_step(AwaitedStep::Acceptance(Arc::downgrade(peer), received));
         let may_abandon = attempt.may_abandon && opener.is_retryable();
         let result = {
-            let opened = pin!(send_header(opener, peer, attempt, began, route, access));
+            let opened =
+                pin!(send_header(opener, peer, attempt, began, route, access, &self.compression));
             self.failover
                 .unless_unresponsive(opened, peer, received, access, may_abandon, route)
                 .await
@@ -282,9 +288,17 @@ async fn send_header<O: StreamOpener>(
     began: Instant,
     route: &OutboundRoute,
     access: &AccessLogEntry,
+    compression: &CompressionMetrics,
 ) -> Result<O::Opened, OpenAttemptError> {
     let until = attempt.until(began);
-    let (halves, lease) = open_halves(peer, attempt, until).await?;
+    let (mut halves, lease) = open_halves(peer, attempt, until).await?;
+    if !O::UDP
+        && peer.compressed.get().is_some_and(|services| services.contains(&route.service))
+        && let Ok(start) = DataMessage::from(CompressionStart).to_frame()
+    {
+        halves.0.compress(Some(start), compression.counters(&route.service));
+        halves.1.decompress();
+    }
     let header = StreamHeader {
         service: route.service.clone(),
         port: route.port.port,

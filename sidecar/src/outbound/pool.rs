@@ -1,4 +1,4 @@
-//! The pool of outbound peer connections: one per peer, plus one for bulk traffic if needed.
+//! The pool of outbound peer connections: one per worker and peer, and one more for bulk traffic.
 //!
 //! Concurrent callers share a dial. Closed connections are removed and suspect ones replaced.
 //! Endpoint selection and ejection happen elsewhere.
@@ -15,6 +15,7 @@ use crate::metrics::TrafficDirection;
 use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
 use causeway_balance::TrafficClass;
 use causeway_model::ClusterId;
+use causeway_runtime::workers::{MAX_WORKERS, current_worker};
 use causeway_transport::{close, close_reason_text};
 use causeway_wire::CloseCode;
 use parking_lot::{Mutex, MutexGuard};
@@ -97,7 +98,8 @@ struct PeerPoolState {
 pub(crate) struct PeerPool {
     connector: Arc<PeerConnector>,
     balancers: Arc<LoadBalancers>,
-    state: Arc<Mutex<PeerPoolState>>,
+    /// By worker. A dial stays on the worker that started it.
+    state: Arc<[Mutex<PeerPoolState>; MAX_WORKERS]>,
 }
 
 impl PeerPool {
@@ -189,16 +191,14 @@ impl PeerPool {
             .is_some_and(|(small, bulk)| !Arc::ptr_eq(small, bulk))
     }
 
-    /// The connected peers.
+    /// The open connections of all workers.
     pub(crate) fn peers(&self) -> Vec<Arc<PeerConnection>> {
-        let state = self.lock();
-        state
-            .slots
-            .values()
-            .filter_map(PeerSlot::peer)
-            .filter(|peer| peer.is_open())
-            .cloned()
-            .collect()
+        let mut peers = Vec::new();
+        for state in self.state.iter() {
+            peers.extend(state.lock().slots.values().filter_map(PeerSlot::peer).cloned());
+        }
+        peers.retain(|peer| peer.is_open());
+        peers
     }
 
     /// Takes a snapshot of the receive counters of the peers in `cluster`, other than `except`.
@@ -390,8 +390,12 @@ impl PeerPool {
         open.inc();
         tracing::debug!(endpoint = %peer, identity = %peer.identity, "connected");
         let overlay = self.connector.membership.direct_paths.overlay();
-        let supervised =
-            peer.supervise(&self.connector.membership, direct, Some(self.connector.idle_timeout));
+        let supervised = peer.supervise(
+            &self.connector.membership,
+            &self.connector.endpoint,
+            direct,
+            Some(self.connector.idle_timeout),
+        );
         let end = tokio::select! {
             end = supervised => end,
             never = peer.monitor_liveness(self.connector.keep_alive, overlay) => match never {},
@@ -407,7 +411,7 @@ impl PeerPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, PeerPoolState> {
-        self.state.lock()
+        self.state[current_worker()].lock()
     }
 }
 

@@ -95,10 +95,11 @@ impl ClusterFailover {
         }
         let mut own = pin!(self.detect_unresponsive(peer, received, route));
         let mut detected = false;
+        let mut suspicion = pin!(self.balancers.wait_for_suspicion());
         loop {
             tokio::select! {
                 () = &mut own, if !detected => detected = true,
-                () = self.balancers.wait_for_suspicion() => {}
+                () = &mut suspicion => suspicion.set(self.balancers.wait_for_suspicion()),
             }
             if peer.received() == received && self.balancers.is_suspect(peer.cluster) {
                 return;

@@ -174,6 +174,8 @@ impl DirectPaths {
             Some(entry) => self.overlay.set_direct(peer, entry.addr, entry.key),
             None => self.overlay.remove_direct(peer),
         }
+        let keys = entries.get(&peer).into_iter().flatten().map(|entry| entry.key);
+        self.overlay.set_accepted_keys(peer, keys.collect());
         let detached = entries.get(&peer).into_iter().flatten().any(|entry| entry.detached);
         self.overlay.set_detached(peer, detached);
     }

@@ -14,7 +14,8 @@ use causeway_transport::{
     close_reason, close_reason_text, read_frame,
 };
 use causeway_wire::data::{
-    ClientLocality, DataHello, DataMessage, EarlyHello, MAX_STREAM_HEADER, WorkloadDescription,
+    ClientLocality, CompressedServices, DataHello, DataMessage, EarlyHello, MAX_STREAM_HEADER,
+    WorkloadDescription,
 };
 use causeway_wire::{CloseCode, Message};
 use futures_util::FutureExt;
@@ -36,6 +37,7 @@ const MAX_RELEASE_LEN: usize = 64;
 pub(crate) struct HelloDetails {
     pub(crate) locality: Option<Arc<Locality>>,
     pub(crate) description: Option<Arc<WorkloadDescription>>,
+    pub(crate) compressed: Option<CompressedServices>,
 }
 
 /// Why the hello exchange failed.
@@ -119,22 +121,28 @@ pub(crate) async fn overdue(connection: &Connection) -> DataHelloError {
 }
 
 /// Client side: waits for the server's early hello. Older releases send none.
-pub(crate) async fn receive_early(connection: &Connection) -> Option<EarlyHello> {
+pub(crate) async fn receive_early(connection: &Connection) -> Option<(EarlyHello, HelloDetails)> {
     let mut recv = connection.accept_uni().await.ok()?;
     match read_frame(&mut recv, MAX_STREAM_HEADER).await.ok()? {
-        DataMessage::EarlyHello(early) => Some(early),
+        DataMessage::EarlyHello(early) => {
+            let compressed = receive_details(&mut recv).await.compressed;
+            Some((early, HelloDetails { compressed, ..HelloDetails::default() }))
+        }
         _ => None,
     }
 }
 
 /// Server side: sends the early hello without waiting. Older releases allow no stream for it.
-pub(crate) fn send_early(connection: &Connection, early: EarlyHello) {
-    if let Ok(frame) = DataMessage::from(early).to_frame()
-        && let Some(Ok(mut send)) = connection.open_uni().now_or_never()
-    {
+pub(crate) fn send_early(connection: &Connection, own: &MeshMembership, early: EarlyHello) {
+    if let Some(Ok(mut send)) = connection.open_uni().now_or_never() {
+        let messages: Vec<_> = [early.into()].into_iter().chain(compressed_services(own)).collect();
         // a client without the early hello waits for the reply
-        let _ = send.write_chunk(frame).now_or_never();
+        let _ = send_all(&mut send, &messages).now_or_never();
     }
+}
+
+fn compressed_services(own: &MeshMembership) -> Option<DataMessage> {
+    (!own.compressed.is_empty()).then(|| CompressedServices::new(&own.compressed).into())
 }
 
 /// Server side: receives and validates the client's hello, raises its limits to those of
@@ -158,8 +166,9 @@ pub(crate) async fn respond(
         // raise the limits first so that they share the reply's packet; if a separate packet were
         // lost, the client could open no stream until its retransmission
         transport.admit(connection);
-        send_all(&mut send, &[own.hello(theirs.cluster).into(), own.description.clone().into()])
-            .await?;
+        let mut reply = vec![own.hello(theirs.cluster).into(), own.description.clone().into()];
+        reply.extend(compressed_services(own).filter(|_| theirs.cluster != own.cluster));
+        send_all(&mut send, &reply).await?;
         Ok((theirs, details))
     };
     with_timeout(connection, MIN_SERVER_TIMEOUT, exchange).await
@@ -192,6 +201,10 @@ async fn receive_details(recv: &mut RecvStream) -> HelloDetails {
     }
     if let Ok(DataMessage::Description(description)) = next {
         details.description = Some(Arc::new(sanitize_description(description)));
+        next = read_frame(recv, MAX_STREAM_HEADER).await;
+    }
+    if let Ok(DataMessage::CompressedServices(services)) = next {
+        details.compressed = Some(services);
     }
     details
 }

@@ -2,8 +2,10 @@
 
 use super::direct_paths::DirectPaths;
 use super::trust::TrustMonitor;
-use causeway_identity::{BundleStore, SvidSource};
-use causeway_model::{ClusterId, Locality, TrustDomain, WorkloadId};
+use causeway_identity::{BundleStore, ServerRule, SvidSource, client_config};
+use causeway_model::{ClusterId, Locality, ServiceName, SpiffeId, TrustDomain, WorkloadId};
+use causeway_transport::{LargePackets, OverlayEndpoint};
+use causeway_wire::alpn;
 use causeway_wire::data::{DataHello, WorkloadDescription, own_version};
 use futures_util::future::BoxFuture;
 use std::net::SocketAddr;
@@ -27,6 +29,8 @@ pub(crate) struct MeshMembership {
     pub(crate) locality: Locality,
     /// What it tells authenticated peers about its workload.
     pub(crate) description: WorkloadDescription,
+    /// Its services with compression.
+    pub(crate) compressed: Vec<ServiceName>,
     /// Addresses at which sidecars of the same cluster can reach it directly.
     pub(crate) direct_addrs: Vec<SocketAddr>,
     /// Its certificate.
@@ -42,6 +46,19 @@ pub(crate) struct MeshMembership {
 }
 
 impl MeshMembership {
+    /// Sets up large packets with a connected `peer`, unless they are disabled.
+    pub(super) fn large_packets(
+        &self,
+        endpoint: &OverlayEndpoint,
+        peer: &SpiffeId,
+    ) -> Option<LargePackets> {
+        let (bundles, svid, peer) = (self.bundles.clone(), self.svid.clone(), peer.clone());
+        LargePackets::new(endpoint, move || {
+            let rule = ServerRule::OneOf([peer.clone()].into());
+            client_config(rule, &bundles, Some(&svid), alpn::DATA).ok()
+        })
+    }
+
     /// The hello for a peer in `cluster`. Only peers in the same cluster get the direct addresses.
     pub(crate) fn hello(&self, cluster: ClusterId) -> DataHello {
         let direct_addrs =

@@ -47,7 +47,7 @@ pub(super) async fn flush_and_reset_stream(
         if flushed {
             // quinn does not expose unsent bytes per stream, and other streams may never go quiet
             let connection = readers.connection();
-            let sent = || connection.stats().frame_tx.stream;
+            let sent = || readers.flow_control().sent_stream_frames();
             let _ = timeout(
                 PEER_FLUSH_TIMEOUT,
                 wait_unchanged(ARRIVAL_DELAY + connection.stats().path.rtt, sent),

@@ -277,6 +277,11 @@ impl Drop for QueuedRequest {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.waiting = state.waiting.saturating_sub(1);
+        // a request on another worker may have queued behind this one although a slot is free
+        let most = self.0.configured_limit(|spec| spec.max_requests);
+        if state.waiting > 0 && most.is_some_and(|most| state.in_flight < most) {
+            self.0.released.notify_one();
+        }
     }
 }
 

@@ -62,8 +62,10 @@ impl ClientRateLimits {
     /// The limits for `port` of `service`; `None` if no rule limits clients. Results are cached, so
     /// the port must be a served one.
     pub(crate) fn for_port(&self, service: &ServiceName, port: u16) -> Option<Arc<PortRateLimits>> {
-        let cached = Arc::clone(self.cached.borrow().get(service)?);
+        self.cached.borrow().get(service)?;
         let mut services = self.services.lock();
+        // read under the lock, or this worker could replace another's newer version
+        let cached = Arc::clone(self.cached.borrow().get(service)?);
         let before = services.get(service).and_then(|ports| ports.get(&port));
         let limits = match before.filter(|limits| Arc::ptr_eq(&limits.cached, &cached)) {
             Some(limits) => Arc::clone(limits),

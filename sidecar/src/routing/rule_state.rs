@@ -86,8 +86,9 @@ impl RuleState {
     }
 
     /// Applies the rate limit. The error is the time until a request is allowed.
-    pub(super) fn admit(&self, now: Instant) -> Result<(), Duration> {
-        self.limiter.as_ref().map_or(Ok(()), |limiter| limiter.get().try_acquire(now))
+    pub(super) fn admit(&self) -> Result<(), Duration> {
+        // the clock is read under the lock, so that the times of all workers are in order
+        self.limiter.as_ref().map_or(Ok(()), |limiter| limiter.get().try_acquire(Instant::now()))
     }
 
     /// Records a request's first attempt in the retry and hedging budgets.

@@ -133,7 +133,7 @@ impl PortRouteTable {
 
     /// Applies the rate limit of `matched`. The error is the time until a request is allowed.
     pub(crate) fn admit(&self, matched: &MatchedRoute) -> Result<(), Duration> {
-        self.rules.get(matched.rule.id()).map_or(Ok(()), |state| state.admit(Instant::now()))
+        self.rules.get(matched.rule.id()).map_or(Ok(()), |state| state.admit())
     }
 
     fn retarget(&self, backend: &RouteBackend, route: &mut OutboundRoute) {

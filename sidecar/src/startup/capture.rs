@@ -98,7 +98,7 @@ impl CaptureSockets {
         Ok(Self { tcp, udp: transparent, dns, vips })
     }
 
-    /// Starts serving DNS and accepting connections on the data thread.
+    /// Starts serving DNS and accepting connections on the first worker.
     ///
     /// # Errors
     /// The DNS settings are invalid.

@@ -1,4 +1,4 @@
-//! Assembles the inbound and outbound proxies on the data thread.
+//! Assembles the inbound and outbound proxies on the first worker.
 
 use super::capture::CaptureServices;
 use super::control::{ControlDiscovery, policy};
@@ -51,7 +51,7 @@ pub(super) struct DataPathBuilder<'a> {
 }
 
 impl DataPathBuilder<'_> {
-    /// Starts both directions on the data thread. Returns the detector for inbound quiescence.
+    /// Starts both directions. Returns the detector for inbound quiescence.
     pub(super) fn start(
         mut self,
         runtime: &ListenerTasks,
@@ -152,6 +152,7 @@ impl DataPathBuilder<'_> {
             instance,
             locality: self.control.locality(),
             description: self.config.description(),
+            compressed: self.config.compression.clone(),
             direct_addrs: self.direct.clone(),
             svid: self.control.svid(),
             bundles: self.control.bundles(),
@@ -189,6 +190,7 @@ impl DataPathBuilder<'_> {
             early_data: self.config.early_data,
             redundancy: self.config.redundancy.clone(),
             spare_windows: spare.clone(),
+            workers: Arc::clone(&self.admission.workers),
             metrics: self.admission.metrics.clone(),
             drain: self.drain.clone(),
             tasks: self.tasks.clone(),

@@ -9,7 +9,7 @@ use causeway_dns::{ClusterIpLookup, DnsMetrics, DnsServer, DnsSockets};
 use std::io;
 use std::sync::Arc;
 
-/// Starts the server on the data thread. Returns the reverse lookup for Kubernetes Service
+/// Starts the server on the first worker. Returns the reverse lookup for Kubernetes Service
 /// addresses.
 ///
 /// # Errors

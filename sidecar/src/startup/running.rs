@@ -1,15 +1,16 @@
 //! A running sidecar and its shutdown: drain inbound, drain outbound, then deregister.
 
-use super::data_thread::DataThread;
 use super::quiescence::InboundQuiescence;
 use crate::served_services::ServedPorts;
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
 use causeway_otlp::OtlpExporter;
 use causeway_runtime::logs::flush_access_lines;
-use causeway_runtime::{DrainTrigger, Readiness, TaskFailure, Tasks};
+use causeway_runtime::{DrainTrigger, Readiness, TaskFailure, Tasks, Workers};
 use causeway_transport::OverlayEndpoint;
 use causeway_wire::CloseCode;
+use futures_util::future::join_all;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -42,9 +43,9 @@ pub(super) struct RunningSidecar {
     pub(super) quiescence: InboundQuiescence,
     pub(super) exporter: Option<OtlpExporter>,
     pub(super) tasks: Tasks,
-    pub(super) data: DataThread,
-    /// Cancels all tasks on drop.
-    pub(super) _end: DropGuard,
+    pub(super) data: Arc<Workers>,
+    /// Cancels all tasks and stops the workers on drop.
+    pub(super) _end: [DropGuard; 2],
 }
 
 impl RunningSidecar {
@@ -92,7 +93,7 @@ impl RunningSidecar {
             );
         }
         if serves && !grace.is_zero() {
-            self.quiescence.wait(self.data.handle()).await;
+            join_all(self.data.handles().map(|worker| self.quiescence.wait(worker))).await;
         }
         self.force_close.cancel();
         self.control.deregister().await;

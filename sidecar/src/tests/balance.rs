@@ -97,13 +97,17 @@ async fn equal_endpoints_get_equal_shares() {
     let many = many(&[1, 1, 1, 1], &echoes().await).await;
     connected(&many, 1, 10..14).await;
     let mut counts: BTreeMap<u8, u32> = BTreeMap::new();
-    for _ in 0..400 {
+    let began = std::time::Instant::now();
+    // Other tests share the CPU, and an endpoint gets less for a while after a slow response. The
+    // simulation checks long-term evenness.
+    let is_even = |counts: &BTreeMap<u8, u32>| {
+        let least = counts.values().min().copied().unwrap_or(0);
+        counts.len() == 4 && least >= 75 && counts.values().all(|count| *count <= 2 * least)
+    };
+    while !is_even(&counts) {
+        assert!(began.elapsed() < SOON * 2, "{counts:?}");
         *counts.entry(whose(many.listen).await.unwrap()).or_default() += 1;
     }
-    // The bound is loose because other tests share the CPU. The simulation checks long-term
-    // evenness.
-    let (least, most) = (counts.values().min().unwrap(), counts.values().max().unwrap());
-    assert!(counts.len() == 4 && *most <= 3 * least, "{counts:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -318,10 +322,8 @@ async fn bulk_traffic_gets_an_additional_connection() {
     timeout(SOON, split).await.unwrap();
     let small = many.client.pool.up(target).unwrap();
     assert_eq!(ask(many.listen, &much).await.unwrap().len(), much.len());
-    assert_eq!(
-        (many.client.endpoint.open_connections(), many.servers[0].endpoint.open_connections()),
-        (2, 2)
-    );
+    assert_eq!(many.client.pool.peers().len(), 2);
+    many.servers[0].shows("causeway_sidecar_peers_open{direction=\"inbound\"} 2").await;
     assert!(small.is_usable(), "the other is no duplicate of it");
     // Once transfers are small again, they use the original connection.
     for _ in 0..40 {

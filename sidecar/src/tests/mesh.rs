@@ -10,7 +10,9 @@ mod port_policies;
 pub(super) use applications::{application, ask, echo, echo_on};
 pub(super) use cluster::Cluster;
 pub(super) use forwarder::Forwarder;
-pub(super) use pairs::{Pair, RemotePair, pair, pair_limited, pair_of, pair_with, remote_pair};
+pub(super) use pairs::{
+    Pair, RemotePair, pair, pair_configured, pair_limited, pair_of, pair_with, remote_pair,
+};
 pub(super) use port_policies::{POD, Pod};
 
 use crate::config::{OutsidePolicy, SidecarConfig};
@@ -36,7 +38,7 @@ use causeway_model::{
     WorkloadId,
 };
 use causeway_policy::{AccessRules, InboundPolicy};
-use causeway_runtime::{Drain, DrainTrigger, Metrics, Tasks, bind_tcp};
+use causeway_runtime::{Drain, DrainTrigger, Metrics, Tasks, Workers, bind_tcp};
 use causeway_transport::{
     Connection, ConnectionKind, Overlay, OverlayAttachment, OverlayDestination, OverlayEndpoint,
     OverlayGateway, TransportSettings,
@@ -226,6 +228,7 @@ impl Setup<'_> {
             instance,
             locality: self.cluster.facts.locality.clone(),
             description: config.description(),
+            compressed: config.compression.clone(),
             direct_addrs: self.direct.then(|| overlay.local_addr()).into_iter().collect(),
             svid: svid.clone(),
             trust: TrustMonitor::new(bundles.clone(), svid.clone()),
@@ -248,6 +251,9 @@ impl Setup<'_> {
         let trust = ServerTrust { ca_file: None, setting: "issuer-ca-file" };
         let publishers =
             JwksClient::new(trust, JwksRefreshConfig::default(), &metrics.keys, &tasks);
+        let workers = Arc::new(Workers::on(tokio::runtime::Handle::current(), tasks.token()));
+        workers.set_active(config.workers.min.into()).unwrap();
+        text.registry(|registry| workers.metrics().register(registry));
         let routes = watch::Sender::default();
         let platform = platform::FakePlatform::new();
         let inbound = Arc::new(InboundProxy {
@@ -263,6 +269,7 @@ impl Setup<'_> {
             early_data: config.early_data,
             redundancy: config.redundancy.clone(),
             spare_windows: spare_windows.clone(),
+            workers: Arc::clone(&workers),
             metrics: metrics.clone(),
             drain: drain.clone(),
             tasks: tasks.clone(),
@@ -293,6 +300,7 @@ impl Setup<'_> {
                 permits: permits(),
                 descriptors: DescriptorBudget::new(1_000_000, 0),
                 force_close: tasks.token(),
+                workers,
             },
             gateway_alive: overlay.any_alive(),
             preconnects: config.preconnect.into(),
@@ -521,6 +529,10 @@ impl Node {
         // more tickets than a server remembers
         (0..2000u32)
             .for_each(|id| _ = self.tls.session_storage.put(id.to_be_bytes().into(), vec![]));
+    }
+
+    pub(super) fn workers(&self) -> &Workers {
+        &self.inbound.workers
     }
 
     /// The budget for fast transfers.

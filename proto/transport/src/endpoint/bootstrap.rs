@@ -1,6 +1,6 @@
 //! A plain QUIC client endpoint for a process that has no overlay keys yet.
 
-use super::limit_datagram_size;
+use super::limit_packet_size;
 use crate::error::ConnectError;
 use crate::quinn_config::{client_config, endpoint_config};
 use crate::settings::{STANDARD_DATAGRAM, TransportSettings};
@@ -35,7 +35,7 @@ impl BootstrapEndpoint {
         settings.datagram_size = settings.datagram_size.min(STANDARD_DATAGRAM);
         // packets to this endpoint are not forwarded, so its IDs need no structure
         let mut config = endpoint_config(|| Cid(rand::random()), None);
-        limit_datagram_size(&mut config, &settings)?;
+        limit_packet_size(&mut config, settings.clamped().datagram_size)?;
         let socket = udp::bind(SocketAddr::new(ip, 0), PortUse::Exclusive)
             .map_err(ConnectError::Endpoint)?
             .into();

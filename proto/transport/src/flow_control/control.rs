@@ -3,13 +3,15 @@
 //! Each side opens its control stream before its first stripe. It announces stripes there in the
 //! order in which it opens them, so stripes need no header.
 
-use super::FlowControl;
+use super::{FlowControl, LargePackets};
 use crate::connection::close;
 use crate::error::FrameError;
 use crate::frames::read_frame;
-use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, RedundancyRequest, StripeEnd};
+use causeway_wire::data::{
+    DataMessage, LargePacketStripe, MAX_STREAM_HEADER, RedundancyRequest, StripeEnd, StripeStart,
+};
 use causeway_wire::{CloseCode, Message};
-use quinn::SendStream;
+use quinn::{Connection, ConnectionError, SendStream};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,18 +25,28 @@ const MAX_BACKLOG: usize = 1 << 16;
 /// Above the priority of all data.
 const CONTROL_PRIORITY: i32 = 1;
 
+/// A stripe and its connection, unless that has closed.
+type AnnouncedStripe = (StripeStart, Option<Connection>);
+
 impl FlowControl {
     /// Runs until the connection closes.
-    pub async fn run(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>, large_packets: Option<LargePackets>) {
         let (announce, announced) = mpsc::channel(MAX_BACKLOG);
+        let receive = async {
+            self.receive(announce).await;
+            self.lock().stripe_connections.close();
+        };
+        let large_packets = async { Some(large_packets.as_ref()?.run(&self).await) };
         tokio::select! {
             // what arrived before a close is still delivered
-            _ = async { tokio::join!(self.receive(announce), self.accept_stripes(announced)) } => {}
+            _ = async { tokio::join!(receive, self.accept_stripes(announced)) } => {}
             never = self.send_messages() => match never {},
+            Some(never) = large_packets => match never {},
             never = self.review_periodically() => match never {},
         }
         let mut state = self.lock();
         state.closed = true;
+        state.stripe_connections.close();
         state.outbound.clear();
         state.inbound.values_mut().for_each(super::InboundTransfer::wake);
     }
@@ -78,8 +90,8 @@ impl FlowControl {
         }
     }
 
-    /// Handles the peer's messages. Passes on the transfer and offset of each announced stripe.
-    async fn receive(&self, announce: mpsc::Sender<(u64, u64)>) {
+    /// Handles the peer's messages. Passes on each announced stripe.
+    async fn receive(&self, announce: mpsc::Sender<AnnouncedStripe>) {
         // a stream with the server's early hello may come before the control stream
         while let Ok(mut stream) = self.connection.accept_uni().await {
             let violation = loop {
@@ -104,7 +116,7 @@ impl FlowControl {
     fn handle(
         &self,
         message: &DataMessage,
-        announce: &mpsc::Sender<(u64, u64)>,
+        announce: &mpsc::Sender<AnnouncedStripe>,
     ) -> Result<(), &'static str> {
         let state = &mut *self.lock();
         match *message {
@@ -118,11 +130,16 @@ impl FlowControl {
                     self.send(state, StripeEnd { stream: grant.stream });
                 }
             }
-            DataMessage::StripeStart(start) => {
+            DataMessage::StripeStart(start)
+            | DataMessage::LargePacketStripe(LargePacketStripe { start }) => {
                 if let Some(transfer) = state.inbound.get_mut(&start.stream) {
                     transfer.on_start()?;
                 }
-                announce.try_send((start.stream, start.offset)).map_err(|_| "too many stripes")?;
+                let connection = match message {
+                    DataMessage::StripeStart(_) => Some(self.connection.clone()),
+                    _ => state.stripe_connections.receiving.clone(),
+                };
+                announce.try_send((start, connection)).map_err(|_| "too many stripes")?;
             }
             DataMessage::StripeEnd(StripeEnd { stream }) => {
                 let reply =
@@ -136,6 +153,11 @@ impl FlowControl {
                 }
             }
             DataMessage::Redundancy(_) => _ = self.congestion.enable_redundancy(),
+            DataMessage::LargePacketRequest(_) => self.demand.requested.notify_one(),
+            DataMessage::LargePacketEnd(_) => state.stripe_connections.on_end(),
+            DataMessage::LargePacketOffer(_) | DataMessage::LargePacketBinding(_) => {
+                state.stripe_connections.on_reply(message);
+            }
             _ => return Err("unexpected message"),
         }
         if state.outbox.len() > MAX_BACKLOG {
@@ -146,9 +168,12 @@ impl FlowControl {
     }
 
     /// Hands each announced stripe to its transfer. Dropping a stripe without one stops it.
-    async fn accept_stripes(&self, mut announced: mpsc::Receiver<(u64, u64)>) {
-        while let Some((stream, offset)) = announced.recv().await {
-            let Ok(stripe) = self.connection.accept_uni().await else { return };
+    async fn accept_stripes(&self, mut announced: mpsc::Receiver<AnnouncedStripe>) {
+        while let Some((StripeStart { stream, offset }, connection)) = announced.recv().await {
+            let stripe = match connection {
+                Some(connection) => connection.accept_uni().await,
+                None => Err(ConnectionError::Reset),
+            };
             let state = &mut *self.lock();
             let transfer = state.inbound.get_mut(&stream);
             if let Some(reply) =

@@ -6,7 +6,7 @@ use super::{FIRST_STRIPE_ALIGNMENT, FREE_STRIPES, FlowControl, STRIPE, STRIPING_
 use crate::connection::close;
 use causeway_wire::CloseCode;
 use causeway_wire::data::{DataMessage, StripeClose, StripeGrant};
-use quinn::{ReadError, RecvStream, StreamId, VarInt};
+use quinn::{ConnectionError, ReadError, RecvStream, StreamId, VarInt};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -20,11 +20,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The clock is read after this many bytes.
 const SAMPLE_BYTES: u64 = 64 << 10;
 
+/// A stripe, or why it will not arrive.
+type ArrivedStripe = Result<RecvStream, ConnectionError>;
+
 /// The connection's state of a transfer, from its first grant.
 #[derive(Debug)]
 pub(super) struct InboundTransfer {
     /// The stripes that have arrived, with their offsets.
-    arrived: VecDeque<(u64, RecvStream)>,
+    arrived: VecDeque<(u64, ArrivedStripe)>,
     /// Numbers of stripes since the start.
     announced: u64,
     accepted: u64,
@@ -59,7 +62,7 @@ impl InboundTransfer {
         &mut self,
         stream: u64,
         offset: u64,
-        stripe: RecvStream,
+        stripe: ArrivedStripe,
     ) -> Option<StripeClose> {
         self.accepted += 1;
         self.arrived.push_back((offset, stripe));
@@ -113,7 +116,7 @@ impl InboundTransfer {
 
 /// What follows the data that has been read.
 enum NextStripe {
-    Arrived(RecvStream),
+    Arrived(ArrivedStripe),
     /// A stripe may still arrive.
     Possible,
     None,
@@ -175,7 +178,10 @@ impl StripeReader {
             }
             let next = self.next_stripe(cx, offset);
             if let NextStripe::Arrived(stripe) = next {
-                (self.current, self.has_stripes) = (Some(stripe), true);
+                match stripe {
+                    Ok(stripe) => (self.current, self.has_stripes) = (Some(stripe), true),
+                    Err(error) => break Err(error.into()),
+                }
                 continue;
             }
             let may_continue = matches!(next, NextStripe::Possible)
@@ -198,6 +204,10 @@ impl StripeReader {
                 failed => break failed,
             }
         };
+        let result = result.map_err(|error| match error {
+            ReadError::ConnectionLost(error) => self.flow_control.loss_cause(error).into(),
+            other => other,
+        });
         match &result {
             Ok(Some(bytes)) if offset % SAMPLE_BYTES + *bytes as u64 >= SAMPLE_BYTES => {
                 self.adapt_window(offset + *bytes as u64);
@@ -262,11 +272,14 @@ impl StripeReader {
         let received = flow_control.connection.stats().udp_rx.bytes;
         let arrived = received - std::mem::replace(&mut self.received, received);
         self.peak_arrival = self.demand.per_round_trip(arrived).max(self.peak_arrival * 15 / 16);
-        let wanted = self.demand.update(sample.min(self.peak_arrival)).div_ceil(STRIPE);
-        if !flow_control.peer_stripes || (!self.is_granted && wanted <= FREE_STRIPES) {
+        let state = &mut *flow_control.lock();
+        let has_large_packets = state.stripe_connections.receiving.is_some();
+        let sample = if has_large_packets { sample } else { sample.min(self.peak_arrival) };
+        let wanted = self.demand.update(sample).div_ceil(STRIPE);
+        let needs_stripes = self.is_granted || has_large_packets || wanted > FREE_STRIPES;
+        if !flow_control.peer_stripes || !needs_stripes {
             return;
         }
-        let state = &mut *flow_control.lock();
         self.is_granted = true;
         let transfer = state.inbound.entry(self.stream).or_insert_with(|| InboundTransfer {
             arrived: VecDeque::new(),
@@ -288,7 +301,8 @@ impl StripeReader {
             reservation.fair_share()
         };
         let window = wanted.clamp(FREE_STRIPES, FREE_STRIPES + share / STRIPE);
-        if window != transfer.window && !transfer.has_ended {
+        let is_first = has_large_packets && transfer.highest_limit == 0;
+        if (is_first || window != transfer.window) && !transfer.has_ended {
             transfer.window = window;
             let grant = transfer.grant(self.stream);
             flow_control.send(state, grant);
@@ -313,7 +327,7 @@ impl StripeReader {
         }
         let state = &mut *self.flow_control.lock();
         let Some(mut transfer) = state.inbound.remove(&self.stream) else { return };
-        for (_, stripe) in &mut transfer.arrived {
+        for stripe in transfer.arrived.iter_mut().flat_map(|(_, stripe)| stripe) {
             let _ = stripe.stop(code.unwrap_or_default());
         }
         if !transfer.is_complete() {

@@ -1,9 +1,10 @@
 //! The sending end of a long transfer: uses the granted stripes, and sets the send order.
 
 use super::budget::WindowReservation;
+use super::stripe_sender::{SharedStripe, StripeSender};
 use super::{FIRST_STRIPE_ALIGNMENT, FREE_STRIPES, FlowControl, FlowControlState, STRIPE, varint};
 use bytes::{Buf, Bytes};
-use causeway_wire::data::{StripeEnd, StripeGrant, StripeStart};
+use causeway_wire::data::{LargePacketStripe, StripeEnd, StripeGrant, StripeStart};
 use quinn::{ConnectionError, SendStream, StoppedError, StreamId, VarInt, WriteError};
 use quinn_proto::Written;
 use std::collections::VecDeque;
@@ -21,6 +22,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 const BULK_PRIORITY: i32 = -1;
 /// Paths below this RTT are taken to be so fast that waiting for other transfers' turns is brief.
 const SHORT_PATH_RTT: Duration = Duration::from_millis(1);
+/// Smaller writes gain nothing from large packets, and keep their priority and redundancy.
+const MIN_BULK_WRITE: usize = 8 << 10;
 
 type BoxedResult<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send + Sync>>;
 
@@ -89,7 +92,7 @@ pub(crate) struct StripeWriter {
     flow_control: Arc<FlowControl>,
     stream: u64,
     /// The stripes that the reader has not read, with their positions in the send order.
-    unread: VecDeque<(SendStream, i32)>,
+    unread: VecDeque<(SharedStripe, i32)>,
     opened: u64,
     /// Bytes left in the last stripe.
     room: u64,
@@ -98,6 +101,8 @@ pub(crate) struct StripeWriter {
     position: i32,
     /// Whether a write had to wait during the current MiB. An interactive stream does not.
     was_blocked: bool,
+    /// The data up to this offset may use large packets.
+    bulk_until: u64,
     stopped: watch::Receiver<Option<VarInt>>,
     has_ended: bool,
 }
@@ -124,6 +129,7 @@ impl StripeWriter {
             opening: None,
             position: 0,
             was_blocked: false,
+            bulk_until: 0,
             stopped,
             has_ended: false,
         }
@@ -137,17 +143,40 @@ impl StripeWriter {
         offset: u64,
         chunks: &mut [Bytes],
     ) -> Poll<Result<Written, WriteError>> {
+        if chunks.iter().map(Bytes::len).sum::<usize>() >= MIN_BULK_WRITE {
+            self.bulk_until = offset + STRIPE / 4;
+        }
+        let written = ready!(self.poll_write_part(cx, main, offset, chunks));
+        let written = written.map_err(|error| match error {
+            WriteError::ConnectionLost(error) => self.flow_control.loss_cause(error).into(),
+            other => other,
+        })?;
+        if offset < self.bulk_until {
+            self.flow_control.demand.count(written.bytes as u64);
+        }
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_write_part(
+        &mut self,
+        cx: &mut Context<'_>,
+        main: &mut SendStream,
+        offset: u64,
+        chunks: &mut [Bytes],
+    ) -> Poll<Result<Written, WriteError>> {
         if self.has_ended || chunks.iter().all(Bytes::is_empty) {
             // reports why nothing can be written, if that is so
             return pin!(main.write_chunks(chunks)).poll(cx);
         }
         if self.opened == 0 {
+            // a grant without a larger window only serves large packets
+            let unneeded = if offset < self.bulk_until { 0 } else { FREE_STRIPES };
             let is_granted = self
                 .flow_control
                 .lock()
                 .outbound
                 .get(&self.stream)
-                .is_some_and(|transfer| transfer.limit > 0);
+                .is_some_and(|transfer| transfer.limit > unneeded);
             let room = if is_granted {
                 offset.next_multiple_of(FIRST_STRIPE_ALIGNMENT) - offset
             } else {
@@ -157,18 +186,24 @@ impl StripeWriter {
                 return self.poll_write_main(cx, main, offset, room, chunks);
             }
         }
-        if self.room == 0 {
-            ready!(self.poll_open(cx, offset))?;
+        loop {
+            if self.room == 0 {
+                ready!(self.poll_open(cx, offset))?;
+            }
+            let write = |stripe: &mut SendStream, cx: &mut Context<'_>| {
+                let written = ready!(poll_write_at_most(stripe, cx, chunks, self.room))?;
+                self.room -= written.bytes as u64;
+                if self.room == 0 {
+                    let _ = stripe.finish();
+                }
+                Poll::Ready(Ok(written))
+            };
+            match self.unread.back().and_then(|(stripe, _)| stripe.poll_with(cx, write)) {
+                // its stripe connection has ended it
+                None => self.room = 0,
+                Some(written) => return written,
+            }
         }
-        let Some((stripe, _)) = self.unread.back_mut() else {
-            return Poll::Ready(Err(WriteError::ClosedStream));
-        };
-        let written = ready!(poll_write_at_most(stripe, cx, chunks, self.room))?;
-        self.room -= written.bytes as u64;
-        if self.room == 0 {
-            let _ = stripe.finish();
-        }
-        Poll::Ready(Ok(written))
     }
 
     fn poll_write_main(
@@ -227,26 +262,35 @@ impl StripeWriter {
         if self.opened >= transfer.limit || !state.has_control_stream {
             return Poll::Pending;
         }
-        let opening = self.opening.get_or_insert_with(|| {
-            let connection = flow_control.connection.clone();
-            Box::pin(async move { connection.open_uni().await })
-        });
         // the lock keeps the announcements in the order of the streams
-        let opened = ready!(opening.as_mut().poll(cx));
-        self.opening = None;
-        let stripe = opened?;
-        flow_control.send(state, StripeStart { stream: self.stream, offset });
+        let start = StripeStart { stream: self.stream, offset };
+        let large = state.stripe_connections.sending.as_mut().filter(|_| offset < self.bulk_until);
+        let stripe = if let Some(stripe) = large.and_then(StripeSender::open) {
+            self.opening = None;
+            flow_control.send(state, LargePacketStripe { start });
+            stripe
+        } else {
+            let opening = self.opening.get_or_insert_with(|| {
+                let connection = flow_control.connection.clone();
+                Box::pin(async move { connection.open_uni().await })
+            });
+            let opened = ready!(opening.as_mut().poll(cx));
+            self.opening = None;
+            let stripe = SharedStripe::new(opened?);
+            flow_control.send(state, start);
+            stripe
+        };
         self.position = next_position(self.position, state);
-        let _ = stripe.set_priority(BULK_PRIORITY - self.position);
+        stripe.with(|stripe| stripe.set_priority(BULK_PRIORITY - self.position));
         self.unread.push_back((stripe, self.position));
         (self.opened, self.room) = (self.opened + 1, STRIPE);
         Poll::Ready(Ok(()))
     }
 
     pub(crate) fn finish(&mut self) {
-        if let Some((stripe, _)) = self.unread.back_mut() {
+        if let Some((stripe, _)) = self.unread.back() {
             // fails if it was full, and so is finished already
-            let _ = stripe.finish();
+            stripe.with(SendStream::finish);
         }
         if std::mem::replace(&mut self.has_ended, true) {
             return;
@@ -263,9 +307,9 @@ impl StripeWriter {
     }
 
     pub(crate) fn reset(&mut self, code: VarInt) {
-        for (mut stripe, _) in self.unread.drain(..) {
+        for (stripe, _) in self.unread.drain(..) {
             // fails if the reader has all of it
-            let _ = stripe.reset(code);
+            stripe.with(|stripe| stripe.reset(code));
         }
         self.finish();
         let state = &mut *self.flow_control.lock();
@@ -276,7 +320,11 @@ impl StripeWriter {
     /// Resolves when the reader has received all stripes, or has stopped. `None` without stripes.
     pub(crate) fn stopped(&self) -> Option<BoxedResult<Option<VarInt>, StoppedError>> {
         (self.opened > 0).then(|| -> BoxedResult<_, _> {
-            let stripes: Vec<_> = self.unread.iter().map(|(stripe, _)| stripe.stopped()).collect();
+            let stripes: Vec<_> = self
+                .unread
+                .iter()
+                .filter_map(|(stripe, _)| stripe.with(|it| it.stopped()))
+                .collect();
             let mut stopped = self.stopped.clone();
             Box::pin(async move {
                 for stripe in stripes {

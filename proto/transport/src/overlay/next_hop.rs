@@ -33,6 +33,8 @@ pub(super) struct NextHop {
     pub(super) addr: SocketAddr,
     pub(super) tunnel: Option<Arc<Tunnel>>,
     path: Mutex<PathState>,
+    /// Further keys that a direct peer may probe with.
+    accepted_keys: Mutex<Vec<[u8; 32]>>,
     /// A lock-free copy of the liveness in `path`, for senders.
     alive: AtomicBool,
     /// When the last packet was sent, on [`super::Inner::clock`]. Zero means never.
@@ -59,6 +61,7 @@ impl NextHop {
             addr,
             tunnel: None,
             path: Mutex::new(PathState::new(ProbeTiming::default())),
+            accepted_keys: Mutex::default(),
             alive: AtomicBool::new(false),
             last_sent: AtomicU64::new(0),
             last_busy: AtomicU64::new(0),
@@ -249,6 +252,10 @@ impl NextHop {
             loss: path.loss(),
             last_answer: path.last_answer(),
         }
+    }
+
+    pub(super) fn accepted_keys(&self) -> MutexGuard<'_, Vec<[u8; 32]>> {
+        self.accepted_keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, PathState> {

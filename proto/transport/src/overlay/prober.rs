@@ -120,12 +120,12 @@ impl Inner {
         }
         match (Probe::decode(bytes), hop.peer) {
             (Some(probe), NextHopKind::Direct { workload, key })
-                if probe.scope == ProbeScope::Direct
-                    && probe.sender == workload.0
-                    && verify(bytes, &key) =>
+                if probe.scope == ProbeScope::Direct && probe.sender == workload.0 =>
             {
-                self.answer_direct(table, hop, &probe, &key, to);
-                true
+                let fits = |key: &[u8; 32]| verify(bytes, key);
+                let other = || hop.accepted_keys().iter().copied().find(fits);
+                let key = Some(key).filter(fits).or_else(other);
+                key.inspect(|key| self.answer_direct(table, hop, &probe, key, to)).is_some()
             }
             _ => false,
         }

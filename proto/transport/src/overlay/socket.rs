@@ -4,6 +4,7 @@
 //! sources, hands probes to the prober and passes the rest to quinn.
 
 use super::addr::normalize_source;
+use super::fragments::fragment_size;
 use super::gateway_selection::NextHopTable;
 use super::next_hop::NextHop;
 use super::socket_readiness::WritableWaiter;
@@ -26,7 +27,9 @@ use std::time::Instant;
 
 /// Maximum bytes per send: the UDP limit of 65,507, rounded down. A larger batch fails with
 /// EMSGSIZE, which quinn-udp silently ignores.
-pub(super) const MAX_BATCH: usize = 65_000;
+const MAX_BATCH: usize = 65_000;
+/// The most bytes in a batch from GRO or a tunnel.
+const MAX_RECEIVED_BATCH: usize = 64 << 10;
 /// Minimum number of buffers per receive call. Each has a cost, and usually only one is filled.
 const MIN_RECEIVE_SLOTS: usize = 4;
 /// Number of failed receive calls in one poll before the task yields.
@@ -48,6 +51,11 @@ impl AsyncUdpSocket for Inner {
         bufs: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.backlog.poll_empty(cx));
+        let mut fragments = self.fragments();
+        if let reassembled @ 1.. = fragments.deliver(bufs, meta) {
+            return Poll::Ready(Ok(reassembled));
+        }
         let received = self.poll_udp(cx, bufs, meta);
         let over_udp = if let Poll::Ready(count) = received { count? } else { 0 };
         let count = over_udp + self.poll_tunnels(cx, &mut bufs[over_udp..], &mut meta[over_udp..]);
@@ -57,6 +65,7 @@ impl AsyncUdpSocket for Inner {
         let table = self.table.load();
         for (meta, buf) in meta.iter_mut().zip(bufs).take(count) {
             self.filter_batch(&table, meta, buf);
+            fragments.reassemble(meta, buf);
         }
         Poll::Ready(Ok(count))
     }
@@ -74,8 +83,8 @@ impl AsyncUdpSocket for Inner {
     }
 
     fn max_receive_segments(&self) -> usize {
-        // a tunnel's batches are as large as those of GRO, even if the kernel lacks it
-        self.state.gro_segments().max(64)
+        // quinn sizes each buffer for this many of the largest packets
+        MAX_RECEIVED_BATCH.div_ceil(self.max_packet.into())
     }
 
     fn may_fragment(&self) -> bool {
@@ -153,12 +162,11 @@ impl Inner {
             self.metrics.unrouted.inc_by(datagrams);
             return Ok(());
         };
+        if let Some(datagram_size) = fragment_size(transmit.destination) {
+            return self.send_fragments(transmit, id, hop, datagram_size);
+        }
         if self.send_to_hop(transmit, hop, size)? {
-            self.metrics.sent_datagrams.inc_by(datagrams);
-            self.metrics.sent_bytes.inc_by(contents.len() as u64);
-            if hop.is_direct() {
-                self.metrics.direct_datagrams.inc_by(datagrams);
-            }
+            self.count_sent(hop, datagrams, contents.len());
         }
         if let Some(resend) = mark.resend {
             self.keep(transmit, id, size, resend);
@@ -183,19 +191,33 @@ impl Inner {
 
     #[inline]
     fn send_to_hop(&self, transmit: &Transmit<'_>, hop: &NextHop, size: usize) -> io::Result<bool> {
-        let is_control =
-            dcid(transmit.contents).is_some_and(|id| Cid(*id).kind() == Some(CidKind::Gateway));
+        self.record_use(hop, transmit.contents);
+        match &hop.tunnel {
+            Some(tunnel) => Ok(tunnel.send(transmit.contents, size)),
+            None => self.send_batched(transmit, hop.addr, size),
+        }
+    }
+
+    /// Records that `contents` go to `hop`, which then needs probes.
+    #[inline]
+    pub(super) fn record_use(&self, hop: &NextHop, contents: &[u8]) {
+        let is_control = dcid(contents).is_some_and(|id| Cid(*id).kind() == Some(CidKind::Gateway));
         let needs_probe = match is_control {
             true => hop.request_probe(self.clock()),
-            false => hop.touch(self.clock(), transmit.contents.len()),
+            false => hop.touch(self.clock(), contents.len()),
         };
         if needs_probe {
             self.wake.notify_one();
         }
-        self.count_cross_zone(hop, transmit.contents.len());
-        match &hop.tunnel {
-            Some(tunnel) => Ok(tunnel.send(transmit.contents, size)),
-            None => self.send_batched(transmit, hop.addr, size),
+        self.count_cross_zone(hop, contents.len());
+    }
+
+    #[inline]
+    pub(super) fn count_sent(&self, hop: &NextHop, datagrams: u64, bytes: usize) {
+        self.metrics.sent_datagrams.inc_by(datagrams);
+        self.metrics.sent_bytes.inc_by(bytes as u64);
+        if hop.is_direct() {
+            self.metrics.direct_datagrams.inc_by(datagrams);
         }
     }
 

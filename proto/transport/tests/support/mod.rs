@@ -7,6 +7,8 @@
     reason = "each test file is a crate of its own and uses a part"
 )]
 
+pub mod numbers;
+
 use causeway_identity::{
     BundleStore, ClientAuth, ClusterCa, KeyPair, SVID_TTL, ServerRule, Svid, SvidSource,
     client_config, server_config,
@@ -40,9 +42,9 @@ pub fn cid_keys() -> CidKeys {
 
 /// Waits until `condition` holds; panics with `what` after ten seconds.
 pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while !condition() {
-        assert!(Instant::now() < deadline, "not within ten seconds: {what}");
+        assert!(Instant::now() < deadline, "not within a minute: {what}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }

@@ -3,9 +3,9 @@
 use crate::messages::Examples;
 use crate::values::*;
 use causeway_model::{Protocol, WorkloadId};
-use causeway_wire::CloseCode;
 use causeway_wire::data::*;
 use causeway_wire::datagram::FlowId;
+use causeway_wire::{Cid, CloseCode};
 
 pub(crate) fn messages() -> Examples<DataMessage> {
     let hello = DataHello {
@@ -40,6 +40,16 @@ pub(crate) fn messages() -> Examples<DataMessage> {
         .with("half-closed", HalfClosed { stream: 0x1234 })
         .with("stripe-grant", StripeGrant { stream: 0x1234, read: 300, window: 40 })
         .with("stripe-start", StripeStart { stream: 0x1234, offset: 5 << 20 })
+        .with("large-packet-request", LargePacketRequest)
+        .with("large-packet-offer", LargePacketOffer { destination: Cid([0x11; 20]) })
+        .with("large-packet-binding", LargePacketBinding { key: [0x22; 32] })
+        .with(
+            "large-packet-stripe",
+            LargePacketStripe { start: StripeStart { stream: 4, offset: 5 << 20 } },
+        )
+        .with("large-packet-end", LargePacketEnd)
+        .with("compressed-services", CompressedServices::new(&[parsed("payments.shop")]))
+        .with("compression-start", CompressionStart)
         .with("stripe-end", StripeEnd { stream: 0x1234 })
         .with("stripe-close", StripeClose { stream: 0x1234, code: Some(7) })
 }

@@ -121,8 +121,7 @@ fn take_head(buffer: &mut BytesMut) -> Result<Option<Bytes>, Http1ParseError> {
         rest.starts_with(b"\n") || rest.starts_with(b"\r\n")
     };
     let looked = &buffer[..buffer.len().min(MAX_HEAD)];
-    let lines = looked.iter().enumerate().filter(|(_, byte)| **byte == b'\n').map(|(at, _)| at);
-    match lines.into_iter().find(ends) {
+    match memchr::memchr_iter(b'\n', looked).find(ends) {
         Some(at) => {
             let end = at + if buffer[at + 1] == b'\n' { 2 } else { 3 };
             Ok(Some(buffer.split_to(end).freeze()))

@@ -6,8 +6,10 @@ use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, HeaderName, TRANSFER_ENCODING};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
+use socket2::SockRef;
 use std::io::{self, ErrorKind, IoSlice};
 use std::sync::Arc;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 /// Maximum number of buffers per vectored write.
@@ -188,7 +190,9 @@ async fn write_counted(
         let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
         let count = parts.len().min(MAX_IO_SLICES);
         slices.iter_mut().zip(parts.iter()).for_each(|(slice, part)| *slice = IoSlice::new(part));
-        match tcp.try_write_vectored(&slices[..count]) {
+        // sendmsg skips the file layer that writev goes through
+        let send = || SockRef::from(tcp).send_vectored(&slices[..count]);
+        match tcp.try_io(Interest::WRITABLE, send) {
             Ok(count) => {
                 *written += count;
                 advance(parts, count);

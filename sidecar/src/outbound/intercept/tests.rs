@@ -24,7 +24,9 @@ struct World {
 impl World {
     async fn new(limits: SidecarLimits) -> Self {
         let (_, drain) = Drain::new();
-        let entrance = OutboundAdmission::new(&limits, drain, CancellationToken::new());
+        let runtime = tokio::runtime::Handle::current();
+        let workers = Arc::new(causeway_runtime::Workers::on(runtime, CancellationToken::new()));
+        let entrance = OutboundAdmission::new(&limits, &workers, drain, CancellationToken::new());
         let text = Metrics::new();
         text.registry(|registry| entrance.metrics.register(registry));
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -14,6 +14,7 @@ use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
 use application_ports::ListenAddr;
 use causeway_model::{PortKey, Transport, Vip, VipName, VipRange};
+use causeway_runtime::WorkerPlacement;
 use causeway_wire::view::ServiceView;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -249,14 +250,14 @@ async fn serve(
     addr: SocketAddr,
     name: Weak<ActiveName>,
 ) -> io::Result<()> {
-    let on_accept = |tcp, from| {
+    let on_accept = |tcp, from, worker: WorkerPlacement| {
         let Some(name) = name.upgrade() else { return ControlFlow::Break(()) };
         let route = OutboundRoute::to(&name, PortKey::tcp(addr.port()));
         if let Some(mut accepted) = outbound.admit(tcp, from, &route) {
             accepted.access.dst_addr = Some(addr);
-            tokio::spawn(Box::pin(Arc::clone(&outbound).proxy_connection(accepted, route)));
+            worker.spawn(Arc::clone(&outbound).proxy_connection(accepted, route));
         }
         ControlFlow::Continue(())
     };
-    accept_loop(listener, &outbound.admission.drain, None, on_accept).await
+    accept_loop(listener, &outbound.admission, None, on_accept).await
 }

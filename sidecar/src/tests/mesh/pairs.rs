@@ -31,6 +31,21 @@ pub(in crate::tests) async fn pair_limited(
     window: u32,
     limits: &str,
 ) -> Pair {
+    start_pair(upstream, direct, window, "", limits).await
+}
+
+/// A pair with a direct path, and these top-level `settings` for the server.
+pub(in crate::tests) async fn pair_configured(upstream: SocketAddr, settings: &str) -> Pair {
+    start_pair(upstream, true, WINDOW, settings, "").await
+}
+
+async fn start_pair(
+    upstream: SocketAddr,
+    direct: bool,
+    window: u32,
+    settings: &str,
+    limits: &str,
+) -> Pair {
     let cluster = Cluster::new("iad", 1);
     let forwarder = Forwarder::start(&[&cluster]);
     let node = |instance, account, upstream| Setup {
@@ -45,7 +60,7 @@ pub(in crate::tests) async fn pair_limited(
     };
     let client = Setup { trusts: &[&cluster], ..node(1, "web", None) }.start_with(limits).await;
     let server = Setup { trusts: &[&cluster], ..node(2, "pay", Some(upstream)) };
-    let server = server.start_with(limits).await;
+    let server = server.start_configured(&format!("preconnect = false\n{settings}"), limits).await;
     let mut offer = cluster.offer("pay");
     offer.endpoints = vec![cluster.endpoint(2)];
     client.learns(vec![offer]);

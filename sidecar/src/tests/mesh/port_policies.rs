@@ -51,7 +51,7 @@ impl Pod {
         let ((listener, plain), captured) = (application().await, Arc::clone(&proxy));
         tokio::spawn(async move {
             while let Ok((tcp, from)) = listener.accept().await {
-                captured.spawn(tcp, from, upstream);
+                tokio::spawn(captured.serve(tcp, from, upstream));
             }
         });
         Self { server, client, proxy, plain, config, cluster, _forwarder: forwarder }

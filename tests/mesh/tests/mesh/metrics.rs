@@ -12,7 +12,9 @@ use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-const PAGES: [&str; 2] = [
+const PAGES: [&str; 4] = [
+    include_str!("../../../../docs/compression.md"),
+    include_str!("../../../../docs/throughput.md"),
     include_str!("../../../../docs/metrics.md"),
     include_str!("../../../../docs/traffic-metrics.md"),
 ];
@@ -20,6 +22,8 @@ const PAGES: [&str; 2] = [
 /// Documented metrics that have no series until an event that this test does not cause.
 const AFTER_OTHER_EVENTS: &[&str] = &[
     "causeway_attestors_key_fetches_total",
+    "causeway_compression_input_bytes_total",
+    "causeway_compression_saved_bytes_total",
     "causeway_dns_refused_total",
     "causeway_dns_upstream_failures_total",
     "causeway_sidecar_balance_ejections_total",

@@ -1,0 +1,232 @@
+//! Sends stripes in large packets, which take a fraction of QUIC's work per byte.
+//!
+//! quinn cannot change a connection's packet size on request. So the writer of a long transfer
+//! dials a *stripe connection* to the same peer, and returns to normal packets by opening the next
+//! stripe on the main connection again. A stripe connection has no streams of its own, so the
+//! identity and policies of the main connection apply, and it closes with that.
+
+use super::path_quality::{LossMonitor, PacketCounts, suits_large_packets};
+use super::stripe_sender::StripeSender;
+use super::{FlowControl, varint};
+use crate::connection::{close, exporter, peer_identity};
+use crate::endpoint::{LargePacketEndpoint, OverlayEndpoint};
+use causeway_wire::CloseCode;
+use causeway_wire::data::{
+    DataMessage, LargePacketBinding, LargePacketEnd, LargePacketOffer, LargePacketRequest,
+};
+use quinn::Connection;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{sleep, timeout};
+
+const BINDING_LABEL: &[u8] = b"EXPORTER-causeway-stripes";
+/// A path is judged by this many bytes of long transfers.
+const SAMPLE_BYTES: u64 = 4 << 20;
+const SETUP_TIMEOUT: Duration = Duration::from_secs(2);
+const LOSS_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// A stripe connection is released if it carries less than one sample in this time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long normal packets are used after loss or a failed setup.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+type TlsSource = Box<dyn Fn() -> Option<Arc<rustls::ClientConfig>> + Send + Sync>;
+
+/// Sets up the stripe connections to and from one peer.
+pub struct LargePackets {
+    endpoint: Arc<LargePacketEndpoint>,
+    tls: TlsSource,
+}
+
+/// The stripe connections of a main connection.
+#[derive(Debug, Default)]
+pub(super) struct StripeConnections {
+    pub(super) sending: Option<StripeSender>,
+    pub(super) receiving: Option<Connection>,
+    /// Takes the peer's replies during a setup.
+    replies: Option<mpsc::Sender<DataMessage>>,
+}
+
+impl StripeConnections {
+    pub(super) fn on_reply(&self, reply: &DataMessage) {
+        // a late or repeated reply is of no use
+        let _ = self.replies.as_ref().map(|replies| replies.try_send(reply.clone()));
+    }
+
+    pub(super) fn on_end(&mut self) {
+        if let Some(connection) = self.receiving.take() {
+            close(&connection, CloseCode::Done, "no more stripes");
+        }
+    }
+
+    pub(super) fn close(&self) {
+        for connection in self.sending.iter().map(|it| &it.connection).chain(&self.receiving) {
+            close(connection, CloseCode::GoingAway, "the main connection has closed");
+        }
+    }
+}
+
+/// What starts the setup of a stripe connection.
+#[derive(Debug, Default)]
+pub(super) struct LargePacketDemand {
+    written: AtomicU64,
+    sampled: Notify,
+    /// The peer has asked for one.
+    pub(super) requested: Notify,
+}
+
+impl LargePacketDemand {
+    /// Counts `bytes` of a long transfer.
+    pub(super) fn count(&self, bytes: u64) {
+        if self.written.fetch_add(bytes, Relaxed) % SAMPLE_BYTES + bytes >= SAMPLE_BYTES {
+            self.sampled.notify_one();
+        }
+    }
+}
+
+impl LargePackets {
+    /// Returns `None` if `endpoint` has large packets disabled. `tls` configures a connection to
+    /// the peer.
+    pub fn new(
+        endpoint: &OverlayEndpoint,
+        tls: impl Fn() -> Option<Arc<rustls::ClientConfig>> + Send + Sync + 'static,
+    ) -> Option<Self> {
+        Some(Self { endpoint: endpoint.large_packets()?, tls: Box::new(tls) })
+    }
+
+    pub(super) async fn run(&self, main: &FlowControl) -> Infallible {
+        // boxed, because most connections never get here
+        let send = async {
+            main.demand.sampled.notified().await;
+            Box::pin(self.send(main)).await
+        };
+        let receive = async {
+            main.demand.requested.notified().await;
+            Box::pin(self.receive(main)).await
+        };
+        tokio::join!(send, receive).0
+    }
+
+    async fn send(&self, main: &FlowControl) -> Infallible {
+        loop {
+            let (began, before) = (Instant::now(), packet_counts(&main.connection));
+            main.demand.sampled.notified().await;
+            let sample = packet_counts(&main.connection).since(before);
+            if !suits_large_packets(sample, began.elapsed(), main.congestion.min_rtt()) {
+                continue;
+            }
+            let Some(permit) = self.endpoint.reserve() else { continue };
+            let dialed = timeout(SETUP_TIMEOUT, self.dial(main)).await;
+            main.lock().stripe_connections.replies = None;
+            if let Ok(Some(stripes)) = dialed {
+                let is_lossy = wait_lossy_or_idle(&stripes, main).await;
+                self.endpoint.overlay.metrics().large_packet_fallbacks.inc_by(is_lossy.into());
+                release(&stripes, main).await;
+                if !is_lossy {
+                    continue;
+                }
+            }
+            drop(permit);
+            sleep(RETRY_DELAY).await;
+            // the next sample must be a whole one
+            main.demand.sampled.notified().await;
+        }
+    }
+
+    async fn dial(&self, main: &FlowControl) -> Option<Connection> {
+        let (sender, mut replies) = mpsc::channel(2);
+        main.lock().stripe_connections.replies = Some(sender);
+        main.send(&mut main.lock(), LargePacketRequest);
+        let DataMessage::LargePacketOffer(offer) = replies.recv().await? else { return None };
+        let datagram_size = main.connection.stats().path.current_mtu;
+        let connection =
+            self.endpoint.connect(offer.destination, (self.tls)()?, datagram_size).await?;
+        let DataMessage::LargePacketBinding(theirs) = replies.recv().await? else { return None };
+        (theirs == binding(&connection)?).then(|| {
+            let state = &mut *main.lock();
+            connection.set_send_window(state.send.applied);
+            state.stripe_connections.sending = Some(StripeSender::new(connection.clone()));
+            connection
+        })
+    }
+
+    /// Accepts a stripe connection for the request that has arrived, and for each later one.
+    async fn receive(&self, main: &FlowControl) -> Infallible {
+        loop {
+            if let Ok(Some(connection)) = timeout(SETUP_TIMEOUT, self.accept(main)).await {
+                tokio::select! {
+                    _ = connection.closed() => {}
+                    () = main.demand.requested.notified() => main.demand.requested.notify_one(),
+                }
+                close(&connection, CloseCode::Superseded, "the peer has asked for another");
+                main.lock().stripe_connections.receiving = None;
+                self.endpoint.overlay.drop_partial_packets();
+            }
+            // limits the handshakes that a peer can cause, which gateways do not see as such
+            sleep(SETUP_TIMEOUT / 4).await;
+            main.demand.requested.notified().await;
+        }
+    }
+
+    async fn accept(&self, main: &FlowControl) -> Option<Connection> {
+        let offer = |destination| main.send(&mut main.lock(), LargePacketOffer { destination });
+        let connection = self.endpoint.accept(offer).await?;
+        if peer_identity(&connection).ok()? != peer_identity(&main.connection).ok()? {
+            return None;
+        }
+        let state = &mut *main.lock();
+        connection.set_receive_window(varint(state.receive.applied));
+        connection.set_max_concurrent_uni_streams(varint(state.uni_streams));
+        main.send(state, binding(&connection)?);
+        state.stripe_connections.receiving = Some(connection.clone());
+        Some(connection)
+    }
+}
+
+/// Waits until `stripes` should not be used any more, and returns whether that is due to loss.
+async fn wait_lossy_or_idle(stripes: &Connection, main: &FlowControl) -> bool {
+    let idle =
+        async { while timeout(IDLE_TIMEOUT, main.demand.sampled.notified()).await.is_ok() {} };
+    let lossy = async {
+        let mut monitor = LossMonitor::new(packet_counts(stripes));
+        while is_intact(stripes) && !monitor.is_lossy(packet_counts(stripes)) {
+            sleep(LOSS_CHECK_INTERVAL).await;
+            prune(main);
+        }
+    };
+    tokio::select! {
+        () = idle => false,
+        () = lossy => true,
+    }
+}
+
+/// Delivers the remaining data. Then the reader closes `stripes`, once it knows all of them.
+async fn release(stripes: &Connection, main: &FlowControl) {
+    main.lock().stripe_connections.sending.iter_mut().for_each(StripeSender::finish);
+    while prune(main) {
+        sleep(LOSS_CHECK_INTERVAL).await;
+    }
+    main.send(&mut main.lock(), LargePacketEnd);
+    stripes.closed().await;
+    main.lock().stripe_connections.sending = None;
+}
+
+fn prune(main: &FlowControl) -> bool {
+    main.lock().stripe_connections.sending.as_mut().is_some_and(StripeSender::prune)
+}
+
+/// Whether it is open, and quinn has not given up its packet size.
+fn is_intact(stripes: &Connection) -> bool {
+    stripes.close_reason().is_none() && stripes.stats().path.black_holes_detected == 0
+}
+
+fn packet_counts(connection: &Connection) -> PacketCounts {
+    let path = connection.stats().path;
+    PacketCounts { sent: path.sent_packets, lost: path.lost_packets }
+}
+
+fn binding(connection: &Connection) -> Option<LargePacketBinding> {
+    Some(LargePacketBinding { key: exporter(connection, BINDING_LABEL, b"").ok()? })
+}

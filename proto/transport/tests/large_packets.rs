@@ -1,0 +1,144 @@
+//! Long transfers in large packets, through gateways that forward single datagrams of 1,452 bytes.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on must fail")]
+
+mod support;
+
+use causeway_transport::{
+    DataRecvStream, FlowControl, LargePackets, ReadError, TransportSettings, VarInt, WindowBudget,
+};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use support::numbers::{Numbers, verify};
+use support::{FakeGateway, Pair, until};
+
+const MIB: usize = 1 << 20;
+const CODE: VarInt = VarInt::from_u32(9);
+
+/// A stream from the client to the server.
+struct Upload {
+    pair: Pair,
+    numbers: Numbers,
+    recv: DataRecvStream,
+    read: usize,
+}
+
+impl Upload {
+    /// The client dials stripe connections as `account`. The server may not support them.
+    async fn start(account: &str, is_supported: bool) -> Self {
+        let pair = Pair::with_max_datagram(1452).await;
+        // a small window keeps the gateways' socket buffers from overflowing
+        let settings = TransportSettings { send_window: 128 << 10, ..Default::default() };
+        pair.client.set_send_window(settings.send_window.into());
+        let sides = [(&pair.a, &pair.client, true), (&pair.b, &pair.server, is_supported)];
+        let [client, server] = sides.map(|(sidecar, connection, is_on)| {
+            let (endpoint, tls) = (sidecar.endpoint.clone(), pair.identities.client(account, "b"));
+            let large = LargePackets::new(&endpoint, move || Some(Arc::clone(&tls)));
+            let main = FlowControl::new(connection.clone(), &settings, &WindowBudget::new(0), true);
+            tokio::spawn(Arc::clone(&main).run(large.filter(|_| is_on)));
+            tokio::spawn(async move { endpoint.accept().await });
+            main
+        });
+        let send = client.wrap(pair.client.open_bi().await.unwrap()).0;
+        let mut numbers = Numbers { send, written: 0 };
+        numbers.write(8).await.unwrap();
+        let recv = server.wrap(pair.server.accept_bi().await.unwrap()).1;
+        Self { pair, numbers, recv, read: 0 }
+    }
+
+    async fn in_large_packets() -> Self {
+        let mut upload = Self::start("a", true).await;
+        upload.advance_until(true).await;
+        upload
+    }
+
+    /// Transfers a MiB, and returns whether it bypassed the main connection.
+    async fn advance(&mut self) -> bool {
+        let (end, before) = (self.read + MIB, self.pair.server.stats().udp_rx.bytes);
+        let both = tokio::join!(self.numbers.write(end), verify(&mut self.recv, self.read, end));
+        assert_eq!(both, (Ok(()), Ok(end)));
+        self.read = end;
+        self.pair.server.stats().udp_rx.bytes - before < 100_000
+    }
+
+    async fn advance_until(&mut self, is_large: bool) {
+        while self.advance().await != is_large {
+            assert!(self.read < 1000 * MIB, "{:?}", self.pair.client.stats());
+        }
+    }
+}
+
+#[tokio::test]
+async fn loss_or_a_smaller_mtu_brings_normal_packets_back() {
+    let faults: [fn(&FakeGateway); 3] = [
+        |gateway| gateway.loses_every.store(101, Relaxed),
+        |gateway| gateway.loses_every.store(13, Relaxed),
+        |gateway| gateway.max_datagram.store(1200, Relaxed),
+    ];
+    for fault in faults {
+        let mut upload = Upload::in_large_packets().await;
+        upload.pair.gateways.iter().for_each(|gateway| fault(gateway));
+        upload.advance_until(false).await;
+        assert!(!upload.advance().await && !upload.advance().await);
+        assert!(upload.pair.a.overlay.metrics().large_packet_fallbacks.get() > 0);
+        until("the stripe connection closes", || upload.pair.b.endpoint.open_connections() == 1)
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_transfer_survives_either_gateway_and_is_complete_after_its_writer_is_dropped() {
+    for stopped in 0..2 {
+        let Upload { pair, mut numbers, mut recv, read } = Upload::in_large_packets().await;
+        pair.gateways[stopped].stopped.store(true, Relaxed);
+        let end = read + 3 * MIB + 8;
+        let write = async move { numbers.write(end).await };
+        assert_eq!(tokio::join!(write, verify(&mut recv, read, usize::MAX)), (Ok(()), Ok(end)));
+    }
+}
+
+#[tokio::test]
+async fn an_idle_transfer_releases_the_stripe_connection_and_continues_later() {
+    let mut upload = Upload::in_large_packets().await;
+    // unread data must outlast the connection
+    upload.numbers.write(upload.read + 80_000).await.unwrap();
+    for side in [&upload.pair.a, &upload.pair.b] {
+        until("the stripe connection closes", || side.endpoint.open_connections() == 1).await;
+    }
+    assert!(!upload.advance().await);
+    upload.advance_until(true).await;
+}
+
+#[tokio::test]
+async fn small_writes_stay_on_the_main_connection() {
+    let Upload { pair, mut numbers, mut recv, read } = Upload::in_large_packets().await;
+    let (before, end) = (pair.server.stats().udp_rx.bytes, read + 3 * MIB);
+    let write = async {
+        while numbers.written < end {
+            numbers.write(numbers.written + 2048).await.unwrap();
+        }
+    };
+    assert_eq!(tokio::join!(write, verify(&mut recv, read, end)).1, Ok(end));
+    assert!(pair.server.stats().udp_rx.bytes - before > MIB as u64);
+}
+
+#[tokio::test]
+async fn closing_the_main_connection_ends_the_stripes_with_its_reason() {
+    let Upload { pair, mut numbers, mut recv, read } = Upload::in_large_packets().await;
+    pair.server.close(CODE, b"revoked");
+    let reason = pair.client.closed().await;
+    assert_eq!(numbers.write(usize::MAX).await, Err(reason.into()));
+    let lost = verify(&mut recv, read, usize::MAX).await;
+    assert!(matches!(lost, Err(ReadError::ConnectionLost(_))), "{lost:?}");
+    until("both connections close", || pair.b.endpoint.open_connections() == 0).await;
+}
+
+#[tokio::test]
+async fn another_identity_or_an_unwilling_peer_gets_normal_packets() {
+    for (account, is_supported) in [("other", true), ("a", false)] {
+        let mut upload = Upload::start(account, is_supported).await;
+        for _ in 0..24 {
+            assert!(!upload.advance().await, "{account}");
+        }
+    }
+}
