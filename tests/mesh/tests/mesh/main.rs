@@ -62,6 +62,7 @@ mod load_balancing;
 mod load_shares;
 mod localities;
 mod log_output;
+mod long_transfers;
 mod malformed_input;
 mod many_services;
 mod membership;

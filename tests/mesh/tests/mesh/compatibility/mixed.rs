@@ -2,6 +2,7 @@
 
 use super::fixture::{Backend, READ_COMMANDS, apply, cli, cli_json};
 use super::{Release, Releases};
+use crate::long_transfers::TransferPair;
 use causeway_test_mesh::{Cluster, SOON, Sidecar, loopback, wait_until};
 
 #[test]
@@ -29,6 +30,27 @@ fn an_old_cluster_invites_a_new_one() {
 fn a_new_cluster_invites_an_old_one() {
     if let Some(Releases { old, new }) = Releases::find("a_new_cluster_invites_an_old_one") {
         share_a_link(&new, &old);
+    }
+}
+
+#[test]
+fn old_gateways_forward_long_transfers() {
+    if let Some(Releases { old, new }) = Releases::find("old_gateways_forward_long_transfers") {
+        TransferPair::start([&old.mesh, &new.mesh, &new.mesh], true).assert_both_work();
+    }
+}
+
+#[test]
+fn an_old_client_gets_plain_transfers() {
+    if let Some(Releases { old, new }) = Releases::find("an_old_client_gets_plain_transfers") {
+        TransferPair::start([&new.mesh, &old.mesh, &new.mesh], true).assert_neither_is_used();
+    }
+}
+
+#[test]
+fn an_old_server_gets_plain_transfers() {
+    if let Some(Releases { old, new }) = Releases::find("an_old_server_gets_plain_transfers") {
+        TransferPair::start([&new.mesh, &new.mesh, &old.mesh], false).assert_neither_is_used();
     }
 }
 
