@@ -51,7 +51,7 @@ crate::metric_set! {
         workers_active: Gauge,
         /// Streams from other sidecars, by the worker that accepted them.
         worker_streams: Family<[(&'static str, usize); 1], Counter>,
-        /// Connections that were moved to a less busy worker.
+        /// Connections that were moved to another worker.
         worker_moves: Counter,
     }
 }

@@ -84,7 +84,9 @@ impl WorkerPlacement {
         let now = workers.interval.load(Relaxed);
         if interval.load(Relaxed) != now {
             let (last, weight) = (interval.swap(now, Relaxed), polls.swap(0, Relaxed));
-            if last + 1 == now && self.try_move(worker, weight) {
+            if let Some(to) = self.destination(worker, (last + 1 == now).then_some(weight)) {
+                self.0.worker.store(to, Relaxed);
+                workers.metrics.worker_moves.inc();
                 return false;
             }
         }
@@ -94,18 +96,17 @@ impl WorkerPlacement {
         true
     }
 
-    /// Moves if `weight` fits in the worker's surplus. A heavier connection would only overload the
-    /// recipient.
-    fn try_move(&self, from: usize, weight: u64) -> bool {
-        let worker = self.0.workers.worker(from);
-        let take = |surplus: u64| surplus.checked_sub(weight.max(1));
-        let moves = self.0.may_move.load(Relaxed)
-            && worker.surplus.fetch_update(Relaxed, Relaxed, take).is_ok();
-        if moves {
-            self.0.worker.store(worker.recipient.load(Relaxed), Relaxed);
-            self.0.workers.metrics.worker_moves.inc();
+    /// Where to move: away from a retired worker, or if `weight` fits in the worker's surplus. A
+    /// heavier connection would only overload the recipient.
+    fn destination(&self, from: usize, weight: Option<u64>) -> Option<usize> {
+        let workers = self.0.may_move.load(Relaxed).then_some(&self.0.workers)?;
+        let (worker, active) = (workers.worker(from), workers.active.load(Relaxed));
+        if from >= active {
+            return Some(usize::try_from(workers.metrics.worker_moves.get()).ok()? % active);
         }
-        moves
+        let take = |surplus: u64| surplus.checked_sub(weight?.max(1));
+        worker.surplus.fetch_update(Relaxed, Relaxed, take).ok()?;
+        Some(worker.recipient.load(Relaxed))
     }
 }
 

@@ -1,17 +1,16 @@
 //! Decides from the workers' loads how many are needed, and evens them out. Pure: no I/O or clock.
 //!
-//! Loads are in percent of a core. A busy worker handles more packets per system call, so work is
-//! only spread when a core does not suffice.
+//! Loads are in percent of a core. A busy worker handles more packets per system call, and only the
+//! first gets them without a thread switch. So work is only spread while a core does not suffice.
 
 /// A worker is saturated from this load.
 const SATURATED: u64 = 85;
 /// Work moves if two loads differ by this much.
 const MIN_IMBALANCE: u64 = 20;
 /// One worker fewer suffices if the others would stay below this load.
-const RELAXED: u64 = 40;
-/// Consecutive samples before a worker is added, and before one is retired.
-const SAMPLES_TO_GROW: u32 = 2;
-const SAMPLES_TO_SHRINK: u32 = 60;
+const RELAXED: u64 = 70;
+/// Consecutive samples before a worker is added or retired.
+const SAMPLES_TO_RESIZE: u32 = 2;
 
 /// A share of one worker's work that should move to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,21 +52,21 @@ impl WorkerScaler {
         let highest = load(&from);
         let has_room = |to: &usize| load(to) + MIN_IMBALANCE <= highest;
         let is_busy = highest >= SATURATED && !has_room(&idlest(self.active));
-        self.resize(is_busy, loads.iter().sum());
+        self.resize(is_busy, highest, loads.iter().sum());
         let to = Some(idlest(self.active)).filter(|to| highest >= SATURATED && has_room(to));
         // more than half of the difference, so that one of two equal connections fits
         let percent = |to| (highest - load(&to)) * 60 / highest;
         (self.active, to.map(|to| LoadTransfer { from, to, percent: percent(to) }))
     }
 
-    fn resize(&mut self, is_busy: bool, total: u64) {
-        let is_relaxed = total < RELAXED * (self.active as u64 - 1);
+    fn resize(&mut self, is_busy: bool, highest: u64, total: u64) {
+        let is_relaxed = highest < SATURATED && total < RELAXED * (self.active as u64 - 1);
         let count = |samples: u32, holds| if holds { samples + 1 } else { 0 };
         self.busy_samples = count(self.busy_samples, is_busy && self.active < self.most);
         self.relaxed_samples = count(self.relaxed_samples, is_relaxed && self.active > self.least);
-        if self.busy_samples == SAMPLES_TO_GROW {
+        if self.busy_samples == SAMPLES_TO_RESIZE {
             (self.active, self.busy_samples) = (self.active + 1, 0);
-        } else if self.relaxed_samples == SAMPLES_TO_SHRINK {
+        } else if self.relaxed_samples == SAMPLES_TO_RESIZE {
             (self.active, self.relaxed_samples) = (self.active - 1, 0);
         }
     }
@@ -95,7 +94,8 @@ mod tests {
             for round in 0..100 {
                 let loads: Vec<u64> = work.iter().map(|work| 100.min(*work)).collect();
                 let (active, transfer) = scaler.update(&loads);
-                work.resize(active.max(work.len()), 0);
+                assert!(active >= work.len(), "{demand}: {work:?}");
+                work.resize(active, 0);
                 if let Some(LoadTransfer { from, to, percent }) = transfer {
                     assert!(round < 50, "{demand}: {work:?}");
                     let moved = work[from] * percent / 100;

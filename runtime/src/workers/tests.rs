@@ -53,9 +53,13 @@ async fn related_tasks_move_together_unless_they_are_fixed_or_too_heavy() {
         assert_eq!(ask(query).await, 0);
     }
     workers.shift_load(0, 1, 50);
-    for (tasks, worker) in [(heavy, 0), (fixed, 0), (light, 1)] {
+    for (tasks, worker) in [(&heavy, 0), (&fixed, 0), (&light, 1)] {
         assert_eq!([ask(&tasks[0]).await, ask(&tasks[1]).await], [worker; 2]);
     }
     assert_eq!(workers.metrics.worker_moves.get(), 1);
+    // a retired worker gives them back
+    workers.set_active(1).unwrap();
+    workers.shift_load(0, 0, 0);
+    assert_eq!([ask(&light[0]).await, ask(&light[1]).await], [0; 2]);
     workers.stop().await;
 }

@@ -7,6 +7,7 @@
 //! Time is divided into rounds. A round ends when a packet sent in it is acknowledged.
 
 use super::loss_filter::LossFilter;
+use crate::settings::MAX_DATAGRAM;
 use std::time::{Duration, Instant};
 
 #[cfg(test)]
@@ -18,6 +19,10 @@ pub(super) const INITIAL_WINDOW: u64 = 240_000;
 const MIN_WINDOW: u64 = 46_000;
 /// The smallest window under congestion, in packets.
 const MIN_CONGESTED_PACKETS: u64 = 4;
+/// With large packets, the window is at most this size or this rate. They are sent so fast that a
+/// startup would overflow the receiver's socket buffer, and that loss would end their use.
+const LARGE_PACKET_WINDOW: u64 = 2 << 20;
+const LARGE_PACKET_RATE: u64 = 2_000_000_000;
 /// Added to the RTT for the scheduling delays of the hosts. Also the shortest round.
 const HOST_DELAY: Duration = Duration::from_millis(2);
 /// How long the minimum RTT is valid.
@@ -129,7 +134,12 @@ impl CongestionModel {
     pub(super) fn window(&self) -> u64 {
         // on a short path, the hosts' scheduling matters more than the bandwidth-delay product
         let least = if self.min_rtt < HOST_DELAY { INITIAL_WINDOW } else { MIN_WINDOW };
-        self.target.max(least).min(self.ceiling).max(MIN_CONGESTED_PACKETS * self.mtu)
+        let window = self.target.max(least).min(self.ceiling).max(MIN_CONGESTED_PACKETS * self.mtu);
+        if self.mtu <= MAX_DATAGRAM.into() {
+            return window;
+        }
+        let needed = self.min_rtt().map_or(0, |rtt| bytes_in(LARGE_PACKET_RATE, rtt));
+        window.min(needed.max(LARGE_PACKET_WINDOW))
     }
 
     pub(super) fn mtu(&self) -> u64 {

@@ -29,8 +29,9 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(2);
 const LOSS_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// A stripe connection is released if it carries less than one sample in this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long normal packets are used after loss or a failed setup.
-const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// How long normal packets are used after loss or a failed setup. It grows while they recur.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(4);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(64);
 
 type TlsSource = Box<dyn Fn() -> Option<Arc<rustls::ClientConfig>> + Send + Sync>;
 
@@ -110,6 +111,7 @@ impl LargePackets {
     }
 
     async fn send(&self, main: &FlowControl) -> Infallible {
+        let mut delay = MIN_RETRY_DELAY;
         loop {
             let (began, before) = (Instant::now(), packet_counts(&main.connection));
             main.demand.sampled.notified().await;
@@ -129,7 +131,11 @@ impl LargePackets {
                 }
             }
             drop(permit);
-            sleep(RETRY_DELAY).await;
+            if began.elapsed() > MAX_RETRY_DELAY {
+                delay = MIN_RETRY_DELAY;
+            }
+            sleep(delay).await;
+            delay = MAX_RETRY_DELAY.min(delay * 2);
             // the next sample must be a whole one
             main.demand.sampled.notified().await;
         }

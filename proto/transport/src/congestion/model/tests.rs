@@ -17,6 +17,19 @@ fn random_loss_does_not_reduce_the_goodput() {
 }
 
 #[test]
+fn large_packets_get_no_more_window_than_their_path_needs() {
+    let window = |(mtu, rtt)| {
+        let now = std::time::Instant::now();
+        let mut model = super::CongestionModel::new(now, mtu);
+        model.seed(50_000_000);
+        model.on_ack(now + rtt, now, 0, true);
+        model.window()
+    };
+    let paths = [(8900, MS / 10), (31_000, MS / 10), (31_000, 5 * MS)];
+    assert_eq!(paths.map(window), [50_000_000, 2 << 20, 10_000_000]);
+}
+
+#[test]
 fn the_link_is_full_after_five_round_trips() {
     let mut link = Bottleneck::new(RTT, 0.0);
     link.run(RTT * 5);
