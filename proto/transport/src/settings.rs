@@ -1,7 +1,7 @@
 //! QUIC settings and the quinn configurations derived from them.
 
 use crate::congestion::CongestionFactory;
-use crate::udp::MIN_DATAGRAM;
+use crate::udp::{MAX_DATAGRAM, MIN_DATAGRAM};
 use causeway_runtime::config::setting::{duration, millis, secs, value};
 use causeway_runtime::{ConfigSection, settings};
 use causeway_wire::fragment::{MAX_LARGE_PACKET, large_packet_size};
@@ -12,9 +12,6 @@ use std::time::Duration;
 
 /// The datagram size for an MTU of 1500, in bytes. Also the limit of control connections.
 pub const STANDARD_DATAGRAM: u16 = 1452;
-/// The maximum configurable datagram size, which fits a 9,000-byte Ethernet frame. Above 12,000
-/// bytes, the first flight exceeds quinn's initial congestion window and the handshake hangs.
-pub(crate) const MAX_DATAGRAM: u16 = 8900;
 /// The maximum configurable stream window.
 ///
 /// quinn closes the *whole connection* ("too many gaps in stream buffer") when one stream's

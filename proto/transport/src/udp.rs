@@ -12,6 +12,9 @@ use std::net::{IpAddr, SocketAddr};
 pub const SOCKET_BUFFER: usize = 4 << 20;
 /// The datagram size that every path must support (RFC 9000 section 14), in bytes.
 pub(crate) const MIN_DATAGRAM: u16 = 1200;
+/// The maximum configurable datagram size, which fits a 9,000-byte Ethernet frame. Above 12,000
+/// bytes, the first flight exceeds quinn's initial congestion window and the handshake hangs.
+pub(crate) const MAX_DATAGRAM: u16 = 8900;
 /// The size of the headers with IPv6. With IPv4, the difference leaves room for an envelope.
 const IP_AND_UDP_HEADERS: u32 = 48;
 

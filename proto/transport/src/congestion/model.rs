@@ -7,7 +7,7 @@
 //! Time is divided into rounds. A round ends when a packet sent in it is acknowledged.
 
 use super::loss_filter::LossFilter;
-use crate::settings::MAX_DATAGRAM;
+use crate::udp::MAX_DATAGRAM;
 use std::time::{Duration, Instant};
 
 #[cfg(test)]
