@@ -16,7 +16,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use rustix::time::{ClockId, clock_gettime};
-use scaling::{LoadTransfer, WorkerScaler};
+use scaling::{LoadShift, WorkerScaler};
 use std::cell::Cell;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -175,10 +175,10 @@ impl Workers {
             if let Err(error) = self.set_active(count)
                 && !self.has_warned.swap(true, Relaxed)
             {
-                tracing::warn!(%error, "cannot start a worker; check the thread and file limits");
+                tracing::warn!(%error, "cannot add a proxy thread; check pids.max and ulimit -n");
             }
             match transfer {
-                Some(LoadTransfer { from, to, percent }) => self.shift_load(from, to, percent),
+                Some(LoadShift { from, to, percent }) => self.shift_load(from, to, percent),
                 None => self.shift_load(0, 0, 0),
             }
         }

@@ -7,7 +7,7 @@ use crate::compression::CompressionCounters;
 use crate::flow_control::FlowControl;
 use crate::frames::FrameSource;
 use bytes::Bytes;
-use compressed::{BlockReader, BlockWriter};
+use compressed::{CompressingWriter, DecompressingReader};
 use quinn::{
     ClosedStream, ReadError, RecvStream, ResetError, SendStream, StoppedError, StreamId, VarInt,
     WriteError,
@@ -23,14 +23,14 @@ use striped::{StripedRecv, StripedSend};
 #[derive(Debug)]
 pub struct DataSendStream {
     striped: StripedSend,
-    blocks: Option<Box<BlockWriter>>,
+    blocks: Option<Box<CompressingWriter>>,
 }
 
 /// The receiving half. Its methods behave like those of quinn's `RecvStream`.
 #[derive(Debug)]
 pub struct DataRecvStream {
     striped: StripedRecv,
-    blocks: Option<Box<BlockReader>>,
+    blocks: Option<Box<DecompressingReader>>,
 }
 
 impl FlowControl {
@@ -54,7 +54,7 @@ impl DataSendStream {
 
     /// Compresses all further data. `prefix` is sent unchanged before it.
     pub fn compress(&mut self, prefix: Option<Bytes>, counters: CompressionCounters) {
-        self.blocks = Some(Box::new(BlockWriter::new(prefix, counters)));
+        self.blocks = Some(Box::new(CompressingWriter::new(prefix, counters)));
     }
 
     /// Writes as much of `chunks` as flow control allows, and removes that from them. Cancel safe,

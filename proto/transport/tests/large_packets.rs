@@ -9,7 +9,7 @@ use causeway_transport::{
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use support::numbers::{Numbers, verify};
+use support::numbers::{OffsetWriter, verify};
 use support::{FakeGateway, Pair, until};
 
 const MIB: usize = 1 << 20;
@@ -18,7 +18,7 @@ const CODE: VarInt = VarInt::from_u32(9);
 /// A stream from the client to the server.
 struct Upload {
     pair: Pair,
-    numbers: Numbers,
+    numbers: OffsetWriter,
     recv: DataRecvStream,
     read: usize,
 }
@@ -40,7 +40,7 @@ impl Upload {
             main
         });
         let send = client.wrap(pair.client.open_bi().await.unwrap()).0;
-        let mut numbers = Numbers { send, written: 0 };
+        let mut numbers = OffsetWriter { send, written: 0 };
         numbers.write(8).await.unwrap();
         let recv = server.wrap(pair.server.accept_bi().await.unwrap()).1;
         Self { pair, numbers, recv, read: 0 }

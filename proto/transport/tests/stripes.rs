@@ -13,7 +13,7 @@ use causeway_wire::Message;
 use causeway_wire::data::{DataMessage, StripeStart};
 use std::sync::Arc;
 use std::time::Duration;
-use support::numbers::{Numbers, verify};
+use support::numbers::{OffsetWriter, verify};
 use support::{FakeGateway, Identities, Sidecar, until};
 
 const MIB: usize = 1 << 20;
@@ -47,15 +47,15 @@ impl LongPath {
         Self { client, server, budget, gateway, _sidecars: [a, b] }
     }
 
-    async fn transfer(&self) -> (Numbers, DataRecvStream) {
+    async fn transfer(&self) -> (OffsetWriter, DataRecvStream) {
         let (send, _) = self.client.wrap(self.client.connection().open_bi().await.unwrap());
-        let mut numbers = Numbers { send, written: 0 };
+        let mut numbers = OffsetWriter { send, written: 0 };
         numbers.write(8).await.unwrap();
         (numbers, self.server.wrap(self.server.connection().accept_bi().await.unwrap()).1)
     }
 
     /// Transfers data until it uses stripes, and returns the reader's offset.
-    async fn stripe(&self, numbers: &mut Numbers, recv: &mut DataRecvStream) -> usize {
+    async fn stripe(&self, numbers: &mut OffsetWriter, recv: &mut DataRecvStream) -> usize {
         let mut offset = 0;
         while self.stripes() == 0 {
             assert!(offset < 100 * MIB, "no stripes after {offset} bytes");

@@ -14,7 +14,7 @@ const SAMPLES_TO_RESIZE: u32 = 2;
 
 /// A share of one worker's work that should move to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LoadTransfer {
+pub(super) struct LoadShift {
     pub(super) from: usize,
     pub(super) to: usize,
     pub(super) percent: u64,
@@ -45,7 +45,7 @@ impl WorkerScaler {
     }
 
     /// Takes the load of each started worker. Returns how many should get new connections.
-    pub(super) fn update(&mut self, loads: &[u64]) -> (usize, Option<LoadTransfer>) {
+    pub(super) fn update(&mut self, loads: &[u64]) -> (usize, Option<LoadShift>) {
         let load = |index: &usize| loads.get(*index).copied().unwrap_or(0);
         let idlest = |active| (0..active).min_by_key(load).unwrap_or(0);
         let from = (0..loads.len()).max_by_key(load).unwrap_or(0);
@@ -56,7 +56,7 @@ impl WorkerScaler {
         let to = Some(idlest(self.active)).filter(|to| highest >= SATURATED && has_room(to));
         // more than half of the difference, so that one of two equal connections fits
         let percent = |to| (highest - load(&to)) * 60 / highest;
-        (self.active, to.map(|to| LoadTransfer { from, to, percent: percent(to) }))
+        (self.active, to.map(|to| LoadShift { from, to, percent: percent(to) }))
     }
 
     fn resize(&mut self, is_busy: bool, highest: u64, total: u64) {
@@ -82,7 +82,7 @@ mod tests {
         for load in [0, 80, 80, 100, 10, 100] {
             assert_eq!(scaler.update(&[load]), (1, None));
         }
-        assert_eq!(scaler.update(&[100]), (2, Some(LoadTransfer { from: 0, to: 1, percent: 60 })));
+        assert_eq!(scaler.update(&[100]), (2, Some(LoadShift { from: 0, to: 1, percent: 60 })));
         // work that cannot move starts no further ones
         assert!((0..100).all(|_| scaler.update(&[100, 0]).0 == 2));
     }
@@ -96,7 +96,7 @@ mod tests {
                 let (active, transfer) = scaler.update(&loads);
                 assert!(active >= work.len(), "{demand}: {work:?}");
                 work.resize(active, 0);
-                if let Some(LoadTransfer { from, to, percent }) = transfer {
+                if let Some(LoadShift { from, to, percent }) = transfer {
                     assert!(round < 50, "{demand}: {work:?}");
                     let moved = work[from] * percent / 100;
                     (work[from], work[to]) = (work[from] - moved, work[to] + moved);

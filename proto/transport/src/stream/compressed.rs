@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 const READ_CHUNKS: usize = 64;
 
 #[derive(Debug)]
-pub(super) struct BlockWriter {
+pub(super) struct CompressingWriter {
     compressor: Compressor,
     /// The data of the current block. The caller keeps it until the block is written, because
     /// nothing else would write the rest.
@@ -20,7 +20,7 @@ pub(super) struct BlockWriter {
     unwritten: Vec<Bytes>,
 }
 
-impl BlockWriter {
+impl CompressingWriter {
     pub(super) fn new(prefix: Option<Bytes>, counters: CompressionCounters) -> Self {
         let (compressor, unwritten) = (Compressor::new(counters), Vec::from_iter(prefix));
         Self { compressor, input: Vec::new(), unwritten }
@@ -71,7 +71,7 @@ impl BlockWriter {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct BlockReader {
+pub(super) struct DecompressingReader {
     decompressor: Decompressor,
     /// Decoded data that was not read yet.
     decoded: Bytes,
@@ -79,7 +79,7 @@ pub(super) struct BlockReader {
     end: Option<Result<(), ReadError>>,
 }
 
-impl BlockReader {
+impl DecompressingReader {
     /// Reads at most `most` bytes; `None` at the end.
     pub(super) fn poll_chunk(
         &mut self,

@@ -4,12 +4,12 @@ use causeway_transport::{DataRecvStream, DataSendStream, ReadError, WriteError};
 use std::time::Duration;
 
 /// Writes a stream in which every eight bytes are their own offset.
-pub struct Numbers {
+pub struct OffsetWriter {
     pub send: DataSendStream,
     pub written: usize,
 }
 
-impl Numbers {
+impl OffsetWriter {
     pub async fn write(&mut self, until: usize) -> Result<(), WriteError> {
         while self.written < until {
             let end = until.min(self.written + 100_000);
