@@ -1,6 +1,7 @@
 //! The paths to other gateways: their addresses, their liveness and the sockets to send from.
 
 use super::counters::DropReason;
+use super::mtu_probes::MtuProbeCounter;
 use super::size_check::SizeCheck;
 use super::source::{ProbeArrival, ReturnPathRole, SourceClass};
 use super::tunnels::TunnelTable;
@@ -49,6 +50,7 @@ pub(super) struct PortPath {
     pub packets: AtomicU64,
     pub traffic: AtomicU64,
     pub padding: AtomicU64,
+    pub mtu_probes: MtuProbeCounter,
     /// Whether its traffic goes to the `chosen` path instead.
     pub avoided: AtomicBool,
     pub chosen: AtomicBool,
@@ -62,7 +64,7 @@ impl PortPath {
     pub(super) fn sent(&self) -> SentCounts {
         let [packets, traffic, padding] =
             [&self.packets, &self.traffic, &self.padding].map(|count| count.load(Relaxed));
-        SentCounts { packets, traffic, padding }
+        SentCounts { packets, traffic, padding, mtu_probes: self.mtu_probes.count() }
     }
 
     pub(super) fn record_traffic(&self, bytes: usize, now_ms: u64) {

@@ -20,6 +20,7 @@ mod gateway_paths;
 mod gateway_prober;
 mod handle;
 mod metrics;
+mod mtu_probes;
 mod overload;
 mod path_choice;
 mod path_measurement;

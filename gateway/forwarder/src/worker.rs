@@ -446,6 +446,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
     ) -> bool {
         let to = path.target.addr;
         path.state().packets.fetch_add(data.len().div_ceil(stride) as u64, Relaxed);
+        path.state().mtu_probes.record(data, stride);
         path.state().record_traffic(data.len(), self.now_ns / 1_000_000);
         self.worker.shared.wake_path(path);
         if let Some(arrival) = path.target.return_path {

@@ -28,6 +28,8 @@ const MAX_SURPLUS: i64 = 5_000;
 pub struct SentCounts {
     /// The packets that the receiver counts, without probes.
     pub packets: u64,
+    /// Those of them that may be MTU probes, whose loss is no fault.
+    pub mtu_probes: u64,
     /// The bytes of traffic.
     pub traffic: u64,
     /// The bytes of padding.
@@ -88,7 +90,10 @@ impl PathMeter {
             let sent = i64::try_from(packets_between(&last.probe, &probe)).unwrap_or(0);
             let arrived = i64::from(report.packets_since(last.report));
             // otherwise, the receiver has started a new count
-            last.lost + if (1..=sent + MAX_SURPLUS).contains(&arrived) { sent - arrived } else { 0 }
+            let missing =
+                if (1..=sent + MAX_SURPLUS).contains(&arrived) { sent - arrived } else { 0 };
+            let mtu_probes = probe.counts.mtu_probes.saturating_sub(last.probe.counts.mtu_probes);
+            last.lost + missing - missing.clamp(0, i64::try_from(mtu_probes).unwrap_or(0))
         });
         let extra_delay = self.extra_delay(at, probe.at, report);
         self.samples.push_back(MeterSample { probe, report, answered_at: at, lost, extra_delay });
@@ -161,7 +166,6 @@ impl PathMeter {
             delivered: traffic + rate(after.padding.saturating_sub(before.padding)),
             sent,
             lost,
-            has_lost_probes: last.probe.seq - first.probe.seq > count.into(),
             base_rtt: self.base_rtt(),
             extra_delay: mean(|sample| sample.extra_delay)?,
             over_tcp: false,

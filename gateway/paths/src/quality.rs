@@ -32,8 +32,6 @@ pub struct PathQuality {
     pub(crate) delivered: u64,
     pub(crate) sent: u64,
     pub(crate) lost: u64,
-    /// Whether any probe or its reply was lost.
-    pub(crate) has_lost_probes: bool,
     /// The lowest recent round-trip time.
     pub(crate) base_rtt: Duration,
     /// How much longer than at that time packets take to arrive, on average.
@@ -66,7 +64,7 @@ impl PathQuality {
         self.is_delayed().then_some(PathFault::Delay(self.extra_delay))
     }
 
-    /// Whether it loses more than the sidecars' MTU probes account for.
+    /// Whether it loses more than congestion control causes by itself.
     pub(crate) fn has_severe_loss(&self) -> bool {
         self.loss_bounds().0 >= SEVERE_LOSS
     }

@@ -126,7 +126,7 @@ impl PathSearch {
                 Some(found) if found.may_be_own_congestion() && found.cost <= self.known_cost => {
                     return Some(SearchOutcome::Recovered);
                 }
-                Some(found) if needs_load(paths, &found) => {
+                Some(found) if needs_load(&found) => {
                     self.trial = Some(PathTrial::start(paths, path, found.rate * 3 / 2));
                     self.stage = SearchStage::Load(found);
                     return None;
@@ -221,22 +221,9 @@ fn observe(paths: &CandidateSet, path: LinkPathId, peak: u64) -> Option<Degradat
     })
 }
 
-/// New connections lose packets on purpose, which is much of a light traffic.
-fn may_lose_only_mtu_probes(quality: &PathQuality) -> bool {
-    let is_worse = quality.has_lost_probes || quality.has_severe_loss() || quality.is_delayed();
-    quality.lost > 0 && quality.traffic < HEAVY_RATE && !is_worse
-}
-
-/// Whether only more load can confirm the fault.
-fn needs_load(paths: &CandidateSet, found: &Degradation) -> bool {
-    match found.fault {
-        // congestion control may have adapted to the limit
-        PathFault::Throttled(_) => found.has_rate_collapsed(),
-        PathFault::Loss(_) => paths
-            .measure(found.path, paths.ago(OBSERVE_FOR / 2))
-            .is_some_and(|it| may_lose_only_mtu_probes(&it)),
-        PathFault::Delay(_) => false,
-    }
+/// Whether only more load can confirm the fault: congestion control may have adapted to a limit.
+fn needs_load(found: &Degradation) -> bool {
+    matches!(found.fault, PathFault::Throttled(_)) && found.has_rate_collapsed()
 }
 
 /// The default path that has taken over the traffic. Connections change their path now and then.
@@ -277,7 +264,6 @@ fn has_passed(paths: &CandidateSet, found: &Degradation, trial: PathTrial) -> Op
     let is_better = tried.is_better_than(&current)
         && is_much_lower(tried.cost(), found.cost)
         && paths.fault(&current).is_some()
-        && !may_lose_only_mtu_probes(&current)
         || is_limited(found, &current) && tried.is_clean();
     if age >= PASS_AFTER && carries_rate && is_better {
         return Some(true);

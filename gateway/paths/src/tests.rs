@@ -172,16 +172,19 @@ fn a_search_follows_a_connection_to_another_default_path() {
 
 #[test]
 fn lost_mtu_probes_are_no_reason_to_move() {
-    for earlier_window in [1, 80] {
-        let mut link = with_transit(1, 40);
-        link.window = earlier_window;
-        link.run(3);
-        link.window = 1;
-        for _ in 0..300 {
-            link.send_mtu_probe();
-            link.run_millis(60);
+    for seed in seeds() {
+        for (loss_percent, moves) in [(0, 0), (1, 0), (30, 1)] {
+            let mut link = with_transit(seed, 40);
+            link.window = pick(seed, 0, &[1, 80]);
+            link.run(3);
+            (link.window, link.hops[1].loss_percent) = (1, loss_percent);
+            for _ in 0..300 {
+                link.send_mtu_probe();
+                link.run_millis(pick(seed, 1, &[20, 60]));
+            }
+            assert_eq!(link.selector.report().moves, moves, "{loss_percent} % loss");
+            assert_eq!(fault_name(&link).is_some(), moves > 0);
         }
-        assert_eq!((link.selector.report().moves, fault_name(&link)), (0, None));
     }
 }
 

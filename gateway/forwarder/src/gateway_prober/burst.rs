@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     fn sent(packets: u64, traffic: u64) -> SentCounts {
-        SentCounts { packets, traffic, padding: 0 }
+        SentCounts { packets, traffic, ..SentCounts::default() }
     }
 
     #[test]

@@ -110,6 +110,7 @@ impl SimulatedLink {
     pub(super) fn send_mtu_probe(&mut self) {
         let path = self.current();
         self.paths[path].counts.packets += 1;
+        self.paths[path].counts.mtu_probes += 1;
         self.paths[path].counts.traffic += 2 * PACKET;
     }
 
