@@ -1,6 +1,6 @@
 //! Turns writes into blocks, and stops trying on data that does not shrink.
 
-use super::{BLOCK_HEADER, BlockKind, StreamHistory};
+use super::{BLOCK_HEADER, BlockKind, HISTORY, StreamHistory};
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use std::borrow::Cow;
@@ -87,7 +87,10 @@ impl Compressor {
             Some([&BlockKind::Compressed.header(size), &frame[..]].concat().into())
         });
         self.history.add(&data);
-        self.failures = if block.is_some() { 0 } else { self.failures.saturating_add(1) };
+        // the lack of a context does not explain the failure of a large block
+        let earlier =
+            if length > HISTORY { self.failures.max(FREE_FAILURES) } else { self.failures };
+        self.failures = if block.is_some() { 0 } else { earlier.saturating_add(1) };
         if self.failures > FREE_FAILURES {
             self.skips = 1 << self.failures.min(MAX_SKIP_EXPONENT);
         }

@@ -1,6 +1,6 @@
 //! Turns blocks into data again, one at a time, so that a small input cannot fill the memory.
 
-use super::{BLOCK_HEADER, BlockKind, MAX_BLOCK, StreamHistory};
+use super::{BLOCK_HEADER, BlockKind, HISTORY, MAX_BLOCK, StreamHistory};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -32,6 +32,11 @@ impl Decompressor {
         self.input.extend(Some(chunk).filter(|chunk| !chunk.is_empty()));
     }
 
+    /// The bytes that are waiting to be decoded.
+    pub fn buffered(&self) -> usize {
+        self.input.iter().map(Bytes::len).sum()
+    }
+
     /// Whether the stream may end here.
     pub fn is_at_boundary(&self) -> bool {
         self.block.is_none() && self.partial.is_empty() && self.input.is_empty()
@@ -56,7 +61,8 @@ impl Decompressor {
         if kind == BlockKind::Compressed {
             data = self.decompress(&data).ok_or(InvalidBlock)?;
         }
-        if kind != BlockKind::Skipped {
+        // a stored block comes in many parts, and each addition moves the whole context
+        if kind != BlockKind::Skipped && self.block.is_none_or(|(_, left)| left < HISTORY) {
             self.history.add(&data);
         }
         Ok(Some(data))

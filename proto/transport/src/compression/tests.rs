@@ -52,6 +52,20 @@ fn random_data_is_rarely_tried_and_compression_resumes_after_it() {
 }
 
 #[test]
+fn a_large_stored_block_leaves_the_same_context_however_it_is_split() {
+    let (large, mut compressor) = (noise(1, 100_000), Compressor::default());
+    let context = &large[large.len() - HISTORY..];
+    let messages = [&[&large[..]][..], &[&b"skipped"[..]; 8], &[context]].concat();
+    let blocks: Vec<_> = messages.iter().flat_map(|data| encode(&mut compressor, data)).collect();
+    assert!(blocks.len() < large.len() + 1000, "the last message refers to the context");
+    for size in [1, 1400, HISTORY, 90_000] {
+        let mut decompressor = Decompressor::default();
+        let parts = blocks.chunks(size).flat_map(|part| decode(&mut decompressor, part).unwrap());
+        assert!(parts.eq(messages.concat()), "parts of {size} bytes");
+    }
+}
+
+#[test]
 fn blocks_beyond_the_limits_are_rejected() {
     let mut frame = Vec::with_capacity(1000);
     zstd_safe::compress(&mut frame, &vec![0; MAX_BLOCK + 1], 1).unwrap();

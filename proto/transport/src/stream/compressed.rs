@@ -1,15 +1,15 @@
 //! Writes and reads a stream in [compression](crate::compression) blocks.
 
 use super::striped::{StripedRecv, StripedSend};
-use crate::compression::{CompressionCounters, Compressor, Decompressor, MAX_BLOCK};
+use crate::compression::{CompressionCounters, Compressor, Decompressor, InvalidBlock, MAX_BLOCK};
 use bytes::{Buf, Bytes};
 use causeway_wire::CloseCode;
 use quinn::{ReadError, WriteError};
 use quinn_proto::Written;
 use std::task::{Context, Poll, ready};
 
-/// The most chunks taken from quinn at once.
-const READ_CHUNKS: usize = 64;
+/// The most chunks taken from quinn at once. Headers split some, and the relay reads 64.
+const READ_CHUNKS: usize = 60;
 
 #[derive(Debug)]
 pub(super) struct CompressingWriter {
@@ -99,14 +99,16 @@ impl DecompressingReader {
         }
     }
 
-    /// Reads chunks with at most one block of data, and returns their number; `None` at the end.
+    /// Reads chunks, and returns their number; `None` at the end. They are at most one block
+    /// larger than what was received.
     pub(super) fn poll_chunks(
         &mut self,
         cx: &mut Context<'_>,
         stream: &mut StripedRecv,
         chunks: &mut [Bytes],
     ) -> Poll<Result<Option<usize>, ReadError>> {
-        let (mut first, mut room) = (ready!(self.poll_chunk(cx, stream, MAX_BLOCK))?, MAX_BLOCK);
+        let mut first = ready!(self.poll_chunk(cx, stream, MAX_BLOCK))?;
+        let mut room = MAX_BLOCK + self.decompressor.buffered();
         let fill = |slot: &mut Bytes| {
             *slot = first.take().or_else(|| self.take(room))?;
             room -= slot.len();
@@ -163,7 +165,9 @@ impl DecompressingReader {
         let mut chunks = [const { Bytes::new() }; READ_CHUNKS];
         match ready!(stream.poll_chunks(cx, &mut chunks)) {
             Ok(Some(count)) => {
-                chunks.into_iter().take(count).for_each(|chunk| self.decompressor.push(chunk));
+                for chunk in &mut chunks[..count] {
+                    self.decompressor.push(std::mem::take(chunk));
+                }
             }
             ended => self.end = Some(ended.map(drop)),
         }
@@ -172,6 +176,7 @@ impl DecompressingReader {
 
     /// Fails the stream after an invalid or truncated block.
     fn reject(&mut self) {
+        tracing::debug!(error = %InvalidBlock, "stream reset");
         let error = ReadError::Reset(CloseCode::ProtocolViolation.code().into());
         *self = Self { end: Some(Err(error)), ..Self::default() };
     }
