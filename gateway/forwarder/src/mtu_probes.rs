@@ -1,5 +1,5 @@
-//! Recognizes the datagrams that may be MTU probes. Each new connection sends about ten that are too
-//! large to arrive, which would look like heavy loss on a path with light traffic.
+//! Recognizes the datagrams that may be MTU probes. Each new connection sends about ten that are
+//! too large to arrive, which would look like heavy loss on a path with light traffic.
 //!
 //! QUIC has one probe in flight at a time, and needs another packet to learn of its loss (RFC 9000
 //! section 14.4). So two datagrams in a row with the same connection ID and size are not probes.
@@ -44,24 +44,24 @@ mod tests {
     use super::*;
 
     /// Each batch has a connection, a datagram size and a number of datagrams.
-    fn probes(batches: &[(u8, usize, usize)]) -> u64 {
+    fn probes(batches: &[[usize; 3]]) -> u64 {
         let counter = MtuProbeCounter::default();
-        for (connection, size, count) in batches {
-            counter.record(&vec![*connection; size * count], *size);
+        for [connection, size, count] in batches {
+            counter.record(&vec![u8::try_from(*connection).unwrap(); size * count], *size);
         }
         counter.count()
     }
 
     #[test]
     fn single_large_datagrams_are_probes() {
-        assert_eq!(probes(&[(1, 1200, 1), (1, 5076, 1), (1, 40, 1), (1, 5076, 1)]), 2);
-        assert_eq!(probes(&[(1, 5076, 1), (2, 5076, 1), (3, 5076, 1)]), 3);
-        assert_eq!(probes(&[(1, 1452, 5), (2, 1473, 1)]), 1);
+        assert_eq!(probes(&[[1, 1200, 1], [1, 5076, 1], [1, 40, 1], [1, 5076, 1]]), 2);
+        assert_eq!(probes(&[[1, 5076, 1], [2, 5076, 1], [3, 5076, 1]]), 3);
+        assert_eq!(probes(&[[1, 1452, 5], [2, 1473, 1]]), 1);
     }
 
     #[test]
     fn datagrams_up_to_the_size_of_data_are_not() {
-        assert_eq!(probes(&[(1, 1452, 2), (1, 40, 2), (2, 1452, 1), (3, 1300, 1)]), 0);
-        assert_eq!(probes(&[(1, 1452, 1); 10]), 1);
+        assert_eq!(probes(&[[1, 1452, 2], [1, 40, 2], [2, 1452, 1], [3, 1300, 1]]), 0);
+        assert_eq!(probes(&[[1, 1452, 1]; 10]), 1);
     }
 }

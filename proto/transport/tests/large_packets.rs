@@ -8,7 +8,7 @@ use causeway_transport::{
     DataRecvStream, FlowControl, LargePackets, ReadError, TransportSettings, VarInt, WindowBudget,
 };
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use support::numbers::{OffsetWriter, verify};
 use support::{FakeGateway, Pair, until};
 
@@ -21,6 +21,8 @@ struct Upload {
     numbers: OffsetWriter,
     recv: DataRecvStream,
     read: usize,
+    /// How often the client has started to set up a stripe connection.
+    setups: Arc<AtomicUsize>,
 }
 
 impl Upload {
@@ -30,10 +32,15 @@ impl Upload {
         // a small window keeps the gateways' socket buffers from overflowing
         let settings = TransportSettings { send_window: 128 << 10, ..Default::default() };
         pair.client.set_send_window(settings.send_window.into());
+        let setups = Arc::<AtomicUsize>::default();
         let sides = [(&pair.a, &pair.client, true), (&pair.b, &pair.server, is_supported)];
         let [client, server] = sides.map(|(sidecar, connection, is_on)| {
             let (endpoint, tls) = (sidecar.endpoint.clone(), pair.identities.client(account, "b"));
-            let large = LargePackets::new(&endpoint, move || Some(Arc::clone(&tls)));
+            let setups = Arc::clone(&setups);
+            let large = LargePackets::new(&endpoint, move || {
+                setups.fetch_add(1, Relaxed);
+                Some(Arc::clone(&tls))
+            });
             let main = FlowControl::new(connection.clone(), &settings, &WindowBudget::new(0), true);
             tokio::spawn(Arc::clone(&main).run(large.filter(|_| is_on)));
             tokio::spawn(async move { endpoint.accept().await });
@@ -43,7 +50,7 @@ impl Upload {
         let mut numbers = OffsetWriter { send, written: 0 };
         numbers.write(8).await.unwrap();
         let recv = server.wrap(pair.server.accept_bi().await.unwrap()).1;
-        Self { pair, numbers, recv, read: 0 }
+        Self { pair, numbers, recv, read: 0, setups }
     }
 
     async fn in_large_packets() -> Self {
@@ -89,7 +96,7 @@ async fn loss_or_a_smaller_mtu_brings_normal_packets_back() {
 #[tokio::test]
 async fn a_transfer_survives_either_gateway_and_is_complete_after_its_writer_is_dropped() {
     for stopped in 0..2 {
-        let Upload { pair, mut numbers, mut recv, read } = Upload::in_large_packets().await;
+        let Upload { pair, mut numbers, mut recv, read, .. } = Upload::in_large_packets().await;
         pair.gateways[stopped].stopped.store(true, Relaxed);
         let end = read + 3 * MIB + 8;
         let write = async move { numbers.write(end).await };
@@ -111,7 +118,7 @@ async fn an_idle_transfer_releases_the_stripe_connection_and_continues_later() {
 
 #[tokio::test]
 async fn small_writes_stay_on_the_main_connection() {
-    let Upload { pair, mut numbers, mut recv, read } = Upload::in_large_packets().await;
+    let Upload { pair, mut numbers, mut recv, read, .. } = Upload::in_large_packets().await;
     let (before, end) = (pair.server.stats().udp_rx.bytes, read + 3 * MIB);
     let write = async {
         while numbers.written < end {
@@ -124,7 +131,7 @@ async fn small_writes_stay_on_the_main_connection() {
 
 #[tokio::test]
 async fn closing_the_main_connection_ends_the_stripes_with_its_reason() {
-    let Upload { pair, mut numbers, mut recv, read } = Upload::in_large_packets().await;
+    let Upload { pair, mut numbers, mut recv, read, .. } = Upload::in_large_packets().await;
     pair.server.close(CODE, b"revoked");
     let reason = pair.client.closed().await;
     assert_eq!(numbers.write(usize::MAX).await, Err(reason.into()));
@@ -140,5 +147,6 @@ async fn another_identity_or_an_unwilling_peer_gets_normal_packets() {
         for _ in 0..24 {
             assert!(!upload.advance().await, "{account}");
         }
+        assert_eq!(upload.setups.load(Relaxed) > 0, is_supported, "{account}");
     }
 }
