@@ -159,7 +159,9 @@ groups:
       - alert: CausewayAuthorityExpiring
         expr: >-
           min by (cluster, certificate)
-          (causeway_certificate_expiry_timestamp_seconds{certificate!="gateway"})
+          (causeway_certificate_expiry_timestamp_seconds{certificate="root"}
+          or (causeway_certificate_expiry_timestamp_seconds{certificate="intermediate"}
+          unless on (job, instance) causeway_ca_overdue_timestamp_seconds > time()))
           - time() < 30 * 86400
         for: 10m
         labels: { severity: warning }
@@ -167,7 +169,15 @@ groups:
           summary: >-
             The {{ $labels.certificate }} certificate of cluster {{ $labels.cluster }} expires in
             {{ $value | humanizeDuration }}
-          description: Rotate the certificate authority of that cluster with `causeway ca rotate`.
+          description: >-
+            Have its issuer renew it, or run `causeway ca rotate` in that cluster.
+      - alert: CausewayAuthorityFilesRejected
+        expr: causeway_ca_files_rejected > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Gateway {{ $labels.instance }} cannot use its CA files
+          description: Run `causeway diagnose` for the cause. The current CA signs until it expires.
 
   - name: causeway-processes
     rules:

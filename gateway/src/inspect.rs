@@ -132,7 +132,7 @@ fn check_seal_key(dir: &Path) -> CheckResult {
     const NAME: &str = "seal.key";
     let path = dir.join(NAME);
     let key = read_text(&path)
-        .and_then(|text| SealKey::from_hex(text.trim()).map_err(|error| error.to_string()));
+        .and_then(|text| SealKey::from_lines(&text).map_err(|error| error.to_string()));
     let fix = "copy it from the data directory of another signing gateway (64 hexadecimal digits, \
         mode 0600); ignore this if the gateway uses --seal-key-file";
     match key {

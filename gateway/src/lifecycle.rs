@@ -10,7 +10,8 @@ use causeway_gateway_links as links;
 use causeway_gateway_state::config::GatewayConfig;
 use causeway_gateway_state::node::LocalNode;
 use causeway_gateway_state::{
-    ClusterPeers, ClusterReplica, GatewayCollector, GatewayState, ca_rotation, disk, spawn_tasks,
+    ClusterPeers, ClusterReplica, GatewayCollector, GatewayState, ca_renewal, ca_rotation, disk,
+    seal_rotation, spawn_tasks,
 };
 use causeway_identity::{ClientAuth, server_config};
 use causeway_model::GatewayRole;
@@ -28,6 +29,8 @@ use tokio::time::Instant;
 
 /// Timeout for the first round of probes.
 const FIRST_PROBE_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long a gateway that cannot sign waits for a newer registry or seal key.
+const FIRST_SIGNATURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the first presence sync with the other gateways.
 const FIRST_PRESENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A draining gateway stops after forwarding nothing for this long.
@@ -178,6 +181,9 @@ impl Gateway {
             tasks.spawn_critical("telemetry", server.serve(tasks.token()));
         }
         wait_for_registry(&state.replica, &state.tasks).await?;
+        if state.replica.node.role() == GatewayRole::Gateway {
+            start_signing(state, peers).await;
+        }
         tasks.spawn("own facts", publish_facts(state.clone(), peers.clone()));
         tasks.spawn("own name", publish_name(state.clone(), peers.clone()));
         if config.name_is_configured && state.replica.node.role() == GatewayRole::Gateway {
@@ -303,6 +309,22 @@ async fn init_cluster(
         "cluster created"
     );
     Ok(())
+}
+
+/// Starts the tasks that keep the CA and the seal key current. A replica that is catching up may
+/// have an expired CA, or need a newer seal key, so this waits until it can sign.
+async fn start_signing(state: &GatewayState, peers: &ClusterPeers) {
+    let (replica, stop) = (&state.replica, state.tasks.token());
+    let renewal = Box::pin(ca_renewal::run(replica.clone()));
+    let rotation = Box::pin(seal_rotation::run(replica.clone(), peers.clone()));
+    state.tasks.spawn("CA files and seal key", async move {
+        stop.run_until_cancelled(async { tokio::join!(renewal, rotation) }).await;
+    });
+    let deadline = Instant::now() + FIRST_SIGNATURE_TIMEOUT;
+    let has_siblings = || replica.gateways().iter().any(|it| it.node != replica.node.id());
+    while replica.ca().is_err() && has_siblings() && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 /// Waits until the local replica contains the cluster. Only a newly joined gateway has to wait.

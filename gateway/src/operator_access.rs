@@ -38,14 +38,13 @@ pub(crate) fn serve(
     config: &GatewayConfig,
     addr: SocketAddr,
 ) -> Result<(), GatewayError> {
-    let (Some(credential), GatewayRole::Gateway) =
-        (state.replica.node.credential(), state.replica.node.role())
-    else {
+    if state.replica.node.role() == GatewayRole::Forwarder {
         tracing::warn!(
             "a forwarder holds no signing key and serves no admin API: --admin is ignored"
         );
         return Ok(());
-    };
+    }
+    let credential = state.replica.seal_keys()?.credential(&[]);
     let listener = bind_tcp("admin API (HTTPS)", "--admin", addr)?;
     let local = listener.local_addr()?;
     let names = AdminAddresses::new(local, &config.admin_names, &state.replica.node.facts());
@@ -171,7 +170,8 @@ impl ContextWriter {
             let same = written.ca == desired.ca && written.credential == desired.credential;
             same && (full || desired.also.iter().all(|url| written.also.contains(url)))
         });
-        if up_to_date {
+        // The credential is empty until a new seal key has arrived.
+        if up_to_date || desired.credential.is_empty() {
             return;
         }
         let usual = context_dir(|name| std::env::var_os(name))

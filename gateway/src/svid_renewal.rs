@@ -66,7 +66,12 @@ fn report_failure(replica: &ClusterReplica, cause: &str) -> Duration {
         _ => "",
     };
     tracing::warn!(expires_in_seconds = left, "cannot renew this gateway's SVID: {cause}{advice}");
-    if left == 0 { EXPIRED_RETRY_INTERVAL } else { RETRY_INTERVAL }
+    // A signing gateway only waits for a valid CA, and asks nobody.
+    if left == 0 && replica.node.role() == GatewayRole::Forwarder {
+        EXPIRED_RETRY_INTERVAL
+    } else {
+        RETRY_INTERVAL
+    }
 }
 
 /// The revision that activated the current root.
@@ -77,7 +82,10 @@ pub(crate) fn signer_revision(catalog: &Catalog) -> Option<Revision> {
 async fn renew(replica: &ClusterReplica, peers: &ClusterPeers) -> Result<(), String> {
     if replica.node.role() == GatewayRole::Gateway {
         let ca = replica.ca().map_err(|error| error.to_string())?;
-        return replica.node.sign_own(&ca).map_err(|error| error.to_string());
+        return replica
+            .node
+            .sign_own(&ca, replica.gateway_lifetime())
+            .map_err(|error| error.to_string());
     }
     let mut cause = "no signing gateway of the cluster is connected".to_owned();
     for node in peers.connected() {

@@ -266,6 +266,32 @@ tests:
             value: 1
   - interval: 1m
     input_series:
+      - series: >-
+          causeway_certificate_expiry_timestamp_seconds{instance="bad",cluster="bad",
+          certificate="intermediate"}
+        values: 86400x30
+      - series: >-
+          causeway_certificate_expiry_timestamp_seconds{instance="good",cluster="good",
+          certificate="intermediate"}
+        values: 86400x30
+      - series: causeway_ca_overdue_timestamp_seconds{instance="bad"}
+        values: 60x30
+      - series: causeway_ca_overdue_timestamp_seconds{instance="good"}
+        values: 60000x30
+      - series: causeway_ca_files_rejected{instance="bad",cluster="bad"}
+        values: 1x30
+      - series: causeway_ca_files_rejected{instance="good",cluster="good"}
+        values: 0x30
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="CausewayAuthorityExpiring",cluster="bad"}'
+            value: 1
+          - labels: '{alertname="CausewayAuthorityFilesRejected",cluster="bad"}'
+            value: 1
+  - interval: 1m
+    input_series:
       - series: up{instance="bad"}
         values: 1 0x29
       - series: causeway_build_info{instance="bad"}

@@ -6,7 +6,7 @@ use crate::context::ClusterArgs;
 use crate::error::CliError;
 use crate::output::{self, TextTable, instant, yes_no};
 use anyhow::{Context, Result};
-use causeway_api::{CaInfo, RotateRequest, RotateResponse};
+use causeway_api::{CaInfo, RotateRequest, RotateResponse, SealKeyRotated};
 use causeway_runtime::ConfigDuration;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -28,6 +28,8 @@ pub(crate) enum Command {
     Activate(CaActivateArgs),
     /// Stop trusting a root
     Drop(CaDropArgs),
+    /// Replace the key that encrypts the CA key in the registry and in backups
+    RotateSealKey(CaRotateSealKeyArgs),
 }
 
 impl Command {
@@ -38,6 +40,7 @@ impl Command {
             Self::Rotate(args) => args.run(),
             Self::Activate(args) => args.run(),
             Self::Drop(args) => args.run(),
+            Self::RotateSealKey(args) => args.run(),
         }
     }
 }
@@ -73,6 +76,17 @@ fn details(ca: &CaInfo) -> String {
     summary.field("signing since", instant(ca.activated_at));
     if !ca.intermediates.is_empty() {
         summary.field("signer, SHA-256", ca.intermediates.join(", "));
+    }
+    let optional = [
+        ("signer ends", ca.expires_at.filter(|_| !ca.intermediates.is_empty()).map(instant)),
+        ("renewed from", ca.file.clone()),
+        ("file not used", ca.file_problem.clone()),
+        ("seal key since", ca.seal_key_rotated_at.map(instant)),
+    ];
+    for (name, value) in optional {
+        if let Some(value) = value {
+            summary.field(name, value);
+        }
     }
     summary.field("rotation", if ca.rotating { "in progress" } else { "none" });
     for waits_for in &ca.waits_for {
@@ -122,7 +136,7 @@ const ROTATE_HELP: &str = "The new root is announced first. It starts signing on
     cover stopped workloads, and then dropped. Nothing restarts and no connection breaks. \
     `causeway ca show` shows the progress. Gateways update the CLI contexts they wrote; update \
     copies with `ca show --pem`.\n\nTo use your own CA, pass --certificates and --key in PEM \
-    format, with the signing certificate first and the root last.\n\nExamples:\n  causeway ca \
+    format, or give the gateways --ca-certificate-file to renew it.\n\nExamples:\n  causeway ca \
     rotate\n  causeway ca rotate --keep 0s --wait 2m\n  causeway ca rotate --certificates \
     chain.pem --key intermediate.key";
 
@@ -130,12 +144,13 @@ const ROTATE_HELP: &str = "The new root is announced first. It starts signing on
 #[command(after_help = ROTATE_HELP)]
 pub(crate) struct CaRotateArgs {
     /// How long the old root stays trusted after no connected process uses it; at most 90 days
-    #[arg(long, value_name = "DURATION", default_value = "25h")]
-    keep: ConfigDuration,
-    /// Your own CA's certificate chain (PEM file), signer first and root last
+    /// [default: 25h, or more if certificates have longer lifetimes]
+    #[arg(long, value_name = "DURATION")]
+    keep: Option<ConfigDuration>,
+    /// Your own CA's certificate and its issuers up to the root (PEM file)
     #[arg(long, value_name = "FILE", requires = "key")]
     certificates: Option<PathBuf>,
-    /// The signer's private key (PEM file, PKCS#8 or SEC1, not encrypted)
+    /// The signer's private key (PEM file, not encrypted)
     #[arg(long, value_name = "FILE", requires = "certificates")]
     key: Option<PathBuf>,
     /// Maximum time to wait for the rotation to complete; 0s returns immediately
@@ -155,7 +170,7 @@ impl CaRotateArgs {
             path.as_ref().map(read).transpose()
         };
         let body = RotateRequest {
-            keep_seconds: Some(self.keep.get().as_secs()),
+            keep_seconds: self.keep.map(|keep| keep.get().as_secs()),
             certificates: read(&self.certificates)?,
             key: read(&self.key)?,
         };
@@ -240,6 +255,32 @@ impl CaDropArgs {
     }
 }
 
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Gateways add the new key to their seal key files. Back up such a file again: \
+        later backups need it. Traffic, tokens and personal credentials keep working. The shared \
+        credential changes, so copies of the contexts that gateways wrote stop working.\n\n\
+        Examples:\n  causeway ca rotate-seal-key"
+)]
+pub(crate) struct CaRotateSealKeyArgs {
+    #[command(flatten)]
+    target: ClusterArgs,
+}
+
+impl CaRotateSealKeyArgs {
+    fn run(&self) -> Result<()> {
+        let api = AdminClient::for_target(&self.target)?;
+        let SealKeyRotated { gateway, file, pending } =
+            api.post("/v1/ca/seal-key", &serde_json::json!({}))?;
+        for node in pending {
+            output::note(&format!("# gateway {node} fetches the key when it is reachable again"));
+        }
+        output::print(&format!(
+            "the seal key is rotated; later backups need {file} of gateway {gateway}"
+        ))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -263,6 +304,10 @@ mod tests {
             rotating: true,
             waits_for: vec!["everybody in cluster phx".into()],
             warning: None,
+            expires_at: None,
+            file: None,
+            file_problem: None,
+            seal_key_rotated_at: None,
         };
         let shown = details(&ca);
         assert!(shown.contains("waits for      everybody in cluster phx\n"), "{shown}");

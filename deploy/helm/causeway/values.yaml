@@ -77,6 +77,9 @@ gateway:
   log: info
   # text or json.
   logFormat: text
+  # A Secret with an intermediate CA in tls.crt, tls.key and ca.crt, as cert-manager writes it.
+  # Empty: the gateways create their own root.
+  caSecret: ""
   # Additional flags for `causeway gateway`. They can name files of Secrets, like sidecar.config.
   extraArgs: []
   # Additional environment variables for `causeway gateway`, as in a pod: HTTPS_PROXY, for example.

@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use causeway_catalog::{Catalog, OperatorRole, TokenId, TokenKind, TokenRecord};
+use causeway_gateway_state::node::SealKeyRing;
 use causeway_gateway_state::{ClusterReplica, GatewayState};
 use data_encoding::HEXLOWER;
 use std::sync::Arc;
@@ -18,6 +19,8 @@ use subtle::ConstantTimeEq;
 pub(crate) const SHARED_NAME: &str = "gateways";
 /// Prefix of named credentials.
 const CREDENTIAL_PREFIX: &str = "cwo1_";
+/// How long the shared credential outlasts its seal key.
+const CONTEXT_UPDATE_SECS: u64 = 5;
 
 /// The authenticated client of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +66,8 @@ pub(crate) fn authenticator(state: GatewayState, initial: String) -> AdminAuthen
     Arc::new(move |presented: &str| {
         let catalog = state.replica.catalog();
         let shared = shared_credential(&state.replica, &catalog, &initial);
-        if credentials_match(presented, &shared) {
+        let outgoing = outgoing_credential(&state.replica, &catalog);
+        if credentials_match(presented, &shared) || credentials_match(presented, &outgoing) {
             return Some(AdminPrincipal::shared());
         }
         authenticate_named(&catalog, presented, causeway_runtime::clock::unix_now())
@@ -72,9 +76,27 @@ pub(crate) fn authenticator(state: GatewayState, initial: String) -> AdminAuthen
 
 /// Returns the current shared credential, which gateways write into contexts.
 pub fn shared_credential(replica: &ClusterReplica, catalog: &Catalog, initial: &str) -> String {
-    let Some(replacement) = shared_token(catalog) else { return initial.to_owned() };
-    // It cannot be derived without the seal key. An empty credential never matches.
-    replica.node.credential_for(&replacement.id.0).unwrap_or_default()
+    if shared_token(catalog).is_none() && seal_rotated_at(catalog).is_none() {
+        return initial.to_owned();
+    }
+    derive_shared(replica.seal_keys().ok(), catalog)
+}
+
+/// Returns the shared credential of the previous seal key while gateways rewrite their contexts.
+fn outgoing_credential(replica: &ClusterReplica, catalog: &Catalog) -> String {
+    let now = causeway_runtime::clock::unix_now();
+    let recent = seal_rotated_at(catalog).filter(|at| at.abs_diff(now) < CONTEXT_UPDATE_SECS);
+    derive_shared(recent.and_then(|_| replica.seal_keys().ok()?.previous()), catalog)
+}
+
+/// Without the seal key it is empty, which never matches.
+fn derive_shared(seal: Option<SealKeyRing>, catalog: &Catalog) -> String {
+    let replacement = shared_token(catalog).map_or(&[][..], |token| &token.id.0);
+    seal.map(|seal| seal.credential(replacement)).unwrap_or_default()
+}
+
+fn seal_rotated_at(catalog: &Catalog) -> Option<u64> {
+    Some(catalog.cluster()?.ca.seal_rotation.as_ref()?.at)
 }
 
 /// Returns the token from which the shared credential is derived, if it was ever replaced.
@@ -211,6 +233,7 @@ mod tests {
             ("POST /v1/links/invite", Admin),
             ("PUT /v1/gateways/1/drain", Admin),
             ("POST /v1/ca/rotate", Admin),
+            ("POST /v1/ca/seal-key", Admin),
             ("POST /v1/credentials", Admin),
             ("DELETE /v1/credentials/ana", Admin),
             ("POST /v1/what-comes-later", Admin),

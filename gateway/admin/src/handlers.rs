@@ -99,6 +99,7 @@ operations! {
     get "/v1/ca" => certificate_authority::show, "Show the certificate authority";
     post "/v1/ca/rotate" => certificate_authority::rotate, "Start a root rotation";
     post "/v1/ca/activate" => certificate_authority::activate, "Activate the announced root now";
+    post "/v1/ca/seal-key" => certificate_authority::rotate_seal_key, "Rotate the seal key";
     delete "/v1/ca/roots/{root}" => certificate_authority::drop_root, "Stop trusting a root";
     get "/v1/revocations" => revocations::list, "List revocations";
     post "/v1/revocations" => revocations::revoke, "Revoke certificates";

@@ -7,6 +7,7 @@
 mod advertised_address;
 mod attestors;
 mod certificates;
+mod company_ca;
 mod dial_advice;
 mod disk;
 pub(crate) mod federation;
@@ -201,7 +202,12 @@ fn check_trust(
     let at = cluster_wide(replica, "certificate");
     found.add(Reason::StalledRotation, &at, rotation);
     found.add(Reason::RevocationLimit, &at, trust::revocations(catalog.revoked().len()));
-    let own = replica.ca().ok().map(|ca| (None, ca.expires()));
+    if let Some(check) = company_ca::shared_root(&catalog) {
+        found.add(Reason::SharedRoot, &at, check);
+    }
+    let summary = ca.and_then(ca_rotation::summary);
+    let own = summary.as_ref().map(|summary| (None, summary.expires));
+    let intermediate = summary.filter(|_| ca.is_some_and(|ca| !ca.chain.is_empty()));
     // If a linked cluster has several roots, only the newest matters.
     let theirs = catalog.links().filter_map(|link| {
         let ends = link
@@ -214,7 +220,11 @@ fn check_trust(
         let at = of.map_or_else(|| at.clone(), |name| location("certificate", name, name));
         let age = wall_time.duration_since(expires).ok();
         let reason = age.map_or(Reason::CertificateExpiring, |_| Reason::CertificateExpired);
-        set_age(found.add(reason, &at, trust::root(of, expires, wall_time)), age);
+        let check = match (of, &intermediate) {
+            (None, Some(intermediate)) => company_ca::expiry(intermediate, wall_time),
+            _ => trust::root(of, expires, wall_time),
+        };
+        set_age(found.add(reason, &at, check), age);
     }
 }
 

@@ -23,6 +23,29 @@ pub struct CaInfo {
     pub waits_for: Vec<String>,
     /// Warning about an action that is due soon.
     pub warning: Option<String>,
+    /// When the signing certificate or one of its issuers expires, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
+    /// The file from which this gateway takes new intermediates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// Why its current contents are not used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file_problem: Option<String>,
+    /// When the seal key was last rotated, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seal_key_rotated_at: Option<u64>,
+}
+
+/// Response to a rotation of the seal key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SealKeyRotated {
+    /// The gateway that answered.
+    pub gateway: String,
+    /// Its file with the new key.
+    pub file: String,
+    /// The node ids of the gateways that will fetch the key when they return.
+    pub pending: Vec<String>,
 }
 
 /// A root certificate.
@@ -45,11 +68,11 @@ pub struct CaRootInfo {
 #[serde(default, deny_unknown_fields)]
 pub struct RotateRequest {
     /// How long the old root stays trusted after the last connected user has left it, in seconds.
-    /// Defaults to 25 hours; at most 90 days.
+    /// Defaults to the longest certificate lifetime plus an hour; at most 90 days.
     pub keep_seconds: Option<u64>,
-    /// Certificate chain of an operator-provided CA (PEM): signer first, root last.
+    /// The certificate of an operator-provided CA, and its issuers up to the root (PEM).
     pub certificates: Option<String>,
-    /// The signer's private key (PEM, PKCS#8 or SEC1, not encrypted).
+    /// The signer's private key (PEM, not encrypted).
     pub key: Option<String>,
 }
 

@@ -2,6 +2,7 @@
 
 use crate::LinkError;
 use causeway_gateway_state::ClusterReplica;
+use causeway_gateway_state::node::SealKeyRing;
 use causeway_identity::TrustBundle;
 use causeway_model::{GatewayFacts, GatewayRole, Locality, NodeId, TrustDomain};
 use causeway_wire::link::Introduction;
@@ -102,6 +103,14 @@ fn check_locality(locality: &Locality) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// The seal keys. A signing gateway lacks them only while it catches up.
+pub(crate) fn seal_keys(replica: &ClusterReplica) -> Result<SealKeyRing, LinkError> {
+    replica.seal_keys().map_err(|_| match replica.node.role() {
+        GatewayRole::Forwarder => LinkError::Forwarder,
+        GatewayRole::Gateway => LinkError::NotReady,
+    })
 }
 
 #[cfg(test)]

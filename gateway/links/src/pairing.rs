@@ -67,8 +67,9 @@ pub(crate) fn new_invitation(
     if gateways.is_empty() {
         return Err(LinkError::NoAddress);
     }
+    let seal = introduction::seal_keys(replica)?;
     let core = TokenCore {
-        id: rand::random(),
+        id: seal.new_token_id(),
         secret: rand::random(),
         cluster: cluster.facts.name.clone(),
         cluster_id: cluster.facts.id,
@@ -79,11 +80,7 @@ pub(crate) fn new_invitation(
     };
     let command = CreateInvite {
         id: core.id.into(),
-        verifier: replica
-            .node
-            .mask_verifier(&core.id, core.verifier())
-            .map_err(|_| LinkError::Forwarder)?
-            .into(),
+        verifier: seal.mask_verifier(&core.id, core.verifier()).into(),
         for_cluster,
         expires_at: core.expires_at,
     };

@@ -204,10 +204,8 @@ async fn handle_pair_request(
     let invite = wait_for_invite(replica, id).await.ok_or(LinkError::TokenRefused)?;
     let introduction = pair.introduction;
     let key = exporter(connection, EXPORTER_LABEL, &[]).map_err(|_| LinkError::TokenRefused)?;
-    let verifier = replica
-        .node
-        .mask_verifier(&pair.token, invite.verifier.0)
-        .map_err(|_| LinkError::Forwarder)?;
+    let verifier =
+        crate::introduction::seal_keys(replica)?.mask_verifier(&pair.token, invite.verifier.0);
     // The proof is checked first, so that only the token's holder learns its status.
     if !verify_pair_proof(PairSide::Accepting, &verifier, &key, &introduction, &pair.proof) {
         return Err(LinkError::TokenRefused);

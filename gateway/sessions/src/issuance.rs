@@ -10,9 +10,7 @@ use crate::stream::{MeteredReader, SidecarSessionError, SidecarWriter, read_mess
 use causeway_catalog::{Catalog, RevocationRecord};
 use causeway_gateway_state::attestor_cache::AttestorCache;
 use causeway_gateway_state::{ClusterReplica, ObservedAddrs, RequestError, refusal};
-use causeway_identity::{
-    CertificateDer, ClusterCa, SVID_TTL, VerifyError, csr_key_id, issued_at, not_after,
-};
+use causeway_identity::{CertificateDer, ClusterCa, VerifyError, csr_key_id, issued_at, not_after};
 use causeway_model::{RevokedSubject, SpiffeId, WorkloadId};
 use causeway_transport::{Connection, FrameReader};
 use causeway_wire::control::{Attach, Attached, Attest, Evidence, Issued, Renew, ToGateway};
@@ -261,7 +259,12 @@ fn sign(
     csr: &[u8],
     identity: &SpiffeId,
 ) -> Result<Issued, RequestError> {
-    let chain = ca.sign_svid(csr, identity, issue_time(&replica.catalog(), identity), SVID_TTL)?;
+    let chain = ca.sign_svid(
+        csr,
+        identity,
+        issue_time(&replica.catalog(), identity),
+        replica.workload_lifetime(),
+    )?;
     tracing::info!(%identity, "SVID issued");
     Ok(Issued { request, chain, bundle: replica.own_bundle(&replica.catalog()) })
 }

@@ -58,7 +58,7 @@ pub async fn verify_token_proof(
             current.token(id.into()).cloned().ok_or_else(|| unknown_token(replica, &id))?
         }
     };
-    let verifier = replica.node.mask_verifier(&id, token.verifier.0)?;
+    let verifier = replica.seal_keys()?.mask_verifier(&id, token.verifier.0);
     if !verify_join_proof(&verifier, &binding, csr, proof) {
         return Err(unknown_token(replica, &id));
     }

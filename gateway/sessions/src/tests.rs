@@ -216,7 +216,8 @@ async fn join(gateway: &Fixture, key: &KeyPair) -> Result<(), String> {
 /// Creates token 7, valid for `uses` workloads.
 async fn make_token(gateway: &Fixture, uses: u32) {
     let id = 7_u64.to_be_bytes();
-    let verifier = TokenVerifier(gateway.state.replica.node.mask_verifier(&id, [7; 32]).unwrap());
+    let verifier =
+        TokenVerifier(gateway.state.replica.seal_keys().unwrap().mask_verifier(&id, [7; 32]));
     let kind = TokenKind::Workload { identity: self::id(gateway), services: Vec::new() };
     let expires_at = causeway_runtime::clock::unix_now() + 600;
     let token = CreateToken { id: id.into(), verifier, kind, uses, expires_at };

@@ -7,9 +7,10 @@ use causeway_gateway_sessions::{
 };
 use causeway_gateway_state::transit_router::SiblingReachKind;
 use causeway_gateway_state::{
-    ClusterPeers, ClusterReplica, GatewayState, RequestError, SiblingGateways, StateChange, refusal,
+    ClusterPeers, ClusterReplica, GatewayState, RequestError, SiblingGateways, StateChange,
+    refusal, seal_rotation,
 };
-use causeway_identity::{ClusterCa, GATEWAY_SVID_TTL, csr_key_id};
+use causeway_identity::{ClusterCa, SealKey, csr_key_id};
 use causeway_model::{GatewayFacts, GatewayName, GatewayRole, NodeId, SpiffeId};
 use causeway_presence::PresenceMessage;
 use causeway_store::RaftCallError;
@@ -164,9 +165,9 @@ async fn admit(
         replica.propose(&format!("gateway {node}"), AddGateway { facts }).await?;
     }
     replica.registry.add_learner(node).await?;
+    let seal = replica.seal_keys()?;
     let seal_key = (join.role == GatewayRole::Gateway)
-        .then(|| replica.node.seal().map(|seal| seal.to_hex().to_string()))
-        .flatten();
+        .then(|| SealKey::to_lines(seal.keys()).trim_end().to_owned());
     tracing::info!(gateway = %node, role = %join.role, "a gateway joined the cluster");
     Ok(GatewayJoined {
         cluster: replica.cluster(),
@@ -185,7 +186,7 @@ fn sign(
     SiblingIdentity { node, role }: SiblingIdentity,
 ) -> Result<Vec<Vec<u8>>, RequestError> {
     let id = SpiffeId::node(&replica.node.cluster().trust_domain, role, node);
-    Ok(ca.sign_svid(csr, &id, SystemTime::now(), GATEWAY_SVID_TTL)?)
+    Ok(ca.sign_svid(csr, &id, SystemTime::now(), replica.gateway_lifetime())?)
 }
 
 /// Renews the caller's SVID if the registry knows it. Only forwarders need this: a signing gateway
@@ -278,6 +279,10 @@ async fn reply(
         PeerMessage::AskCauses(_) if role == GatewayRole::Gateway => {
             let causes = causeway_gateway_admin::local_causes(&state);
             LocalCauses { json: serde_json::to_string(&causes).unwrap_or_default() }.into()
+        }
+        PeerMessage::AskSealKey(_) | PeerMessage::SealKey(_) if role == GatewayRole::Gateway => {
+            let served = seal_rotation::serve(&state.replica, node, message).await;
+            served.unwrap_or_else(|error| error.into_refusal(0).into())
         }
         PeerMessage::UpdateFacts(update) => {
             match record_facts(&state.replica, caller, update.facts).await {

@@ -15,10 +15,12 @@ use crate::sibling_status::SettleTimer;
 use crate::state::{GatewayState, RootId, root_id};
 use crate::{ClusterReplica, OwnStatus};
 use causeway_catalog::{ActivateRoot, CaState, Catalog, DropRoot, LinkRecord, StageRoot};
-use causeway_identity::{ClusterCa, IdentityError, OperatorCa, fingerprint};
+use causeway_identity::{CaSummary, ClusterCa, IdentityError, OperatorCa, fingerprint};
+use causeway_model::{RevokedSubject, TrustDomain};
 use causeway_runtime::clock::next_tick;
 use causeway_store::ProposeError;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 /// How often the leader checks whether the next step is possible.
@@ -27,9 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SIGN_RATE: u32 = 200;
 /// Minimum period over which sidecars spread their renewals.
 const MIN_RENEWAL_SPREAD: Duration = Duration::from_millis(500);
-/// Default time an old root stays trusted after a rotation, in seconds. A stopped workload's SVID
-/// is valid for a day.
-pub const DEFAULT_KEEP_SECS: u64 = 25 * 3600;
+/// By default, an old root stays trusted for this much longer than a stopped workload's SVID.
+const KEEP_MARGIN: Duration = Duration::from_secs(3600);
 
 /// Why a rotation could not start.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +44,18 @@ pub enum RotateCaError {
     /// The registry refused the change or is unavailable.
     #[error(transparent)]
     Propose(#[from] ProposeError),
+    /// The gateway would go back to the CA in its files.
+    #[error(
+        "the gateways take their certificate authority from {0}: have its issuer renew that, or \
+         remove ca-certificate-file from all gateways first"
+    )]
+    FromFiles(PathBuf),
+    /// Every peer would refuse the new CA.
+    #[error(
+        "the certificates do not name the trust domain: reissue the intermediate with the URI name \
+         spiffe://{0}, or trust all CAs under its root with `causeway reinstate spiffe://{0}`"
+    )]
+    Unnamed(TrustDomain),
 }
 
 impl RotateCaError {
@@ -50,10 +63,32 @@ impl RotateCaError {
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Node(_) => "cannot-sign",
+            Self::FromFiles(_) => "ca-from-files",
+            Self::Unnamed(_) => "bad-ca-chain",
             Self::Identity(error) => error.reason(),
             Self::Propose(error) => error.reason(),
         }
     }
+}
+
+/// How long an old root stays trusted by default.
+pub fn default_keep(replica: &ClusterReplica) -> Duration {
+    replica.longest_lifetime() + KEEP_MARGIN
+}
+
+/// The validity and scope of the active CA.
+pub fn summary(ca: &CaState) -> Option<CaSummary> {
+    CaSummary::of(&ca.chain, ca.active_root_der()?)
+}
+
+/// Whether `subject` is a trust domain's own ID, which stands for the CAs that do not name it.
+pub fn is_trust_domain(subject: &RevokedSubject) -> bool {
+    matches!(subject, RevokedSubject::Identity(id) if id.path().is_empty())
+}
+
+/// Whether only CAs that name the trust domain may sign for it.
+pub fn requires_named_signers(catalog: &Catalog) -> bool {
+    catalog.revoked().any(|revoked| is_trust_domain(&revoked.revocation.subject))
 }
 
 /// Announces a new root, either generated here or supplied by the operator.
@@ -63,33 +98,37 @@ pub async fn start_rotation(
     own: Option<OperatorCa>,
     keep_secs: u64,
 ) -> Result<[u8; 32], RotateCaError> {
-    let (ca, domain, now) =
-        (replica.catalog(), replica.node.cluster().trust_domain.clone(), SystemTime::now());
-    if let Some(staged) = ca.cluster().and_then(|cluster| cluster.ca.staged.as_ref()) {
-        let refusal = causeway_catalog::CommandRefusal::RotationUnderWay { since: staged.at };
-        return Err(ProposeError::from(refusal).into());
+    if let Some(files) = replica.node.ca_files() {
+        return Err(RotateCaError::FromFiles(files.path().to_owned()));
     }
-    let (root_der, chain, key) = match own {
-        Some(own) => {
-            // Checks that chain, key and root match and are valid for this trust domain.
-            ClusterCa::from_chain(
-                &domain,
-                own.chain.clone(),
-                own.key.clone(),
-                own.root.clone(),
-                now,
-            )?;
-            (own.root, own.chain, own.key.pkcs8())
-        }
-        None => {
-            let made = ClusterCa::create(&domain, now)?;
-            (made.root_der().to_vec(), Vec::new(), made.export_key())
-        }
+    let (domain, now) = (&replica.node.cluster().trust_domain, SystemTime::now());
+    let ca = match own {
+        Some(own) => own.for_trust_domain(domain, now)?,
+        None => ClusterCa::create(domain, now)?,
     };
-    let sealed_key = replica.node.seal_ca_key(&key)?;
-    let root = fingerprint(&root_der);
-    replica.propose(by, StageRoot { root_der, chain, sealed_key, keep_secs }).await?;
-    Ok(root)
+    let is_named = ca.summary().is_some_and(|summary| summary.trust_domain.is_some());
+    if !is_named && requires_named_signers(&replica.catalog()) {
+        return Err(RotateCaError::Unnamed(domain.clone()));
+    }
+    stage(replica, by, &ca, keep_secs).await?;
+    Ok(ca.root_fingerprint())
+}
+
+/// Announces `ca`. The leader activates it.
+pub(crate) async fn stage(
+    replica: &ClusterReplica,
+    by: &str,
+    ca: &ClusterCa,
+    keep_secs: u64,
+) -> Result<(), RotateCaError> {
+    let command = StageRoot {
+        root_der: ca.root_der().to_vec(),
+        chain: ca.intermediates().iter().map(|der| der.to_vec()).collect(),
+        sealed_key: replica.seal_keys()?.seal_ca_key(&ca.export_key())?,
+        keep_secs,
+        has_rsa_key: ca.key().is_rsa(),
+    };
+    Ok(replica.propose(by, command).await.map(drop)?)
 }
 
 /// What a rotation is waiting for.
@@ -112,7 +151,11 @@ pub fn rotation_blockers(
     now: Instant,
 ) -> Vec<RotationBlocker> {
     let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca) else { return Vec::new() };
-    if ca.staged.is_some() {
+    if let Some(staged) = &ca.staged {
+        // Certificates carry their intermediate, so nobody has to learn of a new one.
+        if ca.active_root_der() == Some(&staged.root_der) {
+            return Vec::new();
+        }
         let members =
             (!status.is_trust_applied(now, ca.roots_changed)).then_some(RotationBlocker::Members);
         let clusters = unconfirmed_links(catalog, ca)
@@ -222,6 +265,8 @@ mod tests {
             activated: Default::default(),
             activated_at: 0,
             keep_secs: 0,
+            seal_rotation: None,
+            longest_lifetime_secs: 0,
         }
     }
 

@@ -2,10 +2,12 @@
 
 mod admin_name;
 mod advertised_addr;
+mod ca;
 mod settings;
 
 pub use admin_name::AdminName;
 pub use advertised_addr::{AdvertiseScope, AdvertisedAddr};
+pub use ca::CaSettings;
 pub use settings::{GatewayForwarderSettings, GatewaySettings};
 
 use causeway_forwarder::{MAX_LISTENERS, MAX_THREADS};
@@ -84,6 +86,9 @@ fn read(top: &ConfigSection) -> Option<GatewayConfig> {
             "a forwarder cannot be the first gateway of a cluster: pass --join with \
             a token of role forwarder",
         );
+    }
+    if settings.role == GatewayRole::Forwarder && settings.ca.certificate_file.is_some() {
+        top.reject("role", "a forwarder signs no certificates: remove ca-certificate-file");
     }
     let name_is_configured = settings.name.is_some();
     settings.name = settings.name.or_else(host_name);

@@ -175,6 +175,7 @@ mod tests {
                 },
                 root_der: vec![1],
                 sealed_ca: vec![1],
+                chain: Vec::new(),
                 gateway,
                 cid_key: (Epoch(1), [1; 16].into()),
                 probe_key: (Epoch(1), [1; 32].into()),

@@ -5,6 +5,7 @@
 //! Links, sessions with sidecars and the admin API exchange changes only through them.
 
 pub mod attestor_cache;
+pub mod ca_renewal;
 pub mod ca_rotation;
 pub mod config;
 pub mod disk;
@@ -16,6 +17,7 @@ pub mod protocol_mismatch;
 mod request_error;
 pub mod restore;
 pub mod revalidation;
+pub mod seal_rotation;
 mod sibling_connections;
 pub mod sibling_status;
 mod state;

@@ -7,23 +7,30 @@
 //! DATA-DIR/identity.pem   key and SVID (0600)
 //! DATA-DIR/join-key.der   key for the join request, until it succeeds (0600)
 //! DATA-DIR/seal.key       key that seals the CA key (0600; not on forwarders)
+//! DATA-DIR/seal-rotated.key  seal keys from rotations (0600)
 //! DATA-DIR/registry/      registry replica
 //! ```
 
 mod address_conflict;
 mod bootstrap;
+mod ca_files;
 pub(crate) mod ca_key;
 mod data_dir;
 mod join;
 mod recover_command;
+mod seal_ring;
+mod seal_store;
 
 pub use address_conflict::AddressOccupant;
+pub use ca_files::{CaFileError, CaFiles};
 pub(crate) use data_dir::{GatewayDataDir, encode_roots};
+pub use seal_ring::SealKeyRing;
+pub use seal_store::SealKeyStore;
 
-use crate::config::{AdvertiseScope, GatewayConfig};
+use crate::config::{AdvertiseScope, CaSettings, GatewayConfig};
 use address_conflict::{OccupantQuery, find_occupant};
 use causeway_identity::{
-    BundleStore, ClusterCa, IdentityError, KeyPair, SealKey, Svid, SvidSource, TrustBundle,
+    BundleStore, ClusterCa, IdentityError, KeyPair, Svid, SvidSource, TrustBundle,
 };
 use causeway_model::{
     ClusterFacts, GatewayFacts, GatewayName, GatewayRole, HostPort, Locality, NodeId, SpiffeId,
@@ -34,6 +41,7 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
 /// Contents of `node.json`.
@@ -111,6 +119,14 @@ pub enum NodeError {
         /// Why it failed.
         source: IdentityError,
     },
+    /// The CA for a new cluster cannot be read.
+    #[error(transparent)]
+    CaFile(#[from] Box<CaFileError>),
+    /// The CA's certificates are not valid now.
+    #[error(
+        "{0}; check the clock, or give the gateways a valid intermediate with --ca-certificate-file"
+    )]
+    InvalidCa(IdentityError),
     /// Joining failed.
     #[error("cannot join cluster {cluster}: {cause}")]
     Join {
@@ -148,7 +164,7 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    fn seal(cluster: &ClusterFacts, cause: &impl ToString) -> Self {
+    pub(crate) fn seal(cluster: &ClusterFacts, cause: &impl ToString) -> Self {
         Self::Seal { cluster: cluster.name.to_string(), cause: cause.to_string() }
     }
 
@@ -166,7 +182,9 @@ struct Inner {
     name: Option<GatewayName>,
     bundles: BundleStore,
     svid: SvidSource,
-    seal: Option<SealKey>,
+    seal: SealKeyStore,
+    ca_files: Option<CaFiles>,
+    ca_settings: CaSettings,
     files: GatewayDataDir,
     incarnation: u64,
     listen: Vec<SocketAddr>,
@@ -205,7 +223,7 @@ impl LocalNode {
                 None => {
                     check_cluster_is_new(config, listen, &facts(NodeId::ANY)).await?;
                     let first = bootstrap::create_cluster(config, facts, &files)?;
-                    (first.file, first.svid, Some(first.seal), Some(first.init))
+                    (first.file, first.svid, vec![first.seal], Some(first.init))
                 }
             },
         };
@@ -219,6 +237,11 @@ impl LocalNode {
         let svid = SvidSource::new(svid);
         let (listen, transport) = (listen.to_vec(), config.transport.clone());
         let (name, seal_key_file) = (config.name.clone(), config.seal_key_file.clone());
+        let ca_files = CaFiles::new(&config.ca);
+        if let Some(given) = &ca_files {
+            // Needed at once if the registry's CA has expired. `ca_renewal` reports any error.
+            let _ = given.load(Some(&file.cluster.trust_domain));
+        }
         let inner = Inner {
             roots,
             facts,
@@ -226,7 +249,9 @@ impl LocalNode {
             name,
             bundles,
             svid,
-            seal,
+            seal: files.seal_store(seal_key_file.as_deref(), seal),
+            ca_files,
+            ca_settings: config.ca.clone(),
             files,
             file,
             incarnation,
@@ -344,9 +369,18 @@ impl LocalNode {
         &self.0.svid
     }
 
-    /// The key that seals the CA key. Forwarders have none.
-    pub fn seal(&self) -> Option<&SealKey> {
-        self.0.seal.as_ref()
+    /// The seal keys that this gateway has.
+    pub fn seal_store(&self) -> &SealKeyStore {
+        &self.0.seal
+    }
+
+    /// The files with the cluster's intermediate CA, if any are configured.
+    pub fn ca_files(&self) -> Option<&CaFiles> {
+        self.0.ca_files.as_ref()
+    }
+
+    pub(crate) fn ca_settings(&self) -> &CaSettings {
+        &self.0.ca_settings
     }
 
     /// SHA-256 of the root that this gateway's SVID chains to, or zeros if it is not in the bundle.
@@ -360,63 +394,9 @@ impl LocalNode {
         self.0.file.spiffe_id()
     }
 
-    /// The shared operator credential. It is derived from the seal key, so all signing gateways
-    /// have the same one.
-    pub fn credential(&self) -> Option<String> {
-        self.credential_for(&[])
-    }
-
-    /// The shared credential after the replacement with this id.
-    pub fn credential_for(&self, replacement: &[u8]) -> Option<String> {
-        let seal = self.seal()?.to_hex();
-        let key =
-            causeway_wire::derive_key(&hex32(&seal)?, "causeway operator credential", replacement);
-        Some(data_encoding::BASE64URL_NOPAD.encode(&key))
-    }
-
-    /// Masks or unmasks a token verifier with a pad derived from the seal key and the token id. A
-    /// verifier is enough to prove its token, and the log also reaches forwarders, which have no
-    /// seal key.
-    pub fn mask_verifier(&self, id: &[u8; 8], verifier: [u8; 32]) -> Result<[u8; 32], NodeError> {
-        let no_key = || NodeError::Seal {
-            cluster: self.cluster().name.to_string(),
-            cause: "this gateway has no seal key, which is needed to create and check tokens"
-                .into(),
-        };
-        let seal = self.seal().ok_or_else(no_key)?.to_hex();
-        let pad = causeway_wire::derive_key(
-            &hex32(&seal).ok_or_else(no_key)?,
-            "causeway token verifier",
-            id,
-        );
-        Ok(std::array::from_fn(|i| verifier[i] ^ pad[i]))
-    }
-
-    /// The cluster's keys in a federation. They are derived from the seal key, so they survive CA
-    /// rotations and restores. Forwarders have none.
-    pub fn member_key(&self) -> Option<causeway_identity::MemberKey> {
-        let seal = hex32(&self.seal()?.to_hex())?;
-        let domain = self.cluster().trust_domain.as_str().as_bytes();
-        let [signing, exchange] = ["causeway member signing", "causeway member exchange"]
-            .map(|purpose| causeway_wire::derive_key(&seal, purpose, domain));
-        causeway_identity::MemberKey::from_seeds(&signing, &exchange).ok()
-    }
-
     /// A per-process secret for cookies.
     pub fn random_secret() -> [u8; 32] {
         rand::random()
-    }
-
-    /// Unseals the CA key stored in the registry.
-    pub(crate) fn unseal_ca(&self, ca: &causeway_catalog::CaState) -> Result<ClusterCa, NodeError> {
-        ca_key::unseal(self.cluster(), ca, self.seal())
-            .map_err(|error| NodeError::seal(self.cluster(), &error))
-    }
-
-    /// Seals a CA private key (PKCS#8, RFC 5208) for storage in the registry.
-    pub(crate) fn seal_ca_key(&self, key: &[u8]) -> Result<Vec<u8>, NodeError> {
-        ca_key::seal(self.cluster(), key, self.seal())
-            .map_err(|error| NodeError::seal(self.cluster(), &error))
     }
 
     /// Replaces this gateway's SVID, in memory and on disk.
@@ -431,14 +411,10 @@ impl LocalNode {
     }
 
     /// Issues this gateway a new SVID with the cluster's CA.
-    pub fn sign_own(&self, ca: &ClusterCa) -> Result<(), NodeError> {
-        let svid = ca_key::issue_svid(ca, &self.spiffe_id());
+    pub fn sign_own(&self, ca: &ClusterCa, lifetime: Duration) -> Result<(), NodeError> {
+        let svid = ca_key::issue_svid(ca, &self.spiffe_id(), SystemTime::now(), lifetime);
         self.store_svid(svid.map_err(NodeError::identity("signing this gateway's SVID"))?)
     }
-}
-
-fn hex32(text: &str) -> Option<[u8; 32]> {
-    data_encoding::HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
 fn check_matches_config(config: &GatewayConfig, file: &NodeFile) -> Result<(), NodeError> {

@@ -9,12 +9,13 @@ mod recover;
 
 pub use recover::{Recovered, recover};
 
-use crate::node::ca_key::{self, CaKeyError};
-use crate::node::{GatewayDataDir, NodeError, NodeFile, encode_roots};
-use causeway_identity::{ClusterCa, IdentityError, SealKey};
+use crate::node::{GatewayDataDir, NodeError, NodeFile, SealKeyRing, ca_key, encode_roots};
+use causeway_catalog::ClusterState;
+use causeway_identity::{IdentityError, SVID_TTL, SealKey, Svid};
 use causeway_model::{ClusterName, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId};
 use causeway_store::{BackupError, RegistryBackup, StoreConfig, StoreError};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]
@@ -115,24 +116,28 @@ pub fn restore(
     if files.load_node()?.is_some() {
         return Err(RestoreError::Occupied { path: data_dir.to_owned() });
     }
-    write_data_dir(&files, backup, seal_key_file)
+    let keys = files.load_seal(Some(seal_key_file), GatewayRole::Gateway)?;
+    write_data_dir(&files, backup, &keys, seal_key_file)
 }
 
 /// Writes the files of a new gateway with the registry from `backup`.
 fn write_data_dir(
     files: &GatewayDataDir,
     backup: RegistryBackup,
+    keys: &[SealKey],
     seal_key_file: &Path,
 ) -> Result<Restored, RestoreError> {
-    let seal = files.load_seal(Some(seal_key_file), GatewayRole::Gateway)?;
-    let ca = open_ca(&backup, seal.as_ref(), seal_key_file)?;
-    let node = NodeId(rand::random::<u64>().max(1));
-    let svid = ca_key::issue_svid(&ca, &SpiffeId::gateway(&backup.trust_domain, node))?;
     let mut catalog = backup.catalog.clone();
     let removed: Vec<NodeId> = catalog.gateways().map(|gateway| gateway.node).collect();
     let Some(cluster) = catalog.cluster().cloned() else {
         return Err(StoreError::NotInitialised.into());
     };
+    let ring = SealKeyRing::open(&backup.trust_domain, &cluster.ca, keys).ok_or_else(|| {
+        let (path, cause) = (seal_key_file.to_owned(), IdentityError::Unseal.to_string());
+        RestoreError::WrongKey { path, cluster: backup.cluster.clone(), cause }
+    })?;
+    let node = NodeId(rand::random::<u64>().max(1));
+    let svid = issue_svid(&cluster, &ring, node)?;
     // The gateway publishes its addresses when it starts.
     let facts = GatewayFacts {
         node,
@@ -156,9 +161,7 @@ fn write_data_dir(
     restored.continues_after =
         causeway_store::restore(&StoreConfig::new(registry, node), backup, catalog, now)?;
     files.save_identity(&svid)?;
-    if let Some(seal) = &seal {
-        files.save_seal(seal)?;
-    }
+    files.save_seal(ring.keys())?;
     // Written last, because it marks the directory as complete.
     let file = NodeFile {
         cluster: cluster.facts,
@@ -171,16 +174,15 @@ fn write_data_dir(
     Ok(restored)
 }
 
-fn open_ca(
-    backup: &RegistryBackup,
-    seal: Option<&SealKey>,
-    path: &Path,
-) -> Result<ClusterCa, RestoreError> {
-    let cluster = backup.catalog.cluster().ok_or(StoreError::NotInitialised)?;
-    ca_key::unseal(&cluster.facts, &cluster.ca, seal).map_err(|error| match error {
-        CaKeyError::Seal(cause) => {
-            RestoreError::WrongKey { path: path.to_owned(), cluster: backup.cluster.clone(), cause }
-        }
-        CaKeyError::Identity(error) => error.into(),
-    })
+/// Signs the new gateway's SVID. If the backup's CA has expired, so has the SVID, and the gateway
+/// replaces it with the CA in its files.
+fn issue_svid(
+    cluster: &ClusterState,
+    ring: &SealKeyRing,
+    node: NodeId,
+) -> Result<Svid, IdentityError> {
+    let id = SpiffeId::gateway(&cluster.facts.trust_domain, node);
+    let issue = |at| ca_key::issue_svid(&ca_key::unseal(cluster, ring, at)?, &id, at, SVID_TTL);
+    let activated = UNIX_EPOCH.checked_add(Duration::from_secs(cluster.ca.activated_at));
+    issue(SystemTime::now()).or_else(|error| activated.and_then(|at| issue(at).ok()).ok_or(error))
 }

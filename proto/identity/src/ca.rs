@@ -8,10 +8,12 @@ mod chain;
 mod csr;
 mod key;
 mod operator;
+mod summary;
 
 pub use csr::csr_key_id;
 pub use key::CaKey;
 pub use operator::OperatorCa;
+pub use summary::CaSummary;
 
 use crate::cert::{CertInfo, MAX_CLOCK_SKEW};
 use crate::{
@@ -32,14 +34,12 @@ use std::time::{Duration, SystemTime};
 use time::OffsetDateTime;
 use zeroize::Zeroizing;
 
-/// Lifetime of a workload SVID.
+/// The default lifetime of an SVID.
 pub const SVID_TTL: Duration = Duration::from_secs(24 * 3600);
-/// Lifetime of a gateway SVID.
-pub const GATEWAY_SVID_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Lifetime of a root: ten years.
 pub const ROOT_TTL: Duration = Duration::from_secs(3650 * 24 * 3600);
 
-/// How long before a CA certificate expires [`ClusterCa::expiry_warning`] starts to warn: 30 days.
+/// The earliest that [`ClusterCa::expiry_warning`] warns before an expiry: 30 days.
 pub const CA_EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Maximum length of an X.520 common name, in characters.
@@ -121,9 +121,6 @@ impl ClusterCa {
     /// SVIDs include this chain. If it is empty, the root signs. The certificates need not name a
     /// trust domain.
     ///
-    /// Any CA under a root can issue identities for every trust domain whose bundle contains that
-    /// root. Use a root dedicated to this cluster, or one whose other CAs have name constraints.
-    ///
     /// # Errors
     /// [`IdentityError::CaChain`] if a certificate is not a CA, may not sign at its depth, was not
     /// issued by the next one, is not valid at `now`, or has usages or name constraints that would
@@ -204,10 +201,9 @@ impl ClusterCa {
         fingerprint(&self.root)
     }
 
-    /// A warning for the operator if a CA certificate has expired at `now` or expires within
-    /// [`CA_EXPIRY_WARNING`].
+    /// A warning for the operator if a CA certificate is [overdue](CaSummary::overdue_at).
     pub fn expiry_warning(&self, now: SystemTime) -> Option<String> {
-        if now.checked_add(CA_EXPIRY_WARNING)? < self.expires {
+        if now < self.summary()?.overdue_at {
             return None;
         }
         let (label, domain, end) =
@@ -225,6 +221,16 @@ impl ClusterCa {
     /// The earliest expiry among the CA's certificates. Issued certificates never outlive it.
     pub fn expires(&self) -> SystemTime {
         self.expires
+    }
+
+    /// The validity and scope of its certificates.
+    pub fn summary(&self) -> Option<CaSummary> {
+        CaSummary::of(&self.intermediates, &self.root)
+    }
+
+    /// The signing key.
+    pub fn key(&self) -> &CaKey {
+        &self.key
     }
 
     /// A trust bundle that contains only this root.

@@ -36,7 +36,7 @@ pub enum IdentityError {
     /// A CA's private key is missing or unsupported.
     #[error(
         "the CA's private key cannot be used: {cause}; it must be an unencrypted ECDSA key on \
-         P-256 or P-384 or an Ed25519 key, as PKCS#8 (PRIVATE KEY) or SEC1 (EC PRIVATE KEY)"
+         P-256 or P-384, an Ed25519 key, or an RSA key of 2048 to 8192 bits"
     )]
     CaKey {
         /// The problem.

@@ -22,8 +22,7 @@ mod verify;
 
 pub use bundle::{BundleStore, TrustBundle};
 pub use ca::{
-    CA_EXPIRY_WARNING, CaKey, ClusterCa, GATEWAY_SVID_TTL, OperatorCa, ROOT_TTL, SVID_TTL,
-    csr_key_id,
+    CA_EXPIRY_WARNING, CaKey, CaSummary, ClusterCa, OperatorCa, ROOT_TTL, SVID_TTL, csr_key_id,
 };
 pub use cert::{MAX_CERTIFICATE_LEN, MAX_CHAIN_LEN, MAX_CLOCK_SKEW, fingerprint};
 pub use cloud_instance::{

@@ -9,7 +9,7 @@ use std::fmt;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 /// A 256-bit key for sealing secrets. Zeroized on drop; `Debug` omits it.
-#[derive(Clone, Zeroize, ZeroizeOnDrop)]
+#[derive(Clone, PartialEq, Eq, Zeroize, ZeroizeOnDrop)]
 pub struct SealKey([u8; 32]);
 
 /// A secret encrypted with a [`SealKey`].
@@ -46,6 +46,29 @@ impl SealKey {
         }
         HEXLOWER_PERMISSIVE.decode_mut(text.as_bytes(), &mut key.0).map_err(|_| error())?;
         Ok(key)
+    }
+
+    /// Parses one or more keys, one per line.
+    ///
+    /// # Errors
+    /// Same as [`SealKey::from_hex`].
+    pub fn from_lines(text: &str) -> Result<Vec<Self>, IdentityError> {
+        match text.trim() {
+            "" => Err(IdentityError::SealKey { length: 0 }),
+            text => text.split_whitespace().map(Self::from_hex).collect(),
+        }
+    }
+
+    /// The format of [`SealKey::from_lines`], zeroized on drop.
+    pub fn to_lines(keys: &[Self]) -> Zeroizing<String> {
+        let mut text = Zeroizing::new(String::with_capacity(keys.len() * 65));
+        keys.iter().for_each(|key| text.extend([key.to_hex().as_str(), "\n"]));
+        text
+    }
+
+    /// The key itself, to derive other secrets from.
+    pub fn expose(&self) -> &[u8; 32] {
+        &self.0
     }
 
     /// The key as 64 hexadecimal digits, zeroized on drop.

@@ -28,6 +28,10 @@ pub(crate) static CA_ECDSA: [(&signature::EcdsaSigningAlgorithm, &rcgen::Signatu
     (&signature::ECDSA_P384_SHA384_ASN1_SIGNING, &rcgen::PKCS_ECDSA_P384_SHA384),
 ];
 
+/// The signatures of a CA with an RSA key, and their rcgen algorithm.
+pub(crate) static CA_RSA: (&dyn signature::RsaEncoding, &rcgen::SignatureAlgorithm) =
+    (&signature::RSA_PKCS1_SHA256, &rcgen::PKCS_RSA_SHA256);
+
 /// The AEAD that seals secrets at rest: AES-256-GCM with a 96-bit nonce.
 pub(crate) static SEAL: &aead::Algorithm = &aead::AES_256_GCM;
 

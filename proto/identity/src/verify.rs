@@ -2,6 +2,9 @@
 //!
 //! A chain is checked only against the bundle of the trust domain that its leaf names, so a linked
 //! cluster's CA can only issue its own identities. The bundle also lists revocations.
+//!
+//! Clusters may share a root. An intermediate that names a trust domain can sign only for that one,
+//! and a bundle that revokes the trust domain's own ID refuses the CAs that name none.
 
 mod error;
 mod peer_trust;
@@ -13,13 +16,16 @@ pub use peer_trust::PeerTrust;
 pub use server_rule::ServerRule;
 
 use crate::bundle::RevocationIndex;
-use crate::cert::{CertInfo, MAX_CHAIN_LEN};
+use crate::cert::{CertInfo, MAX_CHAIN_LEN, MAX_CLOCK_SKEW};
 use crate::{BundleStore, bundle, fingerprint, timestamp, tls};
 use causeway_model::{SpiffeId, TrustDomain};
 use data_encoding::HEXLOWER;
 use rustls_pki_types::{CertificateDer, TrustAnchor};
 use std::time::SystemTime;
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyUsage, VerifiedPath};
+
+/// Stands for a CA that may not sign for the leaf's trust domain.
+const FOREIGN_SIGNER: webpki::Error = webpki::Error::NameConstraintViolation;
 
 /// What the peer's certificate is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,38 +79,56 @@ impl<'a> PresentedChain<'a> {
     fn verify_path(
         &self,
         anchors: &[TrustAnchor<'_>],
-        usage: impl ExtendedKeyUsageValidator,
+        usage: impl ExtendedKeyUsageValidator + Copy,
         revoked: &RevocationIndex,
         at: SystemTime,
     ) -> Result<CertPath, VerifyError> {
         let failed = |e| self.path_error(e, at);
         let algorithms = tls::provider().signature_verification_algorithms.all;
         let leaf = EndEntityCert::try_from(self.leaf).map_err(failed)?;
-        let check_revocation = |path: &VerifiedPath<'_>| {
-            let mut signers = path.intermediate_certificates();
-            if revoked.has_keys()
-                && signers.any(|signer| revoked.is_signer_cert_revoked(&signer.der()))
-            {
-                return Err(webpki::Error::CertRevoked);
-            }
-            Ok(())
+        let index = |path: &VerifiedPath<'_>| {
+            let found = anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
+            found.unwrap_or(usize::MAX)
         };
-        let time = timestamp::to_tls(at);
-        let path = leaf
-            .verify_for_usage(
+        let check_signers = |path: &VerifiedPath<'_>| {
+            let mut is_allowed = !revoked.needs_named_signer(index(path));
+            for signer in path.intermediate_certificates() {
+                let signer = CertInfo::parse(&signer.der()).or(Err(webpki::Error::BadDer))?;
+                let not_before = timestamp::to_unix(signer.not_before);
+                if revoked.has_keys() && revoked.is_signer_revoked(&signer.key_hash(), not_before) {
+                    return Err(webpki::Error::CertRevoked);
+                }
+                match signer.ca_trust_domain() {
+                    Ok(None) => {}
+                    Ok(Some(named)) if named == *self.id.trust_domain() => is_allowed = true,
+                    _ => return Err(FOREIGN_SIGNER),
+                }
+            }
+            is_allowed.then_some(()).ok_or(FOREIGN_SIGNER)
+        };
+        let verify = |at| {
+            let time = timestamp::to_tls(at);
+            leaf.verify_for_usage(
                 algorithms,
                 anchors,
                 self.rest,
                 time,
                 usage,
                 None,
-                Some(&check_revocation),
+                Some(&check_signers),
             )
-            .map_err(failed)?;
-        let anchor = anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
+        };
+        let path = verify(at).or_else(|error| match error {
+            // not every issuer backdates an intermediate
+            webpki::Error::CertNotValidYet { .. } => {
+                verify((at + MAX_CLOCK_SKEW).min(self.facts.not_after))
+            }
+            error => Err(error),
+        });
+        let path = path.map_err(failed)?;
         let signers =
             path.intermediate_certificates().map(|signer| signer.der().into_owned()).collect();
-        Ok(CertPath { anchor: anchor.unwrap_or(usize::MAX), signers })
+        Ok(CertPath { anchor: index(&path), signers })
     }
 
     fn check_revocation(&self, revoked: &RevocationIndex) -> Result<(), VerifyError> {
@@ -146,6 +170,10 @@ impl<'a> PresentedChain<'a> {
             }
             E::CertRevoked => VerifyError::SignerRevoked { id },
             E::InvalidSignatureForPublicKey | E::UnknownIssuer => VerifyError::BadSignature { id },
+            E::NameConstraintViolation => {
+                let cause = format!("its CA may not sign for trust domain {}", id.trust_domain());
+                VerifyError::Chain { id, cause }
+            }
             other => VerifyError::Chain { id, cause: format!("{other:?}") },
         }
     }

@@ -154,7 +154,7 @@ pub struct GatewayJoined {
     pub bundle: BundleView,
     /// The cluster's gateways.
     pub gateways: Vec<GatewayFacts>,
-    /// The seal key for the CA key, in hexadecimal. Sent only to signing gateways.
+    /// The seal keys in hexadecimal, one per line. Sent only to signing gateways.
     pub seal_key: Option<String>,
 }
 
@@ -213,6 +213,24 @@ pub struct DryRunCounts {
     pub others: u64,
 }
 
+/// Requests the seal key with which the receiver opens its replica of the registry.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AskSealKey {}
+
+/// A seal key for the receiver to store: before a rotation, or in reply to [`AskSealKey`]. Only
+/// signing gateways exchange it.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct SealKeyCopy {
+    /// The key, in hexadecimal.
+    pub key: String,
+}
+
+impl std::fmt::Debug for SealKeyCopy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SealKeyCopy(..)")
+    }
+}
+
 messages! {
     /// Messages between the gateways of one cluster.
     PeerMessage {
@@ -265,5 +283,9 @@ messages! {
         23 = ReachesDirectly(ReachesDirectly),
         /// The second parts of sidecars' reports.
         24 = Details(RelayedDetails),
+        /// Requests the current seal key.
+        25 = AskSealKey(AskSealKey),
+        /// A seal key. As a request, it is confirmed with [`FactsUpdated`].
+        26 = SealKey(SealKeyCopy),
     }
 }

@@ -207,6 +207,8 @@ impl Catalog {
             CommandBody::EstablishLink(c) => self.establish_link(context, c),
             CommandBody::UpdateLinkPeer(c) => self.update_link_peer(context, c),
             CommandBody::RemoveLink(c) => self.remove_link(context, &c.cluster),
+            CommandBody::RotateSealKey(c) => self.rotate_seal_key(context, c),
+            CommandBody::AllowLifetime(c) => self.allow_lifetime(c),
             CommandBody::RotateKeys(c) => self.rotate_keys(c),
             CommandBody::DropKeys(c) => self.drop_keys(c),
             CommandBody::DrainGateway(c) => self.drain_gateway(c),

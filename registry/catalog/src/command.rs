@@ -31,7 +31,10 @@ pub use service::{
 pub use token::{
     CreateToken, OperatorRole, RevokeToken, ServiceDeclaration, TokenKind, TokenUser, UseToken,
 };
-pub use trust::{ActivateRoot, ConfirmRoots, DropRoot, Reinstate, Revoke, StageRoot};
+pub use trust::{
+    ActivateRoot, AllowLifetime, ConfirmRoots, DropRoot, Reinstate, Revoke, RotateSealKey,
+    StageRoot,
+};
 pub use vip::AllocateVips;
 
 use causeway_model::federation::StatementBody;
@@ -182,6 +185,10 @@ bodies! {
     UndoEvacuation = 47, "undo-evacuation";
     /// Lets held exports reach the federation.
     ShareExports = 48, "share-exports";
+    /// Replaces the seal key.
+    RotateSealKey = 49, "rotate-seal-key";
+    /// Announces certificates with a longer lifetime.
+    AllowLifetime = 50, "allow-lifetime";
 }
 
 macro_rules! changes {
@@ -385,9 +392,11 @@ impl CommandBody {
                 format!("{}: {}", c.cluster, if c.paused { "pause" } else { "resume" })
             }
             Self::SetLinkPolicy(c) => c.cluster.to_string(),
-            Self::StageRoot(_) | Self::ActivateRoot(_) | Self::DropRoot(_) => {
-                "certificate authority".to_owned()
-            }
+            Self::StageRoot(_)
+            | Self::ActivateRoot(_)
+            | Self::DropRoot(_)
+            | Self::RotateSealKey(_) => "certificate authority".to_owned(),
+            Self::AllowLifetime(c) => format!("{} seconds", c.secs),
             Self::ConfirmRoots(c) => format!("{} at {}", c.cluster, c.revision),
             Self::Revoke(c) => {
                 c.subjects.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")

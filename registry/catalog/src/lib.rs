@@ -41,14 +41,14 @@ pub use catalog::{AppliedCommand, Catalog, CommandOutcome};
 pub use command::documents::*;
 pub use command::federation::*;
 pub use command::{
-    ActivateRoot, AddGateway, AdmitWorkload, AdvanceEvacuation, AllocateVips, ChangeAll, ChangeIf,
-    Command, CommandBody, ConfirmRoots, CreateInvite, CreateToken, DeclarePorts, DefineService,
-    DrainGateway, DropKeys, DropRoot, ErrorBaseline, EstablishLink, Evacuate, Export, ExportTo,
-    InitCluster, LinkPrecondition, MergeRule, NameGateway, OperatorRole, PauseLink, Precondition,
-    Reinstate, RemoveGateway, RemoveLink, RemoveService, ResourceChange, Revoke, RevokeInvite,
-    RevokeToken, RotateKeys, ServiceBaseline, ServiceDeclaration, SetLinkPolicy, ShareExports,
-    StageRoot, TokenKind, TokenUser, UndoCause, UndoEvacuation, Unexport, UpdateGateway,
-    UpdateLinkPeer, UseToken,
+    ActivateRoot, AddGateway, AdmitWorkload, AdvanceEvacuation, AllocateVips, AllowLifetime,
+    ChangeAll, ChangeIf, Command, CommandBody, ConfirmRoots, CreateInvite, CreateToken,
+    DeclarePorts, DefineService, DrainGateway, DropKeys, DropRoot, ErrorBaseline, EstablishLink,
+    Evacuate, Export, ExportTo, InitCluster, LinkPrecondition, MergeRule, NameGateway,
+    OperatorRole, PauseLink, Precondition, Reinstate, RemoveGateway, RemoveLink, RemoveService,
+    ResourceChange, Revoke, RevokeInvite, RevokeToken, RotateKeys, RotateSealKey, ServiceBaseline,
+    ServiceDeclaration, SetLinkPolicy, ShareExports, StageRoot, TokenKind, TokenUser, UndoCause,
+    UndoEvacuation, Unexport, UpdateGateway, UpdateLinkPeer, UseToken,
 };
 pub use command_support::{CommandSupport, SupportVerdict};
 pub use event::CatalogEvent;
@@ -61,7 +61,7 @@ pub use limits::{
 pub use record::{
     AuditEntry, CaState, ClusterState, EvacuationRecord, ExportRecord, FederationRecord,
     InviteRecord, InviteState, LinkRecord, MemberStanding, RevocationRecord, RouteRecord,
-    ServiceRecord, StagedCa, TokenRecord,
+    SealRotation, ServiceRecord, StagedCa, TokenRecord,
 };
 pub use refusal::CommandRefusal;
 pub use roster::{

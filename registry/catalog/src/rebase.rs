@@ -75,6 +75,7 @@ mod tests {
                 facts: facts("iad", 1),
                 root_der: vec![1],
                 sealed_ca: vec![2],
+                chain: Vec::new(),
                 cid_key: (Epoch(1), [1; 16].into()),
                 probe_key: (Epoch(1), [1; 32].into()),
                 gateway: gateway(1),

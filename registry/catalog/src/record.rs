@@ -11,7 +11,7 @@ mod token;
 mod trust;
 
 pub use audit::AuditEntry;
-pub use cluster::{CaState, ClusterState, StagedCa};
+pub use cluster::{CaState, ClusterState, SealRotation, StagedCa};
 pub use evacuation::EvacuationRecord;
 pub use federation::{FederationRecord, MemberStanding};
 pub use link::{InviteRecord, InviteState, LinkRecord};

@@ -1,6 +1,12 @@
 {{- $prefix := include "causeway.prefix" . }}
 {{- $gateway := list . "gateway" }}
-{{- $secrets := include "causeway.secrets" (join "\n" .Values.gateway.extraArgs) | fromJson }}
+{{- $args := .Values.gateway.extraArgs | default list }}
+{{- with $secret := .Values.gateway.caSecret }}
+{{- range $flag, $key := dict "certificate" "tls.crt" "key" "tls.key" "root" "ca.crt" }}
+{{- $args = append $args (printf "--ca-%s-file=/etc/causeway/secrets/%s/%s" $flag $secret $key) }}
+{{- end }}
+{{- end }}
+{{- $secrets := include "causeway.secrets" (join "\n" $args) | fromJson }}
 {{- $common := list (printf "--prefix=%s" $prefix) }}
 {{- $common = append $common (printf "--exposure=%s" (include "causeway.exposure" .)) }}
 {{- $common = append $common (printf "--host-port=%v" .Values.gateway.exposure.port) }}
@@ -101,7 +107,7 @@ spec:
             - {{ printf "--otlp-interval=%s" . | quote }}
             {{- end }}
             {{- end }}
-            {{- range .Values.gateway.extraArgs }}
+            {{- range $args }}
             - {{ . | quote }}
             {{- end }}
           env:

@@ -3,7 +3,7 @@
 use axum::http::Method;
 
 /// Request prefixes and their descriptions. `{}` is replaced by the rest of the path.
-const DESCRIPTIONS: [(&str, &str); 34] = [
+const DESCRIPTIONS: [(&str, &str); 35] = [
     ("POST /v1/evacuations", "starting an evacuation"),
     ("DELETE /v1/evacuations", "undoing an evacuation"),
     ("GET /v1/backup", "taking a backup"),
@@ -29,6 +29,7 @@ const DESCRIPTIONS: [(&str, &str); 34] = [
     ("DELETE /v1/federation/refusals/", "accepting member {}"),
     ("DELETE /v1/federation", "leaving the federation"),
     ("POST /v1/ca/rotate", "rotating the certificate authority"),
+    ("POST /v1/ca/seal-key", "rotating the seal key"),
     ("POST /v1/ca/activate", "changing the certificate authority"),
     ("DELETE /v1/ca/roots/", "dropping a root certificate"),
     ("POST /v1/credentials", "creating a credential"),

@@ -87,6 +87,7 @@ fn remedy(reason: Reason) -> String {
              with a new join token"
         }
         Reason::UdpBlocked => "allow UDP from its host to the gateways, and their replies",
+        Reason::IngressCertificate => "renew or correct the files; the ingress reloads them",
         Reason::DnsLoop => {
             "set its --dns-upstream to a resolver that does not forward queries to this sidecar"
         }

@@ -4,12 +4,16 @@ use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, PathParam};
 use crate::join_tokens::addresses;
 use crate::propose::propose_change;
-use axum::Json;
 use axum::extract::State;
-use causeway_api::{CaInfo, CaRootInfo, EmptyResponse, RotateRequest, RotateResponse};
+use axum::{Extension, Json};
+use causeway_api::{
+    CaInfo, CaRootInfo, EmptyResponse, RotateRequest, RotateResponse, SealKeyRotated,
+};
 use causeway_catalog::{ActivateRoot, CaState, CommandRefusal, DropRoot};
-use causeway_gateway_state::ca_rotation::{self, DEFAULT_KEEP_SECS, RotationBlocker};
-use causeway_gateway_state::{ClusterReplica, GatewayState, root_id};
+use causeway_gateway_state::ca_rotation::{self, RotationBlocker};
+use causeway_gateway_state::{
+    ClusterPeers, ClusterReplica, GatewayState, ca_renewal, root_id, seal_rotation,
+};
 use causeway_identity::{CertificateDer, OperatorCa, certificate_pem, fingerprint, not_after};
 use causeway_model::ClusterFacts;
 use causeway_wire::join_token::ClusterPin;
@@ -37,6 +41,7 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Result<Json<CaInf
         }
     });
     let waits_for = ca_rotation::rotation_blockers(&state.status, &catalog, Instant::now());
+    let files = state.replica.node.ca_files();
     Ok(Json(CaInfo {
         trust_domain: cluster.facts.trust_domain.to_string(),
         pin: pin(&state.replica, &cluster.facts, &ca.roots),
@@ -45,7 +50,15 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Result<Json<CaInf
         activated_at: ca.activated_at,
         rotating: ca.staged.is_some() || ca.roots.len() > 1,
         waits_for: waits_for.iter().map(describe_blocker).collect(),
-        warning: state.replica.ca().ok().and_then(|ca| ca.expiry_warning(SystemTime::now())),
+        warning: match state.replica.ca() {
+            Ok(ca) => ca.expiry_warning(SystemTime::now()),
+            Err(error) => Some(error.to_string()),
+        },
+        expires_at: ca_rotation::summary(ca)
+            .map(|it| causeway_runtime::clock::unix_secs(it.expires)),
+        file: files.map(|files| files.path().display().to_string()),
+        file_problem: files.and_then(|files| ca_renewal::why_unused(files, ca)),
+        seal_key_rotated_at: ca.seal_rotation.as_ref().map(|rotation| rotation.at),
     }))
 }
 
@@ -94,7 +107,7 @@ pub(super) async fn rotate(
     actor: AuditActor,
     JsonBody(request): JsonBody<RotateRequest>,
 ) -> Result<Json<RotateResponse>, ApiError> {
-    let keep = request.keep_seconds.unwrap_or(DEFAULT_KEEP_SECS);
+    let keep = request.keep_seconds.unwrap_or(ca_rotation::default_keep(&state.replica).as_secs());
     if keep > MAX_KEEP_SECS {
         return Err(ApiError::invalid(
             "keep_seconds",
@@ -120,6 +133,28 @@ pub(super) async fn rotate(
     let root = HEXLOWER.encode(&root);
     tracing::warn!(root, by = actor.0, "new root announced");
     Ok(Json(RotateResponse { root }))
+}
+
+pub(super) async fn rotate_seal_key(
+    State(state): State<GatewayState>,
+    Extension(peers): Extension<ClusterPeers>,
+    actor: AuditActor,
+) -> Result<Json<SealKeyRotated>, ApiError> {
+    let rotated = seal_rotation::rotate(&state.replica, &peers, &actor.0).await;
+    let missing = rotated.map_err(|error| ApiError::from_reason(error.reason, error))?;
+    tracing::warn!(by = actor.0, "seal key rotated");
+    let store = state.replica.node.seal_store();
+    let is_updated = state.replica.seal_keys().is_ok_and(|it| store.is_in_key_file(it.current()));
+    let file = if is_updated { store.key_file() } else { store.rotated_file() };
+    Ok(Json(SealKeyRotated {
+        gateway: state
+            .replica
+            .node
+            .name()
+            .map_or_else(|| state.replica.node.id().to_string(), ToString::to_string),
+        file: file.display().to_string(),
+        pending: missing.iter().map(ToString::to_string).collect(),
+    }))
 }
 
 /// Activates the announced root immediately, even if some members do not have it yet.

@@ -11,7 +11,6 @@ use causeway_api::{AdvertiseRequest, DrainRequest, EmptyResponse, GatewayDetail,
 use causeway_catalog::{Catalog, CommandRefusal, DrainGateway, RemoveGateway};
 use causeway_forwarder::PathStatus;
 use causeway_gateway_state::{ClusterReplica, GatewayState};
-use causeway_identity::GATEWAY_SVID_TTL;
 use causeway_model::{GatewayFacts, HostPort, NodeId};
 use causeway_store::RegistryStatus;
 use std::collections::BTreeSet;
@@ -105,8 +104,8 @@ pub(super) async fn remove(
 ) -> Result<Json<RemovedGateway>, ApiError> {
     let node: NodeId = parse_field("gateway", &node)?;
     ensure_not_last_voter(&state.replica, node)?;
-    let revoked_until =
-        causeway_runtime::clock::unix_now() + (GATEWAY_SVID_TTL + CLOCK_SKEW_MARGIN).as_secs();
+    let revoked_until = causeway_runtime::clock::unix_now()
+        + (state.replica.longest_lifetime() + CLOCK_SKEW_MARGIN).as_secs();
     propose_change(&state.replica, &actor, RemoveGateway { node, revoked_until }).await?;
     tracing::warn!(gateway = %node, by = actor.0, "gateway removed");
     let left = wait_until_removed(&state.replica, node).await;

@@ -1,15 +1,16 @@
 //! `/v1/revocations`: certificate revocation.
 
+use crate::authorize::AdminPrincipal;
 use crate::error::ApiError;
 use crate::extract::{AuditActor, JsonBody, QueryParams, parse_field, parse_identity};
 use crate::name_check::NameChecker;
 use crate::propose::{propose_change, propose_command};
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use causeway_api::{EmptyResponse, ReinstateQuery, RevocationInfo, RevokeRequest};
-use causeway_catalog::{Reinstate, RevocationRecord};
+use causeway_catalog::{OperatorRole, Reinstate, RevocationRecord};
+use causeway_gateway_state::ca_rotation::{RotateCaError, is_trust_domain};
 use causeway_gateway_state::{GatewayState, LiveWorkloads};
-use causeway_identity::SVID_TTL;
 use causeway_model::{RevokedSubject, WorkloadId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -54,7 +55,12 @@ pub(super) async fn revoke(
                 ));
             }
         };
-    let ends_at = causeway_runtime::clock::unix_now() + (SVID_TTL + CLOCK_SKEW_MARGIN).as_secs();
+    if subjects.iter().any(is_trust_domain) {
+        let cause = "it names the whole trust domain: name a workload, or use `causeway ca rotate`";
+        return Err(ApiError::invalid("identity", cause));
+    }
+    let ends_at = causeway_runtime::clock::unix_now()
+        + (state.replica.longest_lifetime() + CLOCK_SKEW_MARGIN).as_secs();
     let body = causeway_catalog::Revoke { subjects: subjects.clone(), ends_at };
     let command = causeway_gateway_state::command(&actor.0, body);
     let (issued_before, by) = (command.at, command.by.clone());
@@ -94,6 +100,7 @@ fn workload_keys(
 pub(super) async fn reinstate(
     State(state): State<GatewayState>,
     actor: AuditActor,
+    Extension(operator): Extension<AdminPrincipal>,
     QueryParams(query): QueryParams<ReinstateQuery>,
 ) -> Result<Json<EmptyResponse>, ApiError> {
     let subject = match query.subject.strip_prefix("key:") {
@@ -103,6 +110,13 @@ pub(super) async fn reinstate(
             &query.subject,
         )?),
     };
+    if is_trust_domain(&subject) {
+        operator.require_role(OperatorRole::Admin, "trusting all CAs under the root")?;
+        if let Some(files) = state.replica.node.ca_files() {
+            let error = RotateCaError::FromFiles(files.path().to_owned());
+            return Err(ApiError::from_reason(error.reason(), error));
+        }
+    }
     propose_change(&state.replica, &actor, Reinstate { subject: subject.clone() }).await?;
     tracing::warn!(%subject, by = actor.0, "revocation removed");
     Ok(Json(EmptyResponse {}))

@@ -34,7 +34,8 @@ pub(super) async fn create(
         causeway_identity::fingerprint(root)
     };
     let gateways = addresses(state.replica.node.id(), &state.replica.gateways());
-    let fresh = TokenSeed { id: rand::random(), secret: rand::random(), now: unix_now() };
+    let seal = state.replica.seal_keys().map_err(|it| ApiError::from_reason("not-ready", it))?;
+    let fresh = TokenSeed { id: seal.new_token_id(), secret: rand::random(), now: unix_now() };
     let (token, mut command) = mint(&plan, &cluster, fingerprint, gateways, &fresh)?;
     if matches!(command.kind, TokenKind::Gateway { .. }) {
         operator.require_role(OperatorRole::Admin, "creating a token for a gateway")?;
@@ -45,8 +46,7 @@ pub(super) async fn create(
         warnings = protocol_warnings(services, &catalog);
         inherit_declared_protocols(services, &catalog);
     }
-    let masked = state.replica.node.mask_verifier(&token.core.id, command.verifier.0);
-    command.verifier = masked.map_err(|error| ApiError::from_reason("not-ready", error))?.into();
+    command.verifier = seal.mask_verifier(&token.core.id, command.verifier.0).into();
     omit_declared_ports(&state.replica.catalog(), &mut command.kind);
     warnings.extend(imported_name_warnings(&state, &command.kind));
     propose_change(&state.replica, &actor, command).await?;

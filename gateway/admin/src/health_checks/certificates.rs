@@ -3,6 +3,7 @@
 use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
 use causeway_api::text::format_rough_duration;
+use causeway_gateway_state::node::SealKeyStore;
 use causeway_identity::SealKey;
 use causeway_model::GatewayRole;
 use std::fmt::Display;
@@ -77,6 +78,14 @@ pub(super) fn seal_key(
             failed(SEAL_KEY_CHECK, seen, cause.to_string(), fix)
         }
     }
+}
+
+/// Reports a key file that the gateway could not update after a rotation.
+pub(super) fn old_seal_key_file(store: &SealKeyStore) -> CheckResult {
+    let [old, new] = [store.key_file(), store.rotated_file()].map(|path| path.display());
+    let fix = format!("copy {new} to {old}, and to wherever that file comes from");
+    let cause = "new backups cannot be restored with this file";
+    warning("seal key file", format!("{old} lacks the current key"), cause, fix)
 }
 
 fn age(then: SystemTime, now: SystemTime) -> String {

@@ -1,9 +1,9 @@
 //! Gathers what only this gateway can know about itself. Other gateways ask for the causes.
 
 use super::findings::{CheckFindings, local, set_age};
-use super::{Reason, certificates, disk, host};
+use super::{Reason, certificates, company_ca, disk, host};
 use causeway_api::diagnosis::CauseLocation;
-use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::{ClusterReplica, GatewayState};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Instant, SystemTime};
 
@@ -25,13 +25,7 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     let expired_for = wall_time.duration_since(validity.not_after).ok();
     let reason = expired_for.map_or(Reason::CertificateExpiring, |_| Reason::CertificateExpired);
     set_age(found.add(reason, &here, certificates::gateway_svid(validity, wall_time)), expired_for);
-    let refused = state.replica.ca().err();
-    let seal_key = certificates::seal_key(
-        state.replica.node.role(),
-        state.replica.node.seal(),
-        refused.as_ref(),
-    );
-    found.add(Reason::CannotSign, &here, seal_key);
+    check_signing(&state.replica, &here, &mut found);
 
     let paths = state.forwarder.paths().into_iter();
     let routes: Vec<_> =
@@ -45,6 +39,19 @@ pub(crate) fn check(state: &GatewayState) -> CheckFindings {
     let host = Some(rustix::system::uname().nodename().to_string_lossy().into_owned());
     found.add(Reason::CpuStarvation, &CauseLocation { host, ..here }, cpu_wait);
     found
+}
+
+fn check_signing(replica: &ClusterReplica, here: &CauseLocation, found: &mut CheckFindings) {
+    let (node, seal) = (&replica.node, replica.seal_keys());
+    let store = node.seal_store();
+    let seal_key = certificates::seal_key(node.role(), store.known().first(), seal.as_ref().err());
+    found.add(Reason::CannotSign, here, seal_key);
+    if seal.is_ok_and(|seal| seal.keys().len() > 1 && !store.is_in_key_file(seal.current())) {
+        found.add(Reason::OldSealKeyFile, here, certificates::old_seal_key_file(store));
+    }
+    if let Some(files) = node.ca_files() {
+        found.add(Reason::InvalidCaFiles, here, company_ca::files(files));
+    }
 }
 
 /// The kernel's MTU for packets to `addr`, which includes what it learned from ICMP. Sends nothing.

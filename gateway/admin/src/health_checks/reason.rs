@@ -56,7 +56,9 @@ reasons! {
     ThrottledPath = "throttled-path", Network, "has a path that limits the rate";
     SlowPath = "slow-path", Network, "has a path that delays packets";
     CannotSign = "cannot-sign", Mesh, "cannot sign certificates";
+    InvalidCaFiles = "invalid-ca-files", Mesh, "cannot use its CA files";
     CertificateExpiring = "certificate-expiring", Mesh, "has a certificate that expires soon";
+    IngressCertificate = "ingress-certificate", Mesh, "has an expiring or invalid certificate";
     AttestorUnavailable = "attestor-unavailable", Mesh, "cannot fetch the keys of an attestor";
     RevocationLimit = "revocation-limit", Mesh, "is running out of revocations";
     DnsLoop = "dns-loop", Mesh, "forwards DNS queries to itself";
@@ -86,6 +88,8 @@ reasons! {
     DisputedMember = "disputed-member", Policy, "may be a member in only part of the federation";
     NoAdmitter = "no-admitter", Policy, "is in a federation without an admitter";
     StalledRotation = "stalled-rotation", Mesh, "has a root rotation that makes no progress";
+    SharedRoot = "shared-root", Policy, "has a root under which other CAs can sign for it";
+    OldSealKeyFile = "old-seal-key-file", Mesh, "has a seal key file without the current key";
     SmallSocketBuffers = "small-socket-buffers", Mesh, "has small socket buffers";
     DrainedGateway = "drained-gateway", Mesh, "has been drained for a long time";
     MixedReleases = "mixed-releases", Mesh, "runs or is linked with different releases";

@@ -95,7 +95,7 @@ async fn verify(
     let invite = wait_for_invite(replica, InviteId(request.token)).await;
     let is_proven = || {
         let invite = invite.filter(|invite| invite.federation.is_some())?;
-        let verifier = replica.node.mask_verifier(&request.token, invite.verifier.0).ok()?;
+        let verifier = replica.seal_keys().ok()?.mask_verifier(&request.token, invite.verifier.0);
         let key = exporter(connection, EXPORTER_LABEL, &[]).ok()?;
         verify_join_proof(&verifier, &key, &request.profile.id.0, &request.proof).then_some(())
     };

@@ -1,7 +1,7 @@
 //! Signs this cluster's statements and verifies those of others.
 
 use crate::LinkError;
-use crate::introduction::{check_bundle, check_gateways};
+use crate::introduction::{check_bundle, check_gateways, seal_keys};
 use causeway_catalog::{CommandRefusal, LinkKey, VerifiedStatement};
 use causeway_gateway_state::ClusterReplica;
 use causeway_identity::MemberKey;
@@ -18,7 +18,8 @@ pub(super) struct MemberSigner {
 
 impl MemberSigner {
     pub(super) fn of(replica: &ClusterReplica) -> Result<Self, LinkError> {
-        replica.node.member_key().map(|key| Self { key }).ok_or(LinkError::Forwarder)
+        let key = seal_keys(replica)?.member_key(replica.catalog().last_federation());
+        key.map(|key| Self { key }).ok_or(LinkError::NotReady)
     }
 
     pub(super) fn sign(&self, content: Statement) -> Result<Arc<SignedStatement>, LinkError> {

@@ -89,6 +89,7 @@ mod tests {
             facts: facts("iad", 1),
             root_der: vec![1],
             sealed_ca: vec![1],
+            chain: Vec::new(),
             gateway: gateway(1),
             cid_key: (Epoch(1), [1; 16].into()),
             probe_key: (Epoch(1), [1; 32].into()),

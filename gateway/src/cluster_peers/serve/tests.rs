@@ -273,7 +273,8 @@ async fn join(
 async fn token_proof_precedes_parsing_and_a_spent_token_writes_nothing() {
     let fixture = start_gateway().await;
     let id = 7_u64.to_be_bytes();
-    let verifier = TokenVerifier(fixture.state.replica.node.mask_verifier(&id, [7; 32]).unwrap());
+    let verifier =
+        TokenVerifier(fixture.state.replica.seal_keys().unwrap().mask_verifier(&id, [7; 32]));
     let kind = TokenKind::Gateway { role: GatewayRole::Gateway };
     let expires_at = causeway_runtime::clock::unix_now() + 600;
     let token = CreateToken { id: id.into(), verifier, kind, uses: 1, expires_at };

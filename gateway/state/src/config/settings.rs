@@ -2,6 +2,7 @@
 
 use super::admin_name::AdminName;
 use super::advertised_addr::AdvertisedAddr;
+use super::ca::CaSettings;
 use causeway_model::{ClusterId, ClusterName, GatewayName, GatewayRole, IpNetwork, TrustDomain};
 use causeway_otlp::OtlpConfig;
 use causeway_runtime::config::setting::{
@@ -67,7 +68,7 @@ settings! {
         /// packets).
         pub role: GatewayRole = value("ROLE", GatewayRole::Gateway).heading("Settings"),
         /// A file with the key that seals the CA key: 64 hexadecimal digits, the same on every
-        /// gateway [default: generated in the data directory].
+        /// gateway. A rotation adds a line [default: generated in the data directory].
         pub seal_key_file: Option<PathBuf> = path("FILE"),
         /// The registry's election timeout, up to 1s; raise it on busy hosts [default: 300ms].
         pub(super) election_timeout: Option<ConfigDuration> = optional("DURATION"),
@@ -88,6 +89,8 @@ settings! {
         pub log: Option<String> = optional("FILTER"),
         /// text or json.
         pub log_format: LogFormat = value("FORMAT", LogFormat::Text),
+        /// The certificate authority.
+        pub ca: CaSettings = inline().heading("Certificates"),
         /// Where to push the metrics.
         pub otlp: OtlpConfig = inline().heading("OpenTelemetry"),
     }

@@ -2,10 +2,10 @@
 //! that initializes the cluster.
 
 use super::data_dir::encode_roots;
-use super::{GatewayDataDir, NodeError, NodeFile, ca_key};
+use super::{CaFiles, GatewayDataDir, NodeError, NodeFile, SealKeyRing, ca_key};
 use crate::config::GatewayConfig;
 use causeway_catalog::InitCluster;
-use causeway_identity::{ClusterCa, SealKey, Svid};
+use causeway_identity::{ClusterCa, SVID_TTL, SealKey, Svid};
 use causeway_model::{ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, SpiffeId, TrustDomain};
 use sha2::{Digest, Sha256};
 use std::time::SystemTime;
@@ -30,16 +30,22 @@ pub(super) fn create_cluster(
     files: &GatewayDataDir,
 ) -> Result<BootstrappedNode, NodeError> {
     let now = SystemTime::now();
-    let (ca, trust_domain) = match &config.trust_domain {
-        Some(domain) => ClusterCa::create(domain, now).map(|ca| (ca, domain.clone())),
-        None => ClusterCa::create_with_default_domain(&config.cluster, now),
+    let ca = match (CaFiles::new(&config.ca), &config.trust_domain) {
+        (Some(given), domain) => Ok(given.load(domain.as_ref()).map_err(Box::new)?),
+        (None, Some(domain)) => ClusterCa::create(domain, now),
+        (None, None) => ClusterCa::create_with_default_domain(&config.cluster, now).map(|it| it.0),
     }
     .map_err(NodeError::identity("creating the certificate authority"))?;
+    let trust_domain = ca.trust_domain().clone();
     let seal = match &config.seal_key_file {
-        Some(path) => files.load_seal(Some(path), config.role)?.ok_or_else(|| NodeError::Seal {
-            cluster: config.cluster.to_string(),
-            cause: "a forwarder holds no keys".into(),
-        })?,
+        Some(path) => {
+            files.load_seal(Some(path), config.role)?.into_iter().next().ok_or_else(|| {
+                NodeError::Seal {
+                    cluster: config.cluster.to_string(),
+                    cause: "a forwarder holds no keys".into(),
+                }
+            })?
+        }
         None => SealKey::generate().map_err(NodeError::identity("generating the seal key"))?,
     };
     let cluster = ClusterFacts {
@@ -49,15 +55,14 @@ pub(super) fn create_cluster(
         locality: config.locality.clone(),
     };
     let node = NodeId(rand::random::<u64>().max(1));
-    let svid = ca_key::issue_svid(&ca, &SpiffeId::gateway(&trust_domain, node))
+    let lifetime = config.ca.gateway_lifetime.min(SVID_TTL);
+    let svid = ca_key::issue_svid(&ca, &SpiffeId::gateway(&trust_domain, node), now, lifetime)
         .map_err(NodeError::identity("signing this gateway's SVID"))?;
+    let ring = SealKeyRing::new(&trust_domain, seal.clone());
     let sealed_ca =
-        ca_key::seal(&cluster, &ca.export_key(), Some(&seal)).map_err(|error| match error {
-            ca_key::CaKeyError::Identity(error) => NodeError::identity("sealing the CA key")(error),
-            error => NodeError::seal(&cluster, &error),
-        })?;
+        ring.seal_ca_key(&ca.export_key()).map_err(NodeError::identity("sealing the CA key"))?;
     if config.seal_key_file.is_none() {
-        files.save_seal(&seal)?;
+        files.save_seal(ring.keys())?;
     }
     files.save_identity(&svid)?;
     let root_der = ca.root_der().to_vec();
@@ -65,6 +70,7 @@ pub(super) fn create_cluster(
         facts: cluster.clone(),
         root_der: root_der.clone(),
         sealed_ca,
+        chain: ca.intermediates().iter().map(|der| der.to_vec()).collect(),
         cid_key: (Epoch(1), rand::random::<[u8; 16]>().into()),
         probe_key: (Epoch(1), rand::random::<[u8; 32]>().into()),
         gateway: facts(node),

@@ -1,5 +1,6 @@
 //! The files of a gateway's data directory.
 
+use super::seal_store::SealKeyStore;
 use super::{NodeError, NodeFile};
 use causeway_identity::{KeyPair, SealKey, Svid};
 use causeway_model::{GatewayRole, SpiffeId};
@@ -15,12 +16,15 @@ use std::path::{Path, PathBuf};
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// File with the private key for the join request.
 const JOIN_KEY_FILE: &str = "join-key.der";
+/// File with the seal keys that came with rotations.
+const ROTATED_KEYS_FILE: &str = "seal-rotated.key";
 
 /// Entries that a gateway creates in its data directory. None may be a symlink. The lock file is
 /// checked separately.
-const OWNED_ENTRIES: [&str; 8] = [
+const OWNED_ENTRIES: [&str; 9] = [
     "node.json",
     "seal.key",
+    ROTATED_KEYS_FILE,
     "identity.pem",
     "incarnation",
     JOIN_KEY_FILE,
@@ -184,27 +188,41 @@ impl GatewayDataDir {
         }
     }
 
-    /// Loads the seal key from `named` or the data directory. Forwarders have none.
+    /// Loads the seal keys from `named` or the data directory, and those of rotations. Forwarders
+    /// have none.
     pub(crate) fn load_seal(
         &self,
         named: Option<&Path>,
         role: GatewayRole,
-    ) -> Result<Option<SealKey>, NodeError> {
+    ) -> Result<Vec<SealKey>, NodeError> {
         if role == GatewayRole::Forwarder {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let path = named.map_or_else(|| self.path("seal.key"), Path::to_owned);
-        let damaged = |cause: String| NodeError::Damaged {
+        let damaged = |path: &Path, cause: String| NodeError::Damaged {
             path: path.display().to_string(),
             cause,
             fix: "provide the cluster's seal key: 64 hexadecimal digits, seal.key in the data \
                 directory of any signing gateway",
         };
-        let Some(bytes) = self.read(&path)? else {
-            return Err(damaged("the seal key is missing".into()));
+        let read = |path: &Path| {
+            let keys =
+                self.read(path)?.map(|it| SealKey::from_lines(&String::from_utf8_lossy(&it)));
+            keys.transpose().map_err(|error| damaged(path, error.to_string()))
         };
-        let text = String::from_utf8(bytes).map_err(|error| damaged(error.to_string()))?;
-        SealKey::from_hex(text.trim()).map(Some).map_err(|error| damaged(error.to_string()))
+        let path = self.seal_key_file(named);
+        let mut given =
+            read(&path)?.ok_or_else(|| damaged(&path, "the seal key is missing".into()))?;
+        let rotated = read(&self.path(ROTATED_KEYS_FILE))?.unwrap_or_default();
+        given.retain(|key| !rotated.contains(key));
+        Ok([rotated, given].concat())
+    }
+
+    pub(crate) fn seal_key_file(&self, named: Option<&Path>) -> PathBuf {
+        named.map_or_else(|| self.path("seal.key"), Path::to_owned)
+    }
+
+    pub(super) fn seal_store(&self, named: Option<&Path>, known: Vec<SealKey>) -> SealKeyStore {
+        SealKeyStore::new(known, self.seal_key_file(named), self.path(ROTATED_KEYS_FILE))
     }
 
     /// Allocates the number of this start. It always increases, even if the clock was set back.
@@ -216,8 +234,8 @@ impl GatewayDataDir {
         Ok(next)
     }
 
-    pub(crate) fn save_seal(&self, key: &SealKey) -> Result<(), NodeError> {
-        Ok(write_private(self.path("seal.key"), format!("{}\n", *key.to_hex()).as_bytes())?)
+    pub(crate) fn save_seal(&self, keys: &[SealKey]) -> Result<(), NodeError> {
+        Ok(write_private(self.path("seal.key"), SealKey::to_lines(keys).as_bytes())?)
     }
 }
 

@@ -31,7 +31,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct JoinedNode {
     pub(super) file: NodeFile,
     pub(super) svid: Svid,
-    pub(super) seal: Option<SealKey>,
+    pub(super) seal: Vec<SealKey>,
 }
 
 /// Joins the token's cluster through any gateway that responds.
@@ -207,12 +207,12 @@ fn persist(
     check_identity(svid.id(), &file.spiffe_id())
         .map_err(|cause| NodeError::Join { cluster, cause })?;
     let seal = match (&joined.seal_key, config.role) {
-        (_, GatewayRole::Forwarder) => None,
+        (_, GatewayRole::Forwarder) => Vec::new(),
         (Some(text), GatewayRole::Gateway) => {
-            let key =
-                SealKey::from_hex(text).map_err(NodeError::identity("the cluster's seal key"))?;
-            files.save_seal(&key)?;
-            Some(key)
+            let keys =
+                SealKey::from_lines(text).map_err(NodeError::identity("the cluster's seal key"))?;
+            files.save_seal(&keys)?;
+            keys
         }
         (None, GatewayRole::Gateway) => {
             files.load_seal(config.seal_key_file.as_deref(), config.role)?

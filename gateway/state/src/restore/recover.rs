@@ -41,8 +41,9 @@ pub fn recover(data_dir: &Path, seal_key_file: Option<&Path>) -> Result<Recovere
         // Left over from an interrupted attempt.
         std::fs::remove_dir_all(&staging).map_err(|error| disk_error("remove", &staging, error))?;
     }
-    let seal = seal_key_file.map_or_else(|| data_dir.join("seal.key"), Path::to_owned);
-    let restored = write_data_dir(&GatewayDataDir::open(&staging)?, backup, &seal)?;
+    let seal = files.seal_key_file(seal_key_file);
+    let keys = files.load_seal(seal_key_file, node.role)?;
+    let restored = write_data_dir(&GatewayDataDir::open(&staging)?, backup, &keys, &seal)?;
     let kept = data_dir.join(format!("replaced-{}", node.node));
     std::fs::create_dir(&kept).map_err(|error| disk_error("create directory", &kept, error))?;
     let moved = |from: PathBuf, to: PathBuf| {

@@ -1,9 +1,9 @@
 //! This gateway's replica of the registry, and the gateways, keys and trust bundles in it.
 
-use crate::node::{LocalNode, NodeError};
+use crate::node::{CaFiles, LocalNode, NodeError, SealKeyRing, ca_key};
 use crate::{ClusterPeers, REGISTRY_NOT_RECEIVED, workload_id};
-use causeway_catalog::{Catalog, Command, CommandBody};
-use causeway_identity::ClusterCa;
+use causeway_catalog::{Catalog, ClusterState, Command, CommandBody};
+use causeway_identity::{ClusterCa, IdentityError, SVID_TTL};
 use causeway_model::{
     ClusterFacts, ClusterId, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId, TrustDomain,
     WorkloadId,
@@ -16,10 +16,11 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// How long a sibling may take to confirm a message.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+const KEY_ROTATED: &str = "the seal key was rotated, and no gateway has sent the new one yet";
 
 /// Trust domains, with the revision of each bundle's last change.
 pub type TrustedDomains = Arc<BTreeMap<TrustDomain, Revision>>;
@@ -35,6 +36,8 @@ pub struct ClusterReplica {
     proposals: Arc<()>,
     /// Those of the latest trust revision. All sessions share them.
     trusted: Mutex<Option<(Revision, TrustedDomains)>>,
+    /// The CA, and the revision that activated it. Validating it takes several signatures.
+    unsealed: Mutex<Option<(Revision, ClusterCa)>>,
 }
 
 impl ClusterReplica {
@@ -43,6 +46,7 @@ impl ClusterReplica {
             started: Instant::now(),
             proposals: Arc::default(),
             trusted: Mutex::default(),
+            unsealed: Mutex::default(),
             node,
             registry,
         }
@@ -73,16 +77,63 @@ impl ClusterReplica {
         Arc::strong_count(&self.proposals) - 1
     }
 
+    /// The cluster's seal keys, if this gateway has the current one.
+    pub fn seal_keys(&self) -> Result<SealKeyRing, NodeError> {
+        self.open_seal(&self.catalog()).map(|(_, ring)| ring)
+    }
+
+    /// The cluster in `catalog`, and its seal keys.
+    pub(crate) fn open_seal<'a>(
+        &self,
+        catalog: &'a Catalog,
+    ) -> Result<(&'a ClusterState, SealKeyRing), NodeError> {
+        let (facts, known) = (self.node.cluster(), self.node.seal_store().known());
+        let cluster =
+            catalog.cluster().ok_or_else(|| NodeError::seal(facts, &REGISTRY_NOT_RECEIVED))?;
+        match SealKeyRing::open(&facts.trust_domain, &cluster.ca, &known) {
+            Some(ring) => Ok((cluster, ring)),
+            None if known.is_empty() => {
+                Err(NodeError::seal(facts, &"this gateway has no seal key"))
+            }
+            None if cluster.ca.seal_rotation.is_some() => Err(NodeError::seal(facts, &KEY_ROTATED)),
+            None => Err(NodeError::seal(facts, &IdentityError::Unseal)),
+        }
+    }
+
     /// The cluster's certificate authority, if this gateway can sign.
     pub fn ca(&self) -> Result<ClusterCa, NodeError> {
-        let catalog = self.catalog();
-        match catalog.cluster() {
-            Some(cluster) => self.node.unseal_ca(&cluster.ca),
-            None => Err(NodeError::Seal {
-                cluster: self.node.cluster().name.to_string(),
-                cause: REGISTRY_NOT_RECEIVED.into(),
-            }),
+        let (catalog, now) = (self.catalog(), SystemTime::now());
+        let (cluster, ring) = self.open_seal(&catalog)?;
+        let mut unsealed = self.unsealed.lock();
+        let is_current =
+            |it: &&(Revision, ClusterCa)| it.0 == cluster.ca.activated && now < it.1.expires();
+        if let Some((_, ca)) = unsealed.as_ref().filter(is_current) {
+            return Ok(ca.clone());
         }
+        match ca_key::unseal(cluster, &ring, now) {
+            Ok(ca) => Ok(unsealed.insert((cluster.ca.activated, ca)).1.clone()),
+            // Replacing an expired CA needs a quorum, which needs valid certificates.
+            Err(error) => (self.node.ca_files().and_then(CaFiles::last_valid))
+                .filter(|ca| now < ca.expires())
+                .filter(|ca| cluster.ca.roots.iter().any(|root| root == ca.root_der()))
+                .ok_or(NodeError::InvalidCa(error)),
+        }
+    }
+
+    /// No SVID of this cluster is valid for longer.
+    pub fn longest_lifetime(&self) -> Duration {
+        let allowed = self.catalog().cluster().map_or(0, |it| it.ca.longest_lifetime_secs);
+        SVID_TTL.max(Duration::from_secs(allowed))
+    }
+
+    /// The lifetime of the SVIDs that this gateway signs for workloads.
+    pub fn workload_lifetime(&self) -> Duration {
+        self.node.ca_settings().workload_lifetime.min(self.longest_lifetime())
+    }
+
+    /// The same for gateways and forwarders.
+    pub fn gateway_lifetime(&self) -> Duration {
+        self.node.ca_settings().gateway_lifetime.min(self.longest_lifetime())
     }
 
     /// Whether this gateway leads the registry.

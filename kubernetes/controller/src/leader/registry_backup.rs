@@ -15,8 +15,9 @@ pub(crate) struct BackupReconciler {
     /// Rounds to skip before the next backup. This limits writes to one Secret per round on
     /// average, because etcd keeps every version for minutes.
     pause: usize,
-    /// The versions of the Secrets that are known to hold `backup`.
+    /// The versions of the Secrets that are known to hold `backup` and `seal_key`.
     verified: Vec<(String, Option<String>)>,
+    seal_key: Vec<u8>,
 }
 
 impl Reconcile for BackupReconciler {
@@ -27,7 +28,7 @@ impl Reconcile for BackupReconciler {
         } else if self.revision != Some(revision) {
             let backup = leader.admin.send(Method::GET, "/v1/backup", Vec::new()).await?;
             let (revision, pause) = (Some(revision), backup.len() / PART_BYTES);
-            *self = Self { revision, backup: backup.into(), pause, verified: Vec::new() };
+            *self = Self { revision, backup: backup.into(), pause, ..Self::default() };
         }
         let path = &leader.seal_key_file;
         let seal_key = std::fs::read(path)
@@ -43,11 +44,15 @@ impl Reconcile for BackupReconciler {
 impl BackupReconciler {
     /// Writes the Secrets if they differ.
     async fn store(&mut self, secrets: &SecretStore, seal_key: &[u8]) -> kube::Result<()> {
-        if self.is_unchanged(secrets).await? {
+        if self.seal_key == seal_key && self.is_unchanged(secrets).await? {
             return Ok(());
         }
         let state = secrets.get(STATE_SECRET).await?;
-        let has_key = state.as_ref().and_then(|state| state.get(SEAL_KEY)) == Some(seal_key);
+        let stored_key = state.as_ref().and_then(|state| state.get(SEAL_KEY));
+        let has_key = stored_key == Some(seal_key);
+        // A rotation adds a line at the start.
+        let earlier = stored_key.map(<[u8]>::trim_ascii).filter(|key| !key.is_empty());
+        let is_lost = !earlier.is_some_and(|key| seal_key.trim_ascii().ends_with(key));
         if has_key && self.backup.len() > MAX_BACKUP_BYTES {
             return Ok(());
         }
@@ -56,8 +61,8 @@ impl BackupReconciler {
             && has_key
             && bytes == self.backup
         {
-            self.verified = versions;
-        } else if backup_secrets::write(secrets, state, seal_key, &self.backup).await? && !has_key {
+            (self.verified, self.seal_key) = (versions, seal_key.to_vec());
+        } else if backup_secrets::write(secrets, state, seal_key, &self.backup).await? && is_lost {
             tracing::warn!("the Secret with the seal key was deleted or changed: restored it");
         }
         Ok(())

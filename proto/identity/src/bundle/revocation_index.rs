@@ -1,7 +1,7 @@
 //! Revocation lookup for one trust domain.
 
 use crate::cert::CertInfo;
-use crate::{IdentityError, TrustBundle, timestamp};
+use crate::{IdentityError, TrustBundle};
 use causeway_model::{Revocation, RevokedSubject, SpiffeId, trust_bundle_len};
 use std::collections::HashMap;
 
@@ -10,6 +10,8 @@ use std::collections::HashMap;
 pub(crate) struct RevocationIndex {
     identities: HashMap<SpiffeId, u64>,
     keys: HashMap<[u8; 32], u64>,
+    /// The roots that name no trust domain, if the trust domain's own ID is revoked.
+    restricted_roots: Vec<usize>,
 }
 
 impl RevocationIndex {
@@ -38,6 +40,12 @@ impl RevocationIndex {
             };
             *latest = (*latest).max(*issued_before);
         }
+        if index.identities.keys().any(|id| id.path().is_empty()) {
+            let named = |root: &[u8]| CertInfo::parse(root).ok()?.ca_trust_domain().ok()?;
+            let roots = 0..bundle.roots.len();
+            index.restricted_roots =
+                roots.filter(|at| named(&bundle.roots[*at]).is_none()).collect();
+        }
         Ok(index)
     }
 
@@ -64,11 +72,8 @@ impl RevocationIndex {
         self.keys.get(key).is_some_and(|issued_before| not_before <= *issued_before)
     }
 
-    /// Like [`RevocationIndex::is_signer_revoked`] for a DER certificate. An unparsable certificate
-    /// counts as revoked.
-    pub(crate) fn is_signer_cert_revoked(&self, der: &[u8]) -> bool {
-        CertInfo::parse(der).map_or(true, |facts| {
-            self.is_signer_revoked(&facts.key_hash(), timestamp::to_unix(facts.not_before))
-        })
+    /// Whether a chain to the root with this index needs an intermediate that names the domain.
+    pub(crate) fn needs_named_signer(&self, root: usize) -> bool {
+        self.restricted_roots.contains(&root)
     }
 }

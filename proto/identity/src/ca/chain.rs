@@ -53,7 +53,7 @@ impl<'a> ChainCert<'a> {
         self.check_usage()?;
         check_name_constraints(&self.cert, trust_domain).map_err(|cause| self.error(cause))?;
         let (from, to) = (self.facts.not_before, self.facts.not_after);
-        if now < from {
+        if self.facts.is_not_yet_valid(now) {
             let (from, now) = (timestamp::to_rfc3339(from), timestamp::to_rfc3339(now));
             return Err(
                 self.error(format!("it is not valid before {from}, and the current time is {now}"))
@@ -253,10 +253,12 @@ fn check_name_constraints(
     Ok(())
 }
 
-pub(super) fn is_self_signed(der: &[u8]) -> bool {
-    X509Certificate::from_der(der).is_ok_and(|(_, cert)| {
-        cert.subject().as_raw() == cert.issuer().as_raw() && cert.verify_signature(None).is_ok()
-    })
+pub(super) fn is_issued_by(der: &[u8], issuer: &[u8]) -> bool {
+    let [Ok((_, cert)), Ok((_, issuer))] = [der, issuer].map(X509Certificate::from_der) else {
+        return false;
+    };
+    cert.issuer().as_raw() == issuer.subject().as_raw()
+        && cert.verify_signature(Some(issuer.public_key())).is_ok()
 }
 
 /// The subject of a certificate, for messages.

@@ -2,8 +2,9 @@
 
 use crate::error::describe_pem_error;
 use crate::{IdentityError, KeyPair, tls};
+use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
+use aws_lc_rs::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair};
 use rcgen::{PublicKeyData, SignatureAlgorithm, SigningKey};
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
@@ -13,9 +14,10 @@ use zeroize::{Zeroize, Zeroizing};
 
 /// Maximum length of the PEM input, in bytes.
 const MAX_PEM_LEN: usize = 64 * 1024;
+const BAD_RSA_KEY: &str = "it is an RSA key that is malformed or has an unsupported size";
 
-/// A CA's private key: ECDSA on P-256 or P-384, or Ed25519. Clones share the key, which is zeroized
-/// when the last one is dropped. `Debug` omits the key.
+/// A CA's private key: ECDSA on P-256 or P-384, Ed25519 or RSA. Clones share the key, which is
+/// zeroized when the last one is dropped. `Debug` omits the key.
 #[derive(Clone)]
 pub struct CaKey {
     signing: CaKeyPair,
@@ -26,10 +28,11 @@ pub struct CaKey {
 enum CaKeyPair {
     Ecdsa(Arc<EcdsaKeyPair>, &'static SignatureAlgorithm),
     Ed25519(Arc<Ed25519KeyPair>),
+    Rsa(Arc<RsaKeyPair>),
 }
 
 impl CaKey {
-    /// Parses an unencrypted PKCS#8 (RFC 5208) or SEC1 (RFC 5915) key.
+    /// Parses an unencrypted PKCS#8 (RFC 5208), SEC1 (RFC 5915) or PKCS#1 (RFC 8017) key.
     ///
     /// # Errors
     /// [`IdentityError::CaKey`] if the format or key type is unsupported.
@@ -38,6 +41,10 @@ impl CaKey {
             let Ok(key) = EcdsaKeyPair::from_private_key_der(curve, der) else { continue };
             let pkcs8 = key.to_pkcs8v1().map_err(|_| crypto_error())?.as_ref().to_vec();
             return Ok(Self::new(CaKeyPair::Ecdsa(Arc::new(key), name), pkcs8));
+        }
+        if let Ok(key) = RsaKeyPair::from_pkcs8(der).or_else(|_| RsaKeyPair::from_der(der)) {
+            let pkcs8 = key.as_der().map_err(|_| crypto_error())?.as_ref().to_vec();
+            return Ok(Self::new(CaKeyPair::Rsa(Arc::new(key)), pkcs8));
         }
         match Ed25519KeyPair::from_pkcs8(der) {
             Ok(key) => Ok(Self::new(CaKeyPair::Ed25519(Arc::new(key)), der.to_vec())),
@@ -68,7 +75,9 @@ impl CaKey {
             [] => Err(key_error(
                 "the PEM text has no BEGIN PRIVATE KEY or BEGIN EC PRIVATE KEY block",
             )),
-            [PrivateKeyDer::Pkcs1(_)] => Err(key_error("it is an RSA key")),
+            [key @ PrivateKeyDer::Pkcs1(_)] => {
+                Self::from_der(key.secret_der()).map_err(|_| key_error(BAD_RSA_KEY))
+            }
             [key] => Self::from_der(key.secret_der()),
             more => Err(key_error(format!(
                 "the PEM text has {} private keys, expected one",
@@ -87,6 +96,11 @@ impl CaKey {
     /// The public key as a DER SubjectPublicKeyInfo (RFC 5280 section 4.1.2.7).
     pub fn public_key(&self) -> Vec<u8> {
         CaSigner(self).subject_public_key_info()
+    }
+
+    /// Whether this is an RSA key.
+    pub fn is_rsa(&self) -> bool {
+        matches!(self.signing, CaKeyPair::Rsa(_))
     }
 
     fn new(signing: CaKeyPair, pkcs8: Vec<u8>) -> Self {
@@ -117,6 +131,7 @@ impl PublicKeyData for CaSigner<'_> {
         match &self.0.signing {
             CaKeyPair::Ecdsa(key, _) => key.public_key().as_ref(),
             CaKeyPair::Ed25519(key) => key.public_key().as_ref(),
+            CaKeyPair::Rsa(key) => key.public_key().as_ref(),
         }
     }
 
@@ -124,6 +139,7 @@ impl PublicKeyData for CaSigner<'_> {
         match &self.0.signing {
             CaKeyPair::Ecdsa(_, name) => name,
             CaKeyPair::Ed25519(_) => tls::ed25519_signature(),
+            CaKeyPair::Rsa(_) => tls::CA_RSA.1,
         }
     }
 }
@@ -133,6 +149,11 @@ impl SigningKey for CaSigner<'_> {
         let signature = match &self.0.signing {
             CaKeyPair::Ecdsa(key, _) => key.sign(&SystemRandom::new(), message),
             CaKeyPair::Ed25519(key) => key.try_sign(message),
+            CaKeyPair::Rsa(key) => {
+                let mut signature = vec![0; key.public_modulus_len()];
+                let signed = key.sign(tls::CA_RSA.0, &SystemRandom::new(), message, &mut signature);
+                return signed.map(|()| signature).map_err(|_| rcgen::Error::RingUnspecified);
+            }
         };
         Ok(signature.map_err(|_| rcgen::Error::RingUnspecified)?.as_ref().to_vec())
     }
@@ -146,7 +167,7 @@ fn describe_unsupported_key(der: &[u8]) -> &'static str {
     const K256: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x0a];
     let has = |oid: &[u8]| der.windows(oid.len()).any(|window| window == oid);
     match () {
-        () if has(RSA) => "it is an RSA key",
+        () if has(RSA) => BAD_RSA_KEY,
         () if has(P521) => "it is an ECDSA key on P-521",
         () if has(K256) => "it is an ECDSA key on secp256k1",
         () => "it is malformed or of an unknown type",
@@ -172,9 +193,12 @@ mod tests {
 
     #[test]
     fn keys_of_each_kind_survive_storage() {
-        for algorithm in
-            [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519]
-        {
+        for algorithm in [
+            &rcgen::PKCS_ECDSA_P256_SHA256,
+            &rcgen::PKCS_ECDSA_P384_SHA384,
+            &rcgen::PKCS_ED25519,
+            &rcgen::PKCS_RSA_SHA256,
+        ] {
             let made = rcgen::KeyPair::generate_for(algorithm).unwrap();
             let key = CaKey::from_pem(&block("PRIVATE KEY", &made.serialize_der())).unwrap();
             assert_eq!(key.public_key(), made.subject_public_key_info());
@@ -188,7 +212,7 @@ mod tests {
 
     #[test]
     fn sec1_keys_are_read() {
-        use aws_lc_rs::encoding::{AsDer as _, EcPrivateKeyRfc5915Der};
+        use aws_lc_rs::encoding::EcPrivateKeyRfc5915Der;
         for (curve, _) in tls::CA_ECDSA {
             let key = EcdsaKeyPair::generate(curve).unwrap();
             let sec1: EcPrivateKeyRfc5915Der<'_> = key.private_key().as_der().unwrap();

@@ -148,6 +148,7 @@ fn find_anchor(
 }
 
 /// Accepts any well-formed usage, since the handshake already checked it.
+#[derive(Clone, Copy)]
 struct AnyUsage;
 
 impl ExtendedKeyUsageValidator for AnyUsage {

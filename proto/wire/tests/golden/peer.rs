@@ -46,6 +46,8 @@ pub(crate) fn messages() -> Examples<PeerMessage> {
             "log-filter",
             RelayedLogFilter { workloads: vec![WorkloadId(9)], change: telemetry::log_filter() },
         )
+        .with("ask-seal-key", causeway_wire::peer::AskSealKey {})
+        .with("seal-key", causeway_wire::peer::SealKeyCopy { key: "5e".repeat(32) })
         .with("ask-causes", AskCauses {})
         .with("causes", LocalCauses { json: "[]".into() })
         .with("ask-dry-runs", AskDryRuns {})

@@ -2,7 +2,7 @@
 
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::limits::MAX_REMOVED;
-use crate::validation::{check_gateway, check_locality, check_roots, check_sealed};
+use crate::validation::{check_chain, check_gateway, check_locality, check_roots, check_sealed};
 use crate::{
     CaState, Catalog, CatalogEvent, CatalogLimit, ClusterState, CommandRefusal, DrainGateway,
     InitCluster, NameGateway, RemoveGateway,
@@ -28,6 +28,7 @@ impl Catalog {
         check_locality(&c.facts.locality)?;
         check_roots(&roots)?;
         check_sealed(&c.sealed_ca)?;
+        check_chain(&c.chain)?;
         check_gateway(&c.gateway)?;
         if c.gateway.role != GatewayRole::Gateway {
             return Err(CommandRefusal::invalid(
@@ -41,13 +42,15 @@ impl Catalog {
             ca: CaState {
                 roots,
                 active_root: 0,
-                chain: Vec::new(),
+                chain: c.chain.clone(),
                 sealed_key: c.sealed_ca.clone(),
                 staged: None,
                 roots_changed: context.revision,
                 activated: context.revision,
                 activated_at: context.at,
                 keep_secs: 0,
+                seal_rotation: None,
+                longest_lifetime_secs: 0,
             },
             cid_keys: [c.cid_key].into(),
             probe_keys: [c.probe_key].into(),

@@ -5,8 +5,9 @@ use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::limits::GATEWAY_REVOCATIONS;
 use crate::validation::{TrustSpace, check_chain, check_own_trust_size, check_roots, check_sealed};
 use crate::{
-    ActivateRoot, Catalog, CatalogEvent, CatalogLimit, CommandRefusal, ConfirmRoots, DropRoot,
-    Reinstate, RevocationRecord, Revoke, StageRoot, StagedCa, TokenKind, TokenRecord,
+    ActivateRoot, AllowLifetime, Catalog, CatalogEvent, CatalogLimit, CommandRefusal, ConfirmRoots,
+    DropRoot, Reinstate, RevocationRecord, Revoke, RotateSealKey, SealRotation, StageRoot,
+    StagedCa, TokenKind, TokenRecord,
 };
 use causeway_model::{Revocation, RevokedSubject, SpiffeRole};
 use std::collections::BTreeSet;
@@ -91,6 +92,35 @@ impl Catalog {
         ca.active_root -= usize::from(index < ca.active_root);
         ca.roots_changed = context.revision;
         self.mark_own_trust_changed(context.revision);
+        Ok(done([CatalogEvent::ClusterChanged]))
+    }
+
+    pub(crate) fn rotate_seal_key(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &RotateSealKey,
+    ) -> Result<CommandEffect, CommandRefusal> {
+        let ca = &mut self.cluster.as_mut().ok_or(CommandRefusal::NotInitialised)?.ca;
+        check_sealed(&c.sealed_key)?;
+        check_sealed(&c.earlier_keys)?;
+        if let Some(staged) = &ca.staged {
+            return Err(CommandRefusal::RotationUnderWay { since: staged.at });
+        }
+        if ca.sealed_key != c.was {
+            return Err(CommandRefusal::ResourceChanged { resource: "the CA key".to_owned() });
+        }
+        ca.sealed_key.clone_from(&c.sealed_key);
+        ca.seal_rotation =
+            Some(SealRotation { earlier_keys: c.earlier_keys.clone(), at: context.at });
+        Ok(done([CatalogEvent::ClusterChanged]))
+    }
+
+    pub(crate) fn allow_lifetime(
+        &mut self,
+        c: &AllowLifetime,
+    ) -> Result<CommandEffect, CommandRefusal> {
+        let ca = &mut self.cluster.as_mut().ok_or(CommandRefusal::NotInitialised)?.ca;
+        ca.longest_lifetime_secs = ca.longest_lifetime_secs.max(c.secs);
         Ok(done([CatalogEvent::ClusterChanged]))
     }
 

@@ -1,7 +1,7 @@
 //! Commands for the cluster's facts, gateways and keys.
 
 use crate::{ProbeKey, StoredCidKey};
-use causeway_model::{ClusterFacts, Epoch, GatewayFacts, GatewayName, NodeId};
+use causeway_model::{ClusterFacts, Epoch, GatewayFacts, GatewayName, NodeId, Since};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,6 +16,9 @@ pub struct InitCluster {
     pub root_der: Vec<u8>,
     /// The private key of its CA, sealed under a key that only signing gateways hold.
     pub sealed_ca: Vec<u8>,
+    /// Intermediate certificates in DER, signer first. Empty if the root signs directly.
+    #[serde(with = "Since::<4>")]
+    pub chain: Vec<Vec<u8>>,
     /// The first key for connection IDs.
     pub cid_key: (Epoch, StoredCidKey),
     /// The first key for probes.

@@ -1,6 +1,6 @@
 //! Commands for CA roots and revocations.
 
-use causeway_model::{ClusterName, Revision, RevokedSubject};
+use causeway_model::{ClusterName, Revision, RevokedSubject, Since};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -16,6 +16,27 @@ pub struct StageRoot {
     /// How long the previous root stays trusted, in seconds, after no connected member has a
     /// certificate from it.
     pub keep_secs: u64,
+    /// Keeps the command from releases that cannot sign with an RSA key.
+    #[serde(with = "Since::<4>")]
+    pub has_rsa_key: bool,
+}
+
+/// Replaces the seal key. The log never contains the new key, sealed or not.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RotateSealKey {
+    /// The sealed CA key that is replaced. The command is refused if that has changed.
+    pub was: Vec<u8>,
+    /// The same CA key, sealed under the new key.
+    pub sealed_key: Vec<u8>,
+    /// See [`SealRotation::earlier_keys`](crate::SealRotation::earlier_keys).
+    pub earlier_keys: Vec<u8>,
+}
+
+/// Announces certificates with a longer lifetime, so that revocations are kept long enough.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AllowLifetime {
+    /// The lifetime in seconds.
+    pub secs: u64,
 }
 
 /// Second step of a rotation: starts signing with the staged root.

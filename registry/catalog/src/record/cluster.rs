@@ -1,7 +1,7 @@
 //! The cluster's facts, CA and keys.
 
 use crate::{ProbeKey, StoredCidKey};
-use causeway_model::{ClusterFacts, Epoch, Revision};
+use causeway_model::{ClusterFacts, Epoch, Revision, Since};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -27,6 +27,21 @@ pub struct CaState {
     /// How long an old root stays trusted, in seconds, after no connected member has a certificate
     /// from it.
     pub keep_secs: u64,
+    /// The latest rotation of the seal key.
+    #[serde(with = "Since::<4>")]
+    pub seal_rotation: Option<SealRotation>,
+    /// The longest lifetime that a gateway has announced for SVIDs, in seconds, or 0.
+    #[serde(with = "Since::<4>")]
+    pub longest_lifetime_secs: u64,
+}
+
+/// A rotation of the seal key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealRotation {
+    /// All earlier seal keys, sealed under the current one. Older tokens still depend on them.
+    pub earlier_keys: Vec<u8>,
+    /// When it happened, in seconds since the Unix epoch.
+    pub at: u64,
 }
 
 /// A staged root and its signer.

@@ -107,6 +107,7 @@ pub(super) fn init() -> InitCluster {
         facts: facts("iad", 1),
         root_der: vec![1],
         sealed_ca: vec![2],
+        chain: Vec::new(),
         cid_key: (Epoch(1), [1; 16].into()),
         probe_key: (Epoch(1), [1; 32].into()),
         gateway: gateway(1),
@@ -221,7 +222,13 @@ pub(super) fn drop_keys(cid: &[u64], probe: &[u64]) -> DropKeys {
 
 /// Stages root `n` with an intermediate signer.
 pub(super) fn stage(n: u8) -> StageRoot {
-    StageRoot { root_der: vec![n], chain: vec![vec![n, 1]], sealed_key: vec![n, n], keep_secs: 60 }
+    StageRoot {
+        root_der: vec![n],
+        chain: vec![vec![n, 1]],
+        sealed_key: vec![n, n],
+        keep_secs: 60,
+        has_rsa_key: false,
+    }
 }
 
 pub(super) fn revoke(account: &str) -> Revoke {

@@ -37,6 +37,7 @@ fn cluster() -> Vec<Named> {
         facts: facts("iad", 0x0a_0b0c),
         root_der: vec![0x30; 300],
         sealed_ca: vec![0x5e; 48],
+        chain: Vec::new(),
         cid_key: (Epoch(1), [1; 16].into()),
         probe_key: (Epoch(1), [2; 32].into()),
         gateway: gateway(1, GatewayRole::Gateway),
@@ -176,6 +177,7 @@ fn policy(stale: StalePolicy) -> SetLinkPolicy {
 fn trust() -> Vec<Named> {
     let root = |n: u8| vec![n; 300];
     let stage = |n: u8| StageRoot {
+        has_rsa_key: false,
         root_der: root(n),
         chain: vec![vec![n; 3]],
         sealed_key: vec![0x5e; 48],
@@ -324,6 +326,16 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
     let [evacuate, advance, undo] = evacuations();
     let named = [
         ("share-exports", causeway_catalog::ShareExports { services: None }.into()),
+        ("allow-lifetime", causeway_catalog::AllowLifetime { secs: 604_800 }.into()),
+        (
+            "rotate-seal-key",
+            causeway_catalog::RotateSealKey {
+                was: vec![1],
+                sealed_key: vec![2],
+                earlier_keys: vec![3],
+            }
+            .into(),
+        ),
         ("export-by-label", by_label.into()),
         ("set-access-policy-with-a-selector", set(selecting)),
         ("name-gateway", NameGateway { node: NodeId(2), name: parsed("iad-2") }.into()),

@@ -78,7 +78,7 @@ fn root_rotation_under_load_fails_no_request() {
     restarted(&mesh, &mut iad);
 }
 
-fn failed_handshakes(iad: &Cluster, phx: &Cluster) -> Vec<String> {
+pub(crate) fn failed_handshakes(iad: &Cluster, phx: &Cluster) -> Vec<String> {
     let said = iad.gateways.iter().chain(&phx.gateways).flat_map(|gateway| {
         let (name, log) = (gateway.process.name().to_owned(), gateway.process.log());
         let failed =

@@ -12,7 +12,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const REFUSED: &str = "renewal refused: the certificate of this connection expired";
 
 /// Removes the shared memory that libfaketime leaves behind for each killed process.
-struct FakeClockCleanup(Mesh);
+pub(crate) struct FakeClockCleanup(Mesh);
 
 impl Drop for FakeClockCleanup {
     fn drop(&mut self) {
@@ -24,7 +24,7 @@ impl Drop for FakeClockCleanup {
 }
 
 /// A mesh whose processes follow [`set_clock`], or `None` if the test is skipped.
-fn mesh_with_fake_clock(name: &str) -> Option<(Mesh, FakeClockCleanup)> {
+pub(crate) fn mesh_with_fake_clock(name: &str) -> Option<(Mesh, FakeClockCleanup)> {
     let dirs = fs::read_dir("/usr/lib").unwrap().map(|dir| dir.unwrap().path());
     let mut candidates = dirs.map(|dir| dir.join("faketime/libfaketimeMT.so.1"));
     let Some(library) = candidates.find(|path| path.exists()) else {
@@ -49,7 +49,7 @@ fn mesh_with_fake_clock(name: &str) -> Option<(Mesh, FakeClockCleanup)> {
 }
 
 /// Sets the wall clock of all processes to `hours` ahead of the real one.
-fn set_clock(mesh: &Mesh, hours: u32) {
+pub(crate) fn set_clock(mesh: &Mesh, hours: u32) {
     fs::write(mesh.path("clock.new"), format!("+{hours}h\n")).unwrap();
     fs::rename(mesh.path("clock.new"), mesh.path("clock")).unwrap();
 }

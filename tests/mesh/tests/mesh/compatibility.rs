@@ -5,6 +5,7 @@
 //! Without it, only the comparison with the recorded interface runs.
 
 mod cluster_labels;
+mod company_ca;
 mod evacuation;
 mod fixture;
 mod interface;

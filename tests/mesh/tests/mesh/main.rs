@@ -20,6 +20,7 @@ mod clock_jumps;
 mod cloud_attestation;
 #[path = "../../../../gateway/sessions/src/tests/clouds.rs"]
 mod clouds;
+mod company_ca;
 mod compatibility;
 mod confidentiality;
 mod connection_limits;
@@ -80,6 +81,7 @@ mod roles;
 mod rolling_restart;
 mod route_callers;
 mod routes;
+mod seal_rotation;
 mod service_declarations;
 mod startup_errors;
 mod streams;

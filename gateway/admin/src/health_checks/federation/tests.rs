@@ -53,6 +53,7 @@ fn founder() -> Catalog {
         facts: cluster(1),
         root_der: vec![1],
         sealed_ca: vec![2],
+        chain: Vec::new(),
         cid_key: (Epoch(1), [1; 16].into()),
         probe_key: (Epoch(1), [1; 32].into()),
         gateway: gateway(),

@@ -85,6 +85,7 @@ fn federated(size: u32) -> Catalog {
         facts: cluster(0),
         root_der: vec![1],
         sealed_ca: vec![2],
+        chain: Vec::new(),
         cid_key: (Epoch(1), [1; 16].into()),
         probe_key: (Epoch(1), [1; 32].into()),
         gateway: gateway(),

@@ -3,7 +3,7 @@
 use crate::GatewayState;
 use crate::disk::DiskSpace;
 use causeway_catalog::UndoCause;
-use causeway_identity::{CertificateDer, not_after};
+use causeway_identity::{CaSummary, CertificateDer, not_after};
 use causeway_model::{ClusterId, ClusterName, NodeId};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -139,6 +139,14 @@ fn certificates(state: &GatewayState, gauges: &mut GaugeSet) {
         // during a rotation, only the newest root matters
         expires("root", link.peer.id, link.roots.iter().filter_map(end).max());
     }
+    if let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca)
+        && let Some(summary) = ca.active_root_der().and_then(|root| CaSummary::of(&ca.chain, root))
+    {
+        let help = "When the replacement of the CA certificate is overdue";
+        gauges.set("ca_overdue_timestamp_seconds", help, unix_seconds(summary.overdue_at));
+    }
+    let is_rejected = state.replica.node.ca_files().is_some_and(|it| it.problem().is_some());
+    gauges.set("ca_files_rejected", "Whether the CA files cannot be used", f64::from(is_rejected));
     let help = "When this gateway's certificate is due for renewal";
     gauges.set("certificate_renewal_timestamp_seconds", help, unix_seconds(svid.renew_at()));
 }

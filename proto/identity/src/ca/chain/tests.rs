@@ -269,10 +269,10 @@ fn an_upcoming_expiry_is_reported() {
         root.sign(|params| params.not_after = timestamp::to_date(now() + 40 * DAY).unwrap());
     let ca = build(&[&signer], &root).unwrap();
     assert_eq!(ca.expires(), now() + 40 * DAY);
-    assert_eq!(ca.expiry_warning(now()), None);
-    let soon = ca.expiry_warning(now() + 20 * DAY).unwrap();
+    assert_eq!(ca.expiry_warning(now() + 29 * DAY), None);
+    let soon = ca.expiry_warning(now() + 30 * DAY).unwrap();
     assert!(
-        soon.contains("certificate 1 (O=Example, CN=Mesh CA)") && soon.contains("in 20 days"),
+        soon.contains("certificate 1 (O=Example, CN=Mesh CA)") && soon.contains("in 10 days"),
         "{soon}"
     );
     assert!(ca.expiry_warning(now() + 50 * DAY).unwrap().contains("expired at"));
@@ -300,12 +300,12 @@ fn an_operator_ca_is_loaded_from_pem() {
         error.to_string()
     };
     assert!(refused("").contains("no BEGIN CERTIFICATE block"));
-    assert!(refused(&one).contains(
-        "the last certificate, number 1 (O=Example, CN=Mesh CA), is not a self-signed root"
-    ));
-    assert!(
-        refused(&format!("{two}{one}")).contains("certificate 1 (O=Example, CN=Root) is a root")
-    );
+    assert!(refused(&one).contains("the issuer of \"O=Example, CN=Mesh CA\" is missing"));
+    let other = certificate_pem(&self::root().der);
+    let mixed = format!("\u{feff}{other}{two}{one}{file}").replace('\n', "\r\n  ");
+    let read = OperatorCa::from_pem(&mixed, &mixed).unwrap();
+    assert_eq!((read.chain, read.root), (vec![signer.der.clone()], root.der.clone()));
+    assert_eq!(OperatorCa::from_pem(&two, &file).unwrap_err().reason(), "key-mismatch");
     assert!(refused(&one[..one.len() / 2]).contains("END CERTIFICATE"));
     assert!(
         refused(&"x".repeat(2 * (MAX_INTERMEDIATES + 1) * MAX_CERTIFICATE_LEN + 1))
@@ -313,4 +313,46 @@ fn an_operator_ca_is_loaded_from_pem() {
     );
     let error = OperatorCa::from_pem(&file, &two).unwrap_err();
     assert_eq!(error.reason(), "bad-ca-key");
+}
+
+/// Every chain of up to two intermediates that name this trust domain, another one or none.
+#[test]
+fn under_a_shared_root_only_the_cas_of_a_trust_domain_sign_for_it() {
+    let root = root();
+    let open = crate::TrustBundle::new(domain(), vec![root.der.clone()]).unwrap();
+    let own_id = Revocation { subject: "spiffe://iad.mesh".parse().unwrap(), issued_before: 1 };
+    let restricted = open.clone().with_revoked(vec![own_id.clone()]).unwrap();
+    let uri = |rest: &str| SanType::URI(format!("spiffe://{rest}").try_into().unwrap());
+    let names = [Some("iad.mesh"), Some("phx.mesh"), None];
+    let pairs = names.iter().flat_map(|first| names.map(|second| vec![*first, second]));
+    for named in pairs.chain(names.map(|only| vec![only])).chain([vec![]]) {
+        let mut made: Vec<Made> = Vec::new();
+        for (depth, name) in named.iter().enumerate() {
+            made.push(made.last().unwrap_or(&root).sign(|ca| {
+                *ca = params(&format!("CA {depth}"), BasicConstraints::Unconstrained);
+                ca.subject_alt_names.extend(name.map(uri));
+            }));
+        }
+        made.push(made.last().unwrap_or(&root).sign(|leaf| {
+            (leaf.is_ca, leaf.key_usages) = (IsCa::ExplicitNoCa, Vec::new());
+            leaf.subject_alt_names.push(uri("iad.mesh/ns/a/sa/b"));
+        }));
+        let chain: Vec<_> = made.iter().rev().map(|cert| cert.der.clone().into()).collect();
+        let [is_own, is_foreign, _] = names.map(|name| named.contains(&name));
+        let accepted = [&open, &restricted].map(|bundle| verdict(bundle.clone(), &chain) == "ok");
+        assert_eq!(accepted, [!is_foreign, is_own && !is_foreign], "{named:?}");
+    }
+    let generated = ClusterCa::create(&domain(), now()).unwrap();
+    let bundle = generated.bundle().with_revoked(vec![own_id]).unwrap();
+    assert_eq!(verdict(bundle, svid(&generated).chain()), "ok", "this root names the domain");
+}
+
+#[test]
+fn the_clock_of_an_intermediates_issuer_may_be_five_minutes_ahead() {
+    let root = root();
+    for (ahead, is_valid) in [(299, true), (301, false)] {
+        let start = timestamp::to_date(now() + Duration::from_secs(ahead)).unwrap();
+        let ca = build(&[&root.sign(|params| params.not_before = start)], &root);
+        assert_eq!(ca.is_ok_and(|ca| verdict(ca.bundle(), svid(&ca).chain()) == "ok"), is_valid);
+    }
 }

@@ -63,6 +63,7 @@ impl Site {
             facts: facts::cluster(index),
             root_der: site.root(),
             sealed_ca: vec![2],
+            chain: Vec::new(),
             cid_key: (Epoch(1), [1; 16].into()),
             probe_key: (Epoch(1), [1; 32].into()),
             gateway: facts::gateway(0),

@@ -99,6 +99,7 @@ fn first_commands(index: usize, linked: &[usize]) -> Vec<CommandBody> {
         facts: cluster(index),
         root_der: vec![1],
         sealed_ca: vec![2],
+        chain: Vec::new(),
         cid_key: (Epoch(1), [1; 16].into()),
         probe_key: (Epoch(1), [1; 32].into()),
         gateway: gateway(first),
