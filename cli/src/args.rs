@@ -32,6 +32,8 @@ enum Command {
     Gateway(Box<commands::gateway::Args>),
     /// Run a sidecar that proxies one workload's traffic
     Sidecar(Box<commands::sidecar::Args>),
+    /// Run an ingress that sends clients outside the mesh to services
+    Ingress(Box<commands::ingress::Args>),
     /// Manage join tokens for workloads and gateways
     #[command(subcommand)]
     Token(commands::token::Command),
@@ -131,6 +133,7 @@ impl CausewayCli {
         match self.command {
             Command::Gateway(args) => return args.run(),
             Command::Sidecar(args) => return args.run(),
+            Command::Ingress(args) => return args.run(),
             Command::Token(command) => command.run()?,
             Command::Link(command) => command.run()?,
             Command::Federation(command) => command.run()?,

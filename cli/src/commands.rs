@@ -22,6 +22,8 @@ pub(crate) mod gateway;
 pub(crate) mod gateways;
 pub(crate) mod get;
 pub(crate) mod import_config;
+#[cfg(target_os = "linux")]
+pub(crate) mod ingress;
 pub(crate) mod inject;
 pub(crate) mod link;
 pub(crate) mod log_level;
@@ -53,7 +55,9 @@ mod spec;
 mod traffic;
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) use {linux_only as gateway, linux_only as restore, linux_only as sidecar};
+pub(crate) use {
+    linux_only as gateway, linux_only as ingress, linux_only as restore, linux_only as sidecar,
+};
 
 use causeway_runtime::ConfigDuration;
 use clap::error::ErrorKind;

@@ -150,6 +150,15 @@ test("an evacuation shows its expiry, what stays, and a command that undoes it",
   await expect(card).toContainText(/^undone.*Ended/);
 });
 
+test("a browser uses the ingress, which appears as a caller", async ({ browser, page, demo }) => {
+  const visitor = await browser.newPage();
+  await visitor.goto("http://127.0.11.19:8080/");
+  await expect(visitor.locator("body")).toContainText("payments.shop");
+  await visitor.close();
+  await open(page, demo, "service/payments.shop");
+  await expectRow(rows(page, "Callers"), "ingress.edge");
+});
+
 test("markup in a request path stays text", async ({ page, demo }) => {
   const path = `/&lt;img/src="x"/onerror="alert(1)"&gt;&lt;b&gt;bold`;
   await open(page, demo, "service/payments.shop");

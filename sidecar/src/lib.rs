@@ -15,6 +15,7 @@ mod descriptors;
 mod health;
 mod host_ports;
 mod inbound;
+mod ingress;
 mod load_balancing;
 mod local_response;
 mod log_sampling;
@@ -36,7 +37,8 @@ mod udp;
 mod wake_filter;
 
 pub use causeway_sidecar_config::{self as config, SidecarConfig};
-pub use startup::{SidecarError, check_files, run};
+pub use ingress::CertificateFileError;
+pub use startup::{SidecarError, check_certificates, check_files, run};
 
 #[cfg(test)]
 mod tests;

@@ -24,6 +24,7 @@ mod dial;
 mod endpoint_selection;
 mod error;
 mod http;
+mod ingress_listener;
 mod intercept;
 mod late_detection;
 mod open_stream;
@@ -41,6 +42,7 @@ pub(crate) use builder::{OutboundBuilder, OutboundComponents};
 pub(crate) use error::OutboundError;
 #[cfg(test)]
 pub(crate) use error::endpoint_fault;
+pub(crate) use ingress_listener::IngressListener;
 #[cfg(test)]
 pub(crate) use intercept::OutsideConnection;
 pub(crate) use intercept::{

@@ -13,6 +13,7 @@ mod dns;
 mod error;
 mod file_check;
 mod hot_restart;
+mod ingress;
 mod listeners;
 mod observability;
 mod plaintext;
@@ -23,8 +24,9 @@ mod udp_ports;
 
 pub use error::SidecarError;
 pub use file_check::check_files;
+pub use ingress::check_certificates;
 
-use crate::config::SidecarConfig;
+use crate::config::{IngressSettings, SidecarConfig};
 use crate::health::{self, RefusingPorts};
 use crate::inbound::AppConnector;
 use crate::outbound::OutboundAdmission;
@@ -51,6 +53,7 @@ use data_path::DataPathBuilder;
 use error::system_error;
 use futures_util::FutureExt;
 use hot_restart::SidecarHotRestart;
+use ingress::BoundIngress;
 use listeners::bind_listeners;
 use running::RunningSidecar;
 use sockets::StartupSockets;
@@ -62,10 +65,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Runs a sidecar until SIGTERM or SIGINT, then drains it. Initializes logging if needed.
+/// With `ingress`, it also accepts clients from outside the mesh.
 ///
 /// # Errors
 /// Startup failed, or a component failed permanently.
-pub fn run(config: SidecarConfig) -> Result<(), SidecarError> {
+pub fn run(config: SidecarConfig, ingress: Option<IngressSettings>) -> Result<(), SidecarError> {
     if let Err(error) = init_logs(config.log.as_deref(), config.log_format)
         && !matches!(error, LogError::AlreadyInitialized(_))
     {
@@ -83,7 +87,7 @@ pub fn run(config: SidecarConfig) -> Result<(), SidecarError> {
         let mut signal =
             std::pin::pin!(shutdown_signal().map_err(system_error("cannot handle signals"))?);
         let sidecar = tokio::select! {
-            sidecar = Box::pin(start(config)) => sidecar?,
+            sidecar = Box::pin(start(config, ingress)) => sidecar?,
             _ = &mut signal => return Ok(()),
         };
         tokio::select! {
@@ -99,7 +103,10 @@ pub fn run(config: SidecarConfig) -> Result<(), SidecarError> {
 
 /// Starts a sidecar and returns once it has joined its cluster. Waits while no gateway is
 /// reachable; drop the future to give up.
-async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
+async fn start(
+    config: SidecarConfig,
+    ingress: Option<IngressSettings>,
+) -> Result<RunningSidecar, SidecarError> {
     let tasks = Tasks::new();
     let end = tasks.token().drop_guard();
     let (metrics, readiness) = (Metrics::new(), Readiness::new());
@@ -107,7 +114,8 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     let registered = readiness.block("registered with a gateway");
     let mut sockets = StartupSockets::open(&config).await?;
     let ownership = SocketOwnership::new(!sockets.is_successor());
-    let listeners = bind_listeners(&config, &mut sockets)?;
+    let mut listeners = bind_listeners(&config, &mut sockets)?;
+    listeners.ingress = ingress.map(|it| BoundIngress::bind(it, &mut sockets)).transpose()?;
     let capture = CaptureSockets::open(&config, &mut sockets)?;
     serve_telemetry(&config, &metrics, &readiness, &tasks, &mut sockets, &ownership)?;
     let stop_workers = CancellationToken::new();
@@ -339,7 +347,7 @@ mod tests {
         let listen = format!("{}=pay.shop:80", taken.local_addr().unwrap());
         let dir = tempfile::tempdir().unwrap();
         let options = SettingFlags::default().with("listen", listen);
-        let error = start(config(dir.path(), options)).await.unwrap_err().to_string();
+        let error = start(config(dir.path(), options), None).await.unwrap_err().to_string();
         assert!(error.contains("--listen"), "{error}");
     }
 
@@ -349,7 +357,7 @@ mod tests {
         let overlay = taken.local_addr().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let options = SettingFlags::default().with("overlay", overlay.to_string());
-        let error = start(config(dir.path(), options)).await.unwrap_err().to_string();
+        let error = start(config(dir.path(), options), None).await.unwrap_err().to_string();
         assert!(error.contains("--overlay"), "{error}");
         assert_eq!(error.matches(&overlay.to_string()).count(), 1, "{error}");
     }
@@ -359,7 +367,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let gone = dir.path().join("token");
         let options = SettingFlags::default().with("token-file", gone);
-        let error = start(config(dir.path(), options)).await.unwrap_err().to_string();
+        let error = start(config(dir.path(), options), None).await.unwrap_err().to_string();
         assert!(error.contains("cannot join the cluster: no token was given"), "{error}");
     }
 
@@ -405,7 +413,7 @@ mod tests {
         };
         // No capture rule redirected this connection, so the sidecar resets it.
         let read = tokio::select! {
-            started = start(config) => panic!("{started:?}"),
+            started = start(config, None) => panic!("{started:?}"),
             read = timeout(Duration::from_secs(20), read) => read.expect(
                 "the connection was not reset"
             ),

@@ -6,6 +6,7 @@ mod problems;
 
 use crate::config::SidecarConfig;
 use crate::inbound::AppConnector;
+use crate::ingress::CertificateFiles;
 use crate::metrics::SidecarMetrics;
 use crate::outbound::PeerPool;
 use crate::peer::{MeshMembership, PeerConnection};
@@ -37,13 +38,15 @@ pub(crate) struct StatusMonitor {
     pub(crate) app: AppConnector,
     /// The metrics of the DNS server, if there is one.
     pub(crate) dns: Option<DnsMetrics>,
+    /// The certificates of an ingress. Each check reloads them.
+    pub(crate) certificates: Option<CertificateFiles>,
     pub(crate) metrics: SidecarMetrics,
 }
 
 impl StatusMonitor {
     /// Checks the sidecar until the future is dropped. Reads files under `/proc`, so it must not
     /// run on a worker.
-    pub(crate) async fn run(self, all: Metrics) {
+    pub(crate) async fn run(mut self, all: Metrics) {
         let mut gauges = StatusMetrics::default();
         all.registry(|registry| gauges.register(registry));
         let (measured, latest) = watch::channel((Vec::new(), 0));
@@ -67,6 +70,8 @@ impl StatusMonitor {
             measured.send_replace((busiest.collect(), waited));
             let mut found = self.find_problems(&gateways, &paths);
             found.extend(small_buffers.clone());
+            let certificates = self.certificates.as_mut().map(CertificateFiles::reload);
+            found.extend(problems::ingress_certificates(&certificates.unwrap_or_default()));
             for reason in problems::REASONS {
                 let of_reason: Vec<_> = found.extract_if(.., |one| one.reason == reason).collect();
                 gauges.set_problems(reason, of_reason.len());

@@ -10,7 +10,7 @@ use name_arguments::{ARGUMENTS, Argument};
 use std::collections::BTreeSet;
 
 /// Commands whose flags are the settings of a process.
-const PROCESSES: &[&str] = &["gateway", "sidecar", "restore", "demo"];
+const PROCESSES: &[&str] = &["gateway", "sidecar", "ingress", "restore", "demo"];
 /// The value names of arguments that do not refer to something in a mesh.
 const VALUES: &[&str] = &[
     "AUDIENCE",

@@ -22,7 +22,7 @@ const AFTER_HELP: &str = "Every flag is also a key in the configuration file, wi
     --limits.max-connections is max-connections in [limits]. Only [[health]] has more options than \
     its flag, --health. All errors are reported together, and --check prints every setting with \
     its value.\n\nThe token determines the workload's identity and which services it may serve. \
-    With --state-dir, a restart needs no token while the certificate is valid (24 h, renewed well \
+    With --state-dir, a restart needs no token while the certificate is valid (it is renewed well \
     before it expires). SIGTERM or Ctrl-C drains the sidecar: open connections may finish, new \
     ones are refused. For a hot restart, start the new process while the old one runs, with the \
     same state directory and user. It takes over the listeners, and once it is ready the old \
@@ -109,7 +109,7 @@ impl Args {
                 .map_err(|errors| config_error("sidecar", &errors))?;
             output::print(&effective(&config)?)?;
         } else {
-            causeway_sidecar::run(config)?;
+            causeway_sidecar::run(config, None)?;
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -3,7 +3,7 @@
 use super::cluster::DemoCluster;
 use super::description::fault_url;
 use super::mesh::DemoMesh;
-use super::topology::DemoGateway;
+use super::topology::{DemoGateway, DemoIngress};
 use crate::output::{TextTable, optional};
 use std::path::Path;
 
@@ -29,6 +29,9 @@ pub(super) fn process_table(mesh: &DemoMesh) -> String {
             &role,
         ]);
     }
+    let (cluster, service) = (DemoIngress::CLUSTER, DemoIngress::APP.service());
+    let role = format!("ingress of {cluster}; a browser reaches {service} at its address");
+    table.row([&DemoIngress::NAME, &optional(mesh.ingress.pid()), &DemoIngress::addr(), &role]);
     table.to_string()
 }
 

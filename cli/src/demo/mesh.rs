@@ -6,7 +6,7 @@ use super::cluster::DemoCluster;
 use super::reaper::ProcessReaper;
 use super::run_command::offer;
 use super::service::DemoServices;
-use super::topology::{DemoGateway, DemoPlan, DemoSidecar};
+use super::topology::{DemoGateway, DemoIngress, DemoPlan, DemoSidecar};
 use super::wait::{self, UnmetCondition};
 use super::{http_client, ports};
 use anyhow::{Context, Result};
@@ -35,6 +35,7 @@ pub(super) struct DemoMesh {
     pub(super) env: DemoEnvironment,
     pub(super) gateways: Vec<(DemoGateway, DemoProcess)>,
     pub(super) sidecars: Vec<(DemoSidecar, DemoProcess)>,
+    pub(super) ingress: DemoProcess,
     pub(super) services: DemoServices,
 }
 
@@ -50,8 +51,9 @@ impl DemoMesh {
             gateways.into_iter().map(|plan| (plan, child(plan.name(), plan.telemetry()))).collect();
         let sidecars: Vec<_> =
             sidecars.into_iter().map(|plan| (plan, child(plan.name(), plan.telemetry()))).collect();
+        let ingress = child(DemoIngress::NAME.to_owned(), DemoIngress::telemetry());
         ports::check(plan)?;
-        Ok(Self { plan, env: DemoEnvironment { exe, dir }, gateways, sidecars, services })
+        Ok(Self { plan, env: DemoEnvironment { exe, dir }, gateways, sidecars, ingress, services })
     }
 
     /// Starts all processes, links the clusters and exports their services. Returns once requests
@@ -62,6 +64,7 @@ impl DemoMesh {
         for app in self.plan.apps() {
             self.start_sidecars(app).await?;
         }
+        self.start_ingress().await?;
         self.federate().await?;
         for cluster in self.plan.clusters() {
             let others = self.plan.clusters().filter(|other| *other != cluster);
@@ -72,6 +75,7 @@ impl DemoMesh {
         for (_, child) in &mut self.sidecars {
             child.wait_ready().await?;
         }
+        self.ingress.wait_ready().await?;
         self.wait_converged().await?;
         for cluster in self.plan.clusters() {
             let service = DemoApp::exported_by(cluster.other()).service();
@@ -145,6 +149,15 @@ impl DemoMesh {
             command.env("CAUSEWAY_TOKEN", token);
         }
         self.sidecar(sidecar)?.start(command)
+    }
+
+    async fn start_ingress(&mut self) -> Result<()> {
+        let create = ["token", "create", "--context", DemoIngress::CLUSTER.name()];
+        let identity = ["--namespace", "edge", "--account", DemoIngress::NAME];
+        let token = self.env.run_ok(&[create, identity].concat()).await?;
+        let mut command = self.env.command();
+        command.args(DemoIngress::args()).env("CAUSEWAY_TOKEN", token);
+        self.ingress.start(command)
     }
 
     /// Creates a federation in the first cluster, and lets the others join it.
@@ -274,13 +287,14 @@ impl DemoMesh {
     /// Every process.
     pub(super) fn children(&mut self) -> impl Iterator<Item = &mut DemoProcess> {
         let gateways = self.gateways.iter_mut().map(|(_, child)| child);
-        gateways.chain(self.sidecars.iter_mut().map(|(_, child)| child))
+        gateways.chain(self.sidecars.iter_mut().map(|(_, child)| child)).chain([&mut self.ingress])
     }
 
     /// Sends SIGTERM to all processes, sidecars first. Returns the names of those that had to be
     /// killed.
     pub(super) async fn stop(&mut self) -> Vec<String> {
-        let mut killed = stop(self.sidecars.iter_mut().map(|(_, child)| child).collect()).await;
+        let sidecars = self.sidecars.iter_mut().map(|(_, child)| child);
+        let mut killed = stop(sidecars.chain([&mut self.ingress]).collect()).await;
         killed.extend(stop(self.gateways.iter_mut().map(|(_, child)| child).collect()).await);
         killed
     }

@@ -1,7 +1,7 @@
 //! Checks that the demo's addresses are free before starting, mainly to detect another running
 //! demo.
 
-use super::topology::DemoPlan;
+use super::topology::{DemoIngress, DemoPlan};
 use crate::error::CliError;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -19,6 +19,7 @@ pub(super) fn check(plan: DemoPlan) -> Result<(), CliError> {
         sidecar.listen().into_iter().flatten().try_for_each(check_tcp)?;
         check_tcp(sidecar.telemetry())?;
     }
+    [DemoIngress::addr(), DemoIngress::telemetry()].into_iter().try_for_each(check_tcp)?;
     plan.calls().try_for_each(|call| check_tcp(call.listen_addr()))
 }
 

@@ -179,6 +179,34 @@ impl DemoSidecar {
     }
 }
 
+/// The ingress of iad, which leads to the service of phx.
+pub(super) struct DemoIngress;
+
+impl DemoIngress {
+    pub(super) const NAME: &str = "ingress";
+    pub(super) const CLUSTER: DemoCluster = DemoCluster::Iad;
+    pub(super) const APP: DemoApp = DemoApp::Payments;
+    const HOST: u8 = 19;
+
+    pub(super) fn addr() -> SocketAddr {
+        (Self::CLUSTER.host(Self::HOST), 8080).into()
+    }
+
+    pub(super) fn telemetry() -> SocketAddr {
+        (Self::addr().ip(), TELEMETRY_PORT).into()
+    }
+
+    /// Command line arguments, except the token.
+    pub(super) fn args() -> Vec<String> {
+        let (addr, service, telemetry) = (Self::addr(), Self::APP.service(), Self::telemetry());
+        let (http, overlay) =
+            (format!("{addr}={service}:{SERVICE_PORT}"), format!("{}:0", addr.ip()));
+        let mut args = strings(&["ingress", "--http", &http, "--overlay", &overlay]);
+        args.extend(strings(&["--telemetry", &telemetry.to_string(), "--drain", "2s"]));
+        args
+    }
+}
+
 fn strings(strings: &[&str]) -> Vec<String> {
     strings.iter().map(ToString::to_string).collect()
 }

@@ -12,7 +12,7 @@ use super::mesh::DemoMesh;
 use super::report::{TourReport, ms};
 use super::run_command::{describe, offer};
 use super::stall::FailoverStall;
-use super::topology::{DemoGateway, DemoSidecar};
+use super::topology::{DemoGateway, DemoIngress, DemoSidecar};
 use super::wait::{self, UnmetCondition};
 use crate::output;
 use anyhow::{Context, Result, bail, ensure};
@@ -44,6 +44,7 @@ pub(super) struct Tour<'a> {
 pub(super) async fn run(mesh: &mut DemoMesh, rounds: u8) -> Result<(bool, String)> {
     let mut tour = Tour { mesh, report: TourReport::new(output::print) };
     tour.step("curl in both directions", Tour::curl).await?;
+    tour.step("curl from outside the mesh", Tour::ingress).await?;
     tour.step("causeway services --context iad", Tour::services).await?;
     tour.step("the federation", Tour::federation).await?;
     tour.step("evacuate a zone of phx, and restore it", Tour::evacuation).await?;
@@ -77,6 +78,14 @@ impl Tour<'_> {
                 self.report.log(&tails)
             }
         }
+    }
+
+    async fn ingress(&mut self) -> Result<()> {
+        let (to, service) = (DemoIngress::addr(), DemoIngress::APP.service());
+        let response = http_client::text(to, "/").await?;
+        self.report.log(&format!("curl http://{to}/\n  {}", response.replace('\n', "\n  ")))?;
+        ensure!(response.contains(service), "the response is not from {service}");
+        Ok(())
     }
 
     async fn curl(&mut self) -> Result<()> {

@@ -115,10 +115,12 @@ fn unsupported_kind(object: &ManifestObject<'_>) -> Option<ConversionFinding> {
              causeway.mesh/inbound: refuse"
         }
         "Gateway" => {
-            "the mesh has no ingress: keep this gateway, or use an ingress controller whose pods \
+            "the chart has no ingress: keep this gateway, or use an ingress controller whose pods \
              have a sidecar"
         }
-        "ServiceEntry" => "traffic to hosts outside the mesh passes unchanged and needs no entry",
+        "ServiceEntry" => {
+            "all outside hosts are reachable: if this is an allow list, enforce it with a firewall"
+        }
         "Sidecar" => "sidecars automatically receive only the services that they use",
         _ => "Causeway has no equivalent",
     };

@@ -107,7 +107,7 @@ fn gateways(spec: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
     let Some(gateways) = spec.texts("gateways", findings) else { return };
     let path = spec.path_of("gateways");
     if !gateways.contains(&"mesh") {
-        let advice = "it is for ingress gateways, which the mesh does not have: keep this gateway, \
+        let advice = "it is for ingress gateways, which the chart lacks: keep this gateway, \
             or use an HTTPRoute with your ingress controller";
         findings.refuse(&path, &gateways, advice);
     } else if gateways.len() > 1 {

@@ -6,6 +6,7 @@
 //! `resumption` turns them on for callers that check the certificates themselves.
 
 mod handshake_error;
+mod public;
 mod resumption;
 mod root_resolver;
 mod tunnel;
@@ -13,6 +14,7 @@ mod verifier;
 mod web;
 
 pub use handshake_error::{explain_handshake_error, verify_error};
+pub use public::{PublicCertificate, PublicCertificateSet};
 pub use resumption::{TICKET_LIFETIME, with_resumption, with_tickets};
 pub use tunnel::{tunnel_client_config, tunnel_server_config};
 pub use web::{external_client_config, web_server_config};

@@ -14,6 +14,7 @@ mod config;
 mod error;
 mod key;
 mod member_key;
+mod pem;
 mod seal;
 mod svid;
 mod timestamp;
@@ -30,9 +31,10 @@ pub use cloud_instance::{
     verify_instance,
 };
 pub use config::{
-    ClientAuth, TICKET_LIFETIME, client_config, explain_handshake_error, external_client_config,
-    reporting_client_config, server_config, tunnel_client_config, tunnel_server_config,
-    verify_error, web_server_config, with_resumption, with_tickets,
+    ClientAuth, PublicCertificate, PublicCertificateSet, TICKET_LIFETIME, client_config,
+    explain_handshake_error, external_client_config, reporting_client_config, server_config,
+    tunnel_client_config, tunnel_server_config, verify_error, web_server_config, with_resumption,
+    with_tickets,
 };
 pub use error::IdentityError;
 pub use key::KeyPair;

@@ -10,6 +10,7 @@ mod capture;
 mod description;
 mod health;
 mod inbound;
+mod ingress;
 mod join;
 mod keywords;
 mod limits;
@@ -27,6 +28,9 @@ pub use description::sanitize_description;
 pub use health::{HealthCheck, HealthCheckKind, HealthCheckSettings, StartHealth, StatusRange};
 pub use inbound::{
     InboundConfig, LoopbackExposure, PlaintextMode, SharedPortsMode, SourceAddressMode,
+};
+pub use ingress::{
+    CertificateSpec, IngressConfig, IngressListenSpec, IngressProtocol, IngressSettings,
 };
 pub use join::JoinWith;
 pub use limits::SidecarLimits;

@@ -1,5 +1,6 @@
 //! Merges flags and file into a configuration.
 
+use crate::ingress::IngressConfig;
 use crate::sidecar::SidecarConfig;
 use crate::validation::validate;
 use causeway_runtime::config::SettingInfo;
@@ -13,7 +14,7 @@ impl SidecarConfig {
     /// # Errors
     /// All errors in the file and the flags together.
     pub fn load(file: Option<&Path>, flags: SettingFlags) -> Result<Self, ConfigErrors> {
-        read(ConfigReader::open(file)?, flags).map(Self::for_this_host)
+        read(ConfigReader::open(file)?, flags, |it| it).map(Self::for_this_host)
     }
 
     /// Parses the TOML `text`; `flags` override it. `path` is used in messages.
@@ -21,7 +22,7 @@ impl SidecarConfig {
     /// # Errors
     /// All errors in the text and the flags together.
     pub fn from_toml(path: &Path, text: &str, flags: SettingFlags) -> Result<Self, ConfigErrors> {
-        read(ConfigReader::parse(path, text)?, flags).map(Self::for_this_host)
+        read(ConfigReader::parse(path, text)?, flags, |it| it).map(Self::for_this_host)
     }
 
     /// Makes `[::]` work on a kernel without IPv6.
@@ -33,12 +34,24 @@ impl SidecarConfig {
     }
 }
 
+impl IngressConfig {
+    /// Like [`SidecarConfig::load`].
+    ///
+    /// # Errors
+    /// All errors in the file and the flags together.
+    pub fn load(file: Option<&Path>, flags: SettingFlags) -> Result<Self, ConfigErrors> {
+        let config =
+            read(Self::with_defaults(ConfigReader::open(file)?), flags, |it: &Self| &it.sidecar)?;
+        Ok(Self { sidecar: config.sidecar.for_this_host(), ..config })
+    }
+}
+
 /// Parses and validates the TOML `text`, without opening a file or socket.
 ///
 /// # Errors
 /// All errors in the text together.
 pub fn check_text(text: &str) -> Result<(), ConfigErrors> {
-    read(ConfigReader::parse("", text)?.without_files(), SettingFlags::default()).map(drop)
+    read(ConfigReader::parse("", text)?.without_files(), SettingFlags::default(), |it| it).map(drop)
 }
 
 /// Whether the flag of `setting` is read as if the file had its value. A malformed value of any
@@ -47,14 +60,18 @@ pub fn flag_replaces_key(setting: &SettingInfo) -> bool {
     !setting.is_basic && !setting.is_repeatable
 }
 
-fn read(file: ConfigReader, mut flags: SettingFlags) -> Result<SidecarConfig, ConfigErrors> {
-    for setting in SidecarConfig::describe().into_iter().filter(flag_replaces_key) {
+pub(crate) fn read<S: Settings>(
+    file: ConfigReader,
+    mut flags: SettingFlags,
+    sidecar: fn(&S) -> &SidecarConfig,
+) -> Result<S, ConfigErrors> {
+    for setting in S::describe().into_iter().filter(flag_replaces_key) {
         if let Some(value) = flags.take(&setting.key) {
             file.set(&setting.key, &value.to_string_lossy());
         }
     }
     let file = file.with_flags(flags);
-    let config = SidecarConfig::read(&file);
-    validate(&file, &config);
+    let config = S::read(&file);
+    validate(&file, sidecar(&config));
     file.build(Some(config))
 }

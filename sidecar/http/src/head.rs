@@ -310,6 +310,15 @@ pub(crate) fn sanitize_from_app(headers: &mut HeaderMap) -> Option<HeaderValue> 
     upgrade
 }
 
+/// Prepares a request from outside the mesh for routing. It loses the mesh's headers, and its
+/// `Connection` can no longer remove the headers that are added next.
+pub fn sanitize_from_outside(headers: &mut HeaderMap) {
+    if let Some(upgrade) = sanitize_from_app(headers) {
+        headers.insert(UPGRADE, upgrade);
+        headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    }
+}
+
 /// Removes hop-by-hop headers and those that only this sidecar may set from a peer's message.
 pub fn sanitize_from_peer(headers: &mut HeaderMap) {
     strip_chunked(headers);
@@ -361,7 +370,7 @@ fn is_mesh_header(name: &str) -> bool {
 }
 
 /// Joins cookie headers into one, as HTTP/1.1 requires (RFC 9113 section 8.2.3).
-fn join_cookies(headers: &mut HeaderMap) {
+pub fn join_cookies(headers: &mut HeaderMap) {
     let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1
         && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))

@@ -6,11 +6,13 @@
 mod body;
 mod client;
 mod connection;
+mod limits;
 mod server;
 mod writer;
 
 pub use connection::Http2StreamPermit;
 pub(crate) use connection::{Http2ConnectError, Http2Connection};
+pub use limits::Http2Limits;
 pub use server::{ResetStream, serve};
 
 /// The flow control window per stream. It does not limit throughput on the same host, and it bounds

@@ -28,13 +28,16 @@ pub use app_error::{AppError, Http1ParseError, ResetCode, SendRequestError};
 pub use body_progress::{BodyProgress, BodyProgressState, WatchedBody};
 pub use connection_auth::binds_connection;
 pub use frame::{HeadCodec, data, encode_reset, frame, part};
-pub use head::{ReasonPhrase, RequestHead, ResponseHead, sanitize_from_peer};
+pub use head::{
+    ReasonPhrase, RequestHead, ResponseHead, join_cookies, sanitize_from_outside,
+    sanitize_from_peer,
+};
 pub use headers::{HEDGED, HOP, IDENTITY, PINNED_CONNECTION, REASON, content_length, is_grpc};
 pub use http1::{
-    HalfCloseHandle, Http1Connection, Http1Requester, Http1Tunnel, PendingUpgrade, TunnelReader,
-    TunnelWriter, serve as serve_http1,
+    HalfCloseHandle, Http1Connection, Http1Requester, Http1Socket, Http1Tunnel, PendingUpgrade,
+    TunnelReader, TunnelWriter, poll_read_tcp, serve as serve_http1,
 };
-pub use http2::{Http2StreamPermit, ResetStream, serve as serve_http2};
+pub use http2::{Http2Limits, Http2StreamPermit, ResetStream, serve as serve_http2};
 pub use interim::{InterimResponses, InterimSender, MAX_INTERIM};
 pub use pool::{AppConnectionPool, AppHttpVersion, AppPoolError, AppSender};
 pub use refusal::{HttpRefusal, RATE_LIMITED, RefusingHop, is_denied, is_rate_limited};

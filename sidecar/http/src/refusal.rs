@@ -82,6 +82,7 @@ impl HttpRefusal {
                 "bad-request" | "bad-path" => 400,
                 "invalid-token" => 401,
                 "no-route" => 404,
+                "misdirected" => 421,
                 RATE_LIMITED => 429,
                 "header-timeout" => 408,
                 "head-too-large" => 431,

@@ -425,7 +425,7 @@ impl<P: StallTracker> MeshBody<P> {
     }
 
     /// Moves the rest of the body to a reader task, unless it has one.
-    fn spawn_reader(&mut self) {
+    pub fn spawn_reader(&mut self) {
         if self.tunnel_sender.is_some() {
             return;
         }

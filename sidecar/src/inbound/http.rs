@@ -10,7 +10,7 @@ use super::refusal::{denial_text, violation};
 use super::{InboundProxy, dial_application};
 use crate::access_log::{AccessLogEntry, grpc_status};
 use crate::local_response::ErrorFormat;
-use crate::peer::PeerConnection;
+use crate::peer::{PeerConnection, StalledReaders};
 use crate::quic_stream::StreamHalves;
 use crate::relay::relay_tunnel;
 use bytes::Bytes;
@@ -159,7 +159,8 @@ async fn forward_request(
         Ok((response, sender))
             if tunnels && ResponseHead::is_tunnel_of(&response, &head.method) =>
         {
-            switch_protocol(response, sender, tunnel_source, responder, access).await;
+            switch_protocol(response, sender, tunnel_source, responder, &peer.readers, access)
+                .await;
         }
         Ok((response, sender)) => {
             let bound = binds_connection(&head.headers) || binds_connection(response.headers());
@@ -257,6 +258,7 @@ async fn switch_protocol(
     sender: AppSender,
     tunnel_source: Option<TunnelSource>,
     responder: &mut PeerResponder,
+    readers: &StalledReaders,
     access: &mut AccessLogEntry,
 ) {
     let mut head = ResponseHead::of(&mut response);
@@ -274,7 +276,7 @@ async fn switch_protocol(
     };
     let relayed = async {
         responder.writer.write_all(before).await.map_err(MessageWriteError::from)?;
-        relay_tunnel(tunnel, &mut responder.writer, incoming, &access.meter).await
+        relay_tunnel(tunnel, &mut responder.writer, incoming, &access.meter, readers).await
     };
     match relayed.await {
         Ok(()) => access.set_reason(CloseCode::Done.reason()),

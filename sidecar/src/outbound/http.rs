@@ -8,6 +8,7 @@ mod error_response;
 mod exchange;
 mod hedge;
 mod idle;
+mod ingress_requests;
 mod interim;
 mod mirror;
 mod response_body;
@@ -20,7 +21,7 @@ pub(super) use error_response::refuse_with_response;
 
 use super::OutboundAdmission;
 use super::open_stream::StreamConnector;
-use super::protocol_detection::is_http2;
+use super::protocol_detection::{declared_protocol, is_http2};
 use crate::access_log::{AccessLogEntry, HttpLogFields};
 use crate::config::BalanceConfig;
 use crate::local_response::{ErrorFormat, LocalResponse};
@@ -28,10 +29,10 @@ use crate::metrics::TrafficDirection;
 use crate::routing::{OutboundRoute, OutboundRouting, RoutedRequest};
 use crate::wake_filter::poll_when_woken;
 use causeway_http::{
-    AppBody, HEDGED, HttpRefusal, MeshBody, PendingUpgrade, ReasonPhrase, RefusingHop, RequestHead,
-    is_denied, serve_http1, serve_http2,
+    AppBody, HEDGED, Http2Limits, HttpRefusal, MeshBody, PendingUpgrade, ReasonPhrase, RefusingHop,
+    RequestHead, is_denied, is_grpc, join_cookies, serve_http1, serve_http2,
 };
-use causeway_model::{SpiffeId, WorkloadId};
+use causeway_model::{Protocol, SpiffeId, WorkloadId};
 use causeway_policy::route::{Deadline, time_left};
 use causeway_runtime::clock::since_epoch;
 use causeway_wire::CloseCode;
@@ -47,7 +48,7 @@ use idle::RequestTracker;
 use interim::InterimForwarder;
 use response_body::ProxyResponseBody;
 use retry::{RoutedSender, with_deadline};
-use route_filters::route_request;
+use route_filters::{AffinitySource, route_request};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -56,10 +57,23 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 use upgrade::tunnel;
 
+/// Thousands of unread bodies of this size fit into the window of one connection.
+const SMALL_BODY_BYTES: u64 = 1024;
+
+/// Who sends a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CallerKind {
+    /// This sidecar's application, which knows what HTTP version the server speaks.
+    Application,
+    /// The client of an ingress.
+    Outside,
+}
+
 /// Client connection details for one request.
 struct HttpClientContext {
     /// The connection's source address.
     from: Option<SocketAddr>,
+    caller: CallerKind,
     /// Forwards interim responses to the client.
     interim: InterimForwarder,
     /// Set for HTTP/1.1.
@@ -72,7 +86,6 @@ struct HttpClientContext {
 struct PreparedRequest {
     opener: RequestOpener,
     method: Method,
-    version: Version,
     /// Its deadline.
     until: Option<std::time::Instant>,
 }
@@ -129,7 +142,13 @@ impl RequestProxy {
         let handle = |request, interim, connection: Option<ClientConnection>, upgrade| {
             let open = requests.begin(connection.as_ref());
             let interim = InterimForwarder::new(interim);
-            let client = HttpClientContext { from, interim, connection, upgrade };
+            let client = HttpClientContext {
+                from,
+                caller: CallerKind::Application,
+                interim,
+                connection,
+                upgrade,
+            };
             let (proxy, route) = (Arc::clone(self), route.clone());
             async move {
                 let mut response = proxy.proxy_request(request, route, client).await;
@@ -146,22 +165,18 @@ impl RequestProxy {
             };
             if http2 {
                 let served =
-                    serve_http2(tcp, stop, |request, interim| handle(request, interim, None, None));
+                    serve_http2(tcp, Http2Limits::APPLICATION, stop, |request, interim| {
+                        handle(request, interim, None, None)
+                    });
                 let error = served.await.err().filter(|error| error.is_library())?;
                 let text = format!("cannot parse a request: {error}");
                 return Some(HttpRefusal { reason: "bad-request", text });
             }
             let (tcp, connection) = (Arc::new(tcp), ClientConnection::default());
-            let served = serve_http1(Arc::clone(&tcp), stop, |request, client| {
+            let served = pin!(serve_http1(Arc::clone(&tcp).into(), stop, |request, client| {
                 handle(request, client.interim, Some(connection.clone()), client.upgrade)
-            });
-            let refusal = tokio::select! {
-                biased;
-                refusal = served => refusal,
-                () = connection.watch(&tcp) => None,
-            };
-            connection.unpin();
-            refusal
+            }));
+            connection.serve(&tcp, served).await
         };
         let closed = pin!(force_close.cancelled());
         tokio::select! {
@@ -176,7 +191,7 @@ impl RequestProxy {
         self: Arc<Self>,
         mut request: Request<AppBody>,
         mut route: OutboundRoute,
-        HttpClientContext { from, interim, connection, upgrade }: HttpClientContext,
+        HttpClientContext { from, caller, interim, connection, upgrade }: HttpClientContext,
     ) -> Response<ProxyResponseBody> {
         let mut access = request_log_entry(&self.admission, self.streams.identity(), &route);
         access.src_addr = from;
@@ -187,8 +202,12 @@ impl RequestProxy {
 
         let mut routed = None;
         if let Some(table) = self.routing.table_for(&route) {
+            let source = match from.filter(|_| caller == CallerKind::Outside) {
+                Some(client) => AffinitySource::Client(client.ip()),
+                None => AffinitySource::Instance(self.instance),
+            };
             match Box::pin(route_request(
-                self.instance,
+                source,
                 &table,
                 request,
                 caller_timeout,
@@ -203,8 +222,12 @@ impl RequestProxy {
         }
         let routed = routed.as_ref();
         access.trace.write_headers(request.headers_mut());
+        let version = request.version();
+        if caller == CallerKind::Outside {
+            use_server_version(&mut request, &route);
+        }
 
-        let PreparedRequest { opener, method, version, until } = match self.prepare_request(
+        let PreparedRequest { mut opener, method, until } = match self.prepare_request(
             request,
             &route,
             routed,
@@ -215,6 +238,7 @@ impl RequestProxy {
             Ok(prepared) => prepared,
             Err(local) => return local.into_response(format, &mut access),
         };
+        opener.has_crash_retry = caller == CallerKind::Outside;
 
         // each of these picks an endpoint, connects and opens a stream with `open_with_retries`
         let received = match (routed, until) {
@@ -256,7 +280,7 @@ impl RequestProxy {
                     "the application's response uses a transfer coding, which requires HTTP/1.1";
                 refuse("upstream-invalid", text.to_owned(), access)
             }
-            Ok(received) => relay_response(received, version, routed, access),
+            Ok(received) => relay_response(received, version, caller, routed, access),
             Err(failure) => failure_response(&failure, format, access),
         }
     }
@@ -300,9 +324,20 @@ impl RequestProxy {
         }
         let mut opener = RequestOpener::new(&head, request.into_body(), interim, connection)
             .map_err(|error| LocalResponse::new("head-too-large", &error))?;
-        let (method, version) = (head.method.clone(), head.version);
+        let method = head.method.clone();
         opener.set_deadline_head(HeadWithDeadline::new(head, deadline));
-        Ok(PreparedRequest { opener, method, version, until: deadline.at() })
+        Ok(PreparedRequest { opener, method, until: deadline.at() })
+    }
+}
+
+/// Changes an outside client's HTTP/2 to HTTP/1.1, unless the server is known to speak gRPC.
+fn use_server_version(request: &mut Request<AppBody>, route: &OutboundRoute) {
+    if request.version() == Version::HTTP_2
+        && !is_grpc(request.headers())
+        && declared_protocol(route) != Some(Protocol::Grpc)
+    {
+        *request.version_mut() = Version::HTTP_11;
+        join_cookies(request.headers_mut());
     }
 }
 
@@ -325,6 +360,7 @@ fn watch_caller(
 fn relay_response(
     received: ReceivedResponse,
     version: Version,
+    caller: CallerKind,
     routed: Option<&RoutedRequest>,
     mut access: AccessLogEntry,
 ) -> Response<ProxyResponseBody> {
@@ -333,7 +369,13 @@ fn relay_response(
         head.restore_upgrade();
     }
     access.record_response(head.status, &head.headers);
-    let body = MeshBody::new(reader.body(&head.headers, head.empty), lease.peer());
+    let mut body = MeshBody::new(reader.body(&head.headers, head.empty), lease.peer());
+    // an outside client may stall at the first byte
+    if caller == CallerKind::Outside
+        && body.size_hint().upper().is_none_or(|it| it > SMALL_BODY_BYTES)
+    {
+        body.spawn_reader();
+    }
     let mut response =
         Response::new(ProxyResponseBody::from_peer(body, rest, access, lease, guards));
     (*response.status_mut(), *response.headers_mut()) = (head.status, head.headers);

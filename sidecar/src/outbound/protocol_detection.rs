@@ -116,7 +116,7 @@ async fn wait_for_unroutable_request(
     }
 }
 
-fn declared_protocol(route: &OutboundRoute) -> Option<Protocol> {
+pub(super) fn declared_protocol(route: &OutboundRoute) -> Option<Protocol> {
     let view = route.view.borrow();
     view.iter().flat_map(|view| &view.offers).find_map(|offer| offer.ports.protocol(route.port))
 }

@@ -118,7 +118,9 @@ impl StalledReaders {
         }
         if stalls.windows != before {
             let window = u64::from(self.spare.transport.stream_receive_window);
-            self.flow_control.set_stalled_window(u64::from(stalls.windows) * window);
+            let stalled = u64::from(stalls.windows) * window;
+            // quinn announces credit in eighths of the whole window, so that much must stay free
+            self.flow_control.set_stalled_window(stalled + stalled / 7);
         }
     }
 }

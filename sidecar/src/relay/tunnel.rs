@@ -1,6 +1,7 @@
 //! Tunnels after a protocol upgrade. The bytes travel as the request and response bodies.
 
 use crate::access_log::ByteMeter;
+use crate::peer::StalledReaders;
 use causeway_http::{
     Http1Tunnel, MessageReadError, MessageWriteError, MessageWriter, PeerBody, TunnelReader,
     TunnelWriter, data,
@@ -41,9 +42,10 @@ pub(crate) async fn relay_tunnel(
     writer: &mut MessageWriter,
     body: PeerBody<DataRecvStream>,
     meter: &ByteMeter,
+    readers: &StalledReaders,
 ) -> Result<(), TunnelError> {
     let (read, write) = tunnel.split();
-    tokio::try_join!(copy_to_peer(read, writer, meter), copy_from_peer(body, write, meter))
+    tokio::try_join!(copy_to_peer(read, writer, meter), copy_from_peer(body, write, meter, readers))
         .map(|_| ())
 }
 
@@ -68,11 +70,16 @@ async fn copy_from_peer(
     mut body: PeerBody<DataRecvStream>,
     mut to: TunnelWriter,
     meter: &ByteMeter,
+    readers: &StalledReaders,
 ) -> Result<(), TunnelError> {
     while let Some(frame) = body.frame().await {
         let bytes = frame?.into_data().unwrap_or_default();
         let count = bytes.len();
-        to.write(bytes).await?;
+        tokio::select! {
+            biased;
+            written = to.write(bytes) => written?,
+            never = readers.track_stall() => match never {},
+        }
         meter.add_from_mesh(count);
     }
     to.finish();

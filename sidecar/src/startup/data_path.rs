@@ -94,6 +94,9 @@ impl DataPathBuilder<'_> {
                 Arc::clone(&outbound.flows).listen(socket, route, ownership),
             );
         }
+        let certificates = listeners.ingress.map(|ingress| {
+            ingress.start(&outbound.connections, runtime, |it| route(it, PortKey::tcp(it.port)))
+        });
         let listeners = AssignedListeners {
             assigned: self.control.assigned(),
             services: Arc::clone(&discovery) as _,
@@ -107,6 +110,7 @@ impl DataPathBuilder<'_> {
             membership,
             pool: outbound.pool.clone(),
             app: app.clone(),
+            certificates,
             dns: capture.dns_metrics.clone(),
             metrics: self.admission.metrics.clone(),
         };

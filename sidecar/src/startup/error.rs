@@ -1,5 +1,6 @@
 //! Errors that prevent a sidecar from starting or running.
 
+use crate::ingress::CertificateFileError;
 use causeway_control::BootstrapError;
 use causeway_dns::DnsError;
 use causeway_identity::IdentityError;
@@ -42,6 +43,9 @@ pub enum SidecarError {
     /// The configured join token is invalid.
     #[error(transparent)]
     Token(#[from] TokenError),
+    /// A certificate of an ingress cannot be loaded.
+    #[error(transparent)]
+    Certificate(#[from] CertificateFileError),
     /// Logging cannot be set up.
     #[error(transparent)]
     Logs(#[from] LogError),

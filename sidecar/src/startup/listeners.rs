@@ -1,6 +1,7 @@
 //! Binds the sockets of the `listen` entries.
 
 use super::error::SidecarError;
+use super::ingress::BoundIngress;
 use super::sockets::StartupSockets;
 use crate::config::{ListenSpec, SidecarConfig};
 use crate::udp;
@@ -12,6 +13,7 @@ use std::net::{TcpListener, UdpSocket};
 pub(super) struct ConfiguredListeners {
     pub(super) tcp: Vec<(ListenSpec, TcpListener)>,
     pub(super) udp: Vec<(ListenSpec, UdpSocket)>,
+    pub(super) ingress: Option<BoundIngress>,
 }
 
 /// Inherits or binds the socket of each `listen` entry.

@@ -17,8 +17,10 @@ const SMALL_BUFFERS: &str = "small-socket-buffers";
 const WRONG_PORT: &str = "wrong-local-port";
 const SMALL_MTU: &str = "mtu-too-small";
 const EXPIRED: &str = "certificate-expired";
+const INGRESS_CERTIFICATE: &str = "ingress-certificate";
 /// The reasons of all problems.
-pub(super) const REASONS: [&str; 5] = [DNS_LOOP, SMALL_BUFFERS, WRONG_PORT, SMALL_MTU, EXPIRED];
+pub(super) const REASONS: [&str; 6] =
+    [DNS_LOOP, SMALL_BUFFERS, WRONG_PORT, SMALL_MTU, EXPIRED, INGRESS_CERTIFICATE];
 
 /// The UDP payload that QUIC requires, in bytes (RFC 9000 section 14).
 const QUIC_DATAGRAM: u32 = 1200;
@@ -48,6 +50,11 @@ pub(super) fn dns_loop(looping: i64, spec: &CaptureSpec) -> Option<SidecarProble
 pub(super) fn expired_certificate(expires_at: u64, now: u64) -> Option<SidecarProblem> {
     let ago = now.checked_sub(expires_at).filter(|ago| *ago > 0)?;
     Some(problem(EXPIRED, &format!("its certificate expired {ago} s ago, by its own clock")))
+}
+
+/// An ingress's certificates that expire, or whose replacements are invalid.
+pub(super) fn ingress_certificates(texts: &[String]) -> Vec<SidecarProblem> {
+    texts.iter().map(|text| problem(INGRESS_CERTIFICATE, text)).collect()
 }
 
 /// The kernel grants a socket like the overlay's less than it requests.

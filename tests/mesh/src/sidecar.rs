@@ -132,6 +132,19 @@ impl SidecarBuilder {
     /// Starts it without waiting for readiness.
     #[track_caller]
     pub fn spawn(self) -> Sidecar {
+        self.spawn_as("sidecar")
+    }
+
+    /// Starts it as an ingress, and waits until it is ready.
+    #[track_caller]
+    pub fn start_ingress(self) -> Sidecar {
+        let mut ingress = self.spawn_as("ingress");
+        ingress.wait_ready();
+        ingress
+    }
+
+    #[track_caller]
+    fn spawn_as(self, command: &str) -> Sidecar {
         let credential = self.credential();
         let name = format!("{}-{}", self.cluster, self.name);
         let (ip, state_dir) = (loopback(), self.mesh.path(&format!("{name}-state")));
@@ -144,7 +157,7 @@ impl SidecarBuilder {
         .into_iter()
         .flat_map(|(flag, value)| [flag.to_owned(), value])
         .collect();
-        args.splice(0..0, std::iter::once("sidecar".to_owned()).chain(credential));
+        args.splice(0..0, std::iter::once(command.to_owned()).chain(credential));
         for (service, upstream) in &self.serve {
             args.extend(["--serve".to_owned(), format!("{service}={upstream}")]);
         }

@@ -3,7 +3,7 @@
 use causeway_gateway::config::GatewaySettings;
 use causeway_runtime::Settings;
 use causeway_runtime::config::{PodUse, SettingInfo};
-use causeway_sidecar::config::{HealthCheckSettings, SidecarConfig};
+use causeway_sidecar::config::{HealthCheckSettings, IngressSettings, SidecarConfig};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
 
@@ -33,6 +33,13 @@ const HEALTH: &str = "
 ### Health checks
 
 These are the keys of each `[[health]]` table. They have no flags.
+";
+
+const INGRESS: &str = "
+## Ingress
+
+`causeway ingress` takes these keys and those of a sidecar, with other
+[defaults for windows](../ingress.md#limits).
 ";
 
 fn description(setting: &SettingInfo) -> String {
@@ -83,7 +90,9 @@ fn tables<S: Settings>() -> String {
 fn the_configuration_reference_is_current() {
     let (gateway, sidecar) = (tables::<GatewaySettings>(), tables::<SidecarConfig>());
     let health = tables::<HealthCheckSettings>();
-    let page = format!("{INTRODUCTION}{GATEWAY}{gateway}{SIDECAR}{sidecar}{HEALTH}{health}");
+    let page = format!("{INTRODUCTION}{GATEWAY}{gateway}{SIDECAR}{sidecar}{HEALTH}{health}")
+        + INGRESS
+        + &tables::<IngressSettings>();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(PAGE, &page).unwrap();
     }

@@ -95,7 +95,7 @@ pub(super) fn conditions(
         findings.leave_out(
             &fields.path_of("gateways"),
             &gateways,
-            "the mesh has no ingress: keep this gateway",
+            "the chart has no ingress: keep this gateway",
         );
         return Vec::new();
     }

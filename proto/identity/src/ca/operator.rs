@@ -4,13 +4,13 @@ use super::chain::{MAX_INTERMEDIATES, chain_error, is_issued_by, subject};
 use super::{CaKey, ClusterCa};
 use crate::cert::CertInfo;
 use crate::error::describe_pem_error;
+use crate::pem::unindent;
 use crate::{IdentityError, MAX_CERTIFICATE_LEN};
 use causeway_model::TrustDomain;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use std::cmp::Reverse;
 use std::time::SystemTime;
-use zeroize::Zeroizing;
 
 /// Maximum length of the PEM input, in bytes.
 const MAX_PEM_LEN: usize = 2 * (MAX_INTERMEDIATES + 1) * MAX_CERTIFICATE_LEN;
@@ -93,11 +93,4 @@ impl OperatorCa {
     ) -> Result<ClusterCa, IdentityError> {
         ClusterCa::from_chain(trust_domain, self.chain, self.key, self.root, now)
     }
-}
-
-/// Removes what templates and editors add to PEM: indentation and byte order marks.
-fn unindent(text: &str) -> Zeroizing<String> {
-    let mut plain = Zeroizing::new(String::with_capacity(text.len() + 1));
-    plain.extend(text.lines().flat_map(|line| [line.trim_start_matches('\u{feff}').trim(), "\n"]));
-    plain
 }

@@ -1,12 +1,11 @@
 //! Reads HTTP/1.1 messages from a connection: buffering, then the head, then the body.
 
-use super::BodyFraming;
+use super::{BodyFraming, Http1Socket};
 use crate::app_error::{AppError, Http1ParseError};
 use crate::head::{MAX_HEADER_COUNT, ReasonPhrase, is_bodyless};
 use crate::headers::{has_token, is_coding, parse_length, tokens};
 use crate::request_target::{RawTarget, forwarded_target, normalize_target};
 use bytes::{Buf, Bytes, BytesMut};
-use causeway_runtime::tcp::try_read_draining;
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::uri::PathAndQuery;
 use http::{
@@ -19,9 +18,7 @@ use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::mem::MaybeUninit;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 /// Bytes to reserve for each read.
@@ -40,7 +37,7 @@ thread_local! {
 /// The read half of a connection. It frees its buffer while idle.
 #[derive(Debug)]
 pub(super) struct Http1Reader {
-    pub(super) tcp: Arc<TcpStream>,
+    pub(super) socket: Http1Socket,
     /// Data that was read but not consumed.
     pub(super) buffer: BytesMut,
     /// Whether a message is partly read.
@@ -50,38 +47,33 @@ pub(super) struct Http1Reader {
 }
 
 impl Http1Reader {
-    pub(super) fn new(tcp: Arc<TcpStream>) -> Self {
-        Self { tcp, buffer: BytesMut::new(), mid_message: false, has_read: false }
+    pub(super) fn new(socket: impl Into<Http1Socket>) -> Self {
+        Self { socket: socket.into(), buffer: BytesMut::new(), mid_message: false, has_read: false }
     }
 
     /// Reads more data. Returns the number of bytes, or 0 at the end.
     pub(super) fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        while self.tcp.poll_read_ready(cx)?.is_ready() {
-            match self.try_read() {
-                Ok(count) => {
-                    self.mid_message |= count > 0;
-                    self.has_read = true;
-                    return Poll::Ready(Ok(count));
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Err(error) => return Poll::Ready(Err(error)),
-            }
-        }
-        self.prepare_to_wait();
-        Poll::Pending
+        let Poll::Ready(count) = self.poll_read(cx)? else {
+            self.prepare_to_wait();
+            return Poll::Pending;
+        };
+        self.mid_message |= count > 0;
+        self.has_read = true;
+        Poll::Ready(Ok(count))
     }
 
-    fn try_read(&mut self) -> io::Result<usize> {
-        if self.mid_message {
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if self.mid_message && self.socket.layer.is_none() {
+            ready!(self.socket.tcp.poll_read_ready(cx))?;
             self.buffer.reserve(READ_SIZE);
-            return try_read_draining(&self.tcp, &mut self.buffer);
+            return self.socket.poll_read(cx, &mut self.buffer);
         }
         // Most messages are short, and copying one is cheaper than allocating a whole buffer.
         SCRATCH.with_borrow_mut(|scratch| {
             scratch.clear();
-            let count = try_read_draining(&self.tcp, scratch)?;
+            let count = ready!(self.socket.poll_read(cx, scratch))?;
             self.buffer.extend_from_slice(scratch);
-            Ok(count)
+            Poll::Ready(Ok(count))
         })
     }
 
@@ -92,7 +84,7 @@ impl Http1Reader {
         if std::mem::take(&mut self.has_read) && self.mid_message {
             // With Nagle's algorithm, the sender holds the next part of a message until this one is
             // acknowledged. A delayed ACK would add 40 ms.
-            let _ = self.tcp.set_quickack(true);
+            let _ = self.socket.tcp.set_quickack(true);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::reader::{Http1Body, Http1Head, Http1Reader, parse_request};
 use super::writer::{self, Http1WriteError, Http1Writer};
-use super::{BodyFraming, Http1Tunnel, LINGER, PendingUpgrade};
+use super::{BodyFraming, Http1Socket, Http1Tunnel, LINGER, PendingUpgrade};
 use crate::app_error::Http1ParseError;
 use crate::head::{ReasonPhrase, ResponseHead, is_bodyless, is_tunnel};
 use crate::headers::{content_length, has_token};
@@ -14,10 +14,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Body;
-use socket2::SockRef;
-use std::net::Shutdown;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -49,10 +46,10 @@ struct Http1Exchange {
     tunnel: Option<oneshot::Sender<Http1Tunnel>>,
 }
 
-/// Serves the requests on `tcp` in order, and accepts no more once `stop` resolves. Returns the
+/// Serves the requests on `socket` in order, and accepts no more once `stop` resolves. Returns the
 /// refusal that was sent if a request was invalid.
 pub async fn serve<F, B>(
-    tcp: Arc<TcpStream>,
+    socket: Http1Socket,
     stop: impl Future<Output = ()>,
     handler: impl Fn(Request<AppBody>, Http1Requester) -> F,
 ) -> Option<HttpRefusal>
@@ -61,21 +58,21 @@ where
     B: Body<Data = Bytes> + Unpin,
 {
     let (mut reader, mut stop) =
-        (Http1Reader::new(Arc::clone(&tcp)), StopSignal { done: false, future: pin!(stop) });
+        (Http1Reader::new(socket.clone()), StopSignal { done: false, future: pin!(stop) });
     loop {
         let (request, mut exchange, interim_rx) = match read_head(&mut reader, &mut stop).await {
             Ok(Some(head)) => begin_exchange(reader, head),
             Ok(None) => return None,
-            Err(invalid) => return Some(refuse(&tcp, invalid).await),
+            Err(invalid) => return Some(refuse(&socket, invalid).await),
         };
         let (request, client) = request;
         let response = {
             // pinned here, because each move would copy this large future
             let handler = pin!(handler(request, client));
-            await_response(&tcp, handler, interim_rx, &mut stop, &mut exchange).await?
+            await_response(&socket, handler, interim_rx, &mut stop, &mut exchange).await?
         };
         exchange.keep_alive &= !stop.done;
-        reader = respond(&tcp, response, exchange).await?;
+        reader = respond(&socket, response, exchange).await?;
     }
 }
 
@@ -167,7 +164,7 @@ fn begin_exchange(
 
 /// Waits for the final response while writing interim ones; `None` if the application disconnected.
 async fn await_response<B>(
-    tcp: &TcpStream,
+    socket: &Http1Socket,
     mut handler: Pin<&mut impl Future<Output = Response<B>>>,
     mut interim_rx: InterimReceiver,
     stop: &mut StopSignal<'_, impl Future<Output = ()>>,
@@ -176,23 +173,23 @@ async fn await_response<B>(
     let response = loop {
         tokio::select! {
             biased;
-            head = interim_rx.recv() => write_interim(tcp, head, exchange).await?,
+            head = interim_rx.recv() => write_interim(socket, head, exchange).await?,
             response = &mut handler => break response,
             // Only for tunnels. Other requests are still delivered, because only the server can
             // interpret the close.
-            _ = tcp.ready(Interest::ERROR), if exchange.tunnel.is_some() => return None,
+            _ = socket.tcp.ready(Interest::ERROR), if exchange.tunnel.is_some() => return None,
             () = stop.wait() => {}
         }
     };
     while let Some(head) = interim_rx.try_recv() {
-        write_interim(tcp, head, exchange).await?;
+        write_interim(socket, head, exchange).await?;
     }
     Some(response)
 }
 
 /// Writes an interim response, except to HTTP/1.0 clients, which do not support them.
 async fn write_interim(
-    tcp: &TcpStream,
+    socket: &Http1Socket,
     head: ResponseHead,
     exchange: &mut Http1Exchange,
 ) -> Option<()> {
@@ -200,12 +197,12 @@ async fn write_interim(
         return Some(());
     }
     exchange.expects_continue &= head.status != StatusCode::CONTINUE;
-    writer::write(tcp, &mut vec![head.into_interim_http1().into()]).await.ok()
+    writer::write(socket, &mut vec![head.into_interim_http1().into()]).await.ok()
 }
 
 /// Writes `response`. Returns the reader if another request may follow.
 async fn respond<B>(
-    tcp: &Arc<TcpStream>,
+    socket: &Http1Socket,
     response: Response<B>,
     mut exchange: Http1Exchange,
 ) -> Option<Http1Reader>
@@ -239,17 +236,17 @@ where
         .map_or(canonical, |ReasonPhrase(phrase)| phrase.as_bytes());
     let first = [version, head.status.as_str().as_bytes(), b" ", phrase];
     writer::write_head(&mut text, &first, &head.headers, framing);
-    let mut sending = Http1Writer::new(Arc::clone(tcp), text.freeze(), body, framing);
+    let mut sending = Http1Writer::new(socket.clone(), text.freeze(), body, framing);
     let sent = tokio::select! {
         biased;
         sent = sending.finish() => sent,
-        _ = tcp.ready(Interest::ERROR) => return None,
+        _ = socket.tcp.ready(Interest::ERROR) => return None,
     };
     if sent.is_err() {
         // Reset the connection so that a close-delimited response does not look complete. With
         // other framings the application gets the partial body.
         if framing == BodyFraming::UntilClose && !matches!(sent, Err(Http1WriteError::Connection)) {
-            let _ = tcp.set_zero_linger();
+            let _ = socket.tcp.set_zero_linger();
         }
         return None;
     }
@@ -260,7 +257,7 @@ where
         let _ = exchange.tunnel?.send(Http1Tunnel::new(reader));
         return None;
     }
-    finish(tcp, exchange.keep_alive, exchange.returned_reader).await
+    finish(socket, exchange.keep_alive, exchange.returned_reader).await
 }
 
 /// Chooses the framing of a response.
@@ -284,13 +281,12 @@ fn framing(
 /// Reads the rest of a request after its response. Returns the reader if the connection is kept
 /// alive.
 async fn finish(
-    tcp: &TcpStream,
+    socket: &Http1Socket,
     keep_alive: bool,
     returned_reader: oneshot::Receiver<Http1Reader>,
 ) -> Option<Http1Reader> {
     if !keep_alive {
-        // An error means that the connection is already closed.
-        let _ = SockRef::from(tcp).shutdown(Shutdown::Write);
+        socket.finish();
     }
     let rest = async {
         let returned_reader = returned_reader.await.ok();
@@ -298,8 +294,8 @@ async fn finish(
         if returned_reader.as_ref().is_some_and(|reader| keep_alive || reader.buffer.is_empty()) {
             return returned_reader.filter(|_| keep_alive);
         }
-        let _ = SockRef::from(tcp).shutdown(Shutdown::Write);
-        drain(tcp).await;
+        socket.finish();
+        drain(&socket.tcp).await;
         None
     };
     timeout(LINGER, rest).await.ok().flatten()
@@ -318,7 +314,7 @@ async fn drain(tcp: &TcpStream) {
 }
 
 /// Responds to an invalid request.
-async fn refuse(tcp: &Arc<TcpStream>, invalid: Http1ParseError) -> HttpRefusal {
+async fn refuse(socket: &Http1Socket, invalid: Http1ParseError) -> HttpRefusal {
     let refusal =
         HttpRefusal { reason: invalid.reason(), text: format!("invalid request: {invalid}") };
     let (status, headers, text) = refusal.to_response(RefusingHop::Client, false);
@@ -334,7 +330,7 @@ async fn refuse(tcp: &Arc<TcpStream>, invalid: Http1ParseError) -> HttpRefusal {
         returned_reader,
         tunnel: None,
     };
-    let _ = timeout(REFUSAL_TIMEOUT, respond(tcp, response, exchange)).await;
+    let _ = timeout(REFUSAL_TIMEOUT, respond(socket, response, exchange)).await;
     refusal
 }
 

@@ -1,13 +1,10 @@
 //! Upgraded connections, whose bytes are relayed unchanged.
 
+use super::Http1Socket;
 use super::reader::Http1Reader;
 use super::writer::write;
 use bytes::Bytes;
-use socket2::SockRef;
 use std::io;
-use std::net::Shutdown;
-use std::sync::Arc;
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 /// A connection after an upgrade or `CONNECT`.
@@ -20,7 +17,7 @@ pub struct TunnelReader(Http1Reader);
 
 /// The write half of a tunnel.
 #[derive(Debug)]
-pub struct TunnelWriter(Arc<TcpStream>);
+pub struct TunnelWriter(Http1Socket);
 
 /// Resolves to the tunnel once the response that accepts the upgrade is written.
 #[derive(Debug)]
@@ -33,8 +30,8 @@ impl Http1Tunnel {
 
     /// Splits the tunnel into its halves.
     pub fn split(self) -> (TunnelReader, TunnelWriter) {
-        let tcp = Arc::clone(&self.0.tcp);
-        (TunnelReader(self.0), TunnelWriter(tcp))
+        let socket = self.0.socket.clone();
+        (TunnelReader(self.0), TunnelWriter(socket))
     }
 }
 
@@ -62,8 +59,7 @@ impl TunnelWriter {
 
     /// Shuts down the write half.
     pub fn finish(self) {
-        // An error means that the connection is closed, which the read half reports.
-        let _ = SockRef::from(&*self.0).shutdown(Shutdown::Write);
+        self.0.finish();
     }
 }
 

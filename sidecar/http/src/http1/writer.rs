@@ -1,16 +1,15 @@
 //! Writes HTTP/1.1 heads and bodies.
 
-use super::BodyFraming;
+use super::{BodyFraming, Http1Socket};
 use bytes::{Buf, Bytes, BytesMut};
 use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, HeaderName, TRANSFER_ENCODING};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
 use socket2::SockRef;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
-use std::sync::Arc;
 use tokio::io::Interest;
-use tokio::net::TcpStream;
 
 /// Maximum number of buffers per vectored write.
 const MAX_IO_SLICES: usize = 16;
@@ -67,7 +66,7 @@ fn write_header(out: &mut BytesMut, name: &HeaderName, value: &[u8]) {
 /// Writes one message.
 #[derive(Debug)]
 pub(super) struct Http1Writer<B> {
-    tcp: Arc<TcpStream>,
+    socket: Http1Socket,
     pub(super) body: B,
     framing: BodyFraming,
     /// Buffers to write before the rest of the body.
@@ -81,7 +80,7 @@ pub(super) struct Http1Writer<B> {
 impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
     /// Creates a writer for an encoded head and a `body` delimited by `framing`.
     pub(super) fn new(
-        tcp: Arc<TcpStream>,
+        socket: impl Into<Http1Socket>,
         encoded_head: Bytes,
         body: B,
         framing: BodyFraming,
@@ -90,7 +89,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
         // room for a chunk of the body with its framing
         let mut parts = Vec::with_capacity(4);
         parts.push(encoded_head);
-        Self { tcp, body, framing, parts, body_done, written: 0 }
+        Self { socket: socket.into(), body, framing, parts, body_done, written: 0 }
     }
 
     /// Writes the rest. Cancel safe.
@@ -100,7 +99,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
             let frame = tokio::select! {
                 biased;
                 frame = self.body.frame() => frame,
-                written = write_counted(&self.tcp, &mut self.parts, &mut self.written),
+                written = write_counted(&self.socket, &mut self.parts, &mut self.written),
                     if !self.parts.is_empty() =>
                 {
                     written.map_err(|_| Http1WriteError::Connection)?;
@@ -116,7 +115,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
     }
 
     async fn write(&mut self) -> Result<(), Http1WriteError<B::Error>> {
-        write_counted(&self.tcp, &mut self.parts, &mut self.written)
+        write_counted(&self.socket, &mut self.parts, &mut self.written)
             .await
             .map_err(|_| Http1WriteError::Connection)
     }
@@ -176,23 +175,28 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
 }
 
 /// Writes all of `parts`, removing them as they are written. Cancel safe.
-pub(super) async fn write(tcp: &TcpStream, parts: &mut Vec<Bytes>) -> io::Result<()> {
-    write_counted(tcp, parts, &mut 0).await
+pub(super) async fn write(socket: &Http1Socket, parts: &mut Vec<Bytes>) -> io::Result<()> {
+    write_counted(socket, parts, &mut 0).await
 }
 
 /// Like [`write()`], and adds the number of bytes to `written`.
 async fn write_counted(
-    tcp: &TcpStream,
+    socket: &Http1Socket,
     parts: &mut Vec<Bytes>,
     written: &mut usize,
 ) -> io::Result<()> {
+    let tcp = &*socket.tcp;
     while !parts.is_empty() {
         let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
         let count = parts.len().min(MAX_IO_SLICES);
         slices.iter_mut().zip(parts.iter()).for_each(|(slice, part)| *slice = IoSlice::new(part));
         // sendmsg skips the file layer that writev goes through
         let send = || SockRef::from(tcp).send_vectored(&slices[..count]);
-        match tcp.try_io(Interest::WRITABLE, send) {
+        let sent = match &socket.layer {
+            None => tcp.try_io(Interest::WRITABLE, send),
+            Some(layer) => poll_fn(|cx| layer.poll_write(cx, &slices[..count])).await,
+        };
+        match sent {
             Ok(count) => {
                 *written += count;
                 advance(parts, count);
@@ -201,7 +205,10 @@ async fn write_counted(
             Err(error) => return Err(error),
         }
     }
-    Ok(())
+    match &socket.layer {
+        Some(layer) => poll_fn(|cx| layer.poll_flush(cx)).await,
+        None => Ok(()),
+    }
 }
 
 /// Removes the first `count` bytes from `parts`.

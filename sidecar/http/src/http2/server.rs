@@ -2,7 +2,7 @@
 
 use super::body::Http2Body;
 use super::writer::{Http2WriteError, Http2Writer};
-use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE, STREAM_WINDOW};
+use super::{Http2Limits, MAX_HEADER_LIST_SIZE, STREAM_WINDOW};
 use crate::AppBody;
 use crate::HEADER_TIMEOUT;
 use crate::app_error::ResetCode;
@@ -15,11 +15,11 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
-
-/// Maximum number of concurrent requests per connection.
-const MAX_CONCURRENT_STREAMS: u32 = 1000;
 
 /// Response extension: reset the stream with this code instead of responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +32,7 @@ pub struct ResetStream(pub u32);
 /// The application violated the protocol, or the connection failed.
 pub async fn serve<F, B>(
     io: impl AsyncRead + AsyncWrite + Unpin,
+    limits: Http2Limits,
     stop: impl Future<Output = ()>,
     answer: impl Fn(Request<AppBody>, InterimSender) -> F,
 ) -> Result<(), h2::Error>
@@ -41,10 +42,10 @@ where
     B::Error: ResetCode + Send,
 {
     let mut builder = Builder::new();
-    builder.initial_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
     builder
-        .max_header_list_size(MAX_HEADER_LIST_SIZE)
-        .max_concurrent_streams(MAX_CONCURRENT_STREAMS);
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(limits.connection_window);
+    builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(limits.max_streams);
     let (mut stop, mut ends) = (pin!(stop), false);
     let handshake = tokio::select! {
         biased;
@@ -53,6 +54,7 @@ where
     };
     let Ok(connection) = handshake else { return Ok(()) };
     let mut connection = connection?;
+    let (mut requests, cancelled) = (0, Arc::new(AtomicU64::new(0)));
     loop {
         let accepted = tokio::select! {
             // Accept pending requests before sending GOAWAY, or a first request could be lost.
@@ -66,6 +68,13 @@ where
         };
         let Some(accepted) = accepted else { return Ok(()) };
         let (request, response) = accepted?;
+        // Cancelled requests do not count toward the stream limit, but still cause work.
+        if cancelled.load(Relaxed).saturating_sub(requests / 2) > limits.max_cancelled {
+            connection.abrupt_shutdown(h2::Reason::ENHANCE_YOUR_CALM);
+            let _ = timeout(HEADER_TIMEOUT, poll_fn(|cx| connection.poll_closed(cx))).await;
+            return Err(h2::Reason::ENHANCE_YOUR_CALM.into());
+        }
+        requests += 1;
         let (head, stream) = request.into_parts();
         let body = Http2Body::new(stream, &head.headers, None).boxed();
         let (interim, interim_rx) = interim_channel();
@@ -73,6 +82,8 @@ where
             response,
             interim_rx,
             answer(Request::from_parts(head, body), interim),
+            Arc::clone(&cancelled),
+            limits.send_timeout,
         ));
     }
 }
@@ -83,6 +94,8 @@ async fn respond<B>(
     mut stream: SendResponse<Bytes>,
     mut interim: InterimReceiver,
     handler: impl Future<Output = Response<B>>,
+    cancelled: Arc<AtomicU64>,
+    send_timeout: Option<Duration>,
 ) where
     B: Body<Data = Bytes> + Unpin,
     B::Error: ResetCode,
@@ -93,7 +106,10 @@ async fn respond<B>(
             biased;
             head = interim.recv() => send_interim(&mut stream, head),
             response = &mut handler => break response,
-            _ = poll_fn(|cx| stream.poll_reset(cx)) => return,
+            _ = poll_fn(|cx| stream.poll_reset(cx)) => {
+                cancelled.fetch_add(1, Relaxed);
+                return;
+            }
         }
     };
     while let Some(head) = interim.try_recv() {
@@ -106,10 +122,12 @@ async fn respond<B>(
     let ends = body.is_end_stream();
     let Ok(sending) = stream.send_response(Response::from_parts(head, ()), ends) else {
         // The application is gone, or the response has headers that HTTP/2 forbids.
+        cancelled.fetch_add(1, Relaxed);
         return stream.send_reset(h2::Reason::INTERNAL_ERROR);
     };
     if !ends {
         let mut sending = Http2Writer::new(body, sending);
+        sending.timeout = send_timeout;
         if let Err(Http2WriteError::Body(error)) = sending.finish().await {
             sending.stream.send_reset(error.reset_code().into());
         }

@@ -6,6 +6,7 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use std::future::poll_fn;
 use std::task::{Poll, ready};
+use std::time::Duration;
 
 /// Why a body was not fully sent.
 #[derive(Debug)]
@@ -29,12 +30,14 @@ pub(super) struct Http2Writer<B> {
     pub(super) stream: SendStream<Bytes>,
     /// Data that is waiting for capacity, and whether it ends the body.
     next: Option<(Bytes, bool)>,
+    /// How long to wait for the peer's window.
+    pub(super) timeout: Option<Duration>,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
     /// Creates a writer for `body` on `stream`.
     pub(super) fn new(body: B, stream: SendStream<Bytes>) -> Self {
-        Self { body, stream, next: None }
+        Self { body, stream, next: None, timeout: None }
     }
 
     /// Sends the rest. Cancel safe.
@@ -76,7 +79,8 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
             return Ok(());
         }
         self.stream.reserve_capacity(1);
-        poll_fn(|cx| {
+        let limit = self.timeout.filter(|_| self.stream.capacity() == 0);
+        let capacity = poll_fn(|cx| {
             if self.stream.poll_reset(cx).is_ready() {
                 return Poll::Ready(Err(Http2WriteError::Stream));
             }
@@ -86,7 +90,12 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
                 }
             }
             Poll::Ready(Ok(()))
+        });
+        let Some(limit) = limit else { return capacity.await };
+        let waited = Box::pin(tokio::time::timeout(limit, capacity)).await;
+        waited.unwrap_or_else(|_| {
+            self.stream.send_reset(h2::Reason::CANCEL);
+            Err(Http2WriteError::Stream)
         })
-        .await
     }
 }

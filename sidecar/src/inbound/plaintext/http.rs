@@ -6,7 +6,7 @@ use crate::access_log::{AccessLogEntry, wait_unchanged};
 use crate::caller_exit::{DELIVERY_TIMEOUT, wait_caller_gone};
 use crate::outbound::{LATE_REQUEST_TIMEOUT, is_http2};
 use crate::relay::reset_tcp;
-use causeway_http::{HEADER_TIMEOUT, HttpRefusal, serve_http1, serve_http2};
+use causeway_http::{HEADER_TIMEOUT, Http2Limits, HttpRefusal, serve_http1, serve_http2};
 use socket2::SockRef;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -56,7 +56,7 @@ async fn serve(
         return serve_streams(session, tcp, stop).await.err();
     }
     let (tunnels, mut upgraded) = tokio::sync::mpsc::channel(1);
-    let served = serve_http1(Arc::clone(tcp), stop, |request, client| {
+    let served = serve_http1(Arc::clone(tcp).into(), stop, |request, client| {
         let upgrade = client.upgrade.map(|upgrade| (upgrade, tunnels.clone()));
         Arc::clone(session).respond(request, client.interim, upgrade)
     });
@@ -93,7 +93,7 @@ async fn serve_streams(
     let io = SockRef::from(tcp).try_clone().and_then(|socket| TcpStream::from_std(socket.into()));
     let io = io.map_err(|error| overloaded(error.to_string()))?;
     let respond = |request, interim| Arc::clone(session).respond(request, interim, None);
-    match serve_http2(io, stop, respond).await {
+    match serve_http2(io, Http2Limits::APPLICATION, stop, respond).await {
         Err(error) if error.is_library() => {
             Err(HttpRefusal { reason: "bad-request", text: error.to_string() })
         }

@@ -9,6 +9,7 @@ use crate::peer::{PeerConnection, PeerTarget};
 use causeway_http::{PINNED_CONNECTION, RequestHead, binds_connection};
 use causeway_wire::data::{HalfClosed, PINNED_CONNECTIONS, StreamHeader, UnpinConnection};
 use parking_lot::Mutex;
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::Interest;
@@ -134,8 +135,23 @@ impl ClientConnection {
         self.update(|state| state.delivered_at = Some(Instant::now() + after));
     }
 
+    /// Runs the server of `tcp` until it ends, or its client has left.
+    pub(super) async fn serve<T>(
+        &self,
+        tcp: &TcpStream,
+        server: Pin<&mut impl Future<Output = Option<T>>>,
+    ) -> Option<T> {
+        let refusal = tokio::select! {
+            biased;
+            refusal = server => refusal,
+            () = self.watch(tcp) => None,
+        };
+        self.unpin();
+        refusal
+    }
+
     /// Passes a half-close of `tcp` on. Resolves when the open request should be released.
-    pub(super) async fn watch(&self, tcp: &TcpStream) {
+    async fn watch(&self, tcp: &TcpStream) {
         // this interest fires only on close, regardless of unread data
         let _ = tcp.ready(Interest::PRIORITY).await;
         self.update(|state| state.is_half_closed = true);
@@ -156,7 +172,7 @@ impl ClientConnection {
     }
 
     /// Releases the pinned connection, after the last request.
-    pub(super) fn unpin(&self) {
+    fn unpin(&self) {
         if let Some(pinned) = self.0.state.lock().pinned.take() {
             pinned.unpin();
         }

@@ -9,7 +9,9 @@ use crate::outbound::error::OutboundError;
 use crate::outbound::protocol_detection::{
     DetectedProtocol, LATE_REQUEST_TIMEOUT, is_http2, sniff,
 };
-use causeway_http::{AppBody, HttpRefusal, RefusingHop, ResetStream, serve_http1, serve_http2};
+use causeway_http::{
+    AppBody, Http2Limits, HttpRefusal, RefusingHop, ResetStream, serve_http1, serve_http2,
+};
 use causeway_wire::CloseCode;
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, Response};
@@ -140,9 +142,12 @@ pub(in crate::outbound) async fn refuse_with_response(
     let (tcp, stop) = (accepted.tcp, pin!(responded.cancelled()));
     let served = async {
         if is_http2(&tcp).await {
-            drop(serve_http2(tcp, stop, |request, _| respond(request)).await);
+            drop(
+                serve_http2(tcp, Http2Limits::APPLICATION, stop, |request, _| respond(request))
+                    .await,
+            );
         } else {
-            serve_http1(Arc::new(tcp), stop, |request, _| respond(request)).await;
+            serve_http1(Arc::new(tcp).into(), stop, |request, _| respond(request)).await;
         }
     };
     // the failure is logged, whether or not the client reads it

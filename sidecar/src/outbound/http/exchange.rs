@@ -22,8 +22,8 @@ use crate::quic_stream::StreamHalves;
 use crate::routing::{BackendPermit, OutboundRoute};
 use bytes::Bytes;
 use causeway_http::{
-    AppBody, HeadError, MAX_INTERIM, MessageReadError, MessageReader, MessageWriter, RequestHead,
-    ResponseHead, frame, part,
+    AppBody, HeadError, MAX_INTERIM, MessageReadError, MessageReader, MessageWriter, REASON,
+    RequestHead, ResponseHead, frame, part,
 };
 use causeway_model::Protocol;
 use causeway_transport::{DataRecvStream, VarInt, read_frame};
@@ -76,6 +76,11 @@ impl RequestSender {
                     .map_err(|error| response_error(&error, access));
             }
             match read_final_head(&mut accepted.reader, &opener.interim).await {
+                Ok(head) if left > 0 && opener.take_crash_retry(&head) => {
+                    access.record_response(head.status, &head.headers);
+                    opener.avoid(access.endpoint());
+                    self.retries.inc();
+                }
                 Ok(head) => return Ok(ReceivedResponse::new(opener, accepted, head)),
                 Err(error) => {
                     record_response_failure(&error, access);
@@ -105,6 +110,8 @@ pub(crate) struct RequestOpener {
     body: AppBody,
     /// It is safe to execute twice.
     idempotent: bool,
+    /// It may be repeated once if the application closes the connection without a response.
+    pub(super) has_crash_retry: bool,
     /// Whether its method is safe, so that it may be sent as 0-RTT data.
     is_safe: bool,
     /// A tunnel may follow.
@@ -150,6 +157,7 @@ impl RequestOpener {
             complete: head.empty || (tunnel && !head.body_first),
             body,
             idempotent,
+            has_crash_retry: false,
             is_safe: head.method.is_safe(),
             tunnel,
             tried: Vec::new(),
@@ -164,6 +172,15 @@ impl RequestOpener {
     /// Whether it can be resent even if an endpoint may have executed it.
     pub(super) fn may_repeat(&self) -> bool {
         self.idempotent && self.complete
+    }
+
+    /// Whether to repeat the request after this response. Only once, because the request itself
+    /// may crash the application.
+    pub(super) fn take_crash_retry(&mut self, response: &ResponseHead) -> bool {
+        self.has_crash_retry
+            && response.headers.get(REASON).is_some_and(|reason| reason == "upstream-closed")
+            && self.may_repeat()
+            && std::mem::take(&mut self.has_crash_retry)
     }
 
     /// Whether everything read so far can be replayed.

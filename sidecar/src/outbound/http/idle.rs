@@ -3,6 +3,7 @@
 
 use super::client_connection::{ClientConnection, ClientRequestGuard};
 use crate::access_log::wait_unchanged;
+use crate::ingress::ClientPermit;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,6 +24,8 @@ pub(super) struct RequestTracker(Arc<RequestCounts>);
 pub(super) struct OpenRequestGuard {
     counts: Arc<RequestCounts>,
     _connection: Option<ClientRequestGuard>,
+    /// Counts it toward the limits of an ingress.
+    pub(super) permit: Option<Box<ClientPermit>>,
 }
 
 impl RequestTracker {
@@ -30,7 +33,7 @@ impl RequestTracker {
     pub(super) fn begin(&self, connection: Option<&ClientConnection>) -> OpenRequestGuard {
         self.0.begun.fetch_add(1, Relaxed);
         let _connection = connection.map(ClientConnection::request);
-        OpenRequestGuard { counts: Arc::clone(&self.0), _connection }
+        OpenRequestGuard { counts: Arc::clone(&self.0), _connection, permit: None }
     }
 
     /// Resolves once no request has been open for `limit`, up to an eighth of it late. Zero

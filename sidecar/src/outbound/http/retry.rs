@@ -99,7 +99,7 @@ impl RoutedSender {
                 Some(_) => {
                     routed.retry_delay(method, &causes, prior_attempts, opener.is_replayable())
                 }
-                None => self.default_retry_delay(&attempt, &opener, prior_attempts),
+                None => self.default_retry_delay(&attempt, &mut opener, prior_attempts),
             };
             let Some(pause) = pause else {
                 let response = finish(opener, attempt?, until, access).await;
@@ -141,12 +141,13 @@ impl RoutedSender {
     fn default_retry_delay(
         &self,
         attempt: &Result<RequestAttempt, OutboundError>,
-        opener: &RequestOpener,
+        opener: &mut RequestOpener,
         prior_attempts: u32,
     ) -> Option<Duration> {
         let gone = match attempt {
             Err(OutboundError::Connection { .. }) => opener.may_repeat(),
             Err(OutboundError::Undelivered { .. }) => opener.is_replayable(),
+            Ok(RequestAttempt { head: Some(head), .. }) => opener.take_crash_retry(head),
             _ => false,
         };
         (gone && prior_attempts + 1 < self.config.attempts).then_some(Duration::ZERO)

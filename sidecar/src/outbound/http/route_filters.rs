@@ -8,15 +8,23 @@ use causeway_http::AppBody;
 use causeway_model::WorkloadId;
 use causeway_policy::route::{Deadline, MatchedRoute, session_hash};
 use http::{Request, request};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
+
+/// Who the caller is, for session affinity.
+pub(super) enum AffinitySource {
+    Instance(WorkloadId),
+    /// The client of an ingress.
+    Client(IpAddr),
+}
 
 /// Applies the matching rule in `table` to `request` and points `route` at its backend.
 ///
 /// # Errors
 /// The local response, if the mesh generates one.
 pub(super) async fn route_request(
-    instance: WorkloadId,
+    source: AffinitySource,
     table: &PortRouteTable,
     request: Request<AppBody>,
     caller_timeout: Option<Duration>,
@@ -43,8 +51,13 @@ pub(super) async fn route_request(
     let affinity = matched.rule.spec().session_affinity.clone();
     let mut routed = table.route_request(matched, deadline, route).ok_or_else(no_route)?;
     routed.matched.edit_request(&mut parts)?;
-    let source = instance.0.to_be_bytes();
-    routed.session = affinity.and_then(|affinity| session_hash(&affinity, &parts.headers, &source));
+    routed.session = affinity.and_then(|affinity| {
+        let hash = |source: &[u8]| session_hash(&affinity, &parts.headers, source);
+        match source {
+            AffinitySource::Instance(instance) => hash(&instance.0.to_be_bytes()),
+            AffinitySource::Client(ip) => hash(ip.to_string().as_bytes()),
+        }
+    });
     access.service = Some((route.service.clone(), route.port.port));
     Ok((Request::from_parts(parts, body), routed))
 }

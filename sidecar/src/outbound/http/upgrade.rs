@@ -29,7 +29,9 @@ pub(super) fn tunnel(
         let relayed = async {
             let RequestRemainder::Writer(mut writer) = rest else { return None };
             let tunnel = upgrade?.wait().await?;
-            Some(relay_tunnel(tunnel, &mut writer, body, &access.meter).await)
+            Some(
+                relay_tunnel(tunnel, &mut writer, body, &access.meter, &lease.peer().readers).await,
+            )
         };
         let relayed = tokio::select! {
             relayed = relayed => relayed, () = force_close.cancelled() => None

@@ -58,7 +58,7 @@ async fn read_requests(input: &[u8]) -> Vec<(Request<Collected<Bytes>>, Vec<u8>)
         Response::new(Empty::<Bytes>::new())
     };
     let serve = async |tcp: TcpStream| {
-        serve_http1(tcp.into(), std::future::pending(), handler).await;
+        serve_http1(std::sync::Arc::new(tcp).into(), std::future::pending(), handler).await;
     };
     exchange(input, serve).await;
     requests.take()

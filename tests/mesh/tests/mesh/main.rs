@@ -54,6 +54,7 @@ mod hung_applications;
 mod idle_connections;
 mod idle_links;
 mod idle_sidecars;
+mod ingress;
 mod istio;
 #[path = "../../../../gateway/sessions/src/tests/kubernetes.rs"]
 mod kubernetes;

@@ -4,6 +4,7 @@ use super::*;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use std::future::pending;
+use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -14,15 +15,19 @@ async fn client() -> TcpStream {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (tcp, _) = listener.accept().await.unwrap();
-    tokio::spawn(serve(Arc::new(tcp), pending(), |request, client: Http1Requester| async move {
-        let path = request.uri().path().to_owned();
-        if path == "/read" {
-            let (status, fields) = (StatusCode::CONTINUE, http::HeaderMap::new());
-            client.interim.send(ResponseHead::new(status, fields, false));
-            request.into_body().collect().await.unwrap();
-        }
-        Response::new(Full::new(Bytes::from(path)))
-    }));
+    tokio::spawn(serve(
+        Arc::new(tcp).into(),
+        pending(),
+        |request, client: Http1Requester| async move {
+            let path = request.uri().path().to_owned();
+            if path == "/read" {
+                let (status, fields) = (StatusCode::CONTINUE, http::HeaderMap::new());
+                client.interim.send(ResponseHead::new(status, fields, false));
+                request.into_body().collect().await.unwrap();
+            }
+            Response::new(Full::new(Bytes::from(path)))
+        },
+    ));
     client
 }
 
@@ -78,8 +83,9 @@ async fn a_body_that_follows_an_early_response_is_discarded() {
     let mut tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let accepted = Arc::new(listener.accept().await.unwrap().0);
     // not spawned, so that a panic fails the test
-    let server =
-        serve(accepted, pending(), |_, _| async { Response::new(Full::new(Bytes::from("early"))) });
+    let server = serve(accepted.into(), pending(), |_, _| async {
+        Response::new(Full::new(Bytes::from("early")))
+    });
     let client = async move {
         let head = b"PUT / HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 4\r\n\r\n";
         tcp.write_all(head).await.unwrap();

@@ -63,6 +63,12 @@ fn credentials() {
 }
 
 #[test]
+fn ingress() {
+    let Some(terminal) = follow("docs/ingress.md") else { return };
+    assert!(terminal.output("curl --cacert").contains(DIRECTORY_LISTING));
+}
+
+#[test]
 fn end_user_tokens() {
     follow("docs/end-user-tokens.md");
 }

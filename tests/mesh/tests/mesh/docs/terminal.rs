@@ -107,7 +107,7 @@ impl Terminal {
             process.wait_log("the gateway is ready");
             let context = flag("--context").or_else(|| flag("--cluster")).unwrap();
             self.mesh.ok(&["status", "--context", context]);
-        } else if server.contains("causeway sidecar ") {
+        } else if server.contains("causeway sidecar ") || server.contains("causeway ingress ") {
             process.wait_log("the sidecar is ready");
         } else if server.contains("http.server") {
             let port = server.rsplit(' ').next().unwrap();

@@ -1,0 +1,111 @@
+//! TLS toward clients outside the mesh, with certificates that an operator provides.
+
+use crate::error::describe_pem_error;
+use crate::pem::unindent;
+use crate::{IdentityError, timestamp, tls};
+use arc_swap::ArcSwap;
+use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs::Ticketer;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::SystemTime;
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+
+/// A server's certificate chain and key.
+#[derive(Clone, Debug)]
+pub struct PublicCertificate {
+    key: Arc<CertifiedKey>,
+    /// The DNS names in lower case, possibly with a wildcard.
+    names: Vec<String>,
+    /// When it becomes valid.
+    pub not_before: SystemTime,
+    /// When it expires.
+    pub not_after: SystemTime,
+}
+
+impl PublicCertificate {
+    /// Parses a chain, the server's certificate first, and its unencrypted key.
+    ///
+    /// # Errors
+    /// Either is missing or malformed, or they do not belong together.
+    pub fn from_pem(chain: &str, key: &str) -> Result<Self, IdentityError> {
+        let invalid = |what| move |cause| IdentityError::Certificate { what, cause };
+        let (bad_chain, bad_key) = (invalid("the certificate"), invalid("the key"));
+        let chain: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(unindent(chain).as_bytes()).collect();
+        let chain = chain.map_err(|error| bad_chain(describe_pem_error(&error)))?;
+        let leaf = chain.first().cloned();
+        let leaf = leaf.ok_or_else(|| bad_chain("there is no BEGIN CERTIFICATE block".into()))?;
+        let (_, leaf) = X509Certificate::from_der(&leaf).map_err(|e| bad_chain(e.to_string()))?;
+        let key = PrivateKeyDer::from_pem_slice(unindent(key).as_bytes())
+            .map_err(|_| bad_key("there is no complete, unencrypted PRIVATE KEY block".into()))?;
+        let key = CertifiedKey::new(chain, tls::any_key(&key).map_err(|e| bad_key(e.to_string()))?);
+        key.keys_match().map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => {
+                IdentityError::KeyMismatch { what: "the first certificate" }
+            }
+            other => bad_chain(other.to_string()),
+        })?;
+        let names = leaf.subject_alternative_name().map_err(|e| bad_chain(e.to_string()))?;
+        let names = names.iter().flat_map(|it| &it.value.general_names).filter_map(|it| match it {
+            GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+            _ => None,
+        });
+        Ok(Self {
+            key: Arc::new(key),
+            names: names.collect(),
+            not_before: timestamp::from_unix(leaf.validity().not_before.timestamp()),
+            not_after: timestamp::from_unix(leaf.validity().not_after.timestamp()),
+        })
+    }
+}
+
+/// Chooses among certificates by the name that a client asks for.
+#[derive(Debug, Default)]
+pub struct PublicCertificateSet {
+    /// The empty name has the default.
+    by_name: ArcSwap<HashMap<String, Vec<Arc<CertifiedKey>>>>,
+}
+
+impl PublicCertificateSet {
+    /// Replaces the certificates for new handshakes. The first is the default.
+    pub fn replace<'a>(&self, certificates: impl IntoIterator<Item = &'a PublicCertificate>) {
+        let mut by_name = HashMap::<_, Vec<_>>::new();
+        for PublicCertificate { key, names, .. } in certificates {
+            by_name.entry(String::new()).or_insert_with(|| vec![Arc::clone(key)]);
+            names
+                .iter()
+                .for_each(|it| by_name.entry(it.clone()).or_default().push(Arc::clone(key)));
+        }
+        self.by_name.store(Arc::new(by_name));
+    }
+
+    /// Builds a configuration for TLS 1.2 and 1.3 that offers HTTP/2 and HTTP/1.
+    ///
+    /// # Errors
+    /// [`IdentityError::Tls`] if rustls refuses it.
+    pub fn server_config(self: Arc<Self>) -> Result<Arc<ServerConfig>, IdentityError> {
+        let mut config = ServerConfig::builder_with_provider(tls::external_provider())
+            .with_protocol_versions(tls::EXTERNAL_VERSIONS)
+            .map_err(IdentityError::Tls)?
+            .with_no_client_auth()
+            .with_cert_resolver(self);
+        config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
+        config.ticketer = Ticketer::new().map_err(IdentityError::Tls)?;
+        Ok(Arc::new(config))
+    }
+}
+
+impl ResolvesServerCert for PublicCertificateSet {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let (by_name, name) = (self.by_name.load(), hello.server_name().unwrap_or_default());
+        let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        let names = [name, wildcard.as_deref().unwrap_or_default(), ""];
+        let mut candidates = names.into_iter().filter_map(|name| by_name.get(name)).flatten();
+        candidates.find(|it| it.key.choose_scheme(hello.signature_schemes()).is_some()).cloned()
+    }
+}

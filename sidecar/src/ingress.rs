@@ -1,0 +1,22 @@
+//! What an ingress does before a client's traffic enters the outbound proxy: it finds out who the
+//! client is, applies limits, terminates TLS and maps the host to a service.
+//!
+//! The pipelines are `outbound::ingress_listener` for a connection, and
+//! `outbound::http::ingress_requests` for its requests.
+
+mod certificates;
+mod client;
+mod forwarded;
+mod hosts;
+mod limits;
+mod preamble;
+mod socket;
+mod upload_timeout;
+
+pub use certificates::CertificateFileError;
+pub(crate) use certificates::CertificateFiles;
+pub(crate) use client::{IngressClient, IngressPort, IngressRequest};
+pub(crate) use hosts::{HostTable, HostTarget};
+pub(crate) use limits::{ClientPermit, IngressLimits};
+pub(crate) use preamble::{has_http2_preface, peek_server_name, read_proxy_header};
+pub(crate) use socket::ClientSocket;

@@ -1,0 +1,113 @@
+//! Admits the requests of one client connection.
+
+use super::forwarded;
+use super::hosts::{HostTable, HostTarget};
+use super::limits::{ClientPermit, IngressLimits};
+use super::upload_timeout::UploadTimeout;
+use crate::config::{IngressProtocol, IngressSettings};
+use crate::routing::OutboundRoute;
+use causeway_http::{AppBody, HttpRefusal, is_grpc, sanitize_from_outside};
+use http::header::HOST;
+use http::uri::{Authority, Scheme};
+use http::{Method, Request, Uri};
+use hyper::body::Body;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_rustls::TlsAcceptor;
+
+/// One address of an ingress.
+pub(crate) struct IngressPort {
+    pub(crate) settings: Arc<IngressSettings>,
+    pub(crate) limits: IngressLimits,
+    pub(crate) hosts: HostTable<HostTarget>,
+    /// `None` for plain HTTP.
+    pub(crate) tls: Option<TlsAcceptor>,
+}
+
+impl IngressPort {
+    pub(crate) fn is_trusted_proxy(&self, ip: IpAddr) -> bool {
+        self.settings.trusted_proxy.iter().any(|network| network.contains(ip))
+    }
+
+    pub(crate) fn target(&self, host: &str) -> Result<&HostTarget, HttpRefusal> {
+        self.hosts.find(host).ok_or_else(|| {
+            let text = format!("the ingress has no entry for the host \"{host:.100}\"");
+            HttpRefusal { reason: "no-route", text }
+        })
+    }
+}
+
+/// A connection that carries HTTP.
+pub(crate) struct IngressClient {
+    pub(crate) port: Arc<IngressPort>,
+    pub(crate) tcp: Arc<TcpStream>,
+    /// The other end of the connection, or the address from its PROXY protocol header.
+    pub(crate) peer: SocketAddr,
+    /// That of the request which has upgraded the connection.
+    pub(crate) upgrade_permit: OnceLock<ClientPermit>,
+    pub(crate) _client_permit: Option<ClientPermit>,
+    /// For the connection and its descriptor.
+    pub(crate) _permits: [Option<OwnedSemaphorePermit>; 2],
+}
+
+/// A request that may enter the mesh.
+pub(crate) struct IngressRequest {
+    pub(crate) route: OutboundRoute,
+    /// The client. Behind a trusted proxy, its port is 0.
+    pub(crate) from: SocketAddr,
+    pub(crate) permit: ClientPermit,
+}
+
+impl IngressClient {
+    /// Finds the service for `request`, and removes what a client may not claim.
+    pub(crate) fn admit(
+        &self,
+        request: &mut Request<AppBody>,
+    ) -> Result<IngressRequest, HttpRefusal> {
+        if request.method() == Method::CONNECT {
+            return Err(bad_request("an ingress does not accept CONNECT"));
+        }
+        sanitize_from_outside(request.headers_mut());
+        let scheme = if self.port.tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP };
+        let is_trusted = |ip| self.port.is_trusted_proxy(ip);
+        let (ip, scheme) =
+            forwarded::rewrite(request.headers_mut(), self.peer.ip(), scheme, is_trusted);
+        make_absolute(request, scheme).ok_or_else(|| bad_request("invalid host or target"))?;
+        let target = self.port.target(request.uri().host().unwrap_or_default())?;
+        if target.protocol == IngressProtocol::Passthrough {
+            let text = "this host uses tls-passthrough, so it needs its own connection".to_owned();
+            return Err(HttpRefusal { reason: "misdirected", text });
+        }
+        let permit = self.port.limits.requests.acquire(ip)?;
+        // the client of a gRPC stream may be silent for any time
+        if !request.body().is_end_stream() && !is_grpc(request.headers()) {
+            let limit = self.port.settings.client_timeout.get();
+            *request.body_mut() = UploadTimeout::wrap(std::mem::take(request.body_mut()), limit);
+        }
+        let from = if ip == self.peer.ip() { self.peer } else { SocketAddr::new(ip, 0) };
+        Ok(IngressRequest { route: target.route.clone(), from, permit })
+    }
+}
+
+/// Puts the scheme and host into the URI, so that all later steps read the same ones.
+fn make_absolute(request: &mut Request<AppBody>, scheme: Scheme) -> Option<()> {
+    let mut parts = request.uri().clone().into_parts();
+    if let (None, Some(host)) = (&parts.authority, request.headers().get(HOST)) {
+        parts.authority = Some(Authority::try_from(host.as_bytes()).ok()?);
+    }
+    // `a.b.` is the same host as `a.b`, and must not escape the routes for that
+    if let Some(authority) = parts.authority.take_if(|it| it.host().ends_with('.')) {
+        let port = authority.port().map(|port| format!(":{port}")).unwrap_or_default();
+        parts.authority =
+            Some((authority.host().trim_end_matches('.').to_owned() + &port).parse().ok()?);
+    }
+    parts.scheme = parts.authority.is_some().then_some(scheme);
+    *request.uri_mut() = Uri::from_parts(parts).ok()?;
+    Some(())
+}
+
+fn bad_request(text: &str) -> HttpRefusal {
+    HttpRefusal { reason: "bad-request", text: text.to_owned() }
+}

@@ -1,0 +1,50 @@
+//! Maps the host names at one address to services.
+
+use crate::config::IngressProtocol;
+use crate::routing::OutboundRoute;
+use causeway_model::route::HostPattern;
+use std::collections::HashMap;
+
+/// The longest DNS name.
+const MAX_HOST_LEN: usize = 253;
+
+/// Where the traffic for a host goes.
+pub(crate) struct HostTarget {
+    pub(crate) protocol: IngressProtocol,
+    pub(crate) route: OutboundRoute,
+}
+
+/// The keys are names, wildcards without their `*`, and the empty name for all other hosts.
+pub(crate) struct HostTable<T>(HashMap<String, T>);
+
+impl<T> HostTable<T> {
+    pub(crate) fn new<'a>(entries: impl Iterator<Item = (Option<&'a HostPattern>, T)>) -> Self {
+        let key = |host: &HostPattern| host.as_str().trim_start_matches('*').to_owned();
+        Self(entries.map(|(host, target)| (host.map(key).unwrap_or_default(), target)).collect())
+    }
+
+    /// The most specific entry for `host`.
+    pub(crate) fn find(&self, host: &str) -> Option<&T> {
+        let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
+        let host = if host.len() > MAX_HOST_LEN || host.starts_with('.') { "" } else { &host };
+        let suffixes = host.match_indices('.').map(|(at, _)| &host[at..]);
+        [host].into_iter().chain(suffixes).chain([""]).find_map(|key| self.0.get(key))
+    }
+
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &T> {
+        self.0.values()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_specific_entry_wins() {
+        let patterns = ["a.b.c", "*.b.c", "*.c"].map(|it| it.parse::<HostPattern>().unwrap());
+        let table = HostTable::new(patterns.iter().map(Some).chain([None]).zip(0..));
+        let hosts = ["a.b.c", "A.b.C.", "x.a.b.c", "b.c", "xb.c", "c", ".c", "", "[::1]"];
+        assert_eq!(hosts.map(|host| *table.find(host).unwrap()), [0, 0, 1, 2, 2, 3, 3, 3, 3]);
+    }
+}

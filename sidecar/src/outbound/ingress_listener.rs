@@ -1,0 +1,155 @@
+//! The pipeline of a connection to an ingress: PROXY protocol, limits, TLS, then HTTP or a relay.
+
+use super::{AcceptedConnection, ConnectionProxy, DetectedProtocol, accept_loop};
+use crate::access_log::AccessLogEntry;
+use crate::config::IngressProtocol;
+use crate::ingress::{
+    ClientSocket, IngressClient, IngressPort, has_http2_preface, peek_server_name,
+    read_proxy_header,
+};
+use crate::routing::OutboundRoute;
+use crate::wake_filter::poll_when_woken;
+use causeway_http::{HEADER_TIMEOUT, HttpRefusal};
+use causeway_runtime::WorkerPlacement;
+use causeway_runtime::workers::allow_moves;
+use futures_util::future::join_all;
+use http::Version;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::ops::ControlFlow;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+
+/// Why a connection has ended early. `None` if the client has left or stayed silent, as health
+/// checks and browsers that connect in advance do.
+type EarlyEnd = Option<HttpRefusal>;
+
+/// Serves one address of an ingress.
+pub(crate) struct IngressListener {
+    pub(crate) proxy: Arc<ConnectionProxy>,
+    pub(crate) port: Arc<IngressPort>,
+}
+
+impl IngressListener {
+    /// Accepts connections until the drain begins.
+    pub(crate) async fn listen(self: Arc<Self>, listener: std::net::TcpListener) -> io::Result<()> {
+        let ConnectionProxy { admission, preconnector, .. } = &*self.proxy;
+        let on_accept = |tcp, from, worker: WorkerPlacement| {
+            if let Some(accepted) = admission.admit(tcp, from, Some(self.proxy.identity()), None) {
+                worker.spawn(Arc::clone(&self).serve(accepted, from));
+            }
+            ControlFlow::Continue(())
+        };
+        let routes: Vec<_> = self.port.hosts.targets().map(|it| it.route.clone()).collect();
+        let connected = join_all(routes.iter().cloned().map(|it| preconnector.keep_connected(it)));
+        tokio::select! {
+            ended = accept_loop(listener, admission, routes.first(), on_accept) => ended,
+            _ = connected => Ok(()),
+        }
+    }
+
+    async fn serve(self: Arc<Self>, accepted: AcceptedConnection, from: SocketAddr) {
+        let AcceptedConnection { tcp, mut access, permit } = accepted;
+        let force_close = pin!(self.proxy.admission.force_close.cancelled());
+        let served = tokio::select! {
+            biased;
+            served = self.proxy_connection(tcp, from, permit, &mut access) => served,
+            () = poll_when_woken(force_close) => Ok(()),
+        };
+        match served {
+            Ok(()) => {}
+            Err(None) => access.mark_http_connection(),
+            Err(Some(refusal)) => access.record_bad_request(&refusal),
+        }
+    }
+
+    async fn proxy_connection(
+        &self,
+        mut tcp: TcpStream,
+        from: SocketAddr,
+        permit: OwnedSemaphorePermit,
+        access: &mut AccessLogEntry,
+    ) -> Result<(), EarlyEnd> {
+        let (port, deadline) = (&self.port, Instant::now() + HEADER_TIMEOUT);
+        ClientSocket::limit(&tcp, port.settings.client_timeout.get());
+        let peer = by(deadline, self.peer_address(&mut tcp, from)).await?;
+        access.src_addr = Some(peer);
+        let is_limited = !port.is_trusted_proxy(peer.ip());
+        let client_permit =
+            is_limited.then(|| port.limits.connections.acquire(peer.ip())).transpose()?;
+        if port.tls.is_some() && !port.settings.tls_passthrough.is_empty() {
+            let name = Box::pin(by(deadline, peek_server_name(&tcp))).await?;
+            if let Some(route) = self.passthrough_route(&name)? {
+                access.service = Some((route.service.clone(), route.port.port));
+                let _open = port.limits.requests.acquire(peer.ip())?;
+                let protocol = Some(DetectedProtocol::Opaque);
+                Box::pin(self.proxy.proxy_tcp(&tcp, protocol, route, access)).await;
+                return Ok(());
+            }
+        }
+        access.mark_http_connection();
+        allow_moves();
+        let client = Arc::new(IngressClient {
+            port: Arc::clone(port),
+            tcp: Arc::new(tcp),
+            peer,
+            upgrade_permit: OnceLock::new(),
+            _client_permit: client_permit,
+            _permits: [Some(permit), access.descriptor.take()],
+        });
+        let (io, version) = Box::pin(by(deadline, handshake(&client))).await?;
+        Ok(Box::pin(self.proxy.requests.serve_outside(&client, io, version)).await?)
+    }
+
+    async fn peer_address(&self, tcp: &mut TcpStream, from: SocketAddr) -> io::Result<SocketAddr> {
+        let balancers = &self.port.settings.proxy_protocol_from;
+        let peer = match balancers.iter().any(|it| it.contains(from.ip().to_canonical())) {
+            true => read_proxy_header(tcp).await?.unwrap_or(from),
+            false => from,
+        };
+        Ok(SocketAddr::new(peer.ip().to_canonical(), peer.port()))
+    }
+
+    /// `None` if the ingress terminates TLS for this server name.
+    fn passthrough_route(&self, name: &str) -> Result<Option<&OutboundRoute>, HttpRefusal> {
+        match self.port.target(name) {
+            Ok(it) => Ok((it.protocol == IngressProtocol::Passthrough).then_some(&it.route)),
+            Err(_) if self.port.hosts.targets().any(|it| it.protocol == IngressProtocol::Https) => {
+                Ok(None)
+            }
+            Err(unknown) => Err(unknown),
+        }
+    }
+}
+
+/// Terminates TLS, if the port has it, and finds the HTTP version.
+async fn handshake(
+    client: &Arc<IngressClient>,
+) -> io::Result<(Either<Box<TlsStream<ClientSocket>>, ClientSocket>, Version)> {
+    let socket = ClientSocket(Arc::clone(client));
+    let (is_http2, io) = match &client.port.tls {
+        Some(acceptor) => {
+            let tls = acceptor.accept(socket).await?;
+            (tls.get_ref().1.alpn_protocol() == Some(b"h2"), Either::Left(Box::new(tls)))
+        }
+        None => (has_http2_preface(&client.tcp).await?, Either::Right(socket)),
+    };
+    Ok((io, if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 }))
+}
+
+/// Runs a step of the handshake.
+async fn by<T>(
+    deadline: Instant,
+    step: impl Future<Output = io::Result<T>>,
+) -> Result<T, EarlyEnd> {
+    timeout_at(deadline, step).await.or(Err(None))?.map_err(|error| {
+        let text = format!("the client's handshake failed: {error}");
+        (error.kind() == ErrorKind::InvalidData)
+            .then_some(HttpRefusal { reason: "bad-request", text })
+    })
+}
