@@ -8,6 +8,7 @@ import json
 import subprocess
 import sys
 from pathlib import Path as File
+from typing import Any
 
 import backends
 from paths import HTTP, SAME, SAME_CLUSTER, Path, suffix
@@ -103,6 +104,9 @@ class Envoy(Path):
         self.binary = binary
         self.tls = tls
 
+    def bootstrap(self, position: int) -> dict[str, Any]:
+        return _bootstrap(self, position)
+
     def up(self):
         require_free(
             {
@@ -116,7 +120,7 @@ class Envoy(Path):
         for position in reversed(range(len(self.chain))):
             name = self.chain[position]
             config = self.workdir / f"{name}.json"
-            config.write_text(json.dumps(_bootstrap(self, position), indent=1))
+            config.write_text(json.dumps(self.bootstrap(position), indent=1))
             argv = [
                 self.binary,
                 "-c",
@@ -266,6 +270,15 @@ def _tls(workdir, own, peer, side, version):
     if sessions and side == "Upstream":
         context["max_session_keys"] = sessions
     return {"name": "envoy.transport_sockets.tls", "typed_config": context}
+
+
+def public_tls(workdir: File, own: str) -> dict[str, Any]:
+    """TLS for clients without a certificate."""
+    tls = _tls(workdir, own, own, "Downstream", "default")
+    context = tls["typed_config"]
+    del context["require_client_certificate"], context["common_tls_context"]["validation_context"]
+    context["common_tls_context"]["alpn_protocols"] = ["h2", "http/1.1"]
+    return tls
 
 
 def _socket(host, port):

@@ -81,7 +81,8 @@ class Mesh(Path):
         self.binary, self.size = File(binary), size
         # Further TOML by process name.
         self.settings: dict[str, str] = {}
-        # Further flags and a command prefix by sidecar name.
+        # Another subcommand, further flags and a command prefix by sidecar name.
+        self.subcommands: dict[str, str] = {}
         self.flags: dict[str, list[str]] = {}
         self.wrappers: dict[str, list[str]] = {}
         self.env = {"CAUSEWAY_CONTEXT_DIR": str(self.workdir / "contexts")}
@@ -129,7 +130,8 @@ class Mesh(Path):
         """
         name, at = sidecar_name(cluster, number), cluster.sidecar(number)
         argv = [
-            *("sidecar", "--config", self._config(name), "--log", self.log),
+            self.subcommands.get(name, "sidecar"),
+            *("--config", self._config(name), "--log", self.log),
             *("--token", token, "--state-dir", self.workdir / name),
             *("--overlay", f"{at}:0", "--telemetry", f"{at}:{SIDECAR_TELEMETRY}"),
             *(arg for what in serve for arg in ("--serve", what)),
