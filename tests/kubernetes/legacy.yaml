@@ -12,8 +12,13 @@ metadata: { name: orders, namespace: legacy }
 spec:
   hosts: [orders]
   http:
-    - route: [{ destination: { host: orders } }]
+    - route: [{ destination: { host: orders, subset: v1 } }]
       headers: { response: { set: { x-route: migrated } } }
+---
+apiVersion: networking.istio.io/v1
+kind: DestinationRule
+metadata: { name: orders, namespace: legacy }
+spec: { host: orders, subsets: [{ name: v1, labels: { version: v1 } }] }
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

@@ -139,7 +139,8 @@ migrate() {
     define_istio_kinds
     iad apply -f "$here/legacy.yaml" >>"$log"
     for workload in shop headless; do
-        sed 's/replicas: 2/replicas: 1/' "$here/$workload.yaml" | iad -n legacy apply -f - >>"$log"
+        sed 's/replicas: 2/replicas: 1/; s/ labels: { app: orders/&, version: v1/' \
+            "$here/$workload.yaml" | iad -n legacy apply -f - >>"$log"
     done
     wait_for_workloads() {
         for workload in deploy/orders deploy/client statefulset/db; do
@@ -154,7 +155,8 @@ migrate() {
     from_docs docs/migrate.md export
     unmarked_from_docs docs/migrate.md
     from_docs docs/migrate.md apply
-    iad wait --for=condition=Accepted -f causeway.yaml --timeout=30s >>"$log"
+    iad -n legacy wait --for=condition=Accepted --all --timeout=30s \
+        routes.causeway.mesh,accesspolicies.causeway.mesh >>"$log"
     until_true 10 "pods without sidecars are not affected" responds "200 " http://orders/
     from_docs docs/migrate.md namespace "$rename"
     iad get namespace legacy -o json | jq -e '.metadata | .labels + .annotations | keys |
@@ -166,7 +168,9 @@ migrate() {
     }
     until_true 30 "every pod has a sidecar" all_have_sidecars
     until_true 20 "the converted route applies" responds "200 migrated" http://orders/
+    responds "200 " http://orders-v1/
     responds "403 " -d x http://orders/
+    responds "403 " -d x http://orders-v1/
     iad delete namespace legacy --wait=false >>"$log"
     iad delete -f definitions.yaml --wait=false >>"$log"
 }

@@ -114,6 +114,7 @@ impl IstioImportArgs {
             root_namespace: self.root_namespace.clone(),
             trust_domain: self.trust_domain.clone(),
             cluster: self.cluster.clone(),
+            generates_services: self.format == ImportFormat::Kubernetes,
         };
         convert(&manifests, &settings)
     }

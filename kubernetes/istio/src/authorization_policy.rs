@@ -46,7 +46,9 @@ struct RuleContext<'a> {
     denies: bool,
     /// The service, if the policy targets a single one.
     service: Option<&'a ServiceName>,
+    /// The namespace of the Istio policy.
     namespace: &'a str,
+    target_namespace: &'a str,
     /// The trusted token issuers.
     issuers: &'a [&'a str],
     context: &'a ConversionContext<'a>,
@@ -212,12 +214,7 @@ impl IstioPolicy<'_> {
         }
         match &self.target {
             IstioPolicyTarget::Unclear(_) => Vec::new(),
-            IstioPolicyTarget::Mesh => {
-                let advice = "an access policy applies to at most one namespace: copy it into each \
-                    namespace of the mesh";
-                findings.refuse("metadata.namespace", &self.object.namespace, advice);
-                Vec::new()
-            }
+            IstioPolicyTarget::Mesh => self.mesh_documents(all, issuers, context, findings),
             IstioPolicyTarget::Services(services) => {
                 let document = |service: &ServiceName| {
                     let target = IstioPolicyTarget::Services(vec![service.clone()]);
@@ -249,6 +246,26 @@ impl IstioPolicy<'_> {
         }
     }
 
+    /// Copies this policy into every known namespace.
+    fn mesh_documents(
+        &self,
+        all: &[IstioPolicy<'_>],
+        issuers: &[IstioIssuer<'_>],
+        context: &ConversionContext<'_>,
+        findings: &mut ObjectFindings<'_>,
+    ) -> Vec<ConvertedDocument> {
+        let namespaces = context.inventory.namespaces();
+        let advice = "an access policy applies to one namespace, so only those with a Service in \
+            the files get a copy: copy it into all others, including later ones";
+        if namespaces.is_empty() {
+            findings.refuse("metadata.namespace", &self.object.namespace, advice);
+        } else {
+            findings.leave_out("metadata.namespace", &self.object.namespace, advice);
+        }
+        let copy = |namespace| self.namespace_documents(namespace, all, issuers, context, findings);
+        namespaces.into_iter().flat_map(copy).collect()
+    }
+
     /// The access policy for all of `namespace`, plus an allow-all policy for each service that it
     /// would otherwise lock down.
     fn namespace_documents(
@@ -262,15 +279,16 @@ impl IstioPolicy<'_> {
         let allowed = |service: &ServiceName| {
             self.allow_policies(all).any(|other| other.target.covers(service))
         };
+        let target = IstioPolicyTarget::Namespace(namespace.to_owned());
         let everywhere = self
             .allow_policies(all)
-            .any(|other| other.target == self.target || other.target == IstioPolicyTarget::Mesh);
+            .any(|other| other.target == target || other.target == IstioPolicyTarget::Mesh);
         let somewhere =
             self.allow_policies(all).any(|other| other.target.may_cover_namespace(namespace));
         let subject = PolicySubject {
             name: format!("*.{namespace}"),
             service: None,
-            target: &self.target,
+            target: &target,
             allows_others: self.denies && !somewhere,
         };
         let spec = self.spec(&subject, issuers, context, findings);
@@ -337,6 +355,10 @@ impl IstioPolicy<'_> {
             denies: self.denies,
             service,
             namespace,
+            target_namespace: match target {
+                IstioPolicyTarget::Namespace(own) => own,
+                _ => namespace,
+            },
             issuers: &names,
             context,
             settings,

@@ -86,6 +86,11 @@ impl DestinationRules {
         self.0.get(service)?.subsets.get(subset).map(|(labels, _)| labels)
     }
 
+    /// The labels of each subset of `service`.
+    pub(crate) fn subsets(&self, service: &ServiceName) -> impl Iterator<Item = &LabelMap> {
+        self.0.get(service).into_iter().flat_map(|it| it.subsets.values()).map(|(labels, _)| labels)
+    }
+
     /// Builds routes for the services that have a traffic policy but are not in `routed`.
     pub(crate) fn documents(&self, routed: &BTreeSet<ServiceName>) -> Vec<ConvertedDocument> {
         let alone =

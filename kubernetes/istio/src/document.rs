@@ -7,10 +7,13 @@ use std::collections::BTreeSet;
 /// Maximum length of a document name without its namespace: one DNS label.
 const MAX_NAME: usize = 63;
 
+/// The kind that only `kubectl apply` accepts.
+pub(crate) const SERVICE: &str = "Service";
+
 /// A converted document.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConvertedDocument {
-    /// `Route` or `AccessPolicy`.
+    /// `Route`, `AccessPolicy` or `Service`.
     pub kind: &'static str,
     /// Its name in the namespace.
     pub name: String,
@@ -53,10 +56,8 @@ impl ConvertedDocument {
     /// The form for `kubectl apply`.
     pub fn to_object(&self) -> Value {
         let metadata = json!({ "name": self.name, "namespace": self.namespace });
-        json!({
-            "apiVersion": "causeway.mesh/v1", "kind": self.kind, "metadata": metadata,
-            "spec": self.spec
-        })
+        let version = if self.kind == SERVICE { "v1" } else { "causeway.mesh/v1" };
+        json!({ "apiVersion": version, "kind": self.kind, "metadata": metadata, "spec": self.spec })
     }
 }
 

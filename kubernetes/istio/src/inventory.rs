@@ -19,6 +19,7 @@ pub(crate) enum LabelCoverage {
 /// A Kubernetes Service.
 #[derive(Debug)]
 pub(crate) struct InventoryService<'a> {
+    pub(crate) spec: &'a Value,
     pub(crate) selector: Option<&'a LabelMap>,
     /// Each port's number and target port. The number is `None` for a headless Service, whose
     /// clients use the pod port.
@@ -69,6 +70,15 @@ impl<'a> ManifestInventory<'a> {
         inventory
     }
 
+    pub(crate) fn add_service(&mut self, name: ServiceName, spec: &'a Value) {
+        self.services.insert(name, service(spec));
+    }
+
+    /// The namespaces that have a Service.
+    pub(crate) fn namespaces(&self) -> BTreeSet<&str> {
+        self.services.keys().map(|name| name.namespace().as_str()).collect()
+    }
+
     /// Resolves `host` as written in `namespace`: `orders`, `orders.shop`,
     /// `orders.shop.svc.cluster.local`.
     pub(crate) fn resolve_host(&self, host: &str, namespace: &str) -> Option<ServiceName> {
@@ -87,13 +97,19 @@ impl<'a> ManifestInventory<'a> {
         .ok()
     }
 
-    /// The Service that selects exactly those pods of `service` that have `labels`.
-    pub(crate) fn subset(&self, service: &ServiceName, labels: &LabelMap) -> Option<&ServiceName> {
-        let mut wanted = self.services.get(service)?.selector?.clone();
+    /// The Services that select exactly those pods of `service` that have `labels`.
+    pub(crate) fn subset_services(
+        &self,
+        service: &ServiceName,
+        labels: &LabelMap,
+    ) -> Vec<&ServiceName> {
+        let selector = self.services.get(service).and_then(|known| known.selector);
+        let Some(mut wanted) = selector.cloned() else { return Vec::new() };
         wanted.extend(labels.clone());
-        let mut found =
-            self.services.iter().filter(|(name, _)| name.namespace() == service.namespace());
-        found.find(|(_, other)| other.selector == Some(&wanted)).map(|(name, _)| name)
+        let found = self.services.iter().filter(|(name, other)| {
+            name.namespace() == service.namespace() && other.selector == Some(&wanted)
+        });
+        found.map(|(name, _)| name).collect()
     }
 
     /// How many pods of `service` have `labels`.
@@ -191,6 +207,7 @@ fn service(spec: &Value) -> InventoryService<'_> {
     let selector =
         spec.get("selector").and_then(Value::as_object).filter(|selector| !selector.is_empty());
     InventoryService {
+        spec,
         selector,
         ports: numbers.collect(),
         is_http2: ports().next().is_some() && ports().all(is_http2),
@@ -309,7 +326,10 @@ mod tests {
         let orders = "orders.shop".parse().unwrap();
         let subset = |version: &str| {
             let labels = json!({ "version": version });
-            inventory.subset(&orders, labels.as_object().unwrap()).map(|name| name.to_string())
+            inventory
+                .subset_services(&orders, labels.as_object().unwrap())
+                .pop()
+                .map(|name| name.to_string())
         };
         assert_eq!((subset("v1"), subset("v2")), (Some("orders-v1.shop".to_owned()), None));
     }

@@ -16,17 +16,20 @@ mod fields;
 mod finding;
 mod inventory;
 mod object;
+mod subsets;
 mod virtual_service;
 
 pub use document::ConvertedDocument;
 pub use finding::{ConversionFinding, FindingEffect};
 
+use causeway_model::ServiceName;
 use destination_rule::DestinationRules;
 use finding::ObjectFindings;
 use inventory::ManifestInventory;
 use object::{ManifestObject, objects};
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Settings that the manifests do not contain.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +43,8 @@ pub struct IstioSettings {
     /// The cluster of clients that are allowed by namespace or service account, with at most one
     /// `*`. `None` means this cluster and all linked ones.
     pub cluster: Option<String>,
+    /// Whether the output may have Kubernetes Services, for subsets that lack one.
+    pub generates_services: bool,
 }
 
 impl Default for IstioSettings {
@@ -49,6 +54,7 @@ impl Default for IstioSettings {
             root_namespace: "istio-system".to_owned(),
             trust_domain: "cluster.local".to_owned(),
             cluster: None,
+            generates_services: false,
         }
     }
 }
@@ -56,7 +62,7 @@ impl Default for IstioSettings {
 /// The result of a conversion.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Conversion {
-    /// The documents, in the order of their source objects.
+    /// The generated Services, then the documents in the order of their source objects.
     pub documents: Vec<ConvertedDocument>,
     /// The findings, in the order of their objects.
     pub findings: Vec<ConversionFinding>,
@@ -69,6 +75,8 @@ struct ConversionContext<'a> {
     settings: &'a IstioSettings,
     inventory: ManifestInventory<'a>,
     destinations: DestinationRules,
+    /// The Services generated for subsets.
+    generated: RefCell<BTreeMap<ServiceName, ConvertedDocument>>,
 }
 
 /// Converts the Istio objects in `manifests`. Services and workloads are used to resolve selectors
@@ -79,7 +87,8 @@ pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
     let inventory = ManifestInventory::new(&all);
     let mut findings = Vec::new();
     let destinations = DestinationRules::read(&all, &inventory, &mut findings);
-    let context = ConversionContext { settings, inventory, destinations };
+    let context =
+        ConversionContext { settings, inventory, destinations, generated: RefCell::default() };
 
     let mut documents = Vec::new();
     let mut routed = BTreeSet::new();
@@ -89,6 +98,13 @@ pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
         findings.extend(found.list);
     }
     documents.extend(context.destinations.documents(&routed));
+    // Policies must cover the generated Services, or these would be a way around them.
+    let generated = context.generated.take();
+    let mut context = context;
+    for (name, service) in &generated {
+        context.inventory.add_service(name.clone(), &service.spec);
+    }
+    documents.splice(..0, generated.values().cloned());
     documents.extend(authorization_policy::convert(&all, &context, &mut findings));
     findings.extend(all.iter().filter_map(unsupported_kind));
     document::rename_duplicates(&mut documents);

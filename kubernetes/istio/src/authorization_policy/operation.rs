@@ -207,7 +207,7 @@ fn unknown_port_message(service: &ServiceName) -> String {
 /// at all.
 fn check_port_unmapped(port: u16, scope: &RuleContext<'_>) -> Result<(), String> {
     let inventory = &scope.context.inventory;
-    let mut services = inventory.services_in(scope.namespace).peekable();
+    let mut services = inventory.services_in(scope.target_namespace).peekable();
     if services.peek().is_none() {
         return Err("this is a pod port, and the matching Service ports are unknown: add the \
             Services to the files"

@@ -8,6 +8,7 @@ use crate::inventory::{LabelCoverage, LabelMap, ManifestInventory};
 use crate::object::ManifestObject;
 use causeway_model::ServiceName;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// The services that a policy applies to.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,7 +86,7 @@ pub(super) fn target(
             format!("{name}.{}", object.namespace).parse().ok()
         };
         return match list.iter().map(service).collect::<Option<Vec<ServiceName>>>() {
-            Some(services) => IstioPolicyTarget::Services(services),
+            Some(services) => IstioPolicyTarget::Services(with_subsets(&services, context)),
             None => {
                 let advice =
                     "access policies apply only to services: keep this policy for your gateway";
@@ -118,6 +119,17 @@ pub(super) fn target(
             IstioPolicyTarget::Unclear(namespace)
         }
     }
+}
+
+/// Adds the Services of subsets, which receive calls that Istio checks as calls to `services`.
+fn with_subsets(services: &[ServiceName], context: &ConversionContext<'_>) -> Vec<ServiceName> {
+    let ConversionContext { destinations, inventory, .. } = context;
+    let subsets = services.iter().flat_map(|service| {
+        let labels = destinations.subsets(service).filter(|labels| !labels.is_empty());
+        labels.flat_map(|labels| inventory.subset_services(service, labels))
+    });
+    let mut seen = BTreeSet::new();
+    services.iter().chain(subsets).filter(|name| seen.insert(*name)).cloned().collect()
 }
 
 /// The Services in `namespace` (or in all namespaces) whose pods have `labels`.

@@ -283,8 +283,30 @@ fn root_namespace_policies_apply_to_the_whole_mesh() {
     let deny = json!({ "action": "DENY", "rules": [{}] });
     let conversion = converted(&[all, policy("d", &deny)]);
     // The mesh-wide policy allows nothing, so the deny policy must not add an allow rule.
-    assert_eq!(shown(&conversion), [json!(["d", "*.shop", [{ "action": "deny" }]])]);
-    assert_eq!(conversion.findings[0].effect, FindingEffect::Refused);
+    let expected = [json!(["a", "*.shop", []]), json!(["d", "*.shop", [{ "action": "deny" }]])];
+    assert_eq!(shown(&conversion), expected);
+    assert_eq!(conversion.findings[0].effect, FindingEffect::LeftOut);
+}
+
+#[test]
+fn each_copy_of_a_mesh_policy_fits_its_namespace() {
+    let mut loans = service("loans", 80);
+    loans["metadata"]["namespace"] = json!("bank");
+    let denying = |port: &str| {
+        let rule = json!({ "to": [{ "operation": { "ports": [port] } }] });
+        let mut deny = policy("d", &json!({ "action": "DENY", "rules": [rule] }));
+        deny["metadata"]["namespace"] = json!("istio-system");
+        converted(&[deny, policy("a", &json!({})), loans.clone()])
+    };
+    let denied = json!({ "action": "deny", "to": [{ "ports": [22] }] });
+    let expected = [
+        json!(["d", "*.bank", [denied, { "action": "allow" }]]),
+        json!(["d", "*.shop", [denied]]),
+        json!(["a", "*.shop", []]),
+    ];
+    assert_eq!(shown(&denying("22")), expected);
+    // In shop, this pod port has another number.
+    assert_eq!(shown(&denying("8080")), expected[2..]);
 }
 
 #[test]
