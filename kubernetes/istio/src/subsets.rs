@@ -97,7 +97,8 @@ mod tests {
     /// Converts two rules to the subset `v1` of `web`, which also has an unused subset.
     fn converted(labels: &Value, others: &[Value]) -> Conversion {
         let route = json!([{ "destination": { "host": "web", "subset": "v1" } }]);
-        let rules = json!([{ "match": [{ "uri": { "exact": "/a" } }], "route": route }, { "route": route }]);
+        let first = json!({ "match": [{ "uri": { "exact": "/a" } }], "route": route });
+        let rules = json!([first, { "route": route }]);
         let subsets =
             json!([{ "name": "v1", "labels": labels }, { "name": "v2", "labels": { "v": "2" } }]);
         let service = json!({
