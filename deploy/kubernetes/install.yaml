@@ -3037,6 +3037,7 @@ spec:
             - "--log=info"
             - "--log-format=text"
             - --context=/run/causeway/contexts/local.toml
+            - --token-file=/var/run/secrets/causeway/token
             - "--sidecar-image=MY-REGISTRY/causeway-image:0.2.0"
             - --sidecar-pull-policy=IfNotPresent
             - "--sidecar-cpu=10m"
@@ -3070,7 +3071,8 @@ spec:
               cpu: 10m
               memory: 64Mi
           volumeMounts:
-            - { name: run, mountPath: /run/causeway, readOnly: true }
+            - { name: run, mountPath: /run/causeway }
+            - { name: join, mountPath: /var/run/secrets/causeway, readOnly: true }
             - name: kubernetes
               mountPath: /var/run/secrets/kubernetes.io/serviceaccount
               readOnly: true

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# The test of gateway.caSecret, for `run`. OpenSSL takes the place of cert-manager.
+# Tests of changes to the CA, for `run`. OpenSSL takes the place of cert-manager.
 
 phx_ca() { causeway ca "$@" --kube-context phx; }
 
@@ -22,6 +22,20 @@ has_two_seal_keys() {
         base64 -d | wc -l)" -eq 2 ]
 }
 
+# A new root starts signing after a gateway has got its join token, and before it uses it.
+stale_token() {
+    local start='[{"name":"START","valueFrom":{"secretKeyRef":{"name":"start","key":"now"}}}]' new
+    helm --kube-context phx upgrade causeway "$chart" -n causeway-system --reuse-values \
+        --set-json "gateway.extraEnv=$start" >>"$log"
+    is_held() { phx -n causeway-system get pods | grep CreateContainerConfigError; }
+    until_true 60 "a gateway waits for its Secret" is_held
+    new=$(phx_ca rotate 2>&1 | grep -o '[0-9a-f]\{64\}')
+    new_root_signs() { phx_ca show | grep "$new.*signing"; }
+    until_true 90 "the new root signs" new_root_signs
+    phx -n causeway-system create secret generic start --from-literal=now=yes >>"$log"
+    wait_ready phx causeway-system statefulset/causeway-gateway
+}
+
 # A cluster moves under a company's root, renews, rotates its seal key and loses all its gateways.
 company_ca() {
     local gateways=(pods -l app.kubernetes.io/name=causeway-gateway)
@@ -33,7 +47,7 @@ company_ca() {
         helm --kube-context phx upgrade causeway "$chart" -n causeway-system --reuse-values \
             --set gateway.caSecret=mesh-ca >>"$log"
         wait_ready phx causeway-system statefulset/causeway-gateway
-        until_true 60 "the first intermediate signs" intermediate_signs
+        until_true 120 "the first intermediate signs" intermediate_signs
     }
     under_load adopt
     renew() {

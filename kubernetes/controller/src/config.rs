@@ -45,6 +45,8 @@ pub struct Installation {
 pub struct ControllerConfig {
     /// The context file that the gateway in this pod writes.
     pub context: PathBuf,
+    /// The file with the service-account token for join requests.
+    pub token_file: Option<PathBuf>,
     /// The addresses of this pod.
     pub ips: Vec<IpAddr>,
     /// Settings for injected sidecars.

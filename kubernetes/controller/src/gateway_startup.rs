@@ -4,6 +4,7 @@
 
 mod join_request;
 pub(crate) mod seal_key;
+pub(crate) mod token_refresh;
 
 use crate::backup_secrets::{self, StoredBackup};
 use crate::config::Installation;
@@ -24,6 +25,8 @@ const REGION_LABEL: &str = "topology.kubernetes.io/region";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The zone of nodes without a zone label.
 const DEFAULT_ZONE: &str = "default";
+/// In the run directory.
+const JOIN_TOKEN_FILE: &str = "join-token";
 
 /// Settings of the `prepare` command.
 #[derive(clap::Args)]
@@ -157,7 +160,7 @@ async fn attempt(
         tracing::info!("other clusters cannot reach this gateway yet: {}", with_causes(&error));
         Vec::new()
     });
-    let join_file = prepare.run_dir.join("join-token");
+    let join_file = prepare.run_dir.join(JOIN_TOKEN_FILE);
     if let GatewayStartMode::Join(token) = &start {
         write_private(&join_file, token.as_bytes())?;
     }

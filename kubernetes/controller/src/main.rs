@@ -60,6 +60,9 @@ struct ControllerRunArgs {
     /// The context file that the gateway writes
     #[arg(long)]
     context: PathBuf,
+    /// The file with the service-account token for join requests
+    #[arg(long)]
+    token_file: Option<PathBuf>,
     /// The sidecar image
     #[arg(long)]
     sidecar_image: String,
@@ -170,6 +173,7 @@ fn run(args: ControllerRunArgs) -> Result<(), ControllerError> {
     };
     let config = ControllerConfig {
         context: args.context,
+        token_file: args.token_file,
         reference_grants: args.reference_grants,
         ips: args.common.pod_ips.clone(),
         sidecar,

@@ -6,7 +6,7 @@ use crate::config::{ControllerConfig, Installation};
 use crate::error_chain::with_causes;
 use crate::events::EventRecorder;
 use crate::external_addresses::ExternalAddresses;
-use crate::gateway_startup::{self, GatewayPrepareError, PrepareConfig};
+use crate::gateway_startup::{self, GatewayPrepareError, PrepareConfig, token_refresh};
 use crate::install_scope::InstallScope;
 use crate::inventory::ClusterInventory;
 use crate::reconcile::LeaderContext;
@@ -161,12 +161,16 @@ async fn start(
     readiness: Readiness,
 ) -> Result<(), ControllerError> {
     let seal_key_file = gateway_startup::seal_key::file_beside(&config.context);
-    let admin = GatewayAdminApi::new(config.context);
+    let admin = GatewayAdminApi::new(config.context.clone());
     let (assigned, pinned) =
         (readiness.block("service assignments"), readiness.block("the gateway's address"));
     let certified = readiness.block("the webhook's certificate");
     let settled = readiness.block("the registry's voters");
     let (client, install) = (external.client.clone(), external.install.clone());
+    if let Some(file) = config.token_file {
+        let refresh = token_refresh::run(client.clone(), install.clone(), config.context, file);
+        spawn_until_stopped(&tasks, "join token", refresh);
+    }
     let sidecar = config.sidecar.clone();
     let stop = tasks.token();
     let (manager, tls) = loop {

@@ -159,6 +159,7 @@ spec:
             - {{ . | quote }}
             {{- end }}
             - --context=/run/causeway/contexts/local.toml
+            - --token-file=/var/run/secrets/causeway/token
             - {{ printf "--sidecar-image=%s" (include "causeway.image" .) | quote }}
             - --sidecar-pull-policy={{ .Values.image.pullPolicy }}
             {{- range .Values.imagePullSecrets }}
@@ -208,7 +209,8 @@ spec:
           securityContext: *confined
           resources: {{- toYaml .Values.controller.resources | nindent 12 }}
           volumeMounts:
-            - { name: run, mountPath: /run/causeway, readOnly: true }
+            - { name: run, mountPath: /run/causeway }
+            - { name: join, mountPath: /var/run/secrets/causeway, readOnly: true }
             - name: kubernetes
               mountPath: /var/run/secrets/kubernetes.io/serviceaccount
               readOnly: true
