@@ -62,7 +62,7 @@ impl CertificateFiles {
                     loaded.failures = loaded.failures.saturating_add(1);
                     // The key and the chain may be written one after the other.
                     if loaded.failures == 2 {
-                        tracing::warn!(%error, "keeping the previous certificate");
+                        tracing::warn!(%error, "cannot reload a certificate; keeping the old one");
                     }
                     problems
                         .extend((loaded.failures >= 2).then(|| format!("not reloaded: {error}")));
