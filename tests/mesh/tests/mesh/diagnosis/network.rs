@@ -3,7 +3,7 @@
 use super::{
     CLEARED, OF_THIS_MACHINE, checked_state, diagnose, is, wait_cause, wait_causes, wait_healthy,
 };
-use causeway_test_mesh::{Hosts, Mesh, skip};
+use causeway_test_mesh::{Cluster, Hosts, Mesh, SOON, skip, wait_until};
 use std::process::Command;
 
 fn nft(script: &str) -> Result<(), String> {
@@ -21,6 +21,29 @@ fn isolate(test: &str) -> Option<Hosts> {
         Ok(hosts)
     };
     start().map_err(|why| skip(&format!("diagnosis::network::{test}"), &why)).ok()
+}
+
+/// A link is up with one pair of gateways, but only pairs that have connected are measured.
+fn wait_all_pairs(mesh: &Mesh, one: &Cluster, other: &Cluster) {
+    for (at, to) in [(one, other), (other, one)] {
+        for gateway in &at.gateways {
+            wait_until(SOON, "all pairs of gateways are connected", || {
+                let shown = mesh.run(&[
+                    "link",
+                    "show",
+                    to.name(),
+                    "-o=json",
+                    "--context",
+                    &gateway.context,
+                ]);
+                let link: serde_json::Value =
+                    serde_json::from_str(&shown.stdout).unwrap_or_default();
+                let pairs = link["gateways"].as_array().into_iter().flatten();
+                pairs.filter(|it| it["control"] == true && it["verdict"] == "up").count()
+                    == to.gateways.len()
+            });
+        }
+    }
 }
 
 #[test]
@@ -50,6 +73,7 @@ fn a_one_way_failure_is_named_with_its_direction() {
     let Some(_hosts) = isolate("a_one_way_failure_is_named_with_its_direction") else { return };
     let mesh = Mesh::new("diagnose-one-way");
     let (iad, phx) = mesh.pair(2);
+    wait_all_pairs(&mesh, &iad, &phx);
     wait_healthy(&mesh, "iad");
 
     let (from, to) = (&iad.gateways[0], &phx.gateways[0]);
@@ -105,6 +129,7 @@ fn every_gateway_names_the_loss_of_one_pair() {
     let mesh = Mesh::new("diagnose-loss");
     let (iad, phx) = (mesh.cluster("iad").gateways(2).start(), mesh.cluster("phx").start());
     mesh.link(&iad, &phx);
+    wait_all_pairs(&mesh, &iad, &phx);
     wait_healthy(&mesh, "iad");
 
     let (from, to) = (phx.gateways[0].ip, iad.gateways[1].ip);
