@@ -113,6 +113,8 @@ enum Command {
     Tap(commands::tap::Args),
     /// Show who calls whom
     Edges(commands::edges::Args),
+    /// Show what workloads call outside the mesh, and propose allow lists
+    Egress(commands::egress::Args),
     /// Show the hops from a caller to a service
     TracePath(commands::trace_path::Args),
     /// Change the log filter of running gateways or sidecars
@@ -169,6 +171,7 @@ impl CausewayCli {
             Command::Stat(args) => args.run()?,
             Command::Top(args) => args.run()?,
             Command::Tap(args) => args.run()?,
+            Command::Egress(args) => args.run()?,
             Command::Edges(args) => args.run()?,
             Command::TracePath(args) => return args.run(),
             Command::LogLevel(args) => return args.run(),

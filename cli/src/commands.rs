@@ -13,6 +13,7 @@ pub(crate) mod delete;
 pub(crate) mod diagnose;
 pub(crate) mod diff;
 pub(crate) mod edges;
+pub(crate) mod egress;
 pub(crate) mod evacuate;
 pub(crate) mod explain;
 pub(crate) mod export;

@@ -29,6 +29,7 @@ use causeway_model::{ClusterId, Locality, Protocol, ServiceName, SpiffeId, Workl
 use causeway_runtime::DrainGuard;
 use causeway_wire::CloseCode;
 use causeway_wire::data::WorkloadDescription;
+use causeway_wire::telemetry::outside::{OutsideCounts, OutsideHost};
 use http::{HeaderMap, StatusCode};
 use hyper::body::Body;
 use prometheus_client::metrics::counter::Counter;
@@ -96,6 +97,8 @@ pub(crate) struct AccessLogEntry {
     pub(crate) peer_description: Option<Arc<WorkloadDescription>>,
     /// The original destination of an intercepted connection.
     pub(crate) dst_addr: Option<SocketAddr>,
+    /// Its name, if it is outside the mesh.
+    dst_host: Option<Box<str>>,
     /// The protocol, as far as it is declared.
     pub(crate) protocol: Protocol,
     /// Set if the entry is for an HTTP request. Boxed, to keep idle connections small.
@@ -187,6 +190,7 @@ impl AccessLogEntry {
             peer_description: None,
             is_reset_by_server: false,
             dst_addr: None,
+            dst_host: None,
             protocol: Protocol::default(),
             datagrams: None,
             attempts: 0,
@@ -305,6 +309,18 @@ impl AccessLogEntry {
     pub(crate) fn record_flow_counts(&mut self, flow: &FlowCounters) {
         self.meter.add_flow(flow);
         self.datagrams = Some(flow.datagrams());
+    }
+
+    /// Counts a connection that leaves the mesh. `dry_run` is why policies would refuse it.
+    pub(crate) fn record_outside(
+        &mut self,
+        to: OutsideHost,
+        counts: OutsideCounts,
+        dry_run: Option<String>,
+    ) {
+        self.dst_host = Some(to.host.as_str().into());
+        self.dry_run = dry_run.map(|why| why.into_boxed_str().into()).unwrap_or_default();
+        self.metrics.traffic.count_outside(to, counts);
     }
 
     /// Sets why it ended.

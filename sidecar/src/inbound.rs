@@ -35,6 +35,7 @@ use crate::access_log::{AccessLogEntry, DryRunDenial};
 use crate::config::{InboundConfig, SidecarLimits, SourceAddressMode};
 use crate::descriptors::DescriptorBudget;
 use crate::metrics::{SidecarMetrics, TrafficDirection};
+use crate::outbound::ExternalAuthorizer;
 use crate::peer::{MeshMembership, PeerConnection, SpareWindows};
 use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves};
 use crate::relay::{RelayContext, RelayPrelude, relay, reset_tcp};
@@ -77,6 +78,8 @@ pub(crate) struct InboundProxy {
     pub(crate) policy: watch::Receiver<Arc<InboundPolicy>>,
     /// Verifies end-user tokens.
     pub(crate) end_users: EndUserVerifier,
+    /// Asks the authorization servers of access policies.
+    pub(crate) authorizer: Arc<ExternalAuthorizer>,
     /// Per-client rate limits.
     pub(crate) clients: ClientRateLimits,
     /// The platform's network policies, if the registry resolves addresses.
@@ -115,6 +118,11 @@ impl InboundProxy {
             SourceAddressMode::Loopback => &[],
             SourceAddressMode::Client => peer.source_ips(),
         }
+    }
+
+    /// The network policies for `peer`. Those for the backends of an ingress apply when it connects.
+    fn callers_for(&self, peer: &PeerConnection) -> Option<&PlatformCallers> {
+        self.callers.as_ref().filter(|_| !self.policy.borrow().is_own_call(&peer.caller))
     }
 
     /// Serves each stream of `peer` in a task of its own, until the connection closes.
@@ -162,7 +170,10 @@ pub(crate) async fn serve_stream(
     match &first {
         Ok(Ok(DataMessage::HalfClosed(half))) => return peer.half_closed.insert(half.stream),
         Ok(Ok(DataMessage::Unpin(pin))) => {
-            let Some(addr) = inbound.app.addr(&pin.service, pin.port) else { return };
+            let server = || inbound.app.pick_server(&pin.service, pin.port, Some(pin.id));
+            let Some(addr) = inbound.app.addr(&pin.service, pin.port).or_else(server) else {
+                return;
+            };
             return inbound.app.pool().close(&AppPoolKey::Pinned(addr, pin.id));
         }
         _ => {}
@@ -189,7 +200,7 @@ pub(crate) async fn serve_stream(
     }
     let port = ServicePort { port: header.port, protocol: header.protocol }.key();
     PortPolicies::for_peer(inbound, peer, &header.service, port).wait_until_known().await;
-    if let Some(callers) = &inbound.callers {
+    if let Some(callers) = inbound.callers_for(peer) {
         let port = inbound.policy.borrow().application_port(&header.service, port);
         callers.prepare(peer, port, &access).await;
     }
@@ -292,7 +303,8 @@ async fn connect_to_application(
 ) -> Result<(TcpStream, OwnedSemaphorePermit), StreamRefusal> {
     let permit =
         Arc::clone(&inbound.streams).try_acquire_owned().map_err(|_| CloseCode::Overloaded)?;
-    let (tcp, descriptor) = dial_application(inbound, peer, header).await?;
+    let server = inbound.app.pick_server(&header.service, header.port, None);
+    let (tcp, descriptor) = dial_application(inbound, peer, header, server).await?;
     access.descriptor = Some(descriptor);
     access.mark_connected();
     Ok((tcp, permit))
@@ -304,6 +316,7 @@ async fn dial_application(
     inbound: &InboundProxy,
     peer: &PeerConnection,
     header: &StreamHeader,
+    outside_server: Option<std::net::SocketAddr>,
 ) -> Result<(TcpStream, OwnedSemaphorePermit), StreamRefusal> {
     let began = Instant::now();
     let descriptor = inbound
@@ -316,8 +329,11 @@ async fn dial_application(
         ms => Duration::from_millis(ms.into()),
     };
     let sources = inbound.source_ips(peer);
-    let dialed =
-        inbound.app.dial_from(&header.service, header.port, sources, own.min(theirs)).await;
+    let (StreamHeader { service, port, .. }, limit) = (header, own.min(theirs));
+    let dialed = match outside_server {
+        Some(server) => Box::pin(inbound.app.dial_server(service, *port, server, limit)).await,
+        None => inbound.app.dial_from(service, *port, sources, limit).await,
+    };
     let tcp = dialed.map_err(|error| match error.code() {
         CloseCode::UpstreamTimeout if theirs < own => {
             StreamRefusal::new(CloseCode::DeadlineExceeded, &error)

@@ -4,6 +4,7 @@
 //! The pipelines are `outbound::ingress_listener` for a connection, and
 //! `outbound::http::ingress_requests` for its requests.
 
+mod assigned;
 mod certificates;
 mod client;
 mod forwarded;
@@ -13,10 +14,11 @@ mod preamble;
 mod socket;
 mod upload_timeout;
 
+pub(crate) use assigned::AssignedConfiguration;
 pub use certificates::CertificateFileError;
 pub(crate) use certificates::CertificateFiles;
 pub(crate) use client::{IngressClient, IngressPort, IngressRequest};
-pub(crate) use hosts::{HostTable, HostTarget};
+pub(crate) use hosts::{AssignedRoutes, HostTable, HostTarget};
 pub(crate) use limits::{ClientPermit, IngressLimits};
 pub(crate) use preamble::{has_http2_preface, peek_server_name, read_proxy_header};
 pub(crate) use socket::ClientSocket;

@@ -12,6 +12,8 @@
 mod access_log;
 mod caller_exit;
 mod descriptors;
+mod egress;
+mod external_auth;
 mod health;
 mod host_ports;
 mod inbound;

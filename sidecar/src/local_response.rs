@@ -1,11 +1,12 @@
 //! HTTP responses that a sidecar generates instead of an application, on either side.
 
-use causeway_http::is_grpc;
-use causeway_http::{HttpRefusal, RATE_LIMITED};
+use crate::access_log::{AccessLogEntry, grpc_status};
+use bytes::Bytes;
+use causeway_http::{HttpRefusal, RATE_LIMITED, RefusingHop, is_grpc};
 use causeway_model::RequestPathError;
 use causeway_policy::route::{InjectedAbort, RedirectResponse, RewriteError};
 use causeway_wire::CloseCode;
-use http::header::{LOCATION, RETRY_AFTER};
+use http::header::{CONTENT_LENGTH, LOCATION, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ pub(crate) struct LocalResponse {
     pub(crate) status: Option<StatusCode>,
     /// Additional headers.
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
+    /// Replaces the text of the refusal.
+    pub(crate) body: Option<Bytes>,
 }
 
 impl LocalResponse {
@@ -27,7 +30,35 @@ impl LocalResponse {
             refusal: HttpRefusal { reason, text: text.to_string() },
             status: None,
             headers: Vec::new(),
+            body: None,
         }
+    }
+
+    /// Builds the response of `hop`, and records it in `access`.
+    pub(crate) fn into_parts(
+        self,
+        hop: RefusingHop,
+        format: ErrorFormat,
+        access: &mut AccessLogEntry,
+    ) -> (StatusCode, HeaderMap, Bytes) {
+        access.record_refusal(&self.refusal, hop);
+        let is_http = format == ErrorFormat::Http;
+        let (mut status, mut headers, mut text) = self.refusal.to_response(hop, !is_http);
+        // gRPC responses always use status 200
+        if let Some(own) = self.status.filter(|status| is_http || status.is_redirection()) {
+            status = own;
+            access.set_status(status);
+        }
+        // a body's headers do not describe a gRPC status
+        let own = self.headers.into_iter().filter(|_| is_http || self.body.is_none());
+        headers.extend(HeaderMap::from_iter(own));
+        if let Some(body) = self.body.filter(|_| is_http) {
+            headers.insert(CONTENT_LENGTH, body.len().into());
+            text = body;
+        }
+        // an injected fault may have replaced the status
+        access.record_trailer_status(grpc_status(&headers));
+        (status, headers, text)
     }
 
     /// A rate limit response. The next request is allowed after `left`.

@@ -16,6 +16,7 @@
 //! access log records why.
 
 mod admission;
+mod assigned_ingress;
 mod assigned_listeners;
 mod attempts;
 mod builder;
@@ -37,14 +38,14 @@ mod udp;
 mod unresponsive_cluster;
 
 pub(crate) use admission::{AcceptedConnection, OutboundAdmission};
+pub(crate) use assigned_ingress::AssignedIngress;
 pub(crate) use assigned_listeners::AssignedListeners;
 pub(crate) use builder::{OutboundBuilder, OutboundComponents};
 pub(crate) use error::OutboundError;
 #[cfg(test)]
 pub(crate) use error::endpoint_fault;
+pub(crate) use http::ExternalAuthorizer;
 pub(crate) use ingress_listener::IngressListener;
-#[cfg(test)]
-pub(crate) use intercept::OutsideConnection;
 pub(crate) use intercept::{
     ApplicationPorts, InheritedVipSockets, Interceptor, KubernetesIps, MeshHandle,
     RegistryAddresses, VIP_SOCKET_PREFIX, VipListeners, VipSockets,
@@ -232,6 +233,9 @@ impl ConnectionProxy {
         let Some(table) = self.routing.table_for(route) else {
             return Ok(None);
         };
+        if table.has_external_auth() {
+            return Err(OutboundError::NeedsAuthorization);
+        }
         let permit = table.route_connection(route);
         access.service = Some((route.service.clone(), route.port.port));
         Ok(permit?)

@@ -15,6 +15,7 @@ pub(crate) use backend_limits::{
 };
 pub(crate) use client_limits::{ClientLimitError, ClientRateLimits, RateLimitExceeded};
 pub(crate) use destination::{DialedAddress, OutboundRoute};
+pub(crate) use rule_state::client_network;
 pub(crate) use table::{PortRouteTable, RoutedRequest};
 
 use crate::names::SubscribedService;
@@ -46,6 +47,11 @@ impl OutboundRouting {
         subscribe: Box<SubscribeFn>,
     ) -> Self {
         Self { cached, subscribe, tables: Mutex::default() }
+    }
+
+    /// Subscribes to `service` in all clusters.
+    pub(crate) fn subscribe(&self, service: &ServiceName) -> SubscribedService {
+        (self.subscribe)(&VipName { service: service.clone(), cluster: None })
     }
 
     /// The routes that apply to `route`, if any. Must be called inside a runtime.

@@ -89,6 +89,7 @@ fn merge_assigned(configured: &[ServeSpec], assigned: &Assigned) -> Vec<ServeSpe
                     service: service.name.clone(),
                     port: port.port,
                     upstream: port.target,
+                    host: None,
                 });
             }
         }

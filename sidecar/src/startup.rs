@@ -148,9 +148,11 @@ async fn start(
     let refusing = RefusingPorts::find(&config, &AppConnector::new(&config)).await;
     let served = served(&config, &refusing);
     let service_health = ServedHealth::new(&served);
-    let joined =
-        join(&config, credential, served, direct.clone(), &overlay, sockets.lock()).await?;
-    drop(attached);
+    let joining = join(&config, credential, served, direct.clone(), &overlay, sockets.lock());
+    let joined = match listeners.ingress.as_ref().filter(|_| !sockets.is_successor()) {
+        Some(ingress) => ingress.refuse_clients_during(joining).await?,
+        None => joining.await?,
+    };
 
     let (svid, bundles) = (joined.svid().clone(), joined.bundles().clone());
     let mut tls = server_config(&svid, &bundles, &[alpn::DATA], ClientAuth::Required, None)?;
@@ -169,6 +171,7 @@ async fn start(
     metrics.registry(|registry| client_metrics.register(registry));
     let control_config = ControlConfig {
         metrics: client_metrics,
+        egress: capture.egress.policies.clone(),
         dry_runs: admission.metrics.dry_runs.clone(),
         cluster_names: admission.metrics.cluster_names.clone(),
         traffic: admission.metrics.traffic.clone(),
@@ -205,6 +208,7 @@ async fn start(
         readiness: &readiness,
     };
     let quiescence = data_path.start(&runtime, listeners, capture, &metrics);
+    drop(attached);
     let hot_restart = SidecarHotRestart::new(sockets, config.state_dir.clone(), ownership.clone());
     let hot_restart = hot_restart.run(readiness.clone(), control.clone(), drain);
     tasks.spawn("succession", tasks.token().run_until_cancelled_owned(hot_restart).map(drop));

@@ -5,6 +5,7 @@ mod paths;
 mod problems;
 
 use crate::config::SidecarConfig;
+use crate::egress::EgressControl;
 use crate::inbound::AppConnector;
 use crate::ingress::CertificateFiles;
 use crate::metrics::SidecarMetrics;
@@ -40,6 +41,7 @@ pub(crate) struct StatusMonitor {
     pub(crate) dns: Option<DnsMetrics>,
     /// The certificates of an ingress. Each check reloads them.
     pub(crate) certificates: Option<CertificateFiles>,
+    pub(crate) egress: Arc<EgressControl>,
     pub(crate) metrics: SidecarMetrics,
 }
 
@@ -94,6 +96,10 @@ impl StatusMonitor {
         let mut found = problems::wrong_local_ports(&self.app, || self.own_ports());
         let expires_at = unix_secs(self.membership.svid.current().not_after());
         found.extend(problems::expired_certificate(expires_at, unix_now()));
+        // an ingress has no application
+        if self.certificates.is_none() {
+            found.extend(problems::egress(&self.egress, &self.config.capture));
+        }
         let looping = self.dns.as_ref().map_or(0, |dns| dns.loops.get());
         found.extend(problems::dns_loop(looping, &self.config.capture));
         found.extend(problems::small_route_mtu(gateways).or_else(|| {

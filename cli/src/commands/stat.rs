@@ -7,12 +7,14 @@ use crate::api::{AdminRequest, LiveClient};
 use crate::output::{self, OutputFormat, Palette, TextTable, optional, with_progress};
 use crate::value_parsers::integer_in;
 use anyhow::Result;
+use causeway_api::egress::EgressResponse;
 use causeway_api::stats::{EndpointTraffic, ServiceActivity, ServiceStats, StatsResponse};
 use causeway_model::ServiceName;
 use std::io::IsTerminal;
 
 /// A longer table is cut on a terminal, where its first rows would scroll out of reach.
 const TERMINAL_ROWS: usize = 100;
+const OUTSIDE_ROWS: usize = 10;
 
 const AFTER_HELP: &str = "Shows the services of this cluster and those that linked clusters export \
     to it. RATE counts requests, and connections that carry no HTTP. Latency is the time until the \
@@ -65,6 +67,7 @@ impl Args {
         let summary = self.shorten(&mut stats.services);
         let palette = Palette::for_stdout();
         self.query.output.show(&stats, |stats| tables::services(&stats.services).paint(palette))?;
+        self.show_outside(api)?;
         tables::warnings(&stats).for_each(|warning| output::warn(&warning));
         if stats.services.is_empty() {
             self.filter.warn_of_unknown_namespace(api);
@@ -72,6 +75,23 @@ impl Args {
         summary.iter().for_each(|summary| output::note(summary));
         self.note_window(stats.window_seconds);
         Ok(())
+    }
+
+    /// Adds the busiest destinations outside the mesh to a table. Older gateways know none.
+    fn show_outside(&self, api: &LiveClient) -> Result<()> {
+        let is_shown = self.query.output.format == OutputFormat::Table && self.filter.is_empty();
+        let found = is_shown.then(|| api.get(&AdminRequest::get("/v1/egress")));
+        let Some(Ok(EgressResponse { mut destinations, .. })) = found else { return Ok(()) };
+        destinations.retain(|it| it.idle_seconds <= self.window.into());
+        destinations.sort_by_key(|it| std::cmp::Reverse((it.refused + it.failed, it.connections)));
+        destinations.truncate(OUTSIDE_ROWS);
+        if destinations.is_empty() {
+            return Ok(());
+        }
+        let table = super::egress::table(&destinations).paint(Palette::for_stdout());
+        output::print(&format!(
+            "\nOutside the mesh, in total (all: `causeway egress list`):\n{table}"
+        ))
     }
 
     /// Applies the limit. For a long or shortened list, returns a note that counts all of it.

@@ -57,13 +57,20 @@ impl TrafficFilter {
 
     /// Warns if no service is in the namespace. The gateway refuses other unknown names.
     pub(super) fn warn_of_unknown_namespace(&self, api: &LiveClient) {
-        let Some(name) = self.namespace.as_ref().map(Label::as_str) else { return };
-        let Ok(all) = api.get::<StatsResponse>(&AdminRequest::get("/v1/stats")) else { return };
-        let known = all.services.iter().filter_map(|stats| Some(stats.service.split_once('.')?.1));
-        if !known.clone().any(|known| known == name) {
-            let suggestion = did_you_mean(closest_name(name, known));
-            output::warn(&format!("there is no namespace {name:?}{suggestion}"));
-        }
+        self.namespace.iter().for_each(|name| warn_of_unknown_namespace(api, name.as_str()));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.namespace.is_none() && self.cluster.is_none()
+    }
+}
+
+pub(super) fn warn_of_unknown_namespace(api: &LiveClient, name: &str) {
+    let Ok(all) = api.get::<StatsResponse>(&AdminRequest::get("/v1/stats")) else { return };
+    let known = all.services.iter().filter_map(|stats| Some(stats.service.split_once('.')?.1));
+    if !known.clone().any(|known| known == name) {
+        let suggestion = did_you_mean(closest_name(name, known));
+        output::warn(&format!("there is no namespace {name:?}{suggestion}"));
     }
 }
 

@@ -94,6 +94,8 @@ pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("stat", "cluster", existing("stat --cluster phz", "phx")),
     ("top", "namespace", existing("top --count 1 --namespace shpo", "shop")),
     ("top", "cluster", existing("top --count 1 --cluster phz", "phx")),
+    ("egress list", "namespace", existing("egress list --namespace shpo", "shop")),
+    ("egress propose", "namespace", existing("egress propose --namespace shpo", "shop")),
     ("edges", "service", existing("edges orders.shpo", "orders.shop")),
     ("edges", "namespace", existing("edges --namespace shpo", "shop")),
     ("edges", "cluster", existing("edges --cluster phz", "phx")),

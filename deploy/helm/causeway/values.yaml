@@ -188,6 +188,40 @@ proxy:
   # The priority of the pods. Empty: the default of the Kubernetes cluster.
   priorityClassName: ""
 
+# The pods and the Service that each Gateway of the Gateway API gets.
+ingress:
+  # Needs the Gateway API's CRDs. Lets the controller read all Secrets and create Deployments.
+  enabled: false
+  # The replicas of a new Deployment. Scale it afterwards like any other.
+  replicas: 2
+  # Settings of `causeway ingress`, as in its configuration file.
+  config: ""
+  # The Service.
+  service:
+    # LoadBalancer, NodePort or ClusterIP.
+    type: LoadBalancer
+    # Local keeps the addresses of clients.
+    externalTrafficPolicy: Local
+    # Annotations of the Service.
+    annotations: {}
+  # The CPU and memory of each container.
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+  # Annotations of the pods.
+  podAnnotations: {}
+  # Labels of the pods.
+  podLabels: {}
+  # Where the pods run.
+  nodeSelector: { kubernetes.io/os: linux }
+  # The taints that the pods tolerate.
+  tolerations: []
+  # The affinity of the pods.
+  affinity: {}
+  # Empty: pods are distributed evenly over zones and nodes.
+  topologySpreadConstraints: []
+  # The priority of the pods. Empty: the default of the Kubernetes cluster.
+  priorityClassName: ""
+
 # How the mesh works with Kubernetes NetworkPolicies.
 networkPolicy:
   # Installs NetworkPolicies that allow what gateways and proxies need.

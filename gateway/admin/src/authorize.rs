@@ -191,7 +191,7 @@ pub(crate) fn required_role(method: &Method, path: &str) -> OperatorRole {
     /// POST paths open to viewers. `/v1/apply` is included for dry runs.
     const READ_ONLY_POSTS: [&str; 2] = ["/v1/access/test", "/v1/apply"];
     /// Paths that operators may change. All others affect the cluster's trust or keys.
-    const OPERATOR_PATHS: [&str; 8] = [
+    const OPERATOR_PATHS: [&str; 9] = [
         "/v1/evacuations",
         "/v1/log-level",
         "/v1/exports/",
@@ -199,6 +199,7 @@ pub(crate) fn required_role(method: &Method, path: &str) -> OperatorRole {
         "/v1/revocations",
         "/v1/resources/",
         "/v1/assignments",
+        "/v1/ingresses",
         "/v1/descriptions",
     ];
     let reads = matches!(*method, Method::GET | Method::HEAD);

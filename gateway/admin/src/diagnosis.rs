@@ -186,6 +186,7 @@ fn judge_reports(state: &GatewayState, totals: &ServiceTotals) -> ReportedCauses
         sidecars += 1;
     }
     causes.extend(lost_sidecars::causes(state));
+    causes.extend(sidecars::without_egress_support(state));
     let TrafficFindings { causes: found, edges, services, gaps } = suspects::examine(state, totals);
     let unknown = found.iter().filter(|cause| cause.reason == Reason::UnknownService.name());
     let unlinked = removed_link(&state.replica, now)

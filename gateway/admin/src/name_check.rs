@@ -130,6 +130,10 @@ impl NameChecker {
             FIELDS.iter().filter(|field| field.kind == kind && field.name_kind != NameKind::New)
         {
             let Some(path) = field.path.strip_prefix("spec.") else {
+                let name = match (field.name_kind, name.split_once('.')) {
+                    (NameKind::CallerNamespace, Some((_, namespace))) => namespace,
+                    _ => name,
+                };
                 warnings.extend(self.check(field.name_kind, field.path, name, field.effect));
                 continue;
             };

@@ -110,7 +110,7 @@ impl RolePools {
             && request.body().size_hint().upper().is_none_or(|len| len > MAX_BODY_BYTES as u64);
         match request.uri().path() {
             "/v1/apply" if is_large => (&self.large_applies, MAX_BULK_BODY_BYTES),
-            "/v1/assignments" | "/v1/descriptions" if is_large => {
+            "/v1/assignments" | "/v1/descriptions" | "/v1/ingresses" if is_large => {
                 (&self.large_platform_updates, MAX_BULK_BODY_BYTES)
             }
             "/v1/backup" => (&self.large_responses, MAX_BODY_BYTES),

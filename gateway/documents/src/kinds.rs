@@ -3,6 +3,7 @@
 
 mod access_policy;
 mod attestor;
+mod egress_policy;
 mod export;
 mod federation;
 mod link;
@@ -25,6 +26,7 @@ pub(crate) static KINDS: &[&dyn DynResourceKind] = &[
     &KindAdapter::<link::LinkKind>::NEW,
     &KindAdapter::<federation::FederationKind>::NEW,
     &KindAdapter::<causeway_model::Attestor>::NEW,
+    &KindAdapter::<causeway_model::EgressPolicy>::NEW,
 ];
 
 /// Returns the resource kinds in apply order.

@@ -87,6 +87,9 @@ impl SidecarRateLimits {
             ToGateway::Details(details) => {
                 (&mut self.lists, units(details.peers.len() + details.groups.len(), ROWS_PER_UNIT))
             }
+            ToGateway::Outside(report) => {
+                (&mut self.lists, units(report.rows.len(), ROWS_PER_UNIT))
+            }
             ToGateway::Register(_) => (&mut self.registrations, 1),
             ToGateway::Renew(_) | ToGateway::Join(_) | ToGateway::Attest(_) => {
                 (&mut self.signatures, 1)

@@ -4,6 +4,7 @@
 mod addresses;
 mod assignments;
 mod configuration;
+mod edges;
 mod endpoint_lookup;
 mod updates;
 mod vips;
@@ -55,6 +56,7 @@ pub(crate) struct SidecarSession<'h> {
     reader: MeteredReader,
     feed: SessionFeed<'h>,
     sent: SentConfiguration,
+    sent_edges: edges::SentEdges,
     limits: SidecarRateLimits,
     subscribed: BTreeSet<ServiceName>,
     /// The last view sent of each subscribed service.
@@ -113,6 +115,7 @@ impl<'h> SidecarSession<'h> {
             reader,
             feed,
             sent: SentConfiguration::default(),
+            sent_edges: edges::SentEdges::default(),
             limits: SidecarRateLimits::new(),
             subscribed: BTreeSet::new(),
             sent_services: BTreeMap::new(),
@@ -280,6 +283,15 @@ impl<'h> SidecarSession<'h> {
                 });
                 Ok(())
             }
+            ToGateway::Outside(report) => {
+                let identity = self.sidecar.identity.clone();
+                self.state.telemetry.handle_outside(&AttributedReport {
+                    workload,
+                    identity,
+                    report,
+                });
+                Ok(())
+            }
             ToGateway::DryRuns(report) => {
                 let (catalog, identity) = (self.state.replica.catalog(), &self.sidecar.identity);
                 let serves = |service: &ServiceName| match identity.role() {
@@ -312,6 +324,8 @@ impl<'h> SidecarSession<'h> {
                 // The summary is too large to send whenever a sidecar asks.
                 if !is_repeated {
                     self.resend_addresses().await?;
+                    self.feed.follow(ChangeTopic::Ingress, self.ingress_name());
+                    self.send_ingress().await?;
                 }
                 self.send_assignment().await
             }

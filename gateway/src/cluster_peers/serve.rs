@@ -266,6 +266,10 @@ async fn reply(
             state.telemetry.handle_relayed_details(details);
             FactsUpdated {}.into()
         }
+        PeerMessage::Outside(reports) if role == GatewayRole::Gateway => {
+            state.telemetry.handle_relayed_outside(&reports);
+            FactsUpdated {}.into()
+        }
         PeerMessage::Taps(taps) if role == GatewayRole::Gateway => {
             state.changes.notify(StateChange::Taps(taps.into()));
             FactsUpdated {}.into()

@@ -23,6 +23,7 @@ mod descriptions;
 pub mod evacuation;
 mod exposed;
 mod forwarding_tables;
+mod ingresses;
 mod links;
 mod lost_workloads;
 mod metrics;

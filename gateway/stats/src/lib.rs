@@ -4,11 +4,13 @@
 //! latest individual records. Times are seconds of a clock that never goes back.
 
 mod limits;
+mod outside_log;
 mod packed;
 mod series;
 mod store;
 mod tap_log;
 
+pub use outside_log::{OutsideEntry, OutsideLog};
 pub use series::{FINE_STEP, MAX_WINDOW, Resolution, Span};
 pub use store::{EdgeKey, EndpointKey, Reporter, TrafficStore};
 pub use tap_log::{LoggedEvent, TapLog};

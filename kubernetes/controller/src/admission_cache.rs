@@ -2,6 +2,7 @@
 
 use crate::api_client::{watch_backoff, watch_config};
 use crate::error_chain::with_causes;
+use crate::kinds::EGRESS_POLICY;
 use crate::list_tracker::ListTracker;
 use crate::object_key::ObjectKey;
 use causeway_inject::{NamespaceSettings, ServiceManifest};
@@ -12,6 +13,7 @@ use k8s_openapi::api::admissionregistration::v1::{
 };
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use kube::api::PartialObjectMeta;
+use kube::core::DynamicObject;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
@@ -35,6 +37,8 @@ pub(crate) struct AdmissionCache {
     services: CachedKind<Option<ServiceManifest>>,
     mutating: CachedKind<Vec<ServiceReference>>,
     validating: CachedKind<Vec<ServiceReference>>,
+    /// Whether each egress policy is enforced.
+    egress: CachedKind<bool>,
 }
 
 impl AdmissionCache {
@@ -61,7 +65,8 @@ impl AdmissionCache {
                 .filter_map(|hook| hook.client_config.service)
                 .collect()
         };
-        let all = futures_util::future::join4(
+        let all = futures_util::future::join5(
+            follow_egress(client.clone(), self.egress.clone()),
             follow(client, ready, self.namespaces.clone(), namespace),
             follow(client, ready, self.services.clone(), service),
             follow(client, ready, self.mutating.clone(), mutating),
@@ -70,6 +75,12 @@ impl AdmissionCache {
         async move {
             all.await;
         }
+    }
+
+    /// Whether `namespace` has an enforced egress policy.
+    pub(crate) fn restricts_egress(&self, namespace: &str) -> bool {
+        ObjectKey::in_namespace(&self.egress.borrow(), namespace)
+            .any(|(_, is_enforced)| *is_enforced)
     }
 
     /// The settings of a namespace. `None` if it is new and the API server is too slow to tell.
@@ -98,6 +109,17 @@ impl AdmissionCache {
             services.get(&key)?.as_ref()?.tcp_targets(pod, namespace).remove(&port)
         };
         mutating.values().chain(validating.values()).flatten().filter_map(target).collect()
+    }
+}
+
+/// Readiness does not wait for this kind, because its CRD may be missing.
+async fn follow_egress(client: Client, cache: CachedKind<bool>) {
+    let api = Api::<DynamicObject>::all_with(client, &EGRESS_POLICY.resource());
+    let (mut events, mut list) =
+        (watcher(api, watch_config()).default_backoff().boxed(), ListTracker::default());
+    while let Some(event) = events.next().await {
+        let Ok(event) = event else { continue };
+        cache.send_modify(|all| list.update(all, event, |it| it.data["spec"]["mode"] != "dry-run"));
     }
 }
 

@@ -5,6 +5,7 @@
 mod network_policies;
 mod objects;
 
+pub(crate) use network_policies::requirements;
 pub(crate) use objects::{NodeObject, PodObject};
 
 use crate::object_key::ObjectKey;

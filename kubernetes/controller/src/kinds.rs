@@ -52,14 +52,14 @@ pub(crate) const SERVICE: SourceKind = SourceKind {
     form: SourceForm::Service,
 };
 
+pub(crate) const EGRESS_POLICY: SourceKind = causeway_kind("EgressPolicy", "egresspolicies");
+pub(crate) const HTTP_ROUTE: SourceKind = gateway_kind("HTTPRoute", "httproutes");
+pub(crate) const GRPC_ROUTE: SourceKind = gateway_kind("GRPCRoute", "grpcroutes");
+
 /// All kinds. If two objects claim the same document, the earlier kind wins.
 pub(crate) static SOURCES: LazyLock<Vec<SourceKind>> = LazyLock::new(|| {
     let own = custom_kinds().map(|kind| causeway_kind(kind.name(), kind.plural()));
-    let standard = [
-        SERVICE_EXPORT,
-        gateway_route("GRPCRoute", "grpcroutes"),
-        gateway_route("HTTPRoute", "httproutes"),
-    ];
+    let standard = [SERVICE_EXPORT, GRPC_ROUTE, HTTP_ROUTE];
     [SERVICE].into_iter().chain(own).chain(standard).collect()
 });
 
@@ -72,7 +72,7 @@ const fn causeway_kind(kind: &'static str, plural: &'static str) -> SourceKind {
     SourceKind { group: GROUP, version: "v1", kind, plural, form: SourceForm::Document }
 }
 
-const fn gateway_route(kind: &'static str, plural: &'static str) -> SourceKind {
+pub(crate) const fn gateway_kind(kind: &'static str, plural: &'static str) -> SourceKind {
     SourceKind { group: GATEWAY_API, version: "v1", kind, plural, form: SourceForm::GatewayRoute }
 }
 

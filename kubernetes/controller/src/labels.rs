@@ -1,4 +1,4 @@
-//! Standard Kubernetes labels that link EndpointSlices to their services.
+//! Labels that link EndpointSlices to their services, and mark ingresses.
 
 /// The name of the slice's Service.
 pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -6,3 +6,5 @@ pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub(crate) const IMPORT_NAME: &str = "multicluster.kubernetes.io/service-name";
 /// The cluster that the endpoints of an import's slice are in.
 pub(crate) const SOURCE_CLUSTER: &str = "multicluster.kubernetes.io/source-cluster";
+/// The value of [`causeway_inject::SIDECAR`] on the objects of an ingress.
+pub(crate) const INGRESS: &str = "ingress";

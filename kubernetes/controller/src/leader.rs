@@ -13,11 +13,13 @@ mod registry_backup;
 
 use crate::clusterset::ExportConflicts;
 use crate::error_chain::with_causes;
+use crate::ingress::IngressWriter;
 use crate::reconcile::{LeaderContext, Reconcile};
 use crate::retry::RetrySchedule;
 use crate::{imports, resources};
 use causeway_api::StatusResponse;
 use causeway_runtime::clock::ClockWatch;
+use futures_util::future::OptionFuture;
 use lease::LeaderLease;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -27,7 +29,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FAILED_CHECKS: u32 = 5;
 
 /// Runs the leader's tasks whenever this controller holds the Lease, until `stop`.
-pub(crate) async fn run(leader: &LeaderContext, stop: impl Future<Output = ()>) {
+pub(crate) async fn run(
+    leader: &LeaderContext,
+    ingress: Option<&IngressWriter>,
+    stop: impl Future<Output = ()>,
+) {
     let mut lease = LeaderLease::new(&leader.client, &leader.install);
     let leading = async {
         loop {
@@ -39,7 +45,7 @@ pub(crate) async fn run(leader: &LeaderContext, stop: impl Future<Output = ()>) 
             tracing::info!("became the leader of the controllers");
             tokio::select! {
                 () = lease.hold() => tracing::warn!("lost the leadership of the controllers"),
-                () = lead(leader) => {}
+                () = lead(leader, ingress) => {}
                 () = wait_for_gateway_loss(leader) => {
                     tracing::warn!(
                         "the gateway in this pod does not respond: releasing the leadership"
@@ -69,7 +75,7 @@ async fn wait_for_gateway_loss(leader: &LeaderContext) {
     }
 }
 
-async fn lead(leader: &LeaderContext) {
+async fn lead(leader: &LeaderContext, ingress: Option<&IngressWriter>) {
     let (conflicts, conflicting) = watch::channel(ExportConflicts::default());
     tokio::join!(
         reconcile_every(
@@ -121,6 +127,7 @@ async fn lead(leader: &LeaderContext) {
             imports::ImportReconciler::new(leader, conflicts)
         ),
         blocked_pods::run(leader),
+        OptionFuture::from(ingress.map(|writer| writer.run(leader))),
         resources::run(leader, conflicting),
     );
 }

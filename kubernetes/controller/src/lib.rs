@@ -11,6 +11,7 @@
 //! | imported services for pods without sidecars | `imports.rs`, `clusterset.rs` |
 //! | capture rules for unprivileged pods | `node_agent.rs` |
 //! | policies, routes, exports and links as objects | `resources.rs`, `validating_webhook.rs` |
+//! | Gateways, their routes and their Deployments | `ingress.rs` |
 //! | leader election and the leader's tasks | `leader.rs` |
 //!
 //! The registry remains the mesh's source of truth. If the API server is down, the mesh keeps its
@@ -32,6 +33,7 @@ mod external_addresses;
 mod gateway_join;
 mod gateway_startup;
 mod imports;
+mod ingress;
 mod injection_webhook;
 mod install_scope;
 mod inventory;
@@ -56,4 +58,5 @@ pub use config::{ControllerConfig, GrantPolicy, Installation};
 pub use domain::cluster_domain;
 pub use external_addresses::{GatewayExposure, NodeAddressType};
 pub use gateway_startup::{GatewayPrepareError, PrepareConfig};
+pub use ingress::IngressTemplate;
 pub use process::{ControllerError, agent, prepare, run};

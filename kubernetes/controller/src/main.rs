@@ -104,6 +104,9 @@ struct ControllerRunArgs {
     /// The TCP port for the webhooks and for join requests
     #[arg(long, default_value_t = 7450)]
     webhook_port: u16,
+    /// The replicas, pod and Service of each Gateway [default: Gateways are ignored]
+    #[arg(long, value_name = "JSON")]
+    ingress_template: Option<causeway_controller::IngressTemplate>,
 }
 
 #[derive(clap::Args)]
@@ -182,5 +185,5 @@ fn run(args: ControllerRunArgs) -> Result<(), ControllerError> {
         network_policies: args.network_policies,
         webhook_port: args.webhook_port,
     };
-    causeway_controller::run(&args.common, config)
+    causeway_controller::run(&args.common, config, args.ingress_template)
 }

@@ -7,6 +7,7 @@ use crate::error_chain::with_causes;
 use crate::events::EventRecorder;
 use crate::external_addresses::ExternalAddresses;
 use crate::gateway_startup::{self, GatewayPrepareError, PrepareConfig, token_refresh};
+use crate::ingress::{self, IngressTemplate, IngressWriter};
 use crate::install_scope::InstallScope;
 use crate::inventory::ClusterInventory;
 use crate::reconcile::LeaderContext;
@@ -117,11 +118,15 @@ pub fn agent(ip: IpAddr, log: Option<&str>, log_format: LogFormat) -> Result<(),
     })
 }
 
-/// Runs a controller until a shutdown signal.
+/// Runs a controller until a shutdown signal. With `ingress`, it also implements Gateways.
 ///
 /// # Errors
 /// An address cannot be bound, or a task failed.
-pub fn run(installation: &Installation, config: ControllerConfig) -> Result<(), ControllerError> {
+pub fn run(
+    installation: &Installation,
+    config: ControllerConfig,
+    ingress: Option<IngressTemplate>,
+) -> Result<(), ControllerError> {
     let signal = shutdown_signal()?;
     installation.init_runtime()?.block_on(async {
         let (tasks, readiness) = (Tasks::new(), Readiness::new());
@@ -132,7 +137,10 @@ pub fn run(installation: &Installation, config: ControllerConfig) -> Result<(), 
         )?;
         tasks.spawn_critical("telemetry", telemetry.serve(tasks.token()));
         let external = installation.external_addresses().await?;
-        tasks.spawn_critical("controller", start(external, config, tasks.clone(), readiness));
+        tasks.spawn_critical(
+            "controller",
+            start(external, config, ingress, tasks.clone(), readiness),
+        );
         tokio::select! {
             name = signal => tracing::info!(signal = name, "stopping"),
             () = tasks.cancelled() => {}
@@ -157,6 +165,7 @@ async fn service_ips(client: &Client, install: &InstallScope) -> kube::Result<Ve
 async fn start(
     external: ExternalAddresses,
     config: ControllerConfig,
+    ingress: Option<IngressTemplate>,
     tasks: Tasks,
     readiness: Readiness,
 ) -> Result<(), ControllerError> {
@@ -210,7 +219,7 @@ async fn start(
         sidecar: causeway_inject::InjectionSettings { service_ips, ..config.sidecar },
         agents: config.agents,
         events: events.clone(),
-        pin: pins,
+        pin: pins.clone(),
     };
     let listener =
         bind_tcp("webhook (HTTPS)", "--webhook-port", all_addresses(config.webhook_port))?;
@@ -237,6 +246,15 @@ async fn start(
     let zone = clusterset::serve(client.clone(), imports::resource(), listen, tasks.clone());
     tasks.spawn_critical("cluster set DNS", zone);
     spawn_until_stopped(&tasks, "addresses", external.advertise(admin.clone()));
+    let ingress = ingress.map(|template| {
+        let (sender, writes) = watch::channel(Default::default());
+        spawn_until_stopped(
+            &tasks,
+            "ingresses",
+            ingress::run(client.clone(), admin.clone(), services.clone(), sender),
+        );
+        IngressWriter { template, writes, pin: pins }
+    });
     let leader = LeaderContext {
         client,
         install,
@@ -249,7 +267,7 @@ async fn start(
         persistent: config.persistent,
         reference_grants: config.reference_grants,
     };
-    Box::pin(leader::run(&leader, tasks.cancelled())).await;
+    Box::pin(leader::run(&leader, ingress.as_ref(), tasks.cancelled())).await;
     Ok(())
 }
 

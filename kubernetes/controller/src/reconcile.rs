@@ -63,6 +63,8 @@ pub(crate) enum ReconcileError {
     NoIssuer,
     #[error("no gateway advertises an address")]
     NoPin,
+    #[error("{kind} {name} does not belong to this Gateway: delete it, or rename the Gateway")]
+    NameTaken { kind: String, name: String },
     #[error(
         "the registry backup has {size} bytes, but its Secrets hold at most {limit}: give \
          gateways persistent volumes (storage.size)"

@@ -8,15 +8,15 @@
 //! documents to delete with their object.
 
 mod apply;
-mod conditions;
-mod gateway_api;
-mod grants;
+pub(crate) mod conditions;
+pub(crate) mod gateway_api;
+pub(crate) mod grants;
 mod invitations;
-mod object_status;
+pub(crate) mod object_status;
 mod ownership;
 mod proxy_admission;
-mod references;
-mod route_spec;
+pub(crate) mod references;
+pub(crate) mod route_spec;
 mod routes;
 mod services;
 mod translate;
@@ -35,7 +35,7 @@ use crate::list_tracker::{CacheChange, ListTracker};
 use crate::object_key::ObjectKey;
 use crate::pods::DeclaredSnapshot;
 use crate::reconcile::{LeaderContext, ReconcileError};
-use conditions::{ObjectOutcome, status};
+use conditions::{ObjectOutcome, concerns_mesh, status};
 use futures_util::StreamExt;
 use futures_util::stream::select_all;
 use grants::ReferenceGrants;
@@ -246,6 +246,14 @@ impl ResourceReconciler {
     fn handle_event(&mut self, source: usize, event: Event<DynamicObject>) {
         let list = self.lists.entry(source).or_default();
         match list.change(event, |object| ObjectKey::of(&object.metadata)) {
+            Some(CacheChange::Set(key, object))
+                if SOURCES[source].form == SourceForm::GatewayRoute
+                    && !concerns_mesh(&object.data) =>
+            {
+                if self.objects.remove(&(source, key)).is_none() {
+                    return;
+                }
+            }
             Some(CacheChange::Set(key, object)) => {
                 let id = (source, key);
                 let version = |object: &DynamicObject| (object.uid(), object.metadata.generation);
@@ -434,7 +442,7 @@ impl ResourceReconciler {
         // A new object has no status, and the CRDs' schemas allow no malformed one.
         let before = serde_json::from_value(object.data["status"].clone()).unwrap_or_default();
         let Some(status) =
-            status(source.form, spec, before, outcome, object.metadata.generation, &now)
+            status(source.form, spec, &before, outcome, object.metadata.generation, &now)
         else {
             return Ok(true);
         };

@@ -71,6 +71,9 @@ async fn inject(
     }
     let (pod, namespace) = (&review.request.object, &review.request.namespace);
     settings.open_ports = state.cache.webhook_ports(pod, namespace);
+    if state.cache.restricts_egress(namespace) {
+        settings.config.await_egress_policies();
+    }
     match state.cache.namespace(&state.client, namespace).await {
         Some(known) => settings.namespaces = [(namespace.clone(), known)].into(),
         None => tracing::warn!(namespace, "{}", injection_webhook::NAMESPACE_UNKNOWN),

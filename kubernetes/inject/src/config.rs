@@ -84,6 +84,11 @@ impl LayeredConfig {
         Self::from(profile).with(layer)
     }
 
+    /// Lets nothing leave the mesh before the egress policies are known, unless `outside` is set.
+    pub fn await_egress_policies(&mut self) {
+        self.0.entry("outside").or_insert_with(|| "policy".into());
+    }
+
     /// Overrides these settings with `layer`, and checks the result.
     pub(crate) fn with(mut self, layer: ConfigLayer) -> Result<Self, Error> {
         merge(&mut self.0, layer.table);

@@ -7,6 +7,7 @@
 mod caller;
 mod condition;
 mod dry_run;
+mod external;
 mod issuer;
 mod keys;
 mod list;
@@ -21,6 +22,7 @@ mod stored;
 pub use caller::{CallerMatch, SpiffePattern};
 pub use condition::{AccessConditions, AccessHeaderName, ClaimName, ValuePattern};
 pub use dry_run::DryRunRefusal;
+pub use external::ExternalCheck;
 pub use issuer::{TokenIssuer, TokenParty};
 pub use keys::{IssuerKeys, JwksUri, KeySet};
 pub use list::AccessList;
@@ -135,6 +137,10 @@ struct AccessPolicyFields {
     /// The rules; an empty list denies everyone.
     #[serde(default)]
     rules: AccessRuleList,
+    /// Requests that the rules allow also need the consent of this server. With it, a policy
+    /// without rules denies nothing else. A dry run does not ask the server.
+    #[serde(default, skip_serializing_if = "crate::Since::<4>::omit")]
+    external_auth: Option<ExternalCheck>,
 }
 
 impl AccessPolicy {
@@ -159,7 +165,8 @@ impl AccessPolicy {
         mode: AccessMode,
         rules: AccessRuleList,
     ) -> Result<Self, ParseError> {
-        AccessPolicyFields { service, mode, jwt: AccessList::default(), rules }.try_into()
+        AccessPolicyFields { service, mode, jwt: AccessList::default(), rules, external_auth: None }
+            .try_into()
     }
 
     /// The services that the policy applies to.
@@ -199,17 +206,33 @@ impl AccessPolicy {
     pub fn rules(&self) -> &[AccessRule] {
         &self.0.rules
     }
+
+    /// Its authorization server.
+    pub fn external_check(&self) -> Option<&ExternalCheck> {
+        self.0.external_auth.as_ref()
+    }
+
+    /// Whether it denies what no rule allows.
+    pub fn denies_by_default(&self) -> bool {
+        self.0.external_auth.is_none() || !self.0.rules.is_empty()
+    }
 }
 
 impl TryFrom<AccessPolicyFields> for AccessPolicy {
     type Error = ParseError;
 
     fn try_from(fields: AccessPolicyFields) -> Result<Self, ParseError> {
-        let size = fields.jwt.approx_size() + fields.rules.approx_size();
+        let size = fields.jwt.approx_size()
+            + fields.rules.approx_size()
+            + fields.external_auth.approx_size();
         if size > Self::MAX_SIZE {
             let rule = "the rules and key sets of one policy may take at most 16384 bytes in \
                 total: use wildcards, remove certificates (x5c) from key sets, or split the policy";
             return Err(ParseError::new("access policy", &format!("{size} bytes"), rule));
+        }
+        if fields.external_auth.as_ref().is_some_and(|it| it.server.forward_body.is_some()) {
+            let rule = "only routes can send the body: remove it";
+            return Err(ParseError::new("externalAuth.server", "forwardBody", rule));
         }
         let mut seen = BTreeSet::new();
         if let Some(duplicate) = fields.jwt.iter().find(|one| !seen.insert(&one.issuer)) {

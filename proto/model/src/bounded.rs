@@ -166,6 +166,8 @@ impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Visitor<'de>
             }
             items.push(item);
         }
+        // Most lists have one large item, for which a `Vec` would keep room for four.
+        items.shrink_to_fit();
         BoundedVec::try_from(items)
             .map_err(|error| A::Error::custom(format!("wrong number of items: {error}")))
     }

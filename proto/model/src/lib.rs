@@ -13,6 +13,7 @@ pub mod capture;
 mod cluster;
 mod cluster_labels;
 mod cluster_selector;
+mod egress;
 mod error;
 mod evacuation;
 pub mod federation;
@@ -20,6 +21,7 @@ pub mod format;
 mod gateway_role;
 mod hash;
 mod id;
+pub mod ingress;
 pub mod inventory;
 mod locality;
 mod name;
@@ -36,9 +38,9 @@ mod vip;
 pub use access::{
     AccessAction, AccessConditions, AccessHeaderName, AccessHostPattern, AccessList, AccessMode,
     AccessPolicy, AccessPort, AccessRule, AccessTarget, AccountPattern, CallerMatch, ClaimName,
-    ClusterSelection, DomainPattern, DryRunRefusal, GrpcPattern, IpNetwork, IssuerKeys, JwksUri,
-    KeySet, MethodName, NamePattern, OperationMatch, PathPattern, PolicyName, RequestPath,
-    RequestPathError, SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
+    ClusterSelection, DomainPattern, DryRunRefusal, ExternalCheck, GrpcPattern, IpNetwork,
+    IssuerKeys, JwksUri, KeySet, MethodName, NamePattern, OperationMatch, PathPattern, PolicyName,
+    RequestPath, RequestPathError, SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
 };
 pub use address::HostPort;
 pub use attestor::{
@@ -49,6 +51,7 @@ pub use bounded::{BoundedU32, BoundedVec, OutOfBoundsError};
 pub use cluster::{ClusterFacts, GatewayFacts};
 pub use cluster_labels::ClusterLabels;
 pub use cluster_selector::ClusterSelector;
+pub use egress::{EgressPolicy, EgressRule};
 pub use error::ParseError;
 pub use evacuation::{EvacuatedShare, EvacuatedShares, EvacuationScope};
 pub use format::Since;

@@ -11,31 +11,37 @@
 
 mod backend;
 mod cors;
+mod external_auth;
 mod filters;
 mod grpc;
 mod limits;
 mod matches;
 mod parent;
+mod persistence;
 mod retry;
 mod rule;
 mod strings;
 #[cfg(test)]
 mod tests;
 mod units;
-mod validate;
+pub(crate) mod validate;
 
 pub use backend::{BackendRef, Filters, RequestMirror, Weight};
 pub use cors::Cors;
+pub use external_auth::{AuthBackend, AuthProtocol, ExternalAuth, ForwardBody, GrpcAuth, HttpAuth};
 pub use filters::{
     FaultAbort, FaultDelay, FaultInjection, HeaderEntry, HeaderModifier, PathModifier,
     RedirectScheme, RedirectStatus, RequestRedirect, UrlRewrite,
 };
 pub use grpc::{GrpcCode, GrpcMethodMatch};
-pub use limits::{CircuitBreaker, RateLimit, RateLimitScope, SessionAffinity, SuccessRate};
+pub use limits::{
+    CircuitBreaker, OutlierDetection, RateLimit, RateLimitScope, SessionAffinity, SuccessRate,
+};
 pub use matches::{
     FieldMatch, HeaderMatch, MethodMatch, PathMatch, QueryMatch, RouteMatch, ValueMatch,
 };
 pub use parent::{ParentRef, RouteCaller};
+pub use persistence::{CookieConfig, CookieLifetime, SessionCarrier, SessionPersistence};
 pub use retry::{HedgePolicy, RetryBudgetSpec, RetryOn, RetryPolicy, RouteTimeouts};
 pub use rule::RouteRule;
 pub use strings::{
@@ -136,7 +142,7 @@ impl Route {
     }
 
     /// Strips the fields that are newer than the format `version`, so that an older sidecar can
-    /// apply the rest.
+    /// apply the rest. Requests that need external authorization then fail.
     ///
     /// # Errors
     /// The rest is not a valid route.
@@ -144,7 +150,11 @@ impl Route {
         if version >= format::LATEST {
             return Ok(self.clone());
         }
-        Self::from_json(&format::in_version(version, || serde_json::to_string(self))?)
+        let mut route = self.clone();
+        for rule in route.rules.iter_mut().filter(|rule| rule.filters.external_auth.is_some()) {
+            rule.filters.fault = Some(serde_json::from_str(r#"{"abort":{"statusCode":503}}"#)?);
+        }
+        Self::from_json(&format::in_version(version, || serde_json::to_string(&route))?)
     }
 
     /// Restricts the route to the parents for which `kept` is true. `None` if none remain.

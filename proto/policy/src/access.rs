@@ -187,6 +187,8 @@ pub struct AccessRules {
     /// The keys of `clusters`, if there are selections.
     domains: Vec<TrustDomain>,
     reads_paths: bool,
+    /// Whether an enforced policy has an authorization server.
+    pub(crate) has_check: bool,
 }
 
 /// The first matching deny rule and the first matching allow rule so far.
@@ -211,10 +213,19 @@ impl AccessRules {
         policies.sort_by(|(a, _), (b, _)| a.cmp(b));
         // A dry run must have no effect, so it must not trigger path normalization either.
         let enforced = policies.iter().filter(|(_, policy)| policy.mode() == AccessMode::Enforce);
+        let has_check = enforced.clone().any(|(_, policy)| policy.external_check().is_some());
         let rules = enforced.flat_map(|(_, policy)| policy.rules());
         let mut operations = rules.filter_map(|rule| rule.to.as_deref()).flatten();
-        let reads_paths = operations.any(|to| to.paths().is_some() || to.grpc().is_some());
-        Self { policies, clusters, reads_paths, selections: Vec::new(), domains: Vec::new() }
+        let reads_paths =
+            has_check || operations.any(|to| to.paths().is_some() || to.grpc().is_some());
+        Self {
+            policies,
+            clusters,
+            reads_paths,
+            has_check,
+            selections: Vec::new(),
+            domains: Vec::new(),
+        }
     }
 
     /// Sets the clusters that the policies' selectors match. A selector without a selection matches
@@ -264,8 +275,8 @@ impl AccessRules {
         for (name, policy) in &self.policies {
             let is_enforced = policy.mode() == AccessMode::Enforce;
             has_dry_run |= !is_enforced;
-            all.has_policy = true;
-            enforced.has_policy |= is_enforced;
+            all.has_policy |= policy.denies_by_default();
+            enforced.has_policy |= is_enforced && policy.denies_by_default();
             for (index, rule) in policy.rules().iter().enumerate() {
                 if !applies(
                     rule.action,
@@ -287,6 +298,22 @@ impl AccessRules {
     }
 
     /// The names of the policies for which `counts` is true.
+    /// The enforced policies whose servers must consent to `operation` on `service`. A server does
+    /// not check the requests to itself.
+    pub(crate) fn external_checks(
+        &self,
+        service: &ServiceName,
+        operation: &Operation<'_>,
+    ) -> Vec<(PolicyName, Arc<AccessPolicy>)> {
+        let is_needed = |check: &causeway_model::ExternalCheck| {
+            let server = &check.server.backend_ref;
+            (&server.name, server.port.get()) != (service, operation.port().port)
+                && matching::needs_check(check, operation)
+        };
+        let enforced = self.policies.iter().filter(|(_, it)| it.mode() == AccessMode::Enforce);
+        enforced.filter(|(_, it)| it.external_check().is_some_and(is_needed)).cloned().collect()
+    }
+
     fn names(&self, counts: impl Fn(&AccessPolicy) -> bool) -> Vec<PolicyName> {
         let counted = self.policies.iter().filter(|(_, policy)| counts(policy));
         counted.map(|(name, _)| name.clone()).collect()

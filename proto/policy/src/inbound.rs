@@ -137,6 +137,8 @@ pub struct InboundPolicy {
     exports: ExportSet,
     access: BTreeMap<ServiceName, AccessRules>,
     application: PortBindings,
+    /// The identity of an ingress, which calls itself to reach backends outside the mesh.
+    ingress: Option<SpiffeId>,
 }
 
 impl InboundPolicy {
@@ -159,6 +161,7 @@ impl InboundPolicy {
             exports: ExportSet::new(exported),
             access,
             application: PortBindings::default(),
+            ingress: None,
         }
     }
 
@@ -166,6 +169,34 @@ impl InboundPolicy {
     #[must_use]
     pub fn with_application(self, application: PortBindings) -> Self {
         Self { application, ..self }
+    }
+
+    /// Allows `ingress`, the workload itself, to call the services that it does not serve.
+    #[must_use]
+    pub fn with_own_calls(self, ingress: Option<SpiffeId>) -> Self {
+        Self { ingress, ..self }
+    }
+
+    /// Whether `caller` is that ingress.
+    pub fn is_own_call(&self, caller: &Caller) -> bool {
+        self.ingress.as_ref() == Some(caller.id())
+    }
+
+    /// Whether any policy has an authorization server.
+    pub fn has_external_checks(&self) -> bool {
+        self.access.values().any(|rules| rules.has_check)
+    }
+
+    /// The policies of `service` whose authorization servers must consent to `operation`.
+    pub fn external_checks(
+        &self,
+        service: &ServiceName,
+        operation: &Operation<'_>,
+    ) -> Vec<(PolicyName, std::sync::Arc<AccessPolicy>)> {
+        self.access
+            .get(service)
+            .map(|it| it.external_checks(service, operation))
+            .unwrap_or_default()
     }
 
     /// The application port that a call to `port` of `service` reaches.
@@ -254,6 +285,9 @@ impl InboundPolicy {
         service: &ServiceName,
         operation: &Operation<'_>,
     ) -> InboundDecision {
+        if self.is_own_call(caller) && !self.serves(service) {
+            return InboundDecision { refused: None, access: None };
+        }
         if let Err(reason) = self.check_reachable(caller, service, operation.port()) {
             return InboundDecision::refused(reason);
         }
@@ -301,9 +335,15 @@ impl InboundPolicy {
             let open = AccessDecision { outcome: AccessOutcome::Open, dry_run: None };
             return InboundDecision { refused: None, access: Some(open) };
         }
+        // the policies that must see each request
+        let mut inspecting = Vec::new();
         if opaque && self.requires_jwt_inspection(service, port) {
-            let ruling =
-                AccessOutcome::NotAllowed(self.enforced_jwt_policies(service).cloned().collect());
+            inspecting.extend(self.enforced_jwt_policies(service).cloned());
+        } else if opaque {
+            inspecting.extend(rules.external_checks(service, operation).into_iter().map(|it| it.0));
+        }
+        if !inspecting.is_empty() {
+            let ruling = AccessOutcome::NotAllowed(inspecting);
             let (caller, service) = (caller.id().clone(), service.clone());
             return InboundDecision::refused(RefuseReason::Denied { caller, service, ruling });
         }

@@ -7,6 +7,7 @@
 
 mod access;
 mod dry_run;
+mod egress;
 mod export_set;
 mod inbound;
 pub mod route;
@@ -16,6 +17,7 @@ pub use access::{
     Operation, RuleRef, flatten_claims,
 };
 pub use dry_run::DryRunCounter;
+pub use egress::{EgressRules, EgressVerdict, OutsideDestination};
 pub use export_set::ExportSet;
 pub use inbound::{
     InboundDecision, InboundPolicy, PortBinding, PortBindings, PortScope, RefuseReason,

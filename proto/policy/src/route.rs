@@ -36,6 +36,7 @@ mod cors;
 mod deadline;
 mod fault_injection;
 mod matcher;
+mod persistence;
 mod rate_limit;
 mod redirect;
 mod request;
@@ -55,6 +56,7 @@ pub use deadline::{
     DEADLINE_HEADER, Deadline, TIMEOUT_HEADER, set_deadline, set_time_left, time_left,
 };
 pub use fault_injection::{InjectedAbort, InjectedFault};
+pub use persistence::SessionToken;
 pub use rate_limit::RateLimiter;
 pub use redirect::RedirectResponse;
 pub use retry::{AttemptFailure, FailedAttempt, NoRetryReason, is_safe_to_repeat, retry_delay};

@@ -11,14 +11,16 @@ mod to_sidecar;
 pub use crate::evidence::{Evidence, SignedEvidence};
 pub use to_sidecar::{
     AccessKnown, Advice, Assigned, AssignedListener, AssignedPort, AssignedService, Attached,
-    Bundle, Bundles, Draining, EndpointIs, ExportedTo, Gateways, InstancesGone, Issued, Keys,
-    LinkRtt, Registered, RenewNow, ServiceAccess, ToSidecar, VipIs, Welcome,
+    Bundle, Bundles, Draining, EgressPolicies, EndpointIs, ExportedTo, Gateways, IngressUpdate,
+    InstancesGone, Issued, Keys, LinkRtt, Registered, RenewNow, ServiceAccess, ToSidecar, VipIs,
+    Welcome,
 };
 
 use crate::addresses::WatchAddresses;
 use crate::codec::{at_most, messages};
 use crate::telemetry::TrafficReport;
 use crate::telemetry::details::TrafficDetails;
+use crate::telemetry::outside::OutsideReport;
 use crate::view::VersionInfo;
 use causeway_model::{
     ClusterId, DryRunRefusal, Health, Locality, PortSet, Revision, ServiceName, Vip, VipName,
@@ -77,6 +79,8 @@ pub const ADDRESSES: u16 = 8;
 
 /// The first protocol version in which sidecars support cluster selectors in access policies.
 pub const CLUSTER_SELECTORS: u16 = 9;
+/// The first protocol version with [`EgressPolicies`], [`IngressUpdate`] and [`OutsideReport`].
+pub const MESH_EDGES: u16 = 9;
 
 /// From [`ADDRESSES`] on, the protocol version and the format version advance together.
 const FORMAT_OFFSET: u16 = ADDRESSES - format::BASELINE;
@@ -333,5 +337,7 @@ messages! {
         20 = WatchAddresses(WatchAddresses),
         /// Reports waiting requests, and traffic by route and path.
         21 = Details(TrafficDetails),
+        /// Reports connections that leave the mesh.
+        22 = Outside(OutsideReport),
     }
 }

@@ -10,6 +10,7 @@
 use crate::codec::{at_most, messages};
 use crate::link::PairReports;
 use crate::telemetry::Taps;
+use crate::telemetry::outside::RelayedOutside;
 use crate::telemetry::siblings::{
     AskCauses, LocalCauses, RelayedDetails, RelayedLogFilter, RelayedReports,
 };
@@ -287,5 +288,7 @@ messages! {
         25 = AskSealKey(AskSealKey),
         /// A seal key. As a request, it is confirmed with [`FactsUpdated`].
         26 = SealKey(SealKeyCopy),
+        /// Connections that leave the mesh.
+        27 = Outside(RelayedOutside),
     }
 }

@@ -5,6 +5,7 @@
 pub mod details;
 mod latency;
 pub mod links;
+pub mod outside;
 mod party;
 pub mod siblings;
 mod tap;

@@ -6,6 +6,7 @@ mod attestors;
 mod cluster;
 mod conditional;
 mod documents;
+mod egress;
 mod evacuations;
 mod exports;
 mod federation;

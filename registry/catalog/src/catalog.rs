@@ -11,9 +11,9 @@ use crate::{
     RouteRecord, ServiceRecord, TokenId, TokenKind, TokenRecord, TokenUser,
 };
 use causeway_model::{
-    AccessPolicy, AccessTarget, Attestor, ClusterName, EvacuationScope, GatewayFacts, GatewayName,
-    Label, NodeId, PolicyName, Revision, RevokedSubject, RouteName, ServiceHandle, ServiceName,
-    Since, SpiffeId, Vip,
+    AccessPolicy, AccessTarget, Attestor, ClusterName, EgressPolicy, EvacuationScope, GatewayFacts,
+    GatewayName, Label, NodeId, PolicyName, Revision, RevokedSubject, RouteName, ServiceHandle,
+    ServiceName, Since, SpiffeId, Vip,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -85,6 +85,12 @@ pub struct Catalog {
     /// Current and recent evacuations.
     #[serde(with = "Since::<4>")]
     pub(crate) evacuations: BTreeMap<EvacuationScope, EvacuationRecord>,
+    /// Egress policies.
+    #[serde(with = "Since::<4>")]
+    pub(crate) egress: PersistentMap<PolicyName, Arc<EgressPolicy>>,
+    /// The revision of their last change.
+    #[serde(with = "Since::<4>")]
+    pub(crate) egress_changed: Revision,
 }
 
 /// The result of a successful command.
@@ -233,6 +239,8 @@ impl Catalog {
             CommandBody::RemoveAccessPolicy(c) => c.apply(self),
             CommandBody::SetRoute(c) => c.apply(self),
             CommandBody::RemoveRoute(c) => c.apply(self),
+            CommandBody::SetEgressPolicy(c) => c.apply(self),
+            CommandBody::RemoveEgressPolicy(c) => c.apply(self),
             CommandBody::SetAttestor(c) => c.apply(self),
             CommandBody::RemoveAttestor(c) => c.apply(self),
             CommandBody::AdmitWorkload(c) => self.admit_workload(context, c),

@@ -189,6 +189,10 @@ bodies! {
     RotateSealKey = 49, "rotate-seal-key";
     /// Announces certificates with a longer lifetime.
     AllowLifetime = 50, "allow-lifetime";
+    /// Creates or replaces an egress policy.
+    SetEgressPolicy = 51, "set-egress-policy";
+    /// Removes an egress policy.
+    RemoveEgressPolicy = 52, "remove-egress-policy";
 }
 
 macro_rules! changes {
@@ -228,6 +232,7 @@ changes! {
     SetRoute: "route" name;
     SetAttestor: "attestor" name;
     DefineService: "service" service;
+    SetEgressPolicy: "egress policy" name;
 }
 
 impl CommandBody {
@@ -412,6 +417,8 @@ impl CommandBody {
             Self::Evacuate(c) => c.to_string(),
             Self::AdvanceEvacuation(c) => c.scope.to_string(),
             Self::UndoEvacuation(c) => c.to_string(),
+            Self::SetEgressPolicy(c) => c.name.to_string(),
+            Self::RemoveEgressPolicy(c) => c.name.to_string(),
             Self::SetAttestor(c) => c.name.to_string(),
             Self::RemoveAttestor(c) => c.name.to_string(),
             Self::AdmitWorkload(c) => format!("{} by attestor {}", c.identity, c.attestor),

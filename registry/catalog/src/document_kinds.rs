@@ -38,6 +38,15 @@ macro_rules! with_document_kinds {
             }
             event(AttestorChanged)
             storage(attestors, Attestors, AttestorUnknown);
+
+            EgressPolicy by PolicyName {
+                /// Creates or replaces an egress policy.
+                SetEgressPolicy(policy),
+                /// Removes an egress policy.
+                RemoveEgressPolicy,
+            }
+            event(EgressChanged)
+            storage(egress, EgressPolicies, EgressPolicyUnknown, index_egress);
         }
     };
 }

@@ -1,6 +1,6 @@
 //! Catalog size limits. Peers and token holders can trigger commands, so everything is bounded.
 
-use causeway_model::{AccessPolicy, Revocation, Route};
+use causeway_model::{AccessPolicy, EgressPolicy, Revocation, Route};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +90,12 @@ pub enum CatalogLimit {
     /// Services that one attested identity may serve.
     #[display("services per attested identity")]
     IdentityServices,
+    /// Egress policies.
+    #[display("egress policies")]
+    EgressPolicies,
+    /// Egress policies of one namespace.
+    #[display("egress policies per namespace")]
+    NamespaceEgressPolicies,
 }
 
 impl CatalogLimit {
@@ -104,6 +110,8 @@ impl CatalogLimit {
             // the capacity of a trust bundle; more would make it unusable
             Self::Roots => 8,
             Self::Addresses => 16,
+            Self::EgressPolicies => 4_096,
+            Self::NamespaceEgressPolicies => EgressPolicy::MAX_PER_NAMESPACE,
             Self::Epochs => 4,
             Self::Attestors => 32,
             Self::Revocations => Revocation::MAX_PER_DOMAIN,

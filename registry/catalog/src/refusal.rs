@@ -551,6 +551,13 @@ refusals! {
         /// The member.
         cluster: ClusterName,
     }
+
+    /// There is no such egress policy.
+    "egress policy {name} is unknown: list them with causeway get egresspolicies" =>
+    "egress-policy-unknown" EgressPolicyUnknown {
+        /// The policy.
+        name: PolicyName,
+    }
 }
 
 impl CommandRefusal {

@@ -82,6 +82,11 @@ impl<K: Copy + Ord> Balancer<K> {
         }
     }
 
+    /// Changes the settings for ejections.
+    pub fn set_settings(&mut self, settings: BalancerSettings) {
+        self.settings = settings;
+    }
+
     /// Selects an untried candidate, preferring available ones. `random` holds three uniform values
     /// in `0.0..1.0`.
     pub fn choose(

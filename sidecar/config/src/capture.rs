@@ -30,7 +30,8 @@ settings! {
         /// Must match `causeway sidecar init`.
         pub outbound_port: u16 = value("PORT", OUTBOUND_PORT).basic().in_pods(Reserved),
         /// With --capture redirect, how to handle TCP connections to destinations outside the mesh:
-        /// pass or refuse. UDP to those destinations is not captured.
+        /// pass unless an egress policy forbids it; policy, which also refuses them until the
+        /// policies are known; or refuse. UDP to those destinations is not captured.
         pub outside: OutsidePolicy = value("POLICY", OutsidePolicy::Pass).basic(),
         /// Address of the sidecar's DNS server; repeatable [default: loopback, port 15053 for
         /// redirect and 53 for vip].
@@ -113,7 +114,7 @@ impl CaptureSpec {
         if !self.ipv4 && !self.ipv6 {
             file.reject("ipv4", "at least one of ipv4 and ipv6 must be enabled");
         }
-        if self.outside == OutsidePolicy::Refuse && self.capture != CaptureMode::Redirect {
+        if self.outside != OutsidePolicy::Pass && self.capture != CaptureMode::Redirect {
             file.reject("outside", "refusing outside traffic requires capture = \"redirect\"");
         }
         if self.capture == CaptureMode::Listen && !self.dns_listen.is_empty() {
@@ -200,14 +201,16 @@ from_variant_name!(AddressSource, "source", "expected registry or dns");
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutsidePolicy {
-    /// Pass it through unchanged.
+    /// Pass it through unchanged, unless a known egress policy forbids it.
     #[default]
     Pass,
+    /// The same, once the egress policies are known.
+    Policy,
     /// Refuse it.
     Refuse,
 }
 
-from_variant_name!(OutsidePolicy, "policy", "expected pass or refuse");
+from_variant_name!(OutsidePolicy, "policy", "expected pass, policy or refuse");
 
 #[cfg(test)]
 mod tests {

@@ -2,6 +2,7 @@
 
 mod spec;
 
+pub use causeway_model::ingress::IngressProtocol;
 pub use spec::{CertificateSpec, IngressListenSpec};
 
 use crate::sidecar::SidecarConfig;
@@ -41,6 +42,9 @@ settings! {
         /// PEM files with a certificate chain and its key, reloaded when they change; repeatable.
         /// The first is for clients whose server name matches none.
         pub certificate: Vec<CertificateSpec> = list("FILE[,KEY-FILE]").basic(),
+        /// Also take listeners, certificates and routes from the platform's controller; needs
+        /// --instance.
+        pub from_controller: bool = value("BOOL", false),
         /// Load balancers that start each connection with a PROXY protocol header; repeatable.
         pub proxy_protocol_from: Vec<IpNetwork> = list("CIDR").basic(),
         /// Proxies whose X-Forwarded-For and related headers are kept; repeatable.
@@ -60,28 +64,6 @@ settings! {
             duration(secs(75)).basic().range(secs(1), secs(3600)),
     }
     then check;
-}
-
-/// What a listener does with a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IngressProtocol {
-    /// Serves HTTP.
-    Http,
-    /// Terminates TLS and serves HTTP.
-    Https,
-    /// Relays TLS.
-    Passthrough,
-}
-
-impl IngressProtocol {
-    /// The flag that configures it.
-    pub fn flag(self) -> &'static str {
-        match self {
-            Self::Http => "--http",
-            Self::Https => "--https",
-            Self::Passthrough => "--tls-passthrough",
-        }
-    }
 }
 
 impl IngressSettings {
@@ -108,7 +90,10 @@ impl IngressSettings {
             }
         }
         let is_rejected = |keys: &[&str]| keys.iter().any(|key| file.is_rejected(key));
-        if hosts.is_empty() && !is_rejected(&["http", "https", "tls-passthrough"]) {
+        if hosts.is_empty()
+            && !self.from_controller
+            && !is_rejected(&["http", "https", "tls-passthrough"])
+        {
             file.reject("http", "there is no listener: set http, https or tls-passthrough");
         }
         if self.https.is_empty() != self.certificate.is_empty()
@@ -137,7 +122,10 @@ impl IngressConfig {
         file
     }
 
-    fn complete(&mut self, _: &ConfigSection) {
+    fn complete(&mut self, file: &ConfigSection) {
+        if self.ingress.from_controller && self.sidecar.instance.is_none() {
+            file.reject("from-controller", "it requires instance, the platform's name for the pod");
+        }
         let transport = &self.sidecar.transport;
         let windows = transport.stalled_receive_window / transport.stream_receive_window.max(1);
         self.ingress.max_requests.get_or_insert(windows.max(1));

@@ -60,7 +60,8 @@ settings! {
         /// UDP address of the overlay socket; port 0 picks a free port [default: [::]:0, which also
         /// accepts IPv4].
         pub overlay: SocketAddr = value("IP:PORT", (Ipv6Addr::UNSPECIFIED, 0).into()).basic(),
-        /// A service that the workload serves, and the address it listens on; repeatable.
+        /// A service that the workload serves, and the address it listens on; repeatable. For a
+        /// TCP server outside the mesh, IP may be a host name.
         pub serve: Vec<ServeSpec> = list("SERVICE.NAMESPACE:PORT=IP:PORT").basic(),
         /// A local address that proxies to a service; repeatable.
         pub listen: Vec<ListenSpec> = list("IP:PORT=SERVICE.NAMESPACE:PORT[/udp]").basic(),

@@ -1,22 +1,25 @@
 //! Syntax of the `serve` and `listen` entries.
 
-use causeway_model::{ParseError, ServiceName, ServicePort};
+use causeway_model::route::Hostname;
+use causeway_model::{HostPort, ParseError, Protocol, ServiceName, ServicePort, splitmix64};
 use causeway_runtime::serialize_as_text;
 use derive_more::Display;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 /// A served service port and the application's address:
 /// `SERVICE.NAMESPACE:PORT[/PROTOCOL]=IP:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
-#[display("{service}:{port}={upstream}")]
+#[display("{service}:{port}={}", host.as_ref().map_or_else(|| upstream.to_string(), ToString::to_string))]
 pub struct ServeSpec {
     /// The service.
     pub service: ServiceName,
     /// The service port and its protocol.
     pub port: ServicePort,
-    /// The application's address.
+    /// The application's address. For a `host`, a placeholder that only identifies it.
     pub upstream: SocketAddr,
+    /// The name of a server outside the mesh.
+    pub host: Option<HostPort>,
 }
 
 /// A local listener that forwards to a service port: `IP:PORT=SERVICE.NAMESPACE:PORT[/udp]`.
@@ -45,16 +48,26 @@ impl FromStr for ServeSpec {
         let error = || ParseError::new("serve", s, SERVE_HINT);
         let (name, upstream) = s.split_once('=').ok_or_else(error)?;
         let (service, port) = name.rsplit_once(':').ok_or_else(error)?;
-        let upstream: SocketAddr = upstream.parse().map_err(|_| error())?;
+        let port: ServicePort = port.parse().map_err(|_| error())?;
+        let is_outside = |it: &HostPort| {
+            it.host().contains('.')
+                && it.host().parse::<Hostname>().is_ok()
+                && port.protocol != Protocol::Udp
+        };
+        let host = upstream.parse().ok().filter(is_outside);
+        let upstream =
+            host.as_ref().map(placeholder).or(upstream.parse().ok()).ok_or_else(error)?;
         if upstream.port() == 0 || upstream.ip().is_unspecified() {
             return Err(error());
         }
-        Ok(Self {
-            service: service.parse().map_err(|_| error())?,
-            port: port.parse().map_err(|_| error())?,
-            upstream,
-        })
+        Ok(Self { service: service.parse().map_err(|_| error())?, port, upstream, host })
     }
+}
+
+/// An address in the prefix that routers discard (RFC 6666).
+fn placeholder(host: &HostPort) -> SocketAddr {
+    let hash = host.host().bytes().fold(0, |hash, byte| splitmix64(hash ^ u64::from(byte)));
+    (Ipv6Addr::from_bits((0x100 << 112) | u128::from(hash)), host.port()).into()
 }
 
 impl FromStr for ListenSpec {

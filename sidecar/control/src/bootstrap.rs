@@ -61,13 +61,23 @@ pub(crate) struct RestoredState {
     pub(crate) assigned: Option<Arc<Assigned>>,
     pub(crate) vips: Vec<(VipName, Vip)>,
     pub(crate) addresses: SavedAddresses,
+    egress: Option<Arc<causeway_wire::control::EgressPolicies>>,
 }
 
 impl From<StateSnapshot> for RestoredState {
     fn from(snapshot: StateSnapshot) -> Self {
-        let StateSnapshot { trust, services, access, routes, assigned, vips, addresses, .. } =
-            snapshot;
-        Self { trust_revision: trust, services, access, routes, assigned, vips, addresses }
+        let StateSnapshot {
+            trust,
+            services,
+            access,
+            routes,
+            assigned,
+            vips,
+            addresses,
+            egress,
+            ..
+        } = snapshot;
+        Self { trust_revision: trust, services, access, routes, assigned, vips, addresses, egress }
     }
 }
 
@@ -309,6 +319,7 @@ impl BootstrapState {
             assigned: self.restored.assigned.clone(),
             vips: self.restored.vips.clone(),
             addresses: self.restored.addresses.clone(),
+            egress: self.restored.egress.clone(),
         };
         Ok(state.save_snapshot(&snapshot)?)
     }

@@ -15,6 +15,7 @@ mod endpoint_lookup;
 mod exports;
 mod gateway_resolver;
 mod hedged_query;
+mod ingress_updates;
 mod instance_watches;
 mod outage_recovery;
 mod reattach;
@@ -51,6 +52,7 @@ use crate::config::ControlConfig;
 use crate::routes::RouteCache;
 use crate::sync::send_if_changed;
 use causeway_identity::{BundleStore, SvidSource};
+use causeway_model::ingress::IngressEntries;
 use causeway_model::{
     ClusterFacts, ClusterId, Health, Locality, ServiceName, Vip, VipName, WorkloadId,
 };
@@ -225,6 +227,16 @@ impl ControlClient {
     /// until an assignment is received.
     pub fn assigned(&self) -> watch::Receiver<Option<Arc<Assigned>>> {
         self.shared.assignment.subscribe()
+    }
+
+    /// The configuration that a platform controller assigned to this ingress.
+    pub fn ingress(&self) -> watch::Receiver<Option<Arc<IngressEntries>>> {
+        self.shared.ingress.current.subscribe()
+    }
+
+    /// How this sidecar dials itself. That changes with the cluster's keys.
+    pub fn own_endpoint(&self) -> Option<EndpointView> {
+        self.shared.own_endpoint()
     }
 
     /// Replaces the served services, at most [`causeway_wire::control::MAX_SERVED`].

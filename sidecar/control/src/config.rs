@@ -7,10 +7,12 @@ use crate::metrics::ClientMetrics;
 use causeway_model::Locality;
 use causeway_runtime::files::DirLock;
 use causeway_telemetry::TrafficSink;
+use causeway_wire::control::EgressPolicies;
 use causeway_wire::control::ServedService;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// A sidecar's credential, state directory and services.
 #[derive(Clone, Debug, Default)]
@@ -43,6 +45,8 @@ pub struct ControlConfig {
     pub metrics: ClientMetrics,
     /// Dry-run denials to report to gateways.
     pub dry_runs: DryRunBuffer,
+    /// Receives the egress policies.
+    pub egress: SharedEgressPolicies,
     /// The traffic and status to report to gateways.
     pub traffic: TrafficSink,
     /// The map in which to record cluster names.
@@ -56,9 +60,13 @@ impl Default for ControlConfig {
         Self {
             metrics: ClientMetrics::default(),
             dry_runs: DryRunBuffer::default(),
+            egress: SharedEgressPolicies::default(),
             traffic: TrafficSink::default(),
             cluster_names: ClusterNames::default(),
             gateways: 2,
         }
     }
 }
+
+/// The egress policies of this workload; `None` until they are known.
+pub type SharedEgressPolicies = watch::Sender<Option<Arc<EgressPolicies>>>;

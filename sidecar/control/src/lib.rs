@@ -38,10 +38,10 @@ pub use client::{
 };
 pub use cloud_identity::{CloudProvider, METADATA_SERVICE};
 pub use cluster_names::ClusterNames;
-pub use config::{ControlConfig, WorkloadConfig};
+pub use config::{ControlConfig, SharedEgressPolicies, WorkloadConfig};
 pub use credential::{EvidenceSource, JoinCredential, PlatformCredential};
 pub use dry_runs::DryRunBuffer;
 pub use error::BootstrapError;
 pub use metrics::ClientMetrics;
 pub use routes::{CachedRoute, RouteCache};
-pub use state_dir::{StateDirError, has_identity, saved_address_summary};
+pub use state_dir::{StateDirError, has_identity, saved_address_summary, saved_egress_policies};

@@ -19,7 +19,7 @@ use causeway_identity::{KeyPair, Svid, TrustBundle};
 use causeway_model::{ClusterFacts, GatewayFacts, Revision, Vip, VipName};
 use causeway_runtime::files::{self, DirLock};
 use causeway_wire::addresses::{AddressSummary, Placement};
-use causeway_wire::control::Assigned;
+use causeway_wire::control::{Assigned, EgressPolicies};
 use causeway_wire::view::ServiceView;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -49,6 +49,16 @@ pub fn has_identity(dir: &Path) -> bool {
 pub fn saved_address_summary(dir: &Path) -> Option<AddressSummary> {
     let bytes = read_optional(&dir.join(STATE_FILE), MAX_STATE_SIZE as u64).ok()??;
     serde_json::from_slice::<StateFile<StateSnapshot>>(&bytes).ok()?.known.addresses.summary
+}
+
+/// The egress policies that the last process saved in `dir`, whatever else is in the file.
+pub fn saved_egress_policies(dir: &Path) -> Option<Arc<EgressPolicies>> {
+    #[derive(Deserialize)]
+    struct SavedEgress {
+        egress: Option<Arc<EgressPolicies>>,
+    }
+    let bytes = read_optional(&dir.join(STATE_FILE), MAX_STATE_SIZE as u64).ok()??;
+    serde_json::from_slice::<StateFile<SavedEgress>>(&bytes).ok()?.known.egress
 }
 
 /// What gateways last said about the platform.
@@ -89,6 +99,9 @@ pub(crate) struct StateSnapshot {
     /// The platform's addresses.
     #[serde(default)]
     pub(crate) addresses: SavedAddresses,
+    /// The egress policies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) egress: Option<Arc<EgressPolicies>>,
 }
 
 /// The on-disk form of [`StateSnapshot`].

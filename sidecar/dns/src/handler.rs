@@ -456,7 +456,11 @@ impl DnsHandler {
             return Err(no_answer("no upstream resolver is configured".to_owned()));
         };
         let late = |_| Err(no_answer(format!("no upstream resolver answered within {timeout:?}")));
-        tokio::time::timeout(timeout, forwarder.query(question)).await.unwrap_or_else(late)
+        let answer =
+            tokio::time::timeout(timeout, forwarder.query(question)).await.unwrap_or_else(late)?;
+        let host = question.name.to_ascii().to_ascii_lowercase();
+        self.names.observe_host(host.trim_end_matches('.'), &answer.addresses());
+        Ok(answer)
     }
 
     fn refuse(

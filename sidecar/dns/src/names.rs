@@ -60,6 +60,12 @@ pub trait MeshNames: Send + Sync + 'static {
         let _ = (service, ips, are_pods);
     }
 
+    /// Reports the addresses that an upstream resolver returned for `host`, which is in lower case,
+    /// before the client gets them. Must not block.
+    fn observe_host(&self, host: &str, ips: &[IpAddr]) {
+        let _ = (host, ips);
+    }
+
     /// Returns the name of a virtual address if it is cached, for reverse queries. Must not block.
     /// Defaults to `None`.
     fn name_of(&self, vip: Vip) -> Option<VipName> {

@@ -32,7 +32,9 @@ pub use head::{
     ReasonPhrase, RequestHead, ResponseHead, join_cookies, sanitize_from_outside,
     sanitize_from_peer,
 };
-pub use headers::{HEDGED, HOP, IDENTITY, PINNED_CONNECTION, REASON, content_length, is_grpc};
+pub use headers::{
+    HEDGED, HOP, IDENTITY, PINNED_CONNECTION, REASON, SESSION, content_length, is_grpc,
+};
 pub use http1::{
     HalfCloseHandle, Http1Connection, Http1Requester, Http1Socket, Http1Tunnel, PendingUpgrade,
     TunnelReader, TunnelWriter, poll_read_tcp, serve as serve_http1,

@@ -81,7 +81,9 @@ impl HttpRefusal {
             None => match self.reason {
                 "bad-request" | "bad-path" => 400,
                 "invalid-token" => 401,
+                "auth-denied" | "egress-denied" => 403,
                 "no-route" => 404,
+                "body-too-large" => 413,
                 "misdirected" => 421,
                 RATE_LIMITED => 429,
                 "header-timeout" => 408,

@@ -51,6 +51,7 @@ impl AccessLogEntry {
                 |(service, _)| tracing::field::display(service)
             ),
             dst.port = self.service.as_ref().map(|(_, port)| *port),
+            dst.host = self.dst_host.as_deref(),
             dst.addr = self.dst_addr.map(canonical).map(tracing::field::display),
             dst.identity = self.dst_identity.as_ref().map(tracing::field::display),
             dst.cluster = cluster(&self.dst),

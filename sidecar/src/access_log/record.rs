@@ -66,11 +66,16 @@ impl AccessLogEntry {
         let is_reset_by_caller =
             self.as_request(duration).is_some_and(|it| it.is_reset_by_caller());
         let head_time = http.and_then(|http| http.response_time);
+        let outside =
+            self.dst_host.as_deref().zip(self.dst_addr).filter(|_| self.service.is_none());
         TrafficRecord {
             parties: self.parties(),
-            port: self.service.as_ref().map_or(0, |(_, port)| *port),
+            port: self
+                .service
+                .as_ref()
+                .map_or(outside.map_or(0, |(_, addr)| addr.port()), |(_, port)| *port),
             method: http.map(|http| http.method.as_str()),
-            path: http.map(|http| http.path.as_str()),
+            path: http.map(|http| http.path.as_str()).or(outside.map(|(host, _)| host)),
             status: http.and_then(|http| http.status_code()),
             grpc_status: http.and_then(|http| http.grpc_status),
             reason: if is_reset_by_caller { "cut-short" } else { self.reason },

@@ -1,6 +1,7 @@
 //! Connections to the local application: its addresses and the source address to use.
 
 mod client_source;
+mod outside_servers;
 mod socket;
 mod source_port;
 mod upstream;
@@ -12,7 +13,9 @@ use causeway_http::AppConnectionPool;
 use causeway_model::{PortKey, ServiceName, Transport};
 use causeway_wire::CloseCode;
 use client_source::ClientSourceDialer;
+use outside_servers::OutsideServers;
 use rustc_hash::FxHashMap;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -24,6 +27,9 @@ use upstream::{AppUpstream, OwnAddresses, is_localhost};
 
 /// The upstream of each served port.
 type AppUpstreams = FxHashMap<(ServiceName, PortKey), Arc<AppUpstream>>;
+
+/// The servers of each port that an ingress calls outside the mesh.
+type OutsideBackends = FxHashMap<(ServiceName, u16), Arc<OutsideServers>>;
 
 /// What requests must have in common to share a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -40,6 +46,7 @@ pub(crate) struct AppConnector {
     own: Arc<OwnAddresses>,
     client_source: Arc<ClientSourceDialer>,
     upstreams: Arc<ArcSwap<AppUpstreams>>,
+    backends: Arc<ArcSwap<OutsideBackends>>,
     /// Pooled HTTP connections.
     pool: AppConnectionPool<AppPoolKey>,
 }
@@ -52,7 +59,7 @@ pub(crate) enum AppConnectError {
     NotServed { service: ServiceName, port: PortKey },
     /// The application could not be reached.
     #[error("the application at {addr} {what}; check that it is running and listening there")]
-    Unreachable { addr: SocketAddr, what: String, code: CloseCode },
+    Unreachable { addr: String, what: String, code: CloseCode },
 }
 
 impl AppConnectError {
@@ -72,6 +79,7 @@ impl AppConnector {
             own: Arc::new(OwnAddresses::new(config)),
             client_source: Arc::new(ClientSourceDialer::new(config.capture.vip_range)),
             upstreams: Arc::default(),
+            backends: Arc::default(),
             pool: AppConnectionPool::default(),
         };
         app.set_served(config, &config.serve);
@@ -90,6 +98,43 @@ impl AppConnector {
             (key, known.unwrap_or_else(|| Arc::new(new)))
         };
         self.upstreams.store(Arc::new(specs.iter().map(upstream).collect()));
+    }
+
+    /// Replaces the backends outside the mesh.
+    pub(crate) fn set_backends(&self, all: &BTreeMap<(ServiceName, u16), Vec<SocketAddr>>) {
+        let before = self.backends.load();
+        let backends = all.iter().map(|(key, addrs)| {
+            let known = before.get(key).filter(|known| known.addrs == *addrs).cloned();
+            (key.clone(), known.unwrap_or_else(|| OutsideServers::new(addrs.clone()).into()))
+        });
+        self.backends.store(Arc::new(backends.collect()));
+    }
+
+    fn backend(&self, service: &ServiceName, port: u16) -> Option<Arc<OutsideServers>> {
+        self.backends.load().get(&(service.clone(), port)).cloned()
+    }
+
+    /// Chooses a server for `session`, if the port is a backend outside the mesh.
+    pub(crate) fn pick_server(
+        &self,
+        service: &ServiceName,
+        port: u16,
+        session: Option<u64>,
+    ) -> Option<SocketAddr> {
+        self.backend(service, port)?.pick(session)
+    }
+
+    /// Connects to that `server`, or else to another one, within `limit`.
+    pub(crate) async fn dial_server(
+        &self,
+        service: &ServiceName,
+        port: u16,
+        server: SocketAddr,
+        limit: Duration,
+    ) -> Result<TcpStream, AppConnectError> {
+        let servers = self.backend(service, port);
+        let servers = servers.unwrap_or_else(|| OutsideServers::new(vec![server]).into());
+        Self::dial(&AppUpstream::at_own(server), servers.connect(server), limit).await
     }
 
     /// Notified when the application refuses a connection for TCP `port` of `service`; `None` if
@@ -178,7 +223,7 @@ impl AppConnector {
     ) -> Result<UdpSocket, AppConnectError> {
         let upstream = self.served(service, PortKey::udp(port))?;
         upstream.connect_udp().map_err(|cause| AppConnectError::Unreachable {
-            addr: upstream.addr,
+            addr: upstream.label(),
             what: format!("cannot be reached over UDP: {cause}"),
             code: CloseCode::UpstreamUnreachable,
         })
@@ -194,7 +239,7 @@ impl AppConnector {
         limit: Duration,
     ) -> Result<TcpStream, AppConnectError> {
         let upstream = self.served(service, PortKey::tcp(port))?;
-        self.dial_upstream(&upstream, sources, limit).await
+        Self::dial(&upstream, upstream.connect(&self.client_source, sources), limit).await
     }
 
     /// Connects to `to`, an address of this host, as the client at `sources` would without capture.
@@ -207,19 +252,24 @@ impl AppConnector {
         let addr = SocketAddr::new(to.ip().to_canonical(), to.port());
         if is_localhost(addr.ip()) || addr.port() == INBOUND_PORT {
             let what = "is not open to other hosts".to_owned();
-            return Err(AppConnectError::Unreachable { addr, what, code: CloseCode::PortUnknown });
+            return Err(AppConnectError::Unreachable {
+                addr: addr.to_string(),
+                what,
+                code: CloseCode::PortUnknown,
+            });
         }
-        self.dial_upstream(&AppUpstream::at_own(addr), sources, limit).await
+        let upstream = AppUpstream::at_own(addr);
+        Self::dial(&upstream, upstream.connect(&self.client_source, sources), limit).await
     }
 
-    async fn dial_upstream(
-        &self,
+    async fn dial(
         upstream: &AppUpstream,
-        sources: &[IpAddr],
+        connect: impl Future<Output = io::Result<TcpStream>>,
         limit: Duration,
     ) -> Result<TcpStream, AppConnectError> {
-        let error = |what, code| AppConnectError::Unreachable { addr: upstream.addr, what, code };
-        match timeout(limit, upstream.connect(&self.client_source, sources)).await {
+        let error =
+            |what, code| AppConnectError::Unreachable { addr: upstream.label(), what, code };
+        match timeout(limit, connect).await {
             Ok(Ok(tcp)) => Ok(tcp),
             Ok(Err(cause)) => {
                 let code = match cause.kind() {

@@ -2,6 +2,7 @@
 //! policy change. Requests are also subject to end-user tokens and per-client rate limits. The
 //! rules are evaluated by `causeway-policy`.
 
+mod external;
 mod port_policies;
 
 pub(super) use port_policies::{PortAccess, PortPolicies};
@@ -13,7 +14,7 @@ use crate::access_log::{AccessLogEntry, DryRunDenial, HttpLogFields};
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::PeerConnection;
 use crate::routing::{ClientLimitError, RateLimitExceeded};
-use causeway_http::{HEDGED, IDENTITY, MessageReader, PINNED_CONNECTION, RequestHead};
+use causeway_http::{HEDGED, IDENTITY, MessageReader, PINNED_CONNECTION, RequestHead, SESSION};
 use causeway_model::{PortKey, ServiceName};
 use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
 use causeway_policy::{AccessRequest, Claims, InboundPolicy, Operation};
@@ -81,7 +82,7 @@ fn evaluate(
     if let Some(reason) = decision.refused {
         return Err(reason.into());
     }
-    if let Some(callers) = &inbound.callers {
+    if let Some(callers) = inbound.callers_for(peer) {
         let port = policy.application_port(service, operation.port());
         callers.admit(peer, port.unwrap_or(operation.port()))?;
     }
@@ -145,6 +146,8 @@ pub(super) struct AdmittedRequest {
     pub(super) deadline: Option<Instant>,
     /// The number of the client's connection, if that is pinned.
     pub(super) pin: Option<u64>,
+    /// Its session at an ingress.
+    pub(super) session: Option<u64>,
 }
 
 /// Why an inbound request is rejected.
@@ -153,7 +156,7 @@ pub(super) enum RequestRejection {
     Refused(StreamRefusal),
     /// The end user's token is invalid.
     BadToken { why: RejectedToken, format: ErrorFormat },
-    /// A route generates the response.
+    /// A route or an authorization server generates the response.
     Local { response: LocalResponse, format: ErrorFormat },
 }
 
@@ -175,6 +178,7 @@ impl AdmittedRequest {
             began,
             deadline: None,
             pin: None,
+            session: None,
         })
     }
 
@@ -252,7 +256,8 @@ pub(super) async fn authorize_request(
     // an absolute deadline refers to another host's clock
     head.headers.remove(DEADLINE_HEADER);
     let caller_timeout = time_left(&head.headers, now);
-    let pin = head.headers.get(PINNED_CONNECTION).and_then(|id| id.to_str().ok()?.parse().ok());
+    let number = |name| head.headers.get(name)?.to_str().ok()?.parse().ok();
+    let (pin, session) = (number(PINNED_CONNECTION), number(SESSION));
     if let Some(wait) = access.wait() {
         (wait.timeout, wait.is_hedged) = (caller_timeout, head.headers.contains_key(HEDGED));
     }
@@ -263,7 +268,7 @@ pub(super) async fn authorize_request(
         head.headers.insert(IDENTITY, identity);
     }
     let deadline = caller_timeout.and_then(|left| propagate_deadline(&mut head, left, now));
-    let mut admitted = AdmittedRequest { deadline, pin, ..AdmittedRequest::new(head)? };
+    let mut admitted = AdmittedRequest { deadline, pin, session, ..AdmittedRequest::new(head)? };
     if inbound.policy.borrow().reads_tokens(service) {
         admitted.user = admitted.authenticate(inbound, service).await?;
     }
@@ -276,6 +281,11 @@ pub(super) async fn authorize_request(
         .admit_request(&mut admitted, access)
         .await?;
     apply_client_limit(inbound, peer, header, &mut admitted.head, access)?;
+    let checks = PortPolicies::for_peer(inbound, peer, service, port)
+        .external_checks(Some((service, port)), &admitted);
+    if !checks.is_empty() {
+        Box::pin(admitted.ask_servers(inbound, &peer.caller, checks)).await?;
+    }
     Ok(admitted)
 }
 

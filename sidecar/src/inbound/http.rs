@@ -126,12 +126,15 @@ async fn forward_request(
     responder: &mut PeerResponder,
     reader: MessageReader<DataRecvStream>,
     header: &StreamHeader,
-    AdmittedRequest { head, pin, .. }: &AdmittedRequest,
+    AdmittedRequest { head, pin, session, .. }: &AdmittedRequest,
     half_close: &HalfCloseForwarder,
     access: &mut AccessLogEntry,
 ) {
     let permit = Arc::clone(&inbound.streams).try_acquire_owned();
-    let (Ok(_), Some(addr)) = (&permit, inbound.app.addr(&header.service, header.port)) else {
+    let own = inbound.app.addr(&header.service, header.port);
+    let pick = || inbound.app.pick_server(&header.service, header.port, pin.or(*session));
+    let outside_server = own.is_none().then(pick).flatten();
+    let (Ok(_), Some(addr)) = (&permit, own.or(outside_server)) else {
         let code = if permit.is_ok() { CloseCode::PortUnknown } else { CloseCode::Overloaded };
         return responder.refuse(&code.into(), peer, ErrorFormat::Http, access).await;
     };
@@ -154,7 +157,7 @@ async fn forward_request(
     let shared =
         AppPoolKey::Shared(addr, inbound.source_ips(peer).first().copied(), current_worker());
     let key = pin.map_or(shared, |id| AppPoolKey::Pinned(addr, id));
-    let request = UpstreamRequest { inbound, peer, header, head, key, half_close };
+    let request = UpstreamRequest { inbound, peer, header, head, key, outside_server, half_close };
     match request.send(body, responder, access).await {
         Ok((response, sender))
             if tunnels && ResponseHead::is_tunnel_of(&response, &head.method) =>
@@ -294,6 +297,7 @@ struct UpstreamRequest<'a> {
     head: &'a RequestHead,
     peer: &'a PeerConnection,
     key: AppPoolKey,
+    outside_server: Option<std::net::SocketAddr>,
     half_close: &'a HalfCloseForwarder,
 }
 
@@ -376,7 +380,8 @@ impl UpstreamRequest<'_> {
         if let Some(sender) = pooled() {
             return Ok((sender, true));
         }
-        let (tcp, descriptor) = dial_application(self.inbound, self.peer, self.header).await?;
+        let (tcp, descriptor) =
+            dial_application(self.inbound, self.peer, self.header, self.outside_server).await?;
         match pool.add_http2(&self.key, tcp, descriptor).await {
             Err(AppPoolError::OtherProtocol(_)) if !needs_http2 => {
                 drop(connect_lock);
@@ -393,7 +398,8 @@ impl UpstreamRequest<'_> {
         if let Some(sender) = pooled {
             return Ok((sender, true));
         }
-        let (tcp, descriptor) = dial_application(self.inbound, self.peer, self.header).await?;
+        let (tcp, descriptor) =
+            dial_application(self.inbound, self.peer, self.header, self.outside_server).await?;
         Ok((pool.add_http1(tcp, descriptor), false))
     }
 }

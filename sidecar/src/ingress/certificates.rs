@@ -68,7 +68,7 @@ impl CertificateFiles {
                         .extend((loaded.failures >= 2).then(|| format!("not reloaded: {error}")));
                 }
             }
-            problems.extend(loaded.expiry_problem(now));
+            problems.extend(expiry_problem(&loaded.certificate, &loaded.spec.chain.display(), now));
         }
         if has_changed {
             self.publish();
@@ -94,16 +94,20 @@ impl LoadedCertificate {
         *self = new;
         Ok(true)
     }
+}
 
-    fn expiry_problem(&self, now: SystemTime) -> Option<String> {
-        let PublicCertificate { not_before, not_after, .. } = self.certificate;
-        let (file, lifetime) = (self.spec.chain.display(), not_after.duration_since(not_before));
-        let Ok(left) = not_after.duration_since(now) else {
-            return Some(format!("the certificate from {file} has expired"));
-        };
-        (left < EXPIRY_WARNING.min(lifetime.unwrap_or_default() / 6))
-            .then(|| format!("the certificate from {file} expires in {} h", left.as_secs() / 3600))
-    }
+/// Describes the expiry of the `certificate` from `source`, if it is near.
+pub(super) fn expiry_problem(
+    certificate: &PublicCertificate,
+    source: &dyn std::fmt::Display,
+    now: SystemTime,
+) -> Option<String> {
+    let PublicCertificate { not_before, not_after, .. } = *certificate;
+    let Ok(left) = not_after.duration_since(now) else {
+        return Some(format!("the certificate from {source} has expired"));
+    };
+    (left < EXPIRY_WARNING.min(not_after.duration_since(not_before).unwrap_or_default() / 6))
+        .then(|| format!("the certificate from {source} expires in {} h", left.as_secs() / 3600))
 }
 
 /// `None` if the files have the `known` hashes.

@@ -1,11 +1,12 @@
 //! Admits the requests of one client connection.
 
 use super::forwarded;
-use super::hosts::{HostTable, HostTarget};
+use super::hosts::{AssignedRoutes, HostTable, HostTarget};
 use super::limits::{ClientPermit, IngressLimits};
 use super::upload_timeout::UploadTimeout;
 use crate::config::{IngressProtocol, IngressSettings};
 use crate::routing::OutboundRoute;
+use arc_swap::ArcSwap;
 use causeway_http::{AppBody, HttpRefusal, is_grpc, sanitize_from_outside};
 use http::header::HOST;
 use http::uri::{Authority, Scheme};
@@ -21,7 +22,7 @@ use tokio_rustls::TlsAcceptor;
 pub(crate) struct IngressPort {
     pub(crate) settings: Arc<IngressSettings>,
     pub(crate) limits: IngressLimits,
-    pub(crate) hosts: HostTable<HostTarget>,
+    pub(crate) hosts: ArcSwap<HostTable<HostTarget>>,
     /// `None` for plain HTTP.
     pub(crate) tls: Option<TlsAcceptor>,
 }
@@ -31,12 +32,37 @@ impl IngressPort {
         self.settings.trusted_proxy.iter().any(|network| network.contains(ip))
     }
 
-    pub(crate) fn target(&self, host: &str) -> Result<&HostTarget, HttpRefusal> {
-        self.hosts.find(host).ok_or_else(|| {
-            let text = format!("the ingress has no entry for the host \"{host:.100}\"");
-            HttpRefusal { reason: "no-route", text }
-        })
+    /// The target for `host`, on a connection that was made for `server_name`.
+    pub(crate) fn target(
+        &self,
+        host: &str,
+        server_name: Option<&str>,
+    ) -> Result<HostTarget, HttpRefusal> {
+        let hosts = self.hosts.load();
+        let target = hosts.find(host).ok_or_else(|| no_route(host))?;
+        let is_same = |name| hosts.find(name).is_some_and(|other| std::ptr::eq(other, target));
+        if target.assigned.is_some() && !server_name.is_none_or(is_same) {
+            let text = "this host has another listener, so it needs its own connection".to_owned();
+            return Err(HttpRefusal { reason: "misdirected", text });
+        }
+        Ok(target.clone())
     }
+}
+
+impl HostTarget {
+    /// The destination of a TLS connection that the ingress does not terminate.
+    pub(crate) fn passthrough_route(mut self, name: &str) -> Result<OutboundRoute, HttpRefusal> {
+        if let Some(AssignedRoutes { table, .. }) = self.assigned.as_deref() {
+            let routed = table.as_ref().and_then(|it| it.route_server_name(name, &mut self.route));
+            routed.ok_or_else(|| no_route(name))?;
+        }
+        Ok(self.route)
+    }
+}
+
+fn no_route(host: &str) -> HttpRefusal {
+    let text = format!("the ingress has no entry for the host \"{host:.100}\"");
+    HttpRefusal { reason: "no-route", text }
 }
 
 /// A connection that carries HTTP.
@@ -45,6 +71,8 @@ pub(crate) struct IngressClient {
     pub(crate) tcp: Arc<TcpStream>,
     /// The other end of the connection, or the address from its PROXY protocol header.
     pub(crate) peer: SocketAddr,
+    /// The name in its ClientHello, if that has selected the listener.
+    pub(crate) server_name: Option<String>,
     /// That of the request which has upgraded the connection.
     pub(crate) upgrade_permit: OnceLock<ClientPermit>,
     pub(crate) _client_permit: Option<ClientPermit>,
@@ -54,7 +82,7 @@ pub(crate) struct IngressClient {
 
 /// A request that may enter the mesh.
 pub(crate) struct IngressRequest {
-    pub(crate) route: OutboundRoute,
+    pub(crate) target: HostTarget,
     /// The client. Behind a trusted proxy, its port is 0.
     pub(crate) from: SocketAddr,
     pub(crate) permit: ClientPermit,
@@ -75,10 +103,14 @@ impl IngressClient {
         let (ip, scheme) =
             forwarded::rewrite(request.headers_mut(), self.peer.ip(), scheme, is_trusted);
         make_absolute(request, scheme).ok_or_else(|| bad_request("invalid host or target"))?;
-        let target = self.port.target(request.uri().host().unwrap_or_default())?;
+        let host = request.uri().host().unwrap_or_default();
+        let target = self.port.target(host, self.server_name.as_deref())?;
         if target.protocol == IngressProtocol::Passthrough {
             let text = "this host uses tls-passthrough, so it needs its own connection".to_owned();
             return Err(HttpRefusal { reason: "misdirected", text });
+        }
+        if target.assigned.as_ref().is_some_and(|it| it.table.is_none()) {
+            return Err(no_route(host));
         }
         let permit = self.port.limits.requests.acquire(ip)?;
         // the client of a gRPC stream may be silent for any time
@@ -87,7 +119,7 @@ impl IngressClient {
             *request.body_mut() = UploadTimeout::wrap(std::mem::take(request.body_mut()), limit);
         }
         let from = if ip == self.peer.ip() { self.peer } else { SocketAddr::new(ip, 0) };
-        Ok(IngressRequest { route: target.route.clone(), from, permit })
+        Ok(IngressRequest { target, from, permit })
     }
 }
 

@@ -1,17 +1,37 @@
 //! Maps the host names at one address to services.
 
 use crate::config::IngressProtocol;
-use crate::routing::OutboundRoute;
+use crate::routing::{OutboundRoute, PortRouteTable};
+use causeway_model::ServiceName;
 use causeway_model::route::HostPattern;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use tokio_rustls::TlsAcceptor;
 
 /// The longest DNS name.
 const MAX_HOST_LEN: usize = 253;
 
 /// Where the traffic for a host goes.
+#[derive(Clone)]
 pub(crate) struct HostTarget {
     pub(crate) protocol: IngressProtocol,
     pub(crate) route: OutboundRoute,
+    /// Set if a controller has configured the host.
+    pub(crate) assigned: Option<Arc<AssignedRoutes>>,
+}
+
+/// The routes and certificates of a listener that a controller has configured.
+pub(crate) struct AssignedRoutes {
+    /// `None` if it has no routes.
+    pub(crate) table: Option<Arc<PortRouteTable>>,
+    pub(crate) tls: Option<TlsAcceptor>,
+    pub(super) http2_backends: Arc<BTreeSet<(ServiceName, u16)>>,
+}
+
+impl AssignedRoutes {
+    pub(crate) fn expects_http2(&self, backend: &OutboundRoute) -> bool {
+        self.http2_backends.contains(&(backend.service.clone(), backend.port.port))
+    }
 }
 
 /// The keys are names, wildcards without their `*`, and the empty name for all other hosts.

@@ -5,7 +5,7 @@ use causeway_http::HttpRefusal;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The limits that all listeners share.
@@ -52,10 +52,7 @@ pub(crate) struct ClientPermit {
 
 impl ClientQuota {
     pub(crate) fn acquire(self: &Arc<Self>, ip: IpAddr) -> Result<ClientPermit, HttpRefusal> {
-        let client = match ip.to_canonical() {
-            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
-            ip => ip,
-        };
+        let client = crate::routing::client_network(ip.to_canonical());
         let Self { what, total, per_client, .. } = **self;
         let mut used = self.used.lock();
         if used.total >= total {

@@ -7,7 +7,9 @@ use causeway_balance::{
     TrafficVolume,
 };
 use causeway_model::{PortKey, ServiceName};
+use causeway_policy::route::CompiledRule;
 use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// How long to wait for the first bytes, plus up to 1 ms of timer slack. Local HTTP requests start
@@ -29,6 +31,9 @@ pub(crate) struct PortBalancer {
     /// The endpoint that the client has affinity to, and until when.
     affinity: Mutex<Option<(PeerTarget, Instant)>>,
     counts: PortBalancerMetrics,
+    settings: BalancerSettings,
+    /// Its `outlierDetection` overrides the settings, for as long as the rule exists.
+    rule: Mutex<Weak<CompiledRule>>,
 }
 
 impl PortBalancer {
@@ -46,6 +51,8 @@ impl PortBalancer {
             unhealthy_period: Mutex::default(),
             detection_timeout: Mutex::new(DETECTION_TIMEOUT),
             affinity: Mutex::default(),
+            settings,
+            rule: Mutex::default(),
             counts: metrics.for_port(service, port),
         }
     }
@@ -53,6 +60,27 @@ impl PortBalancer {
     /// The metrics shared by all balancers.
     pub(crate) fn metrics(&self) -> &BalanceMetrics {
         self.counts.totals()
+    }
+
+    /// Applies the `outlierDetection` of `rule`.
+    pub(crate) fn set_rule(&self, rule: &Arc<CompiledRule>) {
+        *self.rule.lock() = Arc::downgrade(rule);
+    }
+
+    fn ejection_settings(&self) -> BalancerSettings {
+        let spec = self.rule.lock().upgrade().and_then(|rule| rule.spec().outlier_detection);
+        let (Some(spec), own) = (spec, self.settings) else { return self.settings };
+        let ejection = spec.ejection_time.map_or(own.ejection, |time| time.get());
+        let percent = spec.max_ejected_percent.and_then(|percent| percent.get().try_into().ok());
+        BalancerSettings {
+            consecutive_failures: spec
+                .consecutive_errors
+                .map_or(own.consecutive_failures, u32::from),
+            ejection,
+            longest_ejection: own.longest_ejection.max(ejection),
+            max_ejected: percent.unwrap_or(own.max_ejected),
+            ..own
+        }
     }
 
     /// How long to wait for the client's first bytes before assuming a server-first protocol.
@@ -168,6 +196,7 @@ impl PortBalancer {
     /// Records a failure of `target` in an attempt that started at `began`.
     pub(super) fn record_failure(&self, target: PeerTarget, fault: EndpointFault, began: Instant) {
         let mut balancer = self.balancer.lock();
+        balancer.set_settings(self.ejection_settings());
         let Some(ejection) = balancer.failed(target, fault, began, Instant::now(), rand::random())
         else {
             return;

@@ -2,6 +2,7 @@
 
 use super::NameTable;
 use super::addresses::KnownAddresses;
+use crate::egress::ResolvedHosts;
 use causeway_dns::{MeshNameError, MeshNames, ResolvedVip};
 use causeway_model::{Vip, VipName};
 use std::net::IpAddr;
@@ -18,6 +19,7 @@ type ResolveFuture<T> = Pin<Box<dyn Future<Output = Result<T, MeshNameError>> + 
 pub(crate) struct MeshNameResolver {
     names: Arc<SetOnce<Arc<NameTable>>>,
     addresses: KnownAddresses,
+    pub(crate) hosts: ResolvedHosts,
     /// Limits concurrent prefetches.
     prefetch_permits: Arc<Semaphore>,
 }
@@ -30,6 +32,7 @@ impl Default for MeshNameResolver {
         Self {
             names: Arc::default(),
             addresses: KnownAddresses::default(),
+            hosts: ResolvedHosts::default(),
             prefetch_permits: Arc::new(Semaphore::new(MAX_PREFETCHES)),
         }
     }
@@ -91,6 +94,10 @@ impl MeshNames for MeshNameResolver {
 
     fn observe_addresses(&self, service: &VipName, ips: &[IpAddr], are_pods: bool) {
         self.addresses.learn(&service.service, ips, are_pods);
+    }
+
+    fn observe_host(&self, host: &str, ips: &[IpAddr]) {
+        self.hosts.insert(host, ips.iter().copied());
     }
 
     fn name_of(&self, vip: Vip) -> Option<VipName> {

@@ -3,7 +3,7 @@
 use super::candidates::CandidateSelector;
 use super::dial::PeerConnector;
 use super::endpoint_selection::EndpointPicker;
-use super::http::RequestProxy;
+use super::http::{ExternalAuthorizer, RequestProxy};
 use super::open_stream::StreamConnector;
 use super::unresponsive_cluster::ClusterFailover;
 use super::{ConnectionProxy, FlowProxy, OutboundAdmission, PeerPool, Preconnector};
@@ -38,6 +38,7 @@ pub(crate) struct OutboundComponents {
     pub(crate) flows: Arc<FlowProxy>,
     pub(crate) preconnector: Arc<Preconnector>,
     pub(crate) pool: PeerPool,
+    pub(crate) authorizer: Arc<ExternalAuthorizer>,
 }
 
 impl OutboundBuilder {
@@ -70,6 +71,7 @@ impl OutboundBuilder {
         let flows = Arc::new(FlowProxy::new(admission.clone(), Arc::clone(&streams)));
         let requests =
             RequestProxy::new(&admission, &streams, &routing, &config.balance, membership.instance);
+        let authorizer = Arc::clone(&requests.authorizer);
         let connections = Arc::new(ConnectionProxy {
             admission,
             routing,
@@ -77,7 +79,7 @@ impl OutboundBuilder {
             preconnector: Arc::clone(&preconnector),
             requests: Arc::new(requests),
         });
-        OutboundComponents { connections, flows, preconnector, pool }
+        OutboundComponents { connections, flows, preconnector, pool, authorizer }
     }
 
     fn pool(&self, config: &SidecarConfig, tasks: &Tasks) -> PeerPool {

@@ -34,7 +34,7 @@ pub(super) enum PeerAccess {
 /// A candidate as the balancer sees it.
 type BalancerCandidate = causeway_balance::EndpointCandidate<PeerTarget>;
 
-/// The endpoint for `session` among the healthy ones of the nearest tier.
+/// The endpoint that `session` names, or else its choice among the nearest healthy ones.
 fn session_endpoint(
     session: u64,
     offered: &[BalancerCandidate],
@@ -47,6 +47,9 @@ fn session_endpoint(
             && !one.tier.last_resort
             && balancer.may_connect(one.key)
     };
+    if let Some(named) = offered.iter().filter(|one| one.key.id() == session).find(eligible) {
+        return Some(*named);
+    }
     let nearest = offered.iter().filter(eligible).map(|one| one.tier).min()?;
     let near = offered.iter().filter(eligible).filter(|one| one.tier == nearest);
     weighted_rendezvous(session, near, |one| (one.key.id(), one.weight)).copied()

@@ -176,6 +176,12 @@ pub(crate) enum OutboundError {
         /// The destination.
         addr: SocketAddr,
     },
+    /// Egress policies do not allow the destination.
+    #[error("{0}")]
+    OutsideDenied(String),
+    /// Only requests can be sent to an authorization server.
+    #[error("a route of this port has externalAuth, so it accepts only HTTP")]
+    NeedsAuthorization,
     /// The destination outside the mesh is unreachable.
     #[error("cannot reach {addr} outside the mesh: {error}")]
     OutsideUnreachable {
@@ -235,6 +241,8 @@ impl OutboundError {
             Self::AddressUnresolved { .. } => "address-unresolved",
             Self::EgressDenied { .. } => CloseCode::Denied.reason(),
             Self::OutsideMesh { .. } => "outside-mesh",
+            Self::OutsideDenied(_) => "egress-denied",
+            Self::NeedsAuthorization => crate::external_auth::AUTH_DENIED,
             Self::OutsideUnreachable { .. } => "outside-unreachable",
             Self::Timeout { .. } => "connect-timeout",
             Self::RequestTimeout { .. } => "request-timeout",

@@ -3,6 +3,7 @@
 //! `exchange` sends a request and receives its response. `route_filters`, `retry`, `hedge` and
 //! `mirror` apply only to requests that match a route. HTTP codecs are in `causeway-http`.
 
+mod auth_client;
 mod client_connection;
 mod error_response;
 mod exchange;
@@ -17,6 +18,7 @@ mod retry;
 mod route_filters;
 mod upgrade;
 
+pub(crate) use auth_client::ExternalAuthorizer;
 pub(super) use error_response::refuse_with_response;
 
 use super::OutboundAdmission;
@@ -24,13 +26,14 @@ use super::open_stream::StreamConnector;
 use super::protocol_detection::{declared_protocol, is_http2};
 use crate::access_log::{AccessLogEntry, HttpLogFields};
 use crate::config::BalanceConfig;
+use crate::ingress::AssignedRoutes;
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::metrics::TrafficDirection;
 use crate::routing::{OutboundRoute, OutboundRouting, RoutedRequest};
 use crate::wake_filter::poll_when_woken;
 use causeway_http::{
     AppBody, HEDGED, Http2Limits, HttpRefusal, MeshBody, PendingUpgrade, ReasonPhrase, RefusingHop,
-    RequestHead, is_denied, is_grpc, join_cookies, serve_http1, serve_http2,
+    RequestHead, SESSION, is_denied, is_grpc, join_cookies, serve_http1, serve_http2,
 };
 use causeway_model::{Protocol, SpiffeId, WorkloadId};
 use causeway_policy::route::{Deadline, time_left};
@@ -39,7 +42,7 @@ use causeway_wire::CloseCode;
 use client_connection::ClientConnection;
 use error_response::{failure_response, invalid_body_response, read_denial_text, refuse_request};
 use exchange::{HeadWithDeadline, ReceivedResponse, RequestOpener, RequestSender};
-use http::header::TRANSFER_ENCODING;
+use http::header::{TRANSFER_ENCODING, UPGRADE};
 use http::uri::Authority;
 use http::{Method, Request, Response, Version};
 use http_body_util::BodyExt;
@@ -48,7 +51,7 @@ use idle::RequestTracker;
 use interim::InterimForwarder;
 use response_body::ProxyResponseBody;
 use retry::{RoutedSender, with_deadline};
-use route_filters::{AffinitySource, route_request};
+use route_filters::{RouteContext, route_request};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -80,6 +83,8 @@ struct HttpClientContext {
     connection: Option<ClientConnection>,
     /// The client connection, if the request asks for a protocol upgrade.
     upgrade: Option<PendingUpgrade>,
+    /// Replaces the service's routes.
+    assigned: Option<Arc<AssignedRoutes>>,
 }
 
 /// A request that is ready to be sent.
@@ -97,6 +102,7 @@ pub(super) struct RequestProxy {
     routing: Arc<OutboundRouting>,
     unrouted: RequestSender,
     routed: RoutedSender,
+    pub(super) authorizer: Arc<ExternalAuthorizer>,
     /// This instance, for session affinity by source.
     instance: WorkloadId,
 }
@@ -110,11 +116,20 @@ impl RequestProxy {
         instance: WorkloadId,
     ) -> Self {
         let retries = admission.metrics.proxy.retries.clone();
-        Self {
+        let sender = || RequestSender::new(Arc::clone(streams), config.attempts, retries.clone());
+        let authorizer = ExternalAuthorizer {
             admission: admission.clone(),
             streams: Arc::clone(streams),
+            sender: sender(),
             routing: Arc::clone(routing),
-            unrouted: RequestSender::new(Arc::clone(streams), config.attempts, retries),
+            servers: Default::default(),
+        };
+        Self {
+            admission: admission.clone(),
+            authorizer: Arc::new(authorizer),
+            streams: Arc::clone(streams),
+            routing: Arc::clone(routing),
+            unrouted: sender(),
             routed: RoutedSender::new(admission, streams, config.clone()),
             instance,
         }
@@ -148,6 +163,7 @@ impl RequestProxy {
                 interim,
                 connection,
                 upgrade,
+                assigned: None,
             };
             let (proxy, route) = (Arc::clone(self), route.clone());
             async move {
@@ -191,7 +207,7 @@ impl RequestProxy {
         self: Arc<Self>,
         mut request: Request<AppBody>,
         mut route: OutboundRoute,
-        HttpClientContext { from, caller, interim, connection, upgrade }: HttpClientContext,
+        HttpClientContext { from, caller, mut interim, connection, upgrade, assigned }: HttpClientContext,
     ) -> Response<ProxyResponseBody> {
         let mut access = request_log_entry(&self.admission, self.streams.identity(), &route);
         access.src_addr = from;
@@ -201,13 +217,17 @@ impl RequestProxy {
         watch_caller(&mut request, caller_timeout, connection.as_ref(), &mut access);
 
         let mut routed = None;
-        if let Some(table) = self.routing.table_for(&route) {
-            let source = match from.filter(|_| caller == CallerKind::Outside) {
-                Some(client) => AffinitySource::Client(client.ip()),
-                None => AffinitySource::Instance(self.instance),
+        let table =
+            assigned.as_ref().map_or_else(|| self.routing.table_for(&route), |it| it.table.clone());
+        if let Some(table) = table {
+            let context = RouteContext {
+                instance: self.instance,
+                client: from.filter(|_| caller == CallerKind::Outside).map(|client| client.ip()),
+                authorizer: &self.authorizer,
+                interim: &mut interim,
             };
             match Box::pin(route_request(
-                source,
+                context,
                 &table,
                 request,
                 caller_timeout,
@@ -224,7 +244,7 @@ impl RequestProxy {
         access.trace.write_headers(request.headers_mut());
         let version = request.version();
         if caller == CallerKind::Outside {
-            use_server_version(&mut request, &route);
+            use_server_version(&mut request, &route, assigned.as_deref());
         }
 
         let PreparedRequest { mut opener, method, until } = match self.prepare_request(
@@ -280,7 +300,15 @@ impl RequestProxy {
                     "the application's response uses a transfer coding, which requires HTTP/1.1";
                 refuse("upstream-invalid", text.to_owned(), access)
             }
-            Ok(received) => relay_response(received, version, caller, routed, access),
+            Ok(mut received) => {
+                // behind the ingress itself, the session has chosen a server outside the mesh
+                let endpoint =
+                    Some(received.lease.peer().instance).filter(|it| *it != self.instance);
+                if let Some((name, token)) = routed.and_then(|it| it.new_session_token(endpoint)) {
+                    received.head.headers.append(name, token);
+                }
+                relay_response(received, version, caller, routed, access)
+            }
             Err(failure) => failure_response(&failure, format, access),
         }
     }
@@ -317,6 +345,9 @@ impl RequestProxy {
         if routed.is_some_and(|routed| routed.hedge_delay(&head.method).is_some()) {
             head.add_mesh_header(HEDGED, 1);
         }
+        if let Some(session) = routed.and_then(|routed| routed.session) {
+            head.add_mesh_header(SESSION, session);
+        }
         // header filters apply only to the final response, and may remove headers that must not
         // leak
         if routed.is_some_and(|routed| routed.matched.edits_response()) {
@@ -330,9 +361,17 @@ impl RequestProxy {
     }
 }
 
-/// Changes an outside client's HTTP/2 to HTTP/1.1, unless the server is known to speak gRPC.
-fn use_server_version(request: &mut Request<AppBody>, route: &OutboundRoute) {
-    if request.version() == Version::HTTP_2
+/// Changes an outside client's HTTP/2 to HTTP/1.1, unless the server is known to speak HTTP/2.
+fn use_server_version(
+    request: &mut Request<AppBody>,
+    route: &OutboundRoute,
+    assigned: Option<&AssignedRoutes>,
+) {
+    if assigned.is_some_and(|it| it.expects_http2(route))
+        && !request.headers().contains_key(UPGRADE)
+    {
+        *request.version_mut() = Version::HTTP_2;
+    } else if request.version() == Version::HTTP_2
         && !is_grpc(request.headers())
         && declared_protocol(route) != Some(Protocol::Grpc)
     {

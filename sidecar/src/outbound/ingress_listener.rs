@@ -4,10 +4,9 @@ use super::{AcceptedConnection, ConnectionProxy, DetectedProtocol, accept_loop};
 use crate::access_log::AccessLogEntry;
 use crate::config::IngressProtocol;
 use crate::ingress::{
-    ClientSocket, IngressClient, IngressPort, has_http2_preface, peek_server_name,
+    ClientSocket, HostTarget, IngressClient, IngressPort, has_http2_preface, peek_server_name,
     read_proxy_header,
 };
-use crate::routing::OutboundRoute;
 use crate::wake_filter::poll_when_woken;
 use causeway_http::{HEADER_TIMEOUT, HttpRefusal};
 use causeway_runtime::WorkerPlacement;
@@ -45,7 +44,7 @@ impl IngressListener {
             }
             ControlFlow::Continue(())
         };
-        let routes: Vec<_> = self.port.hosts.targets().map(|it| it.route.clone()).collect();
+        let routes: Vec<_> = self.port.hosts.load().targets().map(|it| it.route.clone()).collect();
         let connected = join_all(routes.iter().cloned().map(|it| preconnector.keep_connected(it)));
         tokio::select! {
             ended = accept_loop(listener, admission, routes.first(), on_accept) => ended,
@@ -82,14 +81,21 @@ impl IngressListener {
         let is_limited = !port.is_trusted_proxy(peer.ip());
         let client_permit =
             is_limited.then(|| port.limits.connections.acquire(peer.ip())).transpose()?;
-        if port.tls.is_some() && !port.settings.tls_passthrough.is_empty() {
-            let name = Box::pin(by(deadline, peek_server_name(&tcp))).await?;
-            if let Some(route) = self.passthrough_route(&name)? {
-                access.service = Some((route.service.clone(), route.port.port));
-                let _open = port.limits.requests.acquire(peer.ip())?;
-                let protocol = Some(DetectedProtocol::Opaque);
-                Box::pin(self.proxy.proxy_tcp(&tcp, protocol, route, access)).await;
-                return Ok(());
+        let (mut server_name, mut tls, settings) = (None, port.tls.clone(), &port.settings);
+        if tls.is_some() && (settings.from_controller || !settings.tls_passthrough.is_empty()) {
+            let name = server_name.insert(Box::pin(by(deadline, peek_server_name(&tcp))).await?);
+            match port.target(name, None) {
+                Ok(target) if target.protocol == IngressProtocol::Passthrough => {
+                    let route = target.passthrough_route(name)?;
+                    access.service = Some((route.service.clone(), route.port.port));
+                    let _open = port.limits.requests.acquire(peer.ip())?;
+                    let protocol = Some(DetectedProtocol::Opaque);
+                    Box::pin(self.proxy.proxy_tcp(&tcp, protocol, &route, access)).await;
+                    return Ok(());
+                }
+                Ok(target) => tls = target.assigned.and_then(|it| it.tls.clone()).or(tls),
+                Err(_) if port.hosts.load().targets().any(has_default_certificate) => {}
+                Err(unknown) => return Err(Some(unknown)),
             }
         }
         access.mark_http_connection();
@@ -98,11 +104,12 @@ impl IngressListener {
             port: Arc::clone(port),
             tcp: Arc::new(tcp),
             peer,
+            server_name,
             upgrade_permit: OnceLock::new(),
             _client_permit: client_permit,
             _permits: [Some(permit), access.descriptor.take()],
         });
-        let (io, version) = Box::pin(by(deadline, handshake(&client))).await?;
+        let (io, version) = Box::pin(by(deadline, handshake(&client, tls))).await?;
         Ok(Box::pin(self.proxy.requests.serve_outside(&client, io, version)).await?)
     }
 
@@ -114,25 +121,19 @@ impl IngressListener {
         };
         Ok(SocketAddr::new(peer.ip().to_canonical(), peer.port()))
     }
+}
 
-    /// `None` if the ingress terminates TLS for this server name.
-    fn passthrough_route(&self, name: &str) -> Result<Option<&OutboundRoute>, HttpRefusal> {
-        match self.port.target(name) {
-            Ok(it) => Ok((it.protocol == IngressProtocol::Passthrough).then_some(&it.route)),
-            Err(_) if self.port.hosts.targets().any(|it| it.protocol == IngressProtocol::Https) => {
-                Ok(None)
-            }
-            Err(unknown) => Err(unknown),
-        }
-    }
+fn has_default_certificate(target: &HostTarget) -> bool {
+    target.protocol == IngressProtocol::Https && target.assigned.is_none()
 }
 
 /// Terminates TLS, if the port has it, and finds the HTTP version.
 async fn handshake(
     client: &Arc<IngressClient>,
+    tls: Option<tokio_rustls::TlsAcceptor>,
 ) -> io::Result<(Either<Box<TlsStream<ClientSocket>>, ClientSocket>, Version)> {
     let socket = ClientSocket(Arc::clone(client));
-    let (is_http2, io) = match &client.port.tls {
+    let (is_http2, io) = match tls {
         Some(acceptor) => {
             let tls = acceptor.accept(socket).await?;
             (tls.get_ref().1.alpn_protocol() == Some(b"h2"), Either::Left(Box::new(tls)))

@@ -6,13 +6,13 @@
 
 mod address_route;
 mod kubernetes_ips;
+mod outside_call;
 mod passthrough;
 mod pod_views;
 mod registry_addresses;
 mod vip_listeners;
 
 pub(crate) use kubernetes_ips::KubernetesIps;
-pub(crate) use passthrough::OutsideConnection;
 pub(crate) use registry_addresses::RegistryAddresses;
 pub(crate) use vip_listeners::{
     ApplicationPorts, InheritedVipSockets, VIP_SOCKET_PREFIX, VipListeners, VipSockets,
@@ -22,7 +22,7 @@ use super::error::OutboundError;
 use super::http::refuse_with_response;
 use super::udp::VipRouteLookup;
 use super::{AcceptedConnection, ConnectionProxy, OutboundAdmission, accept_loop};
-use crate::config::OutsidePolicy;
+use crate::egress::EgressControl;
 use crate::names::NameTable;
 use crate::routing::OutboundRoute;
 use crate::wake_filter::poll_when_woken;
@@ -30,9 +30,11 @@ use address_route::AddressRoute;
 use causeway_capture::original_destination;
 use causeway_control::{AddressStatus, ControlClient};
 use causeway_dns::MeshNameError;
-use causeway_model::{PortKey, Transport, VipRange};
+use causeway_model::{PortKey, Transport, VipName, VipRange};
 use causeway_runtime::WorkerPlacement;
 use futures_util::future::BoxFuture;
+use outside_call::OutsideCall;
+use passthrough::OutsideConnection;
 use registry_addresses::NO_ANSWER;
 use std::io;
 use std::net::SocketAddr;
@@ -46,7 +48,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// connections wait for [`set_mesh`](Self::set_mesh).
 pub(crate) struct Interceptor {
     admission: OutboundAdmission,
-    outside: OutsidePolicy,
+    egress: Arc<EgressControl>,
     vip_range: VipRange,
     kubernetes_ips: Option<KubernetesIps>,
     registry: Option<RegistryAddresses>,
@@ -69,16 +71,23 @@ enum PlatformDestination {
     Named(OutboundRoute),
 }
 
+/// How a connection leaves the mesh.
+enum MeshExit {
+    Direct(OutsideConnection),
+    /// Through exit proxies.
+    Via(OutboundRoute),
+}
+
 impl Interceptor {
     /// Creates an interceptor that admits connections through `admission`.
     pub(crate) fn new(
         admission: OutboundAdmission,
-        outside: OutsidePolicy,
+        egress: Arc<EgressControl>,
         vip_range: VipRange,
         kubernetes_ips: Option<KubernetesIps>,
         registry: Option<RegistryAddresses>,
     ) -> Self {
-        Self { admission, outside, vip_range, kubernetes_ips, registry, mesh: SetOnce::new() }
+        Self { admission, egress, vip_range, kubernetes_ips, registry, mesh: SetOnce::new() }
     }
 
     /// Enables proxying into the mesh.
@@ -111,7 +120,7 @@ impl Interceptor {
         }
     }
 
-    async fn proxy_to(&self, original: SocketAddr, mut accepted: AcceptedConnection) {
+    pub(crate) async fn proxy_to(&self, original: SocketAddr, mut accepted: AcceptedConnection) {
         accepted.access.dst_addr = Some(original);
         if !self.vip_range.contains(original.ip()) {
             return self.proxy_to_platform(original, accepted).await;
@@ -137,17 +146,16 @@ impl Interceptor {
         let found = match find(false).await.transpose() {
             Some(found) => found,
             None => {
-                let connected =
-                    OutsideConnection::connect(self.outside, &self.admission, original).await;
+                let mut call = OutsideCall::new(&self.egress, original);
+                let connected = Box::pin(self.leave_mesh(&mut call, original, &accepted.tcp)).await;
                 // Connecting to a new Service waits for kube-proxy. It may be meshed by now.
                 let again = match self.registry {
-                    Some(_) => find(connected.is_ok()).await.transpose(),
+                    Some(_) => find(matches!(connected, Ok(MeshExit::Direct(_)))).await.transpose(),
                     None => None,
                 };
-                match (again, connected) {
-                    (Some(found), _) => found,
-                    (None, Ok(outside)) => return outside.relay(&self.admission, accepted).await,
-                    (None, Err(failure)) => return accepted.refuse(&failure),
+                match again {
+                    Some(found) => found,
+                    None => return Box::pin(self.proxy_outside(call, connected, accepted)).await,
                 }
             }
         };
@@ -162,6 +170,46 @@ impl Interceptor {
         tokio::select! {
             () = Arc::clone(&mesh.outbound).proxy_connection(accepted, route) => {}
             Some(never) = poll_when_woken(follow) => match never {},
+        }
+    }
+
+    async fn leave_mesh(
+        &self,
+        call: &mut OutsideCall<'_>,
+        addr: SocketAddr,
+        tcp: &tokio::net::TcpStream,
+    ) -> Result<MeshExit, OutboundError> {
+        let limit = self.admission.limits.connect_timeout.get();
+        let Some(service) = call.admit(tcp, limit).await? else {
+            return OutsideConnection::connect(&self.admission, addr).await.map(MeshExit::Direct);
+        };
+        let name = VipName { service: service.clone(), cluster: None };
+        match timeout(limit, async { self.mesh.wait().await.names.find(name).await }).await {
+            Ok(Ok(name)) => Ok(MeshExit::Via(OutboundRoute::to(&name, PortKey::tcp(addr.port())))),
+            Ok(Err(MeshNameError::Unknown)) => Err(OutboundError::ServiceUnknown { service }),
+            _ => Err(OutboundError::NoGateway { service }),
+        }
+    }
+
+    async fn proxy_outside(
+        &self,
+        call: OutsideCall<'_>,
+        exit: Result<MeshExit, OutboundError>,
+        mut accepted: AcceptedConnection,
+    ) {
+        if !matches!(exit, Ok(MeshExit::Direct(_))) {
+            call.record(exit.as_ref().err(), &mut accepted.access);
+        }
+        match exit {
+            Ok(MeshExit::Direct(outside)) => outside.relay(call, &self.admission, accepted).await,
+            Ok(MeshExit::Via(route)) => {
+                let outbound = Arc::clone(&self.mesh.wait().await.outbound);
+                Box::pin(outbound.proxy_connection(accepted, route)).await;
+            }
+            Err(refusal @ OutboundError::OutsideDenied(_)) => {
+                Box::pin(refuse_with_response(accepted, &refusal)).await
+            }
+            Err(failure) => accepted.refuse(&failure),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Connects to a service before the application needs it.
 
+use super::candidates::OfferCandidate;
 use super::dial::DialPlan;
 use super::endpoint_selection::EndpointPicker;
 use super::pool::PeerPool;
@@ -96,12 +97,21 @@ impl Preconnector {
         }
     }
 
+    /// Dials one of the nearest endpoints of `route`, or keeps its connection open.
+    pub(super) fn keep_open(&self, route: &OutboundRoute) {
+        let Some(view) = route.view.borrow().clone() else { return };
+        self.connect(self.picker.dialable(&view, route), route);
+    }
+
     fn connect_if_remote(&self, view: &ServiceView, route: &OutboundRoute) {
-        let mut nearest = self.picker.dialable(view, route);
-        let Some(first) = nearest.first().copied() else { return };
-        if self.pool.is_local(first.target) {
-            return;
+        let nearest = self.picker.dialable(view, route);
+        if nearest.first().is_some_and(|first| !self.pool.is_local(first.target)) {
+            self.connect(nearest, route);
         }
+    }
+
+    fn connect(&self, mut nearest: Vec<OfferCandidate<'_>>, route: &OutboundRoute) {
+        let Some(first) = nearest.first().copied() else { return };
         nearest.retain(|candidate| candidate.tier == first.tier);
         let pooled = self.pool.with_connections(nearest, TrafficClass::Small);
         match pooled.into_iter().find_map(|(_, peer)| peer) {

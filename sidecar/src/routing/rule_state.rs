@@ -1,12 +1,13 @@
 //! Per-rule state kept between requests. A rule change resets only the affected parts.
 
 use super::backend_limits::BackendLimiter;
-use causeway_model::route;
+use causeway_model::{SpiffeId, route};
 use causeway_policy::route::{
-    CompiledRule, RateLimiter, RetryBudget, RouteBackend, golden_ratio_sequence,
+    ClientLimiter, CompiledRule, RateLimiter, RetryBudget, RouteBackend, golden_ratio_sequence,
 };
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -38,6 +39,8 @@ pub(super) struct RuleState {
     /// Request counter with a random start.
     count: AtomicU64,
     limiter: Option<SpecBoundState<route::RateLimit, RateLimiter>>,
+    /// Replaces `limiter` for the clients of an ingress.
+    by_address: Option<SpecBoundState<route::RateLimit, ClientLimiter>>,
     budget: Option<SpecBoundState<route::RetryBudgetSpec, RetryBudget>>,
     /// The hedging budget.
     hedges: Option<SpecBoundState<route::RetryBudgetSpec, RetryBudget>>,
@@ -51,6 +54,11 @@ impl RuleState {
         let limiter = spec.rate_limit.filter(|_| !spec.has_per_client_limit()).map(|limit| {
             SpecBoundState::new(limit, old.and_then(|old| old.limiter.as_ref()), |limit| {
                 RateLimiter::new(*limit)
+            })
+        });
+        let by_address = spec.rate_limit.filter(|limit| limit.per_address).map(|limit| {
+            SpecBoundState::new(limit, old.and_then(|old| old.by_address.as_ref()), |limit| {
+                ClientLimiter::new(*limit)
             })
         });
         let kept =
@@ -74,6 +82,7 @@ impl RuleState {
         Self {
             count: AtomicU64::new(count),
             limiter,
+            by_address,
             budget,
             hedges,
             backend_limiters: rule.backends().filter_map(backend_limiter).collect(),
@@ -86,7 +95,12 @@ impl RuleState {
     }
 
     /// Applies the rate limit. The error is the time until a request is allowed.
-    pub(super) fn admit(&self) -> Result<(), Duration> {
+    pub(super) fn admit(&self, client: Option<IpAddr>) -> Result<(), Duration> {
+        if let Some((limiter, ip)) = self.by_address.as_ref().zip(client) {
+            return limiter
+                .get()
+                .try_acquire(&SpiffeId::unauthenticated(client_network(ip)), Instant::now());
+        }
         // the clock is read under the lock, so that the times of all workers are in order
         self.limiter.as_ref().map_or(Ok(()), |limiter| limiter.get().try_acquire(Instant::now()))
     }
@@ -111,5 +125,13 @@ impl RuleState {
     /// The limiter of `backend`, if any.
     pub(super) fn backend_limiter(&self, backend: &RouteBackend) -> Option<Arc<BackendLimiter>> {
         self.backend_limiters.get(backend).cloned()
+    }
+}
+
+/// What counts as one client: an IPv4 address, or an IPv6 /64 network.
+pub(crate) fn client_network(ip: IpAddr) -> IpAddr {
+    match ip {
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+        ip => ip,
     }
 }

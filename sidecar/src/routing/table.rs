@@ -1,6 +1,5 @@
 //! The compiled routes and rule state of one service port.
 
-use super::SubscribeFn;
 use super::backend_limits::{
     BackendConnectionPermit, BackendLimitError, BackendLimiter, BackendPermit,
 };
@@ -9,13 +8,15 @@ use super::rule_state::RuleState;
 use crate::names::{ServiceWatch, SubscribedService};
 use causeway_control::CachedRoute;
 use causeway_model::route::RetryPolicy;
-use causeway_model::{PortKey, RequestPathError, ServiceName, VipName};
+use causeway_model::{PortKey, RequestPathError, ServiceName, VipName, WorkloadId};
 use causeway_policy::route::{
     AttemptFailure, Deadline, FailedAttempt, MatchedRoute, RouteBackend, RouteSource, RouteTable,
-    RuleId, is_safe_to_repeat, retry_delay,
+    RuleId, SessionToken, is_safe_to_repeat, retry_delay,
 };
-use http::{Method, request};
+use causeway_runtime::clock::unix_now;
+use http::{HeaderName, HeaderValue, Method, request};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,7 @@ pub(crate) struct PortRouteTable {
     routes: RouteTable,
     rules: BTreeMap<RuleId, Arc<RuleState>>,
     /// Subscriptions to backends other than the service itself.
-    other_backends: BTreeMap<RouteBackend, Arc<SubscribedService>>,
+    other_backends: BTreeMap<RouteBackend, SubscribedService>,
 }
 
 /// A request's matched rule and backend state.
@@ -37,18 +38,23 @@ pub(crate) struct RoutedRequest {
     pub(crate) session: Option<u64>,
     /// The destinations of its mirrors.
     pub(crate) mirrors: Vec<OutboundRoute>,
+    /// Whether the client uses HTTPS.
+    pub(crate) is_secure: bool,
+    /// The session token that the client has sent.
+    token: Option<SessionToken>,
+    backend: RouteBackend,
     state: Arc<RuleState>,
     limiter: Option<Arc<BackendLimiter>>,
 }
 
 impl PortRouteTable {
     /// Compiles `cached` for a service port, reusing unchanged state from `before`.
-    pub(super) fn new(
+    pub(crate) fn new(
         service: &ServiceName,
         port: u16,
         cached: Arc<Vec<CachedRoute>>,
         before: Option<&Self>,
-        subscribe: &SubscribeFn,
+        subscribe: &dyn Fn(&VipName) -> SubscribedService,
     ) -> Self {
         let routes = compile(service, port, &cached, before.map(|before| &before.routes));
         let (mut rules, mut other_backends) = (BTreeMap::new(), BTreeMap::new());
@@ -62,12 +68,10 @@ impl PortRouteTable {
                 all.filter(|backend| backend.service != *service || backend.cluster.is_some())
             {
                 other_backends.entry(backend.clone()).or_insert_with(|| {
-                    let old = before.and_then(|before| before.other_backends.get(backend)).cloned();
-                    let name = || VipName {
+                    subscribe(&VipName {
                         service: backend.service.clone(),
                         cluster: backend.cluster.clone(),
-                    };
-                    old.unwrap_or_else(|| Arc::new(subscribe(&name())))
+                    })
                 });
             }
         }
@@ -94,11 +98,13 @@ impl PortRouteTable {
     pub(crate) fn route_request(
         &self,
         mut matched: MatchedRoute,
+        token: Option<SessionToken>,
         deadline: Deadline,
         route: &mut OutboundRoute,
     ) -> Option<RoutedRequest> {
         let state = Arc::clone(self.rules.get(matched.rule.id())?);
-        let backend = matched.pick(state.draw())?.clone();
+        let resumed = token.and_then(|token| matched.resume(token).cloned());
+        let backend = resumed.or_else(|| matched.pick(state.draw()).cloned())?;
         let mirrors = matched.mirrors(rand::random).map(|backend| {
             let mut route = route.clone();
             self.retarget(backend, &mut route);
@@ -107,7 +113,17 @@ impl PortRouteTable {
         let mirrors = mirrors.collect();
         self.retarget(&backend, route);
         let limiter = state.backend_limiter(&backend);
-        Some(RoutedRequest { matched, deadline, session: None, mirrors, state, limiter })
+        Some(RoutedRequest {
+            matched,
+            deadline,
+            session: None,
+            mirrors,
+            is_secure: false,
+            token,
+            backend,
+            state,
+            limiter,
+        })
     }
 
     /// Points `route` at the backend for an opaque connection. Hold the returned permit until the
@@ -132,8 +148,37 @@ impl PortRouteTable {
     }
 
     /// Applies the rate limit of `matched`. The error is the time until a request is allowed.
-    pub(crate) fn admit(&self, matched: &MatchedRoute) -> Result<(), Duration> {
-        self.rules.get(matched.rule.id()).map_or(Ok(()), |state| state.admit())
+    pub(crate) fn admit(
+        &self,
+        matched: &MatchedRoute,
+        client: Option<IpAddr>,
+    ) -> Result<(), Duration> {
+        self.rules.get(matched.rule.id()).map_or(Ok(()), |state| state.admit(client))
+    }
+
+    pub(crate) fn has_external_auth(&self) -> bool {
+        self.routes.has_external_auth()
+    }
+
+    /// The authorization server of the rule `matched`, for a request to `route`.
+    pub(crate) fn auth_server(
+        &self,
+        matched: &MatchedRoute,
+        route: &OutboundRoute,
+    ) -> Option<OutboundRoute> {
+        let mut server = route.clone();
+        self.retarget(matched.rule.auth_server()?, &mut server);
+        Some(server)
+    }
+
+    /// Points `route` at the backend for a TLS connection to the server `name`. `None` refuses it.
+    pub(crate) fn route_server_name(&self, name: &str, route: &mut OutboundRoute) -> Option<()> {
+        let (parts, ()) = http::Request::builder().header("host", name).body(()).ok()?.into_parts();
+        let mut matched = self.routes.match_request(&parts)?;
+        let fault = matched.injected_fault(&parts.headers, rand::random());
+        let draw = self.rules.get(matched.rule.id())?.draw();
+        self.retarget(matched.pick(draw).filter(|_| fault.abort.is_none())?, route);
+        Some(())
     }
 
     fn retarget(&self, backend: &RouteBackend, route: &mut OutboundRoute) {
@@ -158,7 +203,7 @@ pub(super) fn compile(
         route: &cached.route,
     });
     let sources: Vec<RouteSource<'_>> = sources.collect();
-    RouteTable::compile(service, port, &sources).unwrap_or_else(|invalid| {
+    RouteTable::recompile(before, service, port, &sources).unwrap_or_else(|invalid| {
         for error in invalid {
             tracing::warn!(%service, port, %error, "invalid route; keeping the previous routes");
         }
@@ -167,6 +212,21 @@ pub(super) fn compile(
 }
 
 impl RoutedRequest {
+    /// The response header that leads the client to `endpoint`, unless its token does already.
+    pub(crate) fn new_session_token(
+        &self,
+        endpoint: Option<WorkloadId>,
+    ) -> Option<(HeaderName, HeaderValue)> {
+        self.matched.rule.spec().session_persistence.as_ref()?;
+        let endpoint = endpoint.map(|id| id.0).or(self.session)?;
+        let backend = SessionToken::backend_id(&self.backend);
+        if self.token.is_some_and(|old| (old.backend, old.endpoint) == (backend, endpoint)) {
+            return None;
+        }
+        SessionToken { backend, endpoint, issued_at: unix_now() }
+            .header(&self.matched.rule, self.is_secure)
+    }
+
     /// The rule's retry policy.
     pub(crate) fn retry(&self) -> Option<&RetryPolicy> {
         self.matched.rule.spec().retry.as_ref()

@@ -79,6 +79,8 @@ async fn takes_plaintext(config: &SidecarConfig, serve: &ServeSpec) -> bool {
     match (transport, config.inbound.plaintext) {
         // rules may close the port, which cannot be tested without sending to the application
         (Transport::Udp, PlaintextMode::Ignore) => false,
+        // a server outside the mesh has its own access control
+        _ if serve.host.is_some() => false,
         (Transport::Udp, PlaintextMode::Refuse) if config.serve.contains(serve) => false,
         (Transport::Udp, PlaintextMode::Enforce | PlaintextMode::Refuse)
             if config.state_dir.is_some() && ClosedUdpPorts::is_supported() =>

@@ -44,7 +44,8 @@ pub(super) fn callers(config: &SidecarConfig, control: &ControlClient) -> Option
 /// Takes over the addresses to which the kernel refuses connections. This opens those of the
 /// previous process, so it must not wait for a gateway.
 pub(super) fn closed(config: &SidecarConfig) -> Option<ClosedAddresses> {
-    let is_used = config.capture.addresses == AddressSource::Registry;
+    let is_used = config.capture.addresses == AddressSource::Registry
+        && config.capture.capture == causeway_capture::CaptureMode::Redirect;
     let state_dir = config.state_dir.as_deref().filter(|_| is_used)?;
     ClosedAddresses::open(state_dir).inspect_err(warn_not_closed).ok()
 }

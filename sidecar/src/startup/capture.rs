@@ -4,6 +4,7 @@ use super::control::ControlDiscovery;
 use super::error::{SidecarError, system_error};
 use super::sockets::StartupSockets;
 use crate::config::{CaptureSpec, SidecarConfig};
+use crate::egress::EgressControl;
 use crate::names::{ActiveName, MeshNameResolver, NameTable, ServiceDirectory, WARM_QUEUE_LEN};
 use crate::outbound::{
     ApplicationPorts, FlowRoutes, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission,
@@ -13,6 +14,7 @@ use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
 use crate::udp::{self, FlowSource};
 use causeway_capture::{CaptureMode, CaptureSocketError, TransparentUdp, bind_transparent};
+use causeway_control::saved_egress_policies;
 use causeway_runtime::{Metrics, bind_error};
 use causeway_wire::control::MAX_SUBSCRIPTIONS;
 use futures_util::FutureExt;
@@ -36,6 +38,7 @@ pub(super) struct CaptureSockets {
 /// [`serve`](Self::serve).
 pub(super) struct CaptureServices {
     interceptor: Arc<Interceptor>,
+    pub(super) egress: Arc<EgressControl>,
     udp: Vec<UdpSocket>,
     resolver: MeshNameResolver,
     /// The metrics of the DNS server, if there is one.
@@ -122,9 +125,11 @@ impl CaptureSockets {
             }
         };
         let registry = super::addresses::registry(config);
+        let egress = Arc::new(EgressControl::new(spec.outside, resolver.hosts.clone()));
+        egress.policies.send_replace(config.state_dir.as_deref().and_then(saved_egress_policies));
         let interceptor = Arc::new(Interceptor::new(
             admission.clone(),
-            spec.outside,
+            Arc::clone(&egress),
             spec.vip_range,
             kubernetes_ips,
             registry,
@@ -132,7 +137,7 @@ impl CaptureSockets {
         for listener in tcp {
             runtime.spawn("captured connections", Arc::clone(&interceptor).listen(listener));
         }
-        Ok(CaptureServices { interceptor, udp, resolver, dns_metrics, vips })
+        Ok(CaptureServices { interceptor, egress, udp, resolver, dns_metrics, vips })
     }
 }
 

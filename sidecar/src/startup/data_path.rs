@@ -2,6 +2,7 @@
 
 use super::capture::CaptureServices;
 use super::control::{ControlDiscovery, policy};
+use super::ingress::BoundIngress;
 use super::listeners::ConfiguredListeners;
 use super::quiescence::InboundQuiescence;
 use crate::config::{ListenSpec, ServeSpec, SidecarConfig};
@@ -9,7 +10,8 @@ use crate::health::{self, HealthMetrics, RefusingPorts};
 use crate::inbound::{AppConnector, EndUserVerifier, IdentityCounts, InboundProxy, PlaintextProxy};
 use crate::names::ServiceDirectory;
 use crate::outbound::{
-    AssignedListeners, MAX_PRECONNECTS, OutboundAdmission, OutboundBuilder, OutboundComponents,
+    AssignedIngress, AssignedListeners, MAX_PRECONNECTS, OutboundAdmission, OutboundBuilder,
+    OutboundComponents,
 };
 use crate::peer::{DirectPaths, MeshMembership, SpareWindows, TrustMonitor};
 use crate::routing::{ClientRateLimits, OutboundRoute, OutboundRouting};
@@ -19,7 +21,7 @@ use crate::status::StatusMonitor;
 use crate::udp::FlowLimits;
 use causeway_control::ControlClient;
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
-use causeway_model::PortKey;
+use causeway_model::{PortKey, SpiffeId};
 use causeway_runtime::{Drain, Metrics, Readiness, Tasks};
 use causeway_transport::{Overlay, OverlayEndpoint};
 use futures_util::FutureExt;
@@ -66,7 +68,14 @@ impl DataPathBuilder<'_> {
         let checked = self.check_health(&app, all);
         let spare = SpareWindows::new(&self.config.transport);
         all.registry(|registry| spare.bulk.register(registry));
-        let inbound = self.inbound(&membership, app.clone(), &spare);
+        let routing = self.routing(&discovery);
+        let outbound = self.outbound(&membership, spare.clone(), Arc::clone(&routing));
+        let assigned = listeners.ingress.as_ref().filter(|it| it.settings.from_controller);
+        let own_calls = assigned.map(|_| self.control.svid().current().id().clone());
+        let inbound = self.inbound(&membership, app.clone(), &spare, &outbound, own_calls);
+        if let Some(ingress) = assigned {
+            self.follow_controller(ingress, &discovery, &outbound, app.clone(), runtime);
+        }
         self.plaintext.attach(&inbound);
         super::udp_ports::keep_closed(self.udp_ports.take(), inbound.policy.clone(), self.tasks);
         let ahead = Arc::clone(&inbound);
@@ -74,8 +83,6 @@ impl DataPathBuilder<'_> {
             ahead.end_users.prefetch_keys(ahead.policy.clone()).await
         });
         self.tasks.spawn_on(&runtime.data, "inbound", inbound.accept(self.endpoint.clone()));
-        let routing = self.routing(&discovery);
-        let outbound = self.outbound(&membership, spare, Arc::clone(&routing));
         let routes = routing.follow(self.tasks.token());
         self.tasks.spawn_on(&runtime.data, "routes", routes);
         let route = |spec: &ListenSpec, port| {
@@ -111,6 +118,7 @@ impl DataPathBuilder<'_> {
             pool: outbound.pool.clone(),
             app: app.clone(),
             certificates,
+            egress: Arc::clone(&capture.egress),
             dns: capture.dns_metrics.clone(),
             metrics: self.admission.metrics.clone(),
         };
@@ -130,6 +138,29 @@ impl DataPathBuilder<'_> {
         };
         self.tasks.spawn("assigned services", follower.run());
         InboundQuiescence::new(&self.admission.metrics)
+    }
+
+    fn follow_controller(
+        &self,
+        ingress: &BoundIngress,
+        discovery: &Arc<ControlDiscovery>,
+        outbound: &OutboundComponents,
+        app: AppConnector,
+        runtime: &ListenerTasks,
+    ) {
+        let follower = AssignedIngress {
+            control: self.control.clone(),
+            services: Arc::clone(discovery) as _,
+            proxy: Arc::clone(&outbound.connections),
+            runtime: runtime.clone(),
+            settings: Arc::clone(&ingress.settings),
+            limits: ingress.limits.clone(),
+            tls: ingress.tls.clone(),
+            set_servers: Box::new(move |servers| app.set_backends(servers)),
+        };
+        let run = follower.run(self.readiness.block("the listeners from the controller"));
+        self.tasks
+            .spawn("assigned ingress", self.tasks.token().run_until_cancelled_owned(run).map(drop));
     }
 
     fn check_health(&self, app: &AppConnector, all: &Metrics) -> HealthMetrics {
@@ -171,6 +202,8 @@ impl DataPathBuilder<'_> {
         membership: &Arc<MeshMembership>,
         app: AppConnector,
         spare: &SpareWindows,
+        outbound: &OutboundComponents,
+        own_calls: Option<SpiffeId>,
     ) -> Arc<InboundProxy> {
         let limits = self.config.limits.clone();
         let permits = || Arc::new(Semaphore::new(limits.max_connections as usize));
@@ -184,7 +217,14 @@ impl DataPathBuilder<'_> {
         );
         Arc::new(InboundProxy {
             membership: Arc::clone(membership),
-            policy: policy(self.config, self.control, self.served.subscribe(), self.tasks),
+            policy: policy(
+                self.config,
+                self.control,
+                self.served.subscribe(),
+                own_calls,
+                self.tasks,
+            ),
+            authorizer: Arc::clone(&outbound.authorizer),
             end_users: EndUserVerifier::new(publishers),
             clients: ClientRateLimits::new(self.control.routes()),
             app,

@@ -5,16 +5,25 @@ use super::sockets::StartupSockets;
 use crate::config::{IngressProtocol, IngressSettings, ListenSpec};
 use crate::ingress::{CertificateFiles, HostTable, HostTarget, IngressLimits, IngressPort};
 use crate::outbound::{ConnectionProxy, IngressListener};
+use crate::relay::reset_tcp;
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::ListenerTasks;
+use futures_util::future::join_all;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio_rustls::TlsAcceptor;
+
+/// How long clients wait for an ingress that is joining its cluster.
+const JOIN_GRACE: Duration = Duration::from_secs(3);
 
 /// An ingress that has not joined its cluster yet.
 pub(super) struct BoundIngress {
-    settings: Arc<IngressSettings>,
+    pub(super) settings: Arc<IngressSettings>,
+    pub(super) limits: IngressLimits,
+    pub(super) tls: TlsAcceptor,
     certificates: CertificateFiles,
     listeners: Vec<(SocketAddr, TcpListener, Option<TlsAcceptor>)>,
 }
@@ -38,7 +47,34 @@ impl BoundIngress {
                 (protocol != IngressProtocol::Http).then(|| tls.clone()),
             ));
         }
-        Ok(Self { settings: Arc::new(settings), certificates, listeners })
+        Ok(Self {
+            limits: IngressLimits::new(&settings),
+            tls,
+            settings: Arc::new(settings),
+            certificates,
+            listeners,
+        })
+    }
+
+    /// Resets the clients' connections if joining takes long, so that they try another address.
+    pub(super) async fn refuse_clients_during<T>(&self, joining: impl Future<Output = T>) -> T {
+        tokio::select! {
+            joined = Box::pin(joining) => joined,
+            never = self.refuse_clients() => match never {},
+        }
+    }
+
+    async fn refuse_clients(&self) -> Infallible {
+        tokio::time::sleep(JOIN_GRACE).await;
+        let refuse = async |socket: &TcpListener| {
+            let listener = tokio::net::TcpListener::from_std(socket.try_clone()?)?;
+            while let Ok((tcp, _)) = listener.accept().await {
+                reset_tcp(&tcp);
+            }
+            std::io::Result::Ok(())
+        };
+        join_all(self.listeners.iter().map(|(_, socket, _)| refuse(socket))).await;
+        std::future::pending().await
     }
 
     /// Returns the certificates, which the caller keeps current.
@@ -48,14 +84,17 @@ impl BoundIngress {
         runtime: &ListenerTasks,
         route: impl Fn(&ListenSpec) -> OutboundRoute,
     ) -> CertificateFiles {
-        let limits = IngressLimits::new(&self.settings);
         for (addr, socket, tls) in self.listeners {
             let entries = self.settings.entries().filter(|(_, spec)| spec.listen.addr == addr);
             let hosts = HostTable::new(entries.map(|(protocol, spec)| {
-                (spec.host.as_ref(), HostTarget { protocol, route: route(&spec.listen) })
+                (
+                    spec.host.as_ref(),
+                    HostTarget { protocol, route: route(&spec.listen), assigned: None },
+                )
             }));
-            let (settings, limits) = (Arc::clone(&self.settings), limits.clone());
-            let port = Arc::new(IngressPort { settings, limits, hosts, tls });
+            let (settings, limits) = (Arc::clone(&self.settings), self.limits.clone());
+            let port =
+                Arc::new(IngressPort { settings, limits, hosts: Arc::new(hosts).into(), tls });
             let listener = Arc::new(IngressListener { proxy: Arc::clone(proxy), port });
             runtime.spawn(format!("ingress {addr}"), listener.listen(socket));
         }

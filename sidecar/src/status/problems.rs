@@ -2,8 +2,10 @@
 
 use super::paths::PathSample;
 use crate::config::CaptureSpec;
+use crate::egress::EgressControl;
 use crate::host_ports::{is_listening, listening_tcp_ports};
 use crate::inbound::AppConnector;
+use causeway_capture::CaptureMode;
 use causeway_model::Transport;
 use causeway_transport::GatewayPathStatus;
 use causeway_transport::forward::SOCKET_BUFFER;
@@ -18,9 +20,19 @@ const WRONG_PORT: &str = "wrong-local-port";
 const SMALL_MTU: &str = "mtu-too-small";
 const EXPIRED: &str = "certificate-expired";
 const INGRESS_CERTIFICATE: &str = "ingress-certificate";
+const EGRESS_UNENFORCED: &str = "egress-unenforced";
+const EGRESS_DENIED: &str = "egress-denied";
 /// The reasons of all problems.
-pub(super) const REASONS: [&str; 6] =
-    [DNS_LOOP, SMALL_BUFFERS, WRONG_PORT, SMALL_MTU, EXPIRED, INGRESS_CERTIFICATE];
+pub(super) const REASONS: [&str; 8] = [
+    DNS_LOOP,
+    SMALL_BUFFERS,
+    WRONG_PORT,
+    SMALL_MTU,
+    EXPIRED,
+    INGRESS_CERTIFICATE,
+    EGRESS_UNENFORCED,
+    EGRESS_DENIED,
+];
 
 /// The UDP payload that QUIC requires, in bytes (RFC 9000 section 14).
 const QUIC_DATAGRAM: u32 = 1200;
@@ -55,6 +67,16 @@ pub(super) fn expired_certificate(expires_at: u64, now: u64) -> Option<SidecarPr
 /// An ingress's certificates that expire, or whose replacements are invalid.
 pub(super) fn ingress_certificates(texts: &[String]) -> Vec<SidecarProblem> {
     texts.iter().map(|text| problem(INGRESS_CERTIFICATE, text)).collect()
+}
+
+/// Reports recent refusals, or a policy that has no effect.
+pub(super) fn egress(control: &EgressControl, spec: &CaptureSpec) -> Option<SidecarProblem> {
+    if spec.capture == CaptureMode::Redirect {
+        return Some(problem(EGRESS_DENIED, &control.recent_refusals()?));
+    }
+    let (policy, _) = control.policies.borrow().as_ref()?.policies.first()?.clone();
+    let text = format!("it captures no traffic that leaves the mesh, so {policy} has no effect");
+    Some(problem(EGRESS_UNENFORCED, &text))
 }
 
 /// The kernel grants a socket like the overlay's less than it requests.

@@ -17,12 +17,13 @@ pub(super) use port_policies::{POD, Pod};
 
 use crate::config::{OutsidePolicy, SidecarConfig};
 use crate::descriptors::DescriptorBudget;
+use crate::egress::EgressControl;
 use crate::inbound::{AppConnector, EndUserVerifier, IdentityCounts, InboundProxy, serve_stream};
 use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::names::SubscribedService;
 use crate::outbound::{
-    ConnectionProxy, FlowProxy, FlowRoutes, OutboundAdmission, OutboundBuilder, OutboundComponents,
-    OutsideConnection, PeerPool, UdpListener,
+    ConnectionProxy, FlowProxy, FlowRoutes, Interceptor, OutboundAdmission, OutboundBuilder,
+    OutboundComponents, PeerPool, UdpListener,
 };
 use crate::peer::{
     DirectPaths, InstanceDiscovery, MeshMembership, PeerTarget, SpareWindows, TrustMonitor,
@@ -256,9 +257,38 @@ impl Setup<'_> {
         text.registry(|registry| workers.metrics().register(registry));
         let routes = watch::Sender::default();
         let platform = platform::FakePlatform::new();
+        let others = Others::default();
+        let (told, known) = (Arc::clone(&others), routes.subscribe());
+        let subscribe = move |name: &VipName| {
+            let view = told.lock().unwrap().entry(name.clone()).or_default().subscribe();
+            SubscribedService { view, guard: Box::new(()) }
+        };
+        let routing = Arc::new(OutboundRouting::new(known, Box::new(subscribe)));
+        let builder = OutboundBuilder {
+            endpoint: endpoint.clone(),
+            membership: Arc::clone(&membership),
+            spare_windows: spare_windows.clone(),
+            routing,
+            balancing: platform.balancing.subscribe(),
+            admission: OutboundAdmission {
+                limits: config.limits.clone(),
+                metrics: metrics.clone(),
+                drain: drain.clone(),
+                permits: permits(),
+                descriptors: DescriptorBudget::new(1_000_000, 0),
+                force_close: tasks.token(),
+                workers: Arc::clone(&workers),
+            },
+            gateway_alive: overlay.any_alive(),
+            preconnects: config.preconnect.into(),
+            random: 0.5,
+        };
+        let OutboundComponents { connections: outbound, flows, pool, authorizer, .. } =
+            builder.build(&config, &tasks);
         let inbound = Arc::new(InboundProxy {
             membership: Arc::clone(&membership),
             policy,
+            authorizer,
             end_users: EndUserVerifier::new(publishers),
             callers: Some(platform.callers(self.cluster.facts.id)),
             clients: ClientRateLimits::new(routes.subscribe()),
@@ -280,34 +310,6 @@ impl Setup<'_> {
             descriptors: DescriptorBudget::new(1_000_000, 0),
         });
         let accepting = tokio::spawn(Arc::clone(&inbound).accept(endpoint.clone()));
-        let others = Others::default();
-        let (told, known) = (Arc::clone(&others), routes.subscribe());
-        let subscribe = move |name: &VipName| {
-            let view = told.lock().unwrap().entry(name.clone()).or_default().subscribe();
-            SubscribedService { view, guard: Box::new(()) }
-        };
-        let routing = Arc::new(OutboundRouting::new(known, Box::new(subscribe)));
-        let builder = OutboundBuilder {
-            endpoint: endpoint.clone(),
-            membership,
-            spare_windows,
-            routing,
-            balancing: platform.balancing.subscribe(),
-            admission: OutboundAdmission {
-                limits: config.limits.clone(),
-                metrics,
-                drain,
-                permits: permits(),
-                descriptors: DescriptorBudget::new(1_000_000, 0),
-                force_close: tasks.token(),
-                workers,
-            },
-            gateway_alive: overlay.any_alive(),
-            preconnects: config.preconnect.into(),
-            random: 0.5,
-        };
-        let OutboundComponents { connections: outbound, flows, pool, .. } =
-            builder.build(&config, &tasks);
         let mut alive = overlay.any_alive();
         tokio::time::timeout(SOON, alive.wait_for(|alive| *alive)).await.unwrap().unwrap();
         let view = watch::Sender::new(None);
@@ -365,10 +367,10 @@ impl Node {
         let admission = outbound.admission.clone();
         self.tasks.spawn("captured", async move {
             let taken = admission.admit(tcp, from, None, None).unwrap();
-            match OutsideConnection::connect(OutsidePolicy::Pass, &admission, original).await {
-                Ok(connected) => connected.relay(&admission, taken).await,
-                Err(failure) => taken.refuse(&failure),
-            }
+            let egress = EgressControl::new(OutsidePolicy::Pass, Default::default()).into();
+            Interceptor::new(admission, egress, Default::default(), None, None)
+                .proxy_to(original, taken)
+                .await;
         });
         client.unwrap()
     }

@@ -11,7 +11,9 @@ use causeway_wire::telemetry::{CANCELLED, ObservedBy, ResponsibleParty};
 const GRPC_SERVER_ERRORS: [u8; 6] = [2, 4, 12, 13, 14, 15];
 
 /// The reasons, other than close codes, with which a server's sidecar responds.
-const PEER_REFUSALS: [&str; 8] = [
+const PEER_REFUSALS: [&str; 10] = [
+    "auth-denied",
+    "auth-unavailable",
     "bad-path",
     "bad-request",
     "head-too-large",

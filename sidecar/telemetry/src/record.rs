@@ -104,7 +104,7 @@ pub struct TrafficRecord<'a> {
     pub port: u16,
     /// The HTTP method.
     pub method: Option<&'a str>,
-    /// The HTTP path, without the query.
+    /// The HTTP path, without the query. For a connection that leaves the mesh, its host.
     pub path: Option<&'a str>,
     /// The HTTP status, if there was a response.
     pub status: Option<u16>,

@@ -12,7 +12,10 @@ use crate::waiting::WaitingGuard;
 use causeway_runtime::Metrics;
 use causeway_wire::data::WorkloadDescription;
 use causeway_wire::telemetry::details::TrafficDetails;
-use causeway_wire::telemetry::{ObservedBy, SidecarProblem, SidecarStatus, Taps, TrafficReport};
+use causeway_wire::telemetry::outside::{OutsideCounts, OutsideHost, OutsideReport};
+use causeway_wire::telemetry::{
+    MAX_ROWS, ObservedBy, SidecarProblem, SidecarStatus, Taps, TrafficReport,
+};
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -123,6 +126,16 @@ impl TrafficSink {
         record.failure()
     }
 
+    /// Counts connections that leave the mesh.
+    pub fn count_outside(&self, to: OutsideHost, counts: OutsideCounts) {
+        let (rows, omitted) = &mut self.0.tables.lock().outside;
+        match rows.len() < MAX_ROWS || rows.contains_key(&to) {
+            true => rows.entry(to).or_default().add(counts),
+            false => *omitted += counts.connections,
+        }
+        self.0.signal.raise();
+    }
+
     /// Judges `record` by the earlier calls of its group, and adds it to them.
     fn record_in_groups(
         &self,
@@ -211,6 +224,21 @@ impl TrafficSink {
             self.0.signal.raise();
         }
         TrafficDetails { peers, groups: tables.groups.take(now) }
+    }
+
+    /// Whether there are unreported connections that leave the mesh. Another report is due then.
+    pub fn has_outside(&self) -> bool {
+        let has_rows = !self.0.tables.lock().outside.0.is_empty();
+        if has_rows {
+            self.0.signal.raise();
+        }
+        has_rows
+    }
+
+    /// Returns and resets their counts.
+    pub fn take_outside(&self) -> OutsideReport {
+        let (rows, omitted) = std::mem::take(&mut self.0.tables.lock().outside);
+        OutsideReport { rows: rows.into_iter().collect(), omitted }
     }
 
     /// Counts the traffic in a report that no gateway took.

@@ -7,7 +7,9 @@ use crate::taps::TapBuffer;
 use crate::transfers::TransferTable;
 use causeway_model::{ClusterName, Locality, SpiffeId, TrustDomain};
 use causeway_wire::data::WorkloadDescription;
+use causeway_wire::telemetry::outside::{OutsideCounts, OutsideHost};
 use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Looks up the name of the cluster with a trust domain.
@@ -36,6 +38,8 @@ pub(crate) struct TrafficTables {
     /// The number of requests that have been counted as waiting.
     pub(crate) waits: u64,
     pub(crate) taps: TapBuffer,
+    /// Unreported connections that leave the mesh, and how many more there are.
+    pub(crate) outside: (BTreeMap<OutsideHost, OutsideCounts>, u64),
     /// Requests and connections in reports that no gateway took.
     pub(crate) discarded: u64,
 }

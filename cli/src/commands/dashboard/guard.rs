@@ -10,12 +10,13 @@ use data_encoding::HEXLOWER;
 use subtle::ConstantTimeEq;
 
 /// The routes below `/v1/` that the dashboard may read.
-const READABLE_ROUTES: [&str; 16] = [
+const READABLE_ROUTES: [&str; 17] = [
     "access",
     "audit",
     "ca",
     "diagnose",
     "edges",
+    "egress",
     "evacuations",
     "federation",
     "gateways",

@@ -64,6 +64,7 @@ impl TapPrinter {
 fn cells(event: &TapEventInfo) -> [String; 12] {
     let time = instant(event.at_ms / 1000);
     let time = time.split(['T', 'Z']).nth(1).unwrap_or_default();
+    let outside_host = event.path.as_ref().filter(|_| event.method.is_none());
     let request = match (&event.method, &event.path) {
         (Some(method), Some(path)) => format!("{method} {path}"),
         _ => event.protocol.clone(),
@@ -74,7 +75,7 @@ fn cells(event: &TapEventInfo) -> [String; 12] {
         event.observed_by.clone(),
         optional(event.caller_name.as_ref()),
         optional(event.caller_cluster.as_ref()),
-        format!("{}:{}", optional(event.service.as_ref()), event.port),
+        format!("{}:{}", optional(event.service.as_ref().or(outside_host)), event.port),
         optional(event.cluster.as_ref()),
         grpc_status.unwrap_or_else(|| optional(event.status)),
         latency(event.duration_ms),

@@ -51,7 +51,22 @@ rules:
   - apiGroups: [gateway.networking.k8s.io]
     resources: [httproutes/status, grpcroutes/status]
     verbs: [patch]
-  {{- if .Values.requireReferenceGrants }}
+  {{- if (.Values.ingress).enabled }}
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [gatewayclasses, gateways, tlsroutes]
+    verbs: [list, watch]
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [gatewayclasses/status, gateways/status, tlsroutes/status]
+    verbs: [patch]
+  # The certificates of listeners. RBAC cannot restrict this to their type.
+  - { apiGroups: [""], resources: [secrets], verbs: [list, watch] }
+  - { apiGroups: [""], resources: [serviceaccounts], verbs: [get, create, patch, delete] }
+  - { apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, patch, delete] }
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get, list, watch, create, patch, delete]
+  {{- end }}
+  {{- if or .Values.requireReferenceGrants (.Values.ingress).enabled }}
   - { apiGroups: [gateway.networking.k8s.io], resources: [referencegrants], verbs: [list, watch] }
   {{- end }}
   - { apiGroups: [""], resources: [events], verbs: [create] }

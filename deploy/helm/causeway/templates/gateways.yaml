@@ -189,6 +189,10 @@ spec:
             {{- if .Values.requireReferenceGrants }}
             - --reference-grants=require
             {{- end }}
+            {{- if (.Values.ingress).enabled }}
+            {{- $template := include "causeway.ingressTemplate" . | fromYaml | toJson }}
+            - {{ printf "--ingress-template=%s" $template | replace "$" "$$" | quote }}
+            {{- end }}
           env: *podInfo
           ports:
             - { name: webhook, containerPort: {{ include "causeway.webhookPort" . }} }

@@ -5,6 +5,8 @@
 {{- $all := list $gateway }}
 {{- if .Values.proxy.replicas }}{{ $all = append $all $proxy }}{{ end }}
 {{- if .Values.podMonitor.sidecars }}{{ $all = append $all $sidecar }}{{ end }}
+{{- $ingress := dict "name" "ingress" "ports" (list "metrics") "everywhere" "ingress" }}
+{{- if (.Values.ingress).enabled }}{{ $all = append $all $ingress }}{{ end }}
 {{- range $all }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -19,7 +21,7 @@ spec:
   {{- if .everywhere }}
   namespaceSelector: { any: true }
   selector:
-    matchLabels: { causeway.mesh/sidecar: "true" }
+    matchLabels: { causeway.mesh/sidecar: {{ quote .everywhere }} }
   {{- else }}
   selector:
     matchLabels: {{- include "causeway.selector" (list $ .name) | nindent 6 }}

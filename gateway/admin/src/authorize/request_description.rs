@@ -3,7 +3,7 @@
 use axum::http::Method;
 
 /// Request prefixes and their descriptions. `{}` is replaced by the rest of the path.
-const DESCRIPTIONS: [(&str, &str); 35] = [
+const DESCRIPTIONS: [(&str, &str); 37] = [
     ("POST /v1/evacuations", "starting an evacuation"),
     ("DELETE /v1/evacuations", "undoing an evacuation"),
     ("GET /v1/backup", "taking a backup"),
@@ -36,6 +36,8 @@ const DESCRIPTIONS: [(&str, &str); 35] = [
     ("DELETE /v1/credentials/", "revoking the credential of {}"),
     ("POST /v1/apply", "applying documents"),
     ("PUT /v1/advertised", "changing the addresses of a gateway"),
+    ("PUT /v1/ingresses", "configuring ingresses"),
+    ("PATCH /v1/ingresses", "configuring ingresses"),
     ("PUT /v1/assignments", "assigning services to workloads"),
     ("PATCH /v1/assignments", "assigning services to workloads"),
     ("PUT /v1/descriptions", "describing services to linked clusters"),

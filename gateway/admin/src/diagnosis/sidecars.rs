@@ -5,8 +5,10 @@ use crate::health_checks::{Reason, host};
 use causeway_api::diagnosis::{CauseLocation, DiagnosedCause};
 use causeway_api::sidecars::{SidecarInfo, SidecarProblemInfo};
 use causeway_api::text::format_rough_duration;
+use causeway_gateway_state::GatewayState;
 use causeway_model::{SpiffeId, SpiffeRole};
 use causeway_transport::forward::SOCKET_BUFFER;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The causes at `sidecar`, which is in `cluster`. `now` is in Unix seconds.
@@ -41,6 +43,27 @@ pub(super) fn causes(sidecar: &SidecarInfo, cluster: &str, now: u64) -> Vec<Diag
     }
     causes.iter_mut().for_each(|cause| complete(cause, sidecar));
     causes
+}
+
+/// The sidecars that have an egress policy, but a release that does not know any.
+pub(super) fn without_egress_support(state: &GatewayState) -> Vec<DiagnosedCause> {
+    let live = state.workloads.read();
+    let old =
+        live.presence.workloads().map(|it| it.row).filter(|it| it.release.starts_with("0.1."));
+    let old: BTreeMap<_, _> = old.map(|row| (row.identity.clone(), row.workload)).collect();
+    drop(live);
+    let (catalog, reason) = (state.replica.catalog(), Reason::EgressUnenforced);
+    let describe = |(identity, workload)| {
+        let (policy, _) = catalog.egress_policies_of(&identity).pop()?;
+        let at = location("sidecar", workload, &state.replica.node.cluster().name);
+        Some(cause(
+            reason,
+            at,
+            format!("release 0.1 ignores {policy} ({identity})"),
+            remedy(reason),
+        ))
+    };
+    old.into_iter().filter_map(describe).collect()
 }
 
 fn sidecar_location(sidecar: &SidecarInfo, cluster: &str) -> CauseLocation {
@@ -88,6 +111,12 @@ fn remedy(reason: Reason) -> String {
         }
         Reason::UdpBlocked => "allow UDP from its host to the gateways, and their replies",
         Reason::IngressCertificate => "renew or correct the files; the ingress reloads them",
+        Reason::IngressListener => "correct the Gateway, its certificate or the route",
+        Reason::EgressUnenforced => "run a current sidecar with --capture redirect",
+        Reason::EgressDenied => {
+            "if the workload needs them, add them to an EgressPolicy; `causeway egress propose` \
+             writes one"
+        }
         Reason::DnsLoop => {
             "set its --dns-upstream to a resolver that does not forward queries to this sidecar"
         }

@@ -59,6 +59,9 @@ reasons! {
     InvalidCaFiles = "invalid-ca-files", Mesh, "cannot use its CA files";
     CertificateExpiring = "certificate-expiring", Mesh, "has a certificate that expires soon";
     IngressCertificate = "ingress-certificate", Mesh, "has an expiring or invalid certificate";
+    IngressListener = "ingress-listener", Mesh, "has a problem with a listener or route";
+    EgressUnenforced = "egress-unenforced", Policy, "does not enforce its egress policy";
+    EgressDenied = "egress-denied", Policy, "refuses connections that leave the mesh";
     AttestorUnavailable = "attestor-unavailable", Mesh, "cannot fetch the keys of an attestor";
     RevocationLimit = "revocation-limit", Mesh, "is running out of revocations";
     DnsLoop = "dns-loop", Mesh, "forwards DNS queries to itself";

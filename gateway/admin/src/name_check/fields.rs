@@ -28,6 +28,8 @@ const fn field(
 
 const POLICY: &str = "AccessPolicy";
 const ROUTE: &str = "Route";
+const EGRESS: &str = "EgressPolicy";
+const CHECKS_FAIL: &str = "the requests that need this server fail";
 const RULE_MATCHES_NOTHING: &str = "this part of the rule matches no caller";
 const ROUTE_UNUSED: &str = "this part of the route applies to no caller";
 
@@ -78,6 +80,16 @@ pub(super) static FIELDS: &[NameField] = &[
         NameKind::Cluster,
         "no requests are mirrored",
     ),
+    field(POLICY, "spec.externalAuth.server.backendRef.name", NameKind::Service, CHECKS_FAIL),
+    field(
+        ROUTE,
+        "spec.rules[].filters[].externalAuth.backendRef.name",
+        NameKind::Service,
+        CHECKS_FAIL,
+    ),
+    field(EGRESS, "metadata.name", NameKind::CallerNamespace, "the policy restricts no workload"),
+    field(EGRESS, "spec.serviceAccounts[]", NameKind::Account, "this entry restricts no workload"),
+    field(EGRESS, "spec.allow[].via", NameKind::Service, "these connections fail"),
     field("Export", "metadata.name", NameKind::LocalService, "nothing is offered until it exists"),
     field(
         "Export",

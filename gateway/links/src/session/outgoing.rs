@@ -104,6 +104,7 @@ impl<'h> OutgoingQueue<'h> {
             StateChange::Demand(_)
             | StateChange::Service(_)
             | StateChange::PeerWorkloadGone(..)
+            | StateChange::Ingress(_)
             | StateChange::Taps(_)
             | StateChange::LogFilter(_)
             | StateChange::Assignments(_)

@@ -45,6 +45,7 @@ impl SidecarSession<'_> {
                 }
             }
             StateChange::Inventory(Some(change)) => self.send_addresses(&change).await,
+            StateChange::Ingress(_) => self.send_ingress().await,
             StateChange::Inventory(None) => self.resend_addresses().await,
             StateChange::Taps(taps) if self.sidecar.protocol >= TELEMETRY => {
                 self.out.send((*taps).clone()).await
@@ -107,6 +108,7 @@ impl SidecarSession<'_> {
         self.addresses.reset_summary();
         self.send_catalog_changes().await?;
         self.send_assignment().await?;
+        self.send_ingress().await?;
         self.local_instances
             .check(Instant::now(), |instance| self.state.workloads.is_alive(instance));
         self.update_demand();

@@ -3,6 +3,7 @@
 //! The inventory stays in use while the controller is unresponsive.
 
 use super::assignments::AssignmentTable;
+use super::ingresses::IngressTable;
 use super::{ChangeFeed, ClusterReplica, LinkTable, LiveWorkloads, StateChange};
 use causeway_inventory::{Inventory, InventoryChange, MeshOffers, WorkloadAddresses};
 use causeway_model::ServiceName;
@@ -47,6 +48,8 @@ pub struct PlatformMirror {
     workloads: Arc<LiveWorkloads>,
     links: Arc<LinkTable>,
     table: Mutex<PlatformTable>,
+    /// `None` until the controller has sent all.
+    ingresses: Mutex<Option<IngressTable>>,
 }
 
 impl PlatformMirror {
@@ -56,7 +59,14 @@ impl PlatformMirror {
         workloads: Arc<LiveWorkloads>,
         links: Arc<LinkTable>,
     ) -> Self {
-        Self { table: Mutex::default(), replica, changes, workloads, links }
+        Self {
+            table: Mutex::default(),
+            ingresses: Mutex::default(),
+            replica,
+            changes,
+            workloads,
+            links,
+        }
     }
 
     /// Locks the table for reading.
@@ -90,6 +100,11 @@ impl PlatformMirror {
         self.changes.notify(StateChange::Inventory(None));
         self.changes.notify_services(names.unwrap_or_default());
         self.changes.notify(StateChange::Assignments(None));
+    }
+
+    /// Locks the configuration of ingresses. Hold no other lock meanwhile.
+    pub fn ingresses(&self) -> parking_lot::MutexGuard<'_, Option<IngressTable>> {
+        self.ingresses.lock()
     }
 
     /// Changes some assignments. Call [`Self::update`] afterwards.

@@ -51,6 +51,8 @@ pub enum StateChange {
     Inventory(Option<Arc<InventoryChange>>),
     /// The platform's descriptions of exported services changed.
     Descriptions,
+    /// The configuration of an ingress, by its account and namespace.
+    Ingress(ServiceName),
     /// Taps were started or renewed.
     Taps(Arc<Taps>),
     /// Some sidecars should change their log filter.
@@ -132,7 +134,9 @@ impl ChangeFeed {
         for (_, event) in events {
             match event {
                 CatalogEvent::GatewaysChanged => _ = parts.insert(CatalogPart::Gateways),
-                CatalogEvent::AccessChanged(_) => _ = parts.insert(CatalogPart::Policies),
+                CatalogEvent::AccessChanged(_) | CatalogEvent::EgressChanged(_) => {
+                    _ = parts.insert(CatalogPart::Policies)
+                }
                 CatalogEvent::RouteChanged(_) => _ = parts.insert(CatalogPart::Routes),
                 CatalogEvent::ExportChanged(name) => self.sessions.publish_export(name),
                 other => match change_of(other) {

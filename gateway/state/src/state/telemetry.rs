@@ -26,9 +26,10 @@ use crate::dry_runs::DryRunStats;
 use backlog::{QueuedStatistics, StatisticsBacklog};
 use causeway_catalog::Catalog;
 use causeway_model::{ServiceName, SpiffeId, WorkloadId};
-use causeway_stats::{EdgeKey, FINE_STEP, LoggedEvent, Reporter, TapLog, TrafficStore};
+use causeway_stats::{EdgeKey, FINE_STEP, LoggedEvent, OutsideLog, Reporter, TapLog, TrafficStore};
 use causeway_wire::codec::from_slice;
 use causeway_wire::telemetry::details::TrafficDetails;
+use causeway_wire::telemetry::outside::{OutsideReport, RelayedOutside};
 use causeway_wire::telemetry::siblings::{AttributedReport, RelayedDetails, RelayedReports};
 use causeway_wire::telemetry::{
     ObservedBy, TapFilter, Taps, TrafficCounts, TrafficKey, TrafficReport,
@@ -71,6 +72,8 @@ pub struct TelemetryState {
     taps: Mutex<taps::ActiveTaps>,
     relay: relay::RelayQueue,
     details_relay: relay::RelayQueue,
+    outside: Mutex<OutsideLog>,
+    outside_relay: relay::RelayQueue,
     load: Mutex<OwnLoad>,
     /// Questions to linked clusters.
     pub links: LinkQueries,
@@ -98,6 +101,8 @@ impl TelemetryState {
             taps: Mutex::default(),
             relay: relay::RelayQueue::default(),
             details_relay: relay::RelayQueue::default(),
+            outside: Mutex::default(),
+            outside_relay: relay::RelayQueue::default(),
             load: Mutex::default(),
             threads: QueryThreads::new(2),
             link_threads: QueryThreads::new(1),
@@ -167,6 +172,26 @@ impl TelemetryState {
     /// Locks what access policies in dry-run mode would have refused.
     pub fn dry_runs(&self) -> MutexGuard<'_, DryRunStats> {
         self.dry_runs.lock()
+    }
+
+    /// The connections that have left the mesh.
+    pub fn outside(&self) -> MutexGuard<'_, OutsideLog> {
+        self.outside.lock()
+    }
+
+    /// Adds a sidecar's connections that leave the mesh, and passes them on to the siblings.
+    pub fn handle_outside(&self, received: &AttributedReport<OutsideReport>) {
+        self.outside_relay.push(received);
+        self.outside().add(self.now(), &received.identity, &received.report);
+    }
+
+    /// Adds those that a sibling has passed on.
+    pub fn handle_relayed_outside(&self, RelayedOutside(relayed): &RelayedOutside) {
+        for AttributedReport { identity, report, .. } in
+            relayed.reports.iter().flat_map(|it| from_slice(it))
+        {
+            self.outside().add(self.now(), &identity, &report);
+        }
     }
 
     /// Records the report of an attached sidecar. Its status and events never wait for a backlog.
@@ -288,6 +313,7 @@ impl TelemetryState {
             sums.clear();
         }
         self.links.expire();
+        self.outside().expire(self.now());
     }
 
     fn add(&self, AttributedReport { workload, identity, report }: AttributedReport) {

@@ -4,6 +4,7 @@ use crate::api_client::{watch_backoff, watch_config};
 use crate::clusterset::ExportMetadata;
 use crate::inventory::{ClusterInventory, NodeObject, PodObject};
 use crate::kinds::{EXPORT, SERVICE_EXPORT, SourceKind};
+use crate::labels::INGRESS;
 use crate::list_tracker::{CacheChange, ListTracker, WatchResult};
 use crate::object_key::ObjectKey;
 use crate::pods::PodServices;
@@ -127,6 +128,11 @@ impl WatchedObject for PodObject {
     }
 
     fn set(&self, cache: &mut ClusterCache) {
+        // An ingress is a caller in the mesh, but its own Service is outside.
+        if self.labels().get(causeway_inject::SIDECAR).is_some_and(|label| label == INGRESS) {
+            cache.pods.observe_revision(&self.metadata);
+            return cache.inventory.instances.set(self.key().to_string(), self.instance());
+        }
         cache.pods.set_sidecar(&self.metadata);
         let (uid, instance) = (self.key(), self.instance());
         cache.pods.set_instance(&uid, instance.as_ref());
@@ -141,7 +147,8 @@ impl WatchedObject for PodObject {
     }
 
     fn keys(cache: &ClusterCache) -> Vec<Arc<str>> {
-        cache.pods.sidecar_uids()
+        let instances = cache.inventory.instances.keys().into_iter().map(Arc::from);
+        instances.chain(cache.pods.sidecar_uids()).collect()
     }
 }
 

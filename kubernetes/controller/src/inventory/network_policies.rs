@@ -66,7 +66,7 @@ pub(super) fn transport(protocol: Option<&str>) -> Option<Transport> {
     }
 }
 
-fn requirements(selector: &LabelSelector) -> Vec<LabelRequirement> {
+pub(crate) fn requirements(selector: &LabelSelector) -> Vec<LabelRequirement> {
     let labels = selector.match_labels.iter().flatten().map(|(key, value)| LabelRequirement {
         key: key.clone(),
         values: Some(vec![value.clone()]),

@@ -18,6 +18,15 @@ pub(crate) struct DeclaredService {
     pub(crate) is_external: bool,
 }
 
+const NOT_READY: &str = "no pod of this Service is ready yet";
+
+impl DeclaredService {
+    /// Whether it has ready endpoints that only plaintext can reach.
+    pub(crate) fn is_outside_mesh(&self) -> bool {
+        self.unavailable_reason.is_some_and(|reason| reason != NOT_READY)
+    }
+}
+
 /// All Services, including those outside the mesh.
 pub(crate) type DeclaredServices = BTreeMap<ObjectKey, DeclaredService>;
 /// The Services to declare in the registry; `None` until the first list is complete.
@@ -82,7 +91,7 @@ impl PodServices {
     fn unavailable_reason(&self, key: &ObjectKey) -> Option<&'static str> {
         let is_ready = self.slices_of(key).flat_map(super::objects::SliceInfo::readiness).min();
         if is_ready != Some(EndpointReadiness::Ready) {
-            return Some("no pod of this Service is ready yet");
+            return Some(NOT_READY);
         }
         if self.meshed.contains(key) {
             return None;

@@ -40,7 +40,7 @@ impl ObjectOutcome {
 pub(super) fn status(
     form: SourceForm,
     spec: &Value,
-    before: ObjectStatus,
+    before: &ObjectStatus,
     outcome: &ObjectOutcome,
     generation: Option<i64>,
     now: &str,
@@ -51,23 +51,39 @@ pub(super) fn status(
         return (conditions != before.conditions)
             .then_some(ObjectStatus { conditions, parents: None });
     }
-    // Each controller writes its own status entry for each parent.
-    let known = before.parents.into_iter().flatten();
-    let (own, others): (Vec<_>, Vec<_>) =
-        known.partition(|parent| parent.controller_name == CONTROLLER_NAME);
-    let entry = |(index, parent): (usize, &Value)| {
+    let refs = spec["parentRefs"].as_array().into_iter().flatten().filter(|it| is_parent(it));
+    let wanted = refs.enumerate().map(|(at, parent)| (parent, conditions_at_parent(outcome, at)));
+    route_status(CONTROLLER_NAME, before, wanted, generation, now)
+}
+
+/// Whether a Gateway API route has or had a service as a parent.
+pub(super) fn concerns_mesh(route: &Value) -> bool {
+    let list = |path| route.pointer(path).and_then(Value::as_array).into_iter().flatten();
+    list("/spec/parentRefs").any(is_parent)
+        || list("/status/parents").any(|entry| entry["controllerName"] == CONTROLLER_NAME)
+}
+
+/// Like [`status`], for a route. Each `controller` writes its own entry for each parent.
+pub(crate) fn route_status<'a>(
+    controller: &str,
+    before: &ObjectStatus,
+    wanted: impl Iterator<Item = (&'a Value, Vec<StatusCondition>)>,
+    generation: Option<i64>,
+    now: &str,
+) -> Option<ObjectStatus> {
+    let known = before.parents.iter().flatten().cloned();
+    let (own, others): (Vec<_>, Vec<_>) = known.partition(|it| it.controller_name == controller);
+    let entry = |(parent, wanted): (&Value, _)| {
         let known = own.iter().find(|known| known.parent_ref == *parent);
         let known = known.cloned().unwrap_or_default();
-        let wanted = conditions_at_parent(outcome, index);
         RouteParentStatus {
             parent_ref: parent.clone(),
-            controller_name: CONTROLLER_NAME.to_owned(),
+            controller_name: controller.to_owned(),
             conditions: Some(merged(known.conditions, wanted, generation, now)),
             unknown: known.unknown,
         }
     };
-    let refs = spec["parentRefs"].as_array().into_iter().flatten();
-    let wanted: Vec<_> = refs.filter(|parent| is_parent(parent)).enumerate().map(entry).collect();
+    let wanted: Vec<_> = wanted.map(entry).collect();
     // The order does not count, because other controllers may sort the entries.
     let is_current = wanted.len() == own.len() && wanted.iter().all(|entry| own.contains(entry));
     (!is_current)
@@ -155,7 +171,7 @@ fn conditions_at_parent(outcome: &ObjectOutcome, index: usize) -> Vec<StatusCond
 }
 
 /// Merges `wanted` into the `known` conditions.
-fn merged(
+pub(crate) fn merged(
     known: Option<Vec<StatusCondition>>,
     wanted: Vec<StatusCondition>,
     generation: Option<i64>,
@@ -191,7 +207,7 @@ mod tests {
         now: &str,
     ) -> Option<Value> {
         let before: Option<_> = serde_json::from_value(before.clone()).unwrap();
-        super::status(form, spec, before.unwrap_or_default(), outcome, generation, now)
+        super::status(form, spec, &before.unwrap_or_default(), outcome, generation, now)
             .map(|status| json!(status))
     }
 

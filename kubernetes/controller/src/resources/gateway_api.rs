@@ -1,6 +1,6 @@
 //! Translates Gateway API `HTTPRoute` and `GRPCRoute` objects to mesh routes.
 //!
-//! Only Service parents count (GEP-1294); Gateway parents and `hostnames` are ignored. A route for
+//! Only Service parents count (GEP-1294); `ingress` handles Gateways and `hostnames`. A route for
 //! a Service in another namespace applies only to clients in the route's namespace. `references.rs`
 //! has already removed unusable references.
 
@@ -8,7 +8,7 @@ use super::route_spec::{callers, items, label};
 use serde_json::{Map, Value, json};
 
 /// The API group of `ServiceImport`, which refers to the service in all clusters.
-pub(super) const MULTICLUSTER: &str = "multicluster.x-k8s.io";
+pub(crate) const MULTICLUSTER: &str = "multicluster.x-k8s.io";
 
 /// Whether a parent of a route is a Service or a ServiceImport.
 pub(crate) fn is_parent(reference: &Value) -> bool {
@@ -17,12 +17,12 @@ pub(crate) fn is_parent(reference: &Value) -> bool {
 }
 
 /// A fraction in percent, rounded to the four decimals that routes allow.
-pub(super) fn percent(part: f64, whole: f64) -> f64 {
+pub(crate) fn percent(part: f64, whole: f64) -> f64 {
     (part / whole * 1e6).round() / 1e4
 }
 
 /// The registry `spec` of a route; `None` if it has no Service parent.
-pub(super) fn route(spec: &Map<String, Value>, namespace: &str) -> Option<Map<String, Value>> {
+pub(crate) fn route(spec: &Map<String, Value>, namespace: &str) -> Option<Map<String, Value>> {
     let parents = spec.get("parentRefs").and_then(Value::as_array).into_iter().flatten();
     let parents: Vec<&Value> = parents.filter(|parent| is_parent(parent)).collect();
     if parents.is_empty() {
@@ -37,7 +37,7 @@ pub(super) fn route(spec: &Map<String, Value>, namespace: &str) -> Option<Map<St
     Some(Map::from_iter([("parentRefs".to_owned(), parents.into()), ("rules".to_owned(), rules)]))
 }
 
-fn translate_rule(rule: &mut Value, namespace: &str) {
+pub(crate) fn translate_rule(rule: &mut Value, namespace: &str) {
     if let Some(Value::String(name)) = rule.get_mut("name") {
         *name = label(name).into_owned();
     }
@@ -59,9 +59,12 @@ fn translate_rule(rule: &mut Value, namespace: &str) {
     }
 }
 
-/// Translates the mirror backends and fractions in the filters of a rule or backend.
+/// Translates the backends and fractions in the filters of a rule or backend.
 fn translate_filters(part: &mut Value, namespace: &str) {
     for filter in items(part.get_mut("filters")) {
+        if let Some(server) = filter.pointer_mut("/externalAuth/backendRef") {
+            *server = translate_reference(server, namespace).into();
+        }
         let Some(mirror) = filter.get_mut("requestMirror").and_then(Value::as_object_mut) else {
             continue;
         };

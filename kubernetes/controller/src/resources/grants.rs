@@ -14,11 +14,11 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// A backend as a grant identifies it.
-pub(super) struct GrantTarget<'a> {
-    pub(super) group: &'a str,
-    pub(super) kind: &'a str,
-    pub(super) namespace: &'a str,
-    pub(super) name: &'a str,
+pub(crate) struct GrantTarget<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) kind: &'a str,
+    pub(crate) namespace: &'a str,
+    pub(crate) name: &'a str,
 }
 
 #[derive(Default, Deserialize)]
@@ -39,7 +39,7 @@ struct GrantEntry {
 
 /// The grants of the Kubernetes cluster.
 #[derive(Default)]
-pub(super) struct ReferenceGrants {
+pub(crate) struct ReferenceGrants {
     policy: GrantPolicy,
     /// The `spec` of each grant.
     specs: BTreeMap<ObjectKey, GrantSpec>,
@@ -47,12 +47,12 @@ pub(super) struct ReferenceGrants {
 }
 
 impl ReferenceGrants {
-    pub(super) fn new(policy: GrantPolicy) -> Self {
+    pub(crate) fn new(policy: GrantPolicy) -> Self {
         Self { policy, ..Self::default() }
     }
 
     /// The events for [`update`](Self::update); none if grants are ignored.
-    pub(super) fn watch(&self, client: Client) -> BoxStream<'static, WatchResult<DynamicObject>> {
+    pub(crate) fn watch(&self, client: Client) -> BoxStream<'static, WatchResult<DynamicObject>> {
         if self.policy == GrantPolicy::Ignore {
             return pending().boxed();
         }
@@ -62,7 +62,7 @@ impl ReferenceGrants {
         watcher(api, watch_config()).default_backoff().boxed()
     }
 
-    pub(super) fn update(&mut self, event: WatchResult<DynamicObject>) {
+    pub(crate) fn update(&mut self, event: WatchResult<DynamicObject>) {
         match event {
             Ok(event) => self.list.update(&mut self.specs, event, |grant| {
                 GrantSpec::deserialize(&grant.data["spec"]).unwrap_or_default()
@@ -76,8 +76,12 @@ impl ReferenceGrants {
         }
     }
 
-    /// Whether routes of this kind in `namespace` may use `to`; `None` until grants are listed.
-    pub(super) fn allow(
+    pub(crate) fn is_listed(&self) -> bool {
+        self.list.is_complete
+    }
+
+    /// Whether objects of this kind in `namespace` may use `to`; `None` until grants are listed.
+    pub(crate) fn allow(
         &self,
         route: &SourceKind,
         namespace: &str,

@@ -4,48 +4,48 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 /// The `controllerName` in the status of Gateway API routes.
-pub(super) const CONTROLLER_NAME: &str = "causeway.mesh/controller";
+pub(crate) const CONTROLLER_NAME: &str = "causeway.mesh/controller";
 
 /// Gateway API routes have `parents`, and all other kinds have `conditions`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct ObjectStatus {
+pub(crate) struct ObjectStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) conditions: Option<Vec<StatusCondition>>,
+    pub(crate) conditions: Option<Vec<StatusCondition>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) parents: Option<Vec<RouteParentStatus>>,
+    pub(crate) parents: Option<Vec<RouteParentStatus>>,
 }
 
 /// What one controller reports about one parent of a route.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct RouteParentStatus {
+pub(crate) struct RouteParentStatus {
     /// An exact copy of the reference in the route.
-    pub(super) parent_ref: Value,
-    pub(super) controller_name: String,
+    pub(crate) parent_ref: Value,
+    pub(crate) controller_name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) conditions: Option<Vec<StatusCondition>>,
+    pub(crate) conditions: Option<Vec<StatusCondition>>,
     /// Fields of later API versions, which other controllers' entries must keep.
     #[serde(flatten)]
-    pub(super) unknown: Map<String, Value>,
+    pub(crate) unknown: Map<String, Value>,
 }
 
 /// A status condition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct StatusCondition {
+pub(crate) struct StatusCondition {
     #[serde(rename = "type")]
-    pub(super) name: String,
-    pub(super) status: ConditionStatus,
-    pub(super) reason: String,
-    pub(super) message: String,
+    pub(crate) name: String,
+    pub(crate) status: ConditionStatus,
+    pub(crate) reason: String,
+    pub(crate) message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) last_transition_time: Option<String>,
+    pub(crate) last_transition_time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) observed_generation: Option<i64>,
+    pub(crate) observed_generation: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) enum ConditionStatus {
+pub(crate) enum ConditionStatus {
     True,
     False,
     #[default]
@@ -54,11 +54,11 @@ pub(super) enum ConditionStatus {
 }
 
 impl StatusCondition {
-    pub(super) fn met(name: &str, reason: &str) -> Self {
+    pub(crate) fn met(name: &str, reason: &str) -> Self {
         Self { status: ConditionStatus::True, ..Self::unmet(name, reason, "") }
     }
 
-    pub(super) fn unmet(name: &str, reason: &str, message: &str) -> Self {
+    pub(crate) fn unmet(name: &str, reason: &str, message: &str) -> Self {
         let (name, reason, message) = (name.to_owned(), camel_case(reason), message.to_owned());
         Self { name, status: ConditionStatus::False, reason, message, ..Self::default() }
     }

@@ -28,29 +28,34 @@ pub(crate) struct UnresolvedRefs {
 
 /// A route with only usable references.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ResolvedRoute {
-    pub(super) spec: Value,
-    pub(super) unresolved: UnresolvedRefs,
+pub(crate) struct ResolvedRoute {
+    pub(crate) spec: Value,
+    pub(crate) unresolved: UnresolvedRefs,
 }
 
 /// What the references of one route are resolved against.
-pub(super) struct RouteResolver<'a> {
-    pub(super) source: &'a SourceKind,
-    pub(super) namespace: &'a str,
+pub(crate) struct RouteResolver<'a> {
+    pub(crate) source: &'a SourceKind,
+    pub(crate) namespace: &'a str,
     /// `None` until Services are listed.
-    pub(super) services: Option<&'a DeclaredServices>,
-    pub(super) grants: &'a ReferenceGrants,
+    pub(crate) services: Option<&'a DeclaredServices>,
+    pub(crate) grants: &'a ReferenceGrants,
+    /// Set for a route of a Gateway, which has no default backend.
+    pub(crate) find_port: Option<&'a FindPort<'a>>,
 }
+
+/// Returns the port to call for a port of a backend, or why there is none.
+pub(crate) type FindPort<'a> = dyn Fn(&GrantTarget<'_>, u16) -> Result<u16, String> + 'a;
 
 /// The result depends on objects that are not listed yet.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct NotListedError;
+pub(crate) struct NotListedError;
 
 /// The first problem that was found.
 type FirstProblem = Option<ObjectRejection>;
 
 impl RouteResolver<'_> {
-    pub(super) fn resolve(&self, spec: &Value) -> Result<ResolvedRoute, NotListedError> {
+    pub(crate) fn resolve(&self, spec: &Value) -> Result<ResolvedRoute, NotListedError> {
         let (mut spec, mut unresolved) = (spec.clone(), UnresolvedRefs::default());
         if self.source.form == SourceForm::GatewayRoute
             && let Some(Value::Array(parents)) = spec.get_mut("parentRefs")
@@ -123,7 +128,7 @@ impl RouteResolver<'_> {
         if let Some(Value::Array(backends)) = rule.get_mut("backendRefs") {
             let (count, total) = (backends.len(), weight(backends));
             for mut backend in std::mem::take(backends) {
-                if self.is_usable(&backend, problem)?
+                if self.is_usable(&mut backend, problem)?
                     && self.resolve_filters(&mut backend, problem)?
                 {
                     backends.push(backend);
@@ -141,6 +146,10 @@ impl RouteResolver<'_> {
                 }
             }
         }
+        let redirects = items(rule.get_mut("filters")).any(|it| it["type"] == "RequestRedirect");
+        if self.find_port.is_some() && !redirects && rule["backendRefs"][0].is_null() {
+            failing = 100.0;
+        }
         if failing > 0.0 {
             self.fail(rule, failing);
         }
@@ -155,16 +164,20 @@ impl RouteResolver<'_> {
     ) -> Result<bool, NotListedError> {
         let Some(Value::Array(filters)) = owner.get_mut("filters") else { return Ok(true) };
         let mut may_pass = true;
-        for filter in std::mem::take(filters) {
-            if let Some(kind @ ("ExtensionRef" | "ExternalAuth")) = filter["type"].as_str() {
-                let message = format!("{kind} filters are not supported: remove the filter");
+        for mut filter in std::mem::take(filters) {
+            if filter["type"] == "ExtensionRef" {
+                let message =
+                    "ExtensionRef filters are not supported: remove the filter".to_owned();
                 problem.get_or_insert(ObjectRejection::new("invalid-kind", message));
                 may_pass = false;
                 continue;
             }
-            let mirror = filter.pointer("/requestMirror/backendRef");
-            if mirror.map_or(Ok(true), |backend| self.is_usable(backend, problem))? {
-                filters.push(filter);
+            let is_optional = filter.get("externalAuth").is_none();
+            let path =
+                if is_optional { "/requestMirror/backendRef" } else { "/externalAuth/backendRef" };
+            match filter.pointer_mut(path).map_or(Ok(true), |it| self.is_usable(it, problem))? {
+                true => filters.push(filter),
+                false => may_pass &= is_optional,
             }
         }
         Ok(may_pass)
@@ -172,7 +185,7 @@ impl RouteResolver<'_> {
 
     fn is_usable(
         &self,
-        backend: &Value,
+        backend: &mut Value,
         problem: &mut FirstProblem,
     ) -> Result<bool, NotListedError> {
         let target = self.target(backend);
@@ -193,7 +206,13 @@ impl RouteResolver<'_> {
             );
             problem.get_or_insert(ObjectRejection::new("ref-not-permitted", message));
         }
-        Ok(allowed)
+        let Some(find) = self.find_port.filter(|_| allowed) else { return Ok(allowed) };
+        let found = find(&target, serde_json::from_value(backend["port"].clone()).unwrap_or(0));
+        match found.clone() {
+            Ok(port) => backend["port"] = port.into(),
+            Err(why) => _ = problem.get_or_insert(ObjectRejection::new("backend-not-found", why)),
+        }
+        Ok(found.is_ok())
     }
 
     fn target<'a>(&'a self, reference: &'a Value) -> GrantTarget<'a> {

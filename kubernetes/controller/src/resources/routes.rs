@@ -13,7 +13,13 @@ impl ResourceReconciler {
             if !source.is_route() {
                 continue;
             }
-            let resolver = RouteResolver { source, namespace: &key.namespace, services, grants };
+            let resolver = RouteResolver {
+                source,
+                namespace: &key.namespace,
+                services,
+                grants,
+                find_port: None,
+            };
             let route = resolver.resolve(&stored.object.data["spec"]).ok();
             if stored.route != route {
                 (stored.route, stored.due) = (route, Instant::now());

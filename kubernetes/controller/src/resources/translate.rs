@@ -121,6 +121,16 @@ fn causeway_spec(
             if let Some(service) = spec.get_mut("service") {
                 qualify_name(service, namespace, AllowedNamespaces::Own)?;
             }
+            if let Some(server) =
+                spec.get_mut("externalAuth").and_then(|it| it.pointer_mut("/server/backendRef"))
+            {
+                qualify_reference(server, namespace, AllowedNamespaces::Any)?;
+            }
+        }
+        "EgressPolicy" => {
+            for exit in items(spec.get_mut("allow")).filter_map(|rule| rule.get_mut("via")) {
+                qualify_name(exit, namespace, AllowedNamespaces::Any)?;
+            }
         }
         "Route" => {
             for parent in items(spec.get_mut("parentRefs")) {
@@ -128,10 +138,10 @@ fn causeway_spec(
                 restrict_to_own_callers(parent, namespace)?;
             }
             for rule in items(spec.get_mut("rules")) {
-                qualify_mirrors(rule, namespace)?;
+                qualify_filters(rule, namespace)?;
                 for backend in items(rule.get_mut("backendRefs")) {
                     qualify_reference(backend, namespace, AllowedNamespaces::Any)?;
-                    qualify_mirrors(backend, namespace)?;
+                    qualify_filters(backend, namespace)?;
                 }
             }
         }
@@ -165,9 +175,10 @@ enum AllowedNamespaces {
 }
 
 /// Qualifies the mirror backends in the filters of a rule or backend.
-fn qualify_mirrors(part: &mut Value, namespace: &str) -> Result<(), ObjectRejection> {
+fn qualify_filters(part: &mut Value, namespace: &str) -> Result<(), ObjectRejection> {
     for filter in items(part.get_mut("filters")) {
-        if let Some(backend) = filter.pointer_mut("/requestMirror/backendRef") {
+        let fields = filter.as_object_mut().into_iter().flat_map(Map::values_mut);
+        for backend in fields.filter_map(|field| field.get_mut("backendRef")) {
             qualify_reference(backend, namespace, AllowedNamespaces::Any)?;
         }
     }

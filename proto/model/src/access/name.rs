@@ -11,6 +11,13 @@ use std::str::FromStr;
 #[serde(try_from = "String", into = "String")]
 pub struct PolicyName(ServiceName);
 
+impl PolicyName {
+    /// Its namespace.
+    pub fn namespace(&self) -> &Label {
+        self.0.namespace()
+    }
+}
+
 impl FromStr for PolicyName {
     type Err = ParseError;
 

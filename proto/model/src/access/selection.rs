@@ -56,7 +56,7 @@ impl AccessPolicy {
     pub fn denying_all(&self) -> Self {
         let deny = AccessRule { action: AccessAction::Deny, from: None, to: None, when: None };
         let rules = vec![deny].try_into().unwrap_or_default();
-        Self(AccessPolicyFields { rules, ..self.0.clone() })
+        Self(AccessPolicyFields { rules, external_auth: None, ..self.0.clone() })
     }
 
     /// The same policy with the names of the `selected` clusters in place of each selector.

@@ -8,6 +8,7 @@ use super::{
     AccessList, AccessMode, AccessPolicy, AccessPolicyFields, AccessRuleList, AccessTarget,
     TokenIssuerList,
 };
+use crate::Since;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -16,6 +17,9 @@ struct StoredPolicy {
     service: AccessTarget,
     mode: StoredAccessMode,
     rules: AccessRuleList,
+    /// As JSON, because its types need a self-describing format.
+    #[serde(with = "Since::<4>")]
+    external_auth: Option<String>,
 }
 
 /// The mode and the trusted issuers. The first two variants match [`AccessMode`].
@@ -27,27 +31,35 @@ enum StoredAccessMode {
     DryRunWithIssuers(TokenIssuerList),
 }
 
-impl From<AccessPolicyFields> for StoredPolicy {
-    fn from(AccessPolicyFields { service, mode, jwt, rules }: AccessPolicyFields) -> Self {
+impl TryFrom<AccessPolicyFields> for StoredPolicy {
+    type Error = serde_json::Error;
+
+    fn try_from(fields: AccessPolicyFields) -> serde_json::Result<Self> {
+        let AccessPolicyFields { service, mode, jwt, rules, external_auth } = fields;
+        let external_auth = external_auth.as_ref().map(serde_json::to_string).transpose()?;
         let mode = match (mode, jwt.is_empty()) {
             (AccessMode::Enforce, true) => StoredAccessMode::Enforce,
             (AccessMode::DryRun, true) => StoredAccessMode::DryRun,
             (AccessMode::Enforce, false) => StoredAccessMode::EnforceWithIssuers(jwt),
             (AccessMode::DryRun, false) => StoredAccessMode::DryRunWithIssuers(jwt),
         };
-        Self { service, mode, rules }
+        Ok(Self { service, mode, rules, external_auth })
     }
 }
 
-impl From<StoredPolicy> for AccessPolicyFields {
-    fn from(StoredPolicy { service, mode, rules }: StoredPolicy) -> Self {
+impl TryFrom<StoredPolicy> for AccessPolicyFields {
+    type Error = serde_json::Error;
+
+    fn try_from(stored: StoredPolicy) -> serde_json::Result<Self> {
+        let StoredPolicy { service, mode, rules, external_auth } = stored;
+        let external_auth = external_auth.as_deref().map(serde_json::from_str).transpose()?;
         let (mode, jwt) = match mode {
             StoredAccessMode::Enforce => (AccessMode::Enforce, AccessList::default()),
             StoredAccessMode::DryRun => (AccessMode::DryRun, AccessList::default()),
             StoredAccessMode::EnforceWithIssuers(jwt) => (AccessMode::Enforce, jwt),
             StoredAccessMode::DryRunWithIssuers(jwt) => (AccessMode::DryRun, jwt),
         };
-        Self { service, mode, jwt, rules }
+        Ok(Self { service, mode, jwt, rules, external_auth })
     }
 }
 
@@ -56,7 +68,9 @@ impl Serialize for AccessPolicy {
         if serializer.is_human_readable() {
             return self.0.serialize(serializer);
         }
-        StoredPolicy::from(self.0.clone()).serialize(serializer)
+        StoredPolicy::try_from(self.0.clone())
+            .map_err(serde::ser::Error::custom)?
+            .serialize(serializer)
     }
 }
 
@@ -65,7 +79,7 @@ impl<'de> Deserialize<'de> for AccessPolicy {
         let fields = if deserializer.is_human_readable() {
             AccessPolicyFields::deserialize(deserializer)?
         } else {
-            StoredPolicy::deserialize(deserializer)?.into()
+            StoredPolicy::deserialize(deserializer)?.try_into().map_err(D::Error::custom)?
         };
         fields.try_into().map_err(D::Error::custom)
     }

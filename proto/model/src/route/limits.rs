@@ -1,7 +1,7 @@
 //! Rate limits, circuit breakers and session affinity.
 
 use super::{CookieKey, HeaderKey, Percent, RouteDuration, validate::checked};
-use crate::BoundedU32;
+use crate::{BoundedU32, Since};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,9 @@ pub struct RateLimit {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("default" = RateLimitScope::Sidecar))]
     pub per: Option<RateLimitScope>,
+    /// Whether an ingress counts each client address separately.
+    #[serde(default, skip_serializing_if = "Since::<4>::omit")]
+    pub per_address: bool,
 }
 
 /// Where a rate limit is enforced. Each sidecar counts independently.
@@ -108,6 +111,21 @@ pub struct SuccessRate {
     /// Minimum number of requests before the rate is evaluated.
     #[serde(default = "twenty")]
     pub min_requests: BoundedU32<1, 1_000_000>,
+}
+
+/// When a failing endpoint gets no more requests. Omitted values are the sidecar's settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct OutlierDetection {
+    /// The failures in a row that eject an endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consecutive_errors: Option<BoundedU32<1, 1_000_000>>,
+    /// The time of the first ejection. It doubles up to balance.longest-ejection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ejection_time: Option<RouteDuration>,
+    /// The largest share of ejected endpoints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_ejected_percent: Option<BoundedU32<0, 100>>,
 }
 
 fn ten_seconds() -> RouteDuration {

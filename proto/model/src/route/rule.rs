@@ -2,11 +2,11 @@
 
 use super::backend::BackendRefs;
 use super::{
-    BackendRef, CircuitBreaker, Filters, HedgePolicy, MethodMatch, PathMatch, PathModifier,
-    RateLimit, RateLimitScope, RetryPolicy, RouteMatch, RouteTimeouts, SessionAffinity, UrlRewrite,
-    validate::checked,
+    BackendRef, CircuitBreaker, Filters, HedgePolicy, MethodMatch, OutlierDetection, PathMatch,
+    PathModifier, RateLimit, RateLimitScope, RetryPolicy, RouteMatch, RouteTimeouts,
+    SessionAffinity, SessionPersistence, UrlRewrite, validate::checked,
 };
-use crate::{BoundedVec, Label};
+use crate::{BoundedVec, Label, Since};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,12 @@ pub struct RouteRule {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schemars(extend("default" = false))]
     pub adaptive_concurrency: bool,
+    /// Keeps a client with its backend and endpoint, by a cookie or header that the mesh sets.
+    #[serde(skip_serializing_if = "Since::<4>::omit")]
+    pub session_persistence: Option<SessionPersistence>,
+    /// When failing endpoints of the backends are ejected. Rules with the same backend share it.
+    #[serde(skip_serializing_if = "Since::<4>::omit")]
+    pub outlier_detection: Option<OutlierDetection>,
 }
 
 checked!(RouteRule);
@@ -100,6 +106,11 @@ impl RouteRule {
             .any(|one| one.path.is_some() && matches!(one.method, Some(MethodMatch::Grpc(_))));
         let validation_errors = [
             of_backends().find_map(Filters::backend_filter_error),
+            (self.session_affinity.is_some() && self.session_persistence.is_some()).then_some(
+                "sessionAffinity and sessionPersistence both choose the endpoint: keep only one",
+            ),
+            (self.has_per_client_limit() && self.rate_limit.is_some_and(|it| it.per_address))
+                .then_some("rateLimit has both per: client and perAddress: keep only one"),
             rewrites_twice
                 .then_some("urlRewrite is set in both the rule and a backend: keep only one"),
             mirror_has_filters.then_some(

@@ -111,6 +111,12 @@ text_type!(
 );
 
 impl HostPattern {
+    /// Whether it includes `host`, which is in lower case and may be a pattern too.
+    pub fn covers(&self, host: &str) -> bool {
+        let is_below = |suffix: &str| host.len() > suffix.len() && host.ends_with(suffix);
+        self.wildcard_suffix().map_or(*self.0 == *host, is_below)
+    }
+
     /// The suffix of a wildcard pattern, including the leading dot.
     pub fn wildcard_suffix(&self) -> Option<&str> {
         self.0.strip_prefix('*')

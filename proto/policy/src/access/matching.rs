@@ -45,6 +45,16 @@ pub(super) fn rule(
     all_of([&from, &to, &when])
 }
 
+/// Whether `operation` needs the `check`. In doubt, it does.
+pub(super) fn needs_check(
+    check: &causeway_model::ExternalCheck,
+    operation: &Operation<'_>,
+) -> bool {
+    let matches = |entry: &OperationMatch| match_operation(entry, operation);
+    any_of(check.to.as_deref(), matches) >= Tristate::Maybe
+        && check.except.as_deref().unwrap_or_default().iter().all(|it| matches(it) != Tristate::Yes)
+}
+
 /// Short-circuiting AND.
 fn all_of<const N: usize>(parts: [&dyn Fn() -> Tristate; N]) -> Tristate {
     Tristate::all(parts.into_iter().map(|part| part()))

@@ -18,7 +18,7 @@ pub fn session_hash(affinity: &SessionAffinity, headers: &HeaderMap, source: &[u
 }
 
 /// The value of the first cookie named `name` (RFC 6265 section 4.2.1).
-fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
     let pairs =
         headers.get_all(COOKIE).iter().flat_map(|value| value.as_bytes().split(|b| *b == b';'));
     pairs
@@ -47,7 +47,7 @@ pub fn weighted_rendezvous<T>(
 
 /// FNV-1a with a final mix, because its high bits are weak. Unlike the `std` hashers, it is stable
 /// across releases.
-fn hash(bytes: &[u8]) -> u64 {
+pub(super) fn hash(bytes: &[u8]) -> u64 {
     splitmix64(bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     }))

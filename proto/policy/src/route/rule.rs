@@ -64,6 +64,7 @@ pub struct CompiledRule {
     spec: route::RouteRule,
     weighted: Vec<WeightedBackend>,
     mirrors: Vec<(RouteBackend, Percent)>,
+    auth_server: Option<RouteBackend>,
     pub(super) edits: MessageEdits,
     pub(super) faults: FaultInjector,
 }
@@ -85,7 +86,7 @@ impl CompiledRule {
                 .collect()
         };
         let mut cumulative_weight = 0_u32;
-        let mut weighted: Vec<WeightedBackend> = Vec::new();
+        let mut weighted: Vec<WeightedBackend> = Vec::with_capacity(spec.backend_refs.len().max(1));
         for (at, backend) in spec.backend_refs.iter().enumerate() {
             if backend.weight.get() == 0 {
                 continue;
@@ -109,7 +110,13 @@ impl CompiledRule {
                 edits: MessageEdits::default(),
             });
         }
+        let server = spec.filters.external_auth.as_ref().map(|auth| &auth.backend_ref);
         Self {
+            auth_server: server.map(|it| RouteBackend {
+                service: it.name.clone(),
+                port: it.port.get(),
+                cluster: None,
+            }),
             weighted,
             mirrors: mirrors(&spec.filters.mirrors),
             edits: MessageEdits::new(&spec.filters, compiler.at(place.clone())),
@@ -160,11 +167,16 @@ impl CompiledRule {
         self.weighted.iter().map(|share| &share.backend)
     }
 
-    /// All backends, including mirrors.
+    /// The backend for external authorization.
+    pub fn auth_server(&self) -> Option<&RouteBackend> {
+        self.auth_server.as_ref()
+    }
+
+    /// All backends, including mirrors and the authorization server.
     pub fn destinations(&self) -> impl Iterator<Item = &RouteBackend> {
         let mirrors =
             self.mirrors.iter().chain(self.weighted.iter().flat_map(|share| &share.mirrors));
-        self.backends().chain(mirrors.map(|(backend, _)| backend))
+        self.backends().chain(mirrors.map(|(backend, _)| backend)).chain(&self.auth_server)
     }
 
     /// Selects the mirrors for a request to the backend at index `at`. `random` returns values in

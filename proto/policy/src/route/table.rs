@@ -8,6 +8,7 @@ pub use compile::{InvalidRouteError, RouteSource, check_route};
 use super::cors;
 use super::fault_injection::InjectedFault;
 use super::matcher::{MatchRank, RequestMatcher};
+use super::persistence::SessionToken;
 use super::redirect::{RedirectResponse, redirect};
 use super::request::{MatchInput, host};
 use super::rewrite::{MessageEdits, RewriteError};
@@ -30,6 +31,9 @@ pub struct RouteTable {
     /// string for all hosts.
     hosts: BTreeMap<String, Vec<RouteCandidate>>,
     tcp_rule: Arc<CompiledRule>,
+    /// Whether any rule matches on paths, rewrites them, or sends them to an authorization server.
+    uses_paths: bool,
+    has_external_auth: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -73,6 +77,11 @@ impl RouteTable {
     /// All rules. A rule with several matches appears several times.
     pub fn rules(&self) -> impl Iterator<Item = &Arc<CompiledRule>> {
         self.hosts.values().flatten().map(|candidate| &candidate.rule).chain([&self.tcp_rule])
+    }
+
+    /// Whether any rule has external authorization, which opaque connections would bypass.
+    pub fn has_external_auth(&self) -> bool {
+        self.has_external_auth
     }
 
     /// The rule for opaque connections: the first that matches all requests to all hosts, as in a
@@ -129,6 +138,13 @@ impl MatchedRoute {
     /// [`golden_ratio_sequence`](super::golden_ratio_sequence).
     pub fn pick(&mut self, random: f64) -> Option<&RouteBackend> {
         self.backend = self.rule.pick_index(random);
+        self.backend.and_then(|at| self.rule.backend(at))
+    }
+
+    /// Selects the backend of a session, if it still has a weight.
+    pub fn resume(&mut self, token: SessionToken) -> Option<&RouteBackend> {
+        self.backend =
+            self.rule.backends().position(|it| SessionToken::backend_id(it) == token.backend);
         self.backend.and_then(|at| self.rule.backend(at))
     }
 

@@ -8,10 +8,11 @@ use crate::view::{
     BundleView, CidSecret, EndpointView, ProbeSecret, Refusal, ServiceRoutes, ServiceView,
     VersionInfo,
 };
+use causeway_model::ingress::IngressChanges;
 use causeway_model::{
-    AccessPolicy, ClusterFacts, ClusterId, ClusterName, ClusterSelection, GatewayFacts, Health,
-    NodeId, PolicyName, PortSet, Revision, ServiceName, ServicePort, Since, TrustDomain, Vip,
-    VipName, WorkloadId,
+    AccessPolicy, ClusterFacts, ClusterId, ClusterName, ClusterSelection, EgressPolicy,
+    GatewayFacts, Health, NodeId, PolicyName, PortSet, Revision, ServiceName, ServicePort, Since,
+    TrustDomain, Vip, VipName, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -258,6 +259,32 @@ pub struct Advice {
     pub message: String,
 }
 
+/// The egress policies of this workload. They are sent before the registration reply.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EgressPolicies {
+    /// The registry revision, as in [`Bundles`].
+    pub revision: Revision,
+    /// At most [`EgressPolicy::MAX_PER_NAMESPACE`].
+    #[serde(deserialize_with = "at_most::<_, _, { EgressPolicy::MAX_PER_NAMESPACE }>")]
+    pub policies: Vec<(PolicyName, Arc<EgressPolicy>)>,
+}
+
+/// Changes to the configuration of an ingress, since the last message of this session.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IngressUpdate {
+    /// The platform's revision, in the last message of a change. Only then it takes effect.
+    pub revision: Option<u64>,
+    /// The changes.
+    pub changes: IngressChanges,
+}
+
+impl std::fmt::Debug for IngressUpdate {
+    /// The entries contain private keys.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("IngressUpdate").field(&self.revision).field(&self.changes.keys()).finish()
+    }
+}
+
 messages! {
     /// Messages from a gateway to a sidecar.
     ToSidecar {
@@ -317,5 +344,9 @@ messages! {
         27 = Placement(Placement),
         /// How to balance a subscribed service.
         28 = Balancing(ServiceBalancing),
+        /// The egress policies.
+        29 = Egress(EgressPolicies),
+        /// Configures an ingress.
+        30 = Ingress(IngressUpdate),
     }
 }

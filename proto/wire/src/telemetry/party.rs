@@ -24,15 +24,17 @@ impl ResponsibleParty {
     /// The party behind a [`FailureCount::reason`](super::FailureCount::reason).
     pub fn of(reason: &str) -> Self {
         match reason {
-            CANCELLED | "bad-request" | "bad-path" | "misdirected" | "head-too-large"
-            | "header-timeout" | "unknown-coding" | "not-captured" | "service-unknown"
-            | "port-unknown" | "vip-unknown" => Self::Client,
+            CANCELLED | "bad-request" | "bad-path" | "misdirected" | "body-too-large"
+            | "head-too-large" | "header-timeout" | "unknown-coding" | "not-captured"
+            | "service-unknown" | "port-unknown" | "vip-unknown" => Self::Client,
             NO_RESPONSE | "request-timeout" | "deadline-exceeded" | "tcp-reset" | "no-endpoint"
             | "draining" | "outside-reset" => Self::Application,
             "denied" | "not-exported" | "not-a-workload" | "revoked" | "invalid-token"
             | "link-removed" | "outside-mesh" | "no-route" | "rate-limited" | "fault-injected"
             | "circuit-open" | "max-requests" | "concurrency-limit" | "max-connections"
-            | "rewrite-failed" => Self::Policy,
+            | "rewrite-failed" | "egress-denied" | "auth-denied" | "auth-unavailable" => {
+                Self::Policy
+            }
             "timed-out"
             | "connect-timeout"
             | "no-gateway"

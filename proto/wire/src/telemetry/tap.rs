@@ -59,7 +59,7 @@ pub struct TapEvent {
     pub protocol: String,
     /// The HTTP method.
     pub method: Option<String>,
-    /// The HTTP path, without the query.
+    /// The HTTP path, without the query. For a connection that leaves the mesh, its host.
     pub path: Option<String>,
     /// The HTTP status.
     pub status: Option<u16>,

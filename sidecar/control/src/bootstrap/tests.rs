@@ -46,6 +46,7 @@ fn saved(domain: &str, ends: SystemTime) -> SavedState {
     let id = format!("spiffe://{domain}/ns/shop/sa/web").parse().unwrap();
     let chain = ca.sign_svid(&key.csr().unwrap(), &id, ends - HOUR, HOUR).unwrap();
     let known = StateSnapshot {
+        egress: None,
         cluster: ClusterFacts {
             name: "iad".parse().unwrap(),
             id: ClusterId::new(7).unwrap(),

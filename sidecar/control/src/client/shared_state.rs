@@ -5,6 +5,7 @@ use super::addresses::AddressCache;
 use super::advice::LoggedAdvice;
 use super::assignment::AssignmentCache;
 use super::exports::{ExportedDomains, merge_exports};
+use super::ingress_updates::IngressCache;
 use super::instance_watches::InstanceWatches;
 use super::registration::{LocalRegistration, RegistrationError};
 use super::report_queues::ReportQueues;
@@ -16,7 +17,7 @@ use super::vips::{NamedVip, VipResolver};
 use crate::access_policies::ServedPolicies;
 use crate::bootstrap::{Enroller, JoinedSidecar, RestoredState, SvidRequestError};
 use crate::cluster_names::ClusterNames;
-use crate::config::ControlConfig;
+use crate::config::{ControlConfig, SharedEgressPolicies};
 use crate::dry_runs::DryRunBuffer;
 use crate::metrics::ClientMetrics;
 use crate::routes::{RouteCache, RouteUpdates};
@@ -25,14 +26,14 @@ use crate::sync::send_if_changed;
 use crate::trust_bundles::{PendingBundles, merge_revocations, trusted_bundles};
 use causeway_identity::{BundleStore, Svid, SvidSource, TrustBundle};
 use causeway_model::{
-    ClusterFacts, Epoch, GatewayFacts, Locality, NodeId, Revision, ServiceName, TrustDomain,
-    WorkloadId,
+    ClusterFacts, Epoch, GatewayFacts, Health, Locality, NodeId, Revision, ServiceName,
+    TrustDomain, WorkloadId,
 };
 use causeway_telemetry::TrafficSink;
 use causeway_transport::{Overlay, OverlayAttachment};
-use causeway_wire::CidKeys;
-use causeway_wire::control::{Bundles, Exposed, Register};
-use causeway_wire::view::{CidSecret, ProbeSecret, ServiceRoutes};
+use causeway_wire::control::{Bundles, EgressPolicies, Exposed, Register};
+use causeway_wire::view::{CidSecret, EndpointView, ProbeSecret, ServiceRoutes};
+use causeway_wire::{Cid, CidKeys};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -119,6 +120,8 @@ pub(super) struct ClientState {
     pub(super) addresses: AddressCache,
     pub(super) registration: watch::Sender<LocalRegistration>,
     pub(super) assignment: AssignmentCache,
+    pub(super) ingress: IngressCache,
+    egress: SharedEgressPolicies,
     /// The platform's name for this workload.
     pub(super) instance: Option<String>,
     pub(super) exported: watch::Sender<ExportedDomains>,
@@ -130,8 +133,8 @@ pub(super) struct ClientState {
     pub(super) leaving: CancellationToken,
     /// Notified when state that is saved to disk changes.
     pub(super) dirty: Notify,
-    /// Notified when the cluster's own roots change, which must be saved without delay.
-    pub(super) roots_changed: Notify,
+    /// Notified when the cluster's own roots or the egress policies change.
+    pub(super) save_now: Notify,
     pub(super) metrics: ClientMetrics,
     /// Dry-run denials to report to gateways.
     pub(super) dry_runs: DryRunBuffer,
@@ -159,7 +162,7 @@ impl ClientState {
     pub(super) fn new(
         joined: JoinedSidecar,
         overlay: Overlay,
-        ControlConfig { metrics, dry_runs, traffic, cluster_names, .. }: ControlConfig,
+        ControlConfig { metrics, dry_runs, traffic, cluster_names, egress, .. }: ControlConfig,
     ) -> (Self, Enroller) {
         let JoinedSidecar {
             config,
@@ -172,8 +175,16 @@ impl ClientState {
             enroller,
             is_locality_assumed,
         } = joined;
-        let RestoredState { trust_revision, services, access, routes, assigned, vips, addresses } =
-            restored;
+        let RestoredState {
+            trust_revision,
+            services,
+            access,
+            routes,
+            assigned,
+            vips,
+            addresses,
+            ..
+        } = restored;
         let services = Arc::new(ServiceCache::new(services, Instant::now(), metrics.clone()));
         let register_template = Register {
             request: 0,
@@ -199,6 +210,8 @@ impl ClientState {
             vips: VipResolver::new(vips),
             registration: watch::Sender::new(LocalRegistration::new(config.serve)),
             assignment: AssignmentCache::new(assigned),
+            ingress: IngressCache::default(),
+            egress,
             instance: config.instance,
             exported: watch::Sender::default(),
             access: watch::Sender::new(Arc::new(access)),
@@ -207,7 +220,7 @@ impl ClientState {
             status: watch::Sender::default(),
             leaving: CancellationToken::new(),
             dirty: Notify::new(),
-            roots_changed: Notify::new(),
+            save_now: Notify::new(),
             metrics,
             dry_runs,
             traffic,
@@ -408,7 +421,7 @@ impl ClientState {
         let mut revision = gates.bundles.revision();
         if self.state_dir.is_some() && roots_of(&self.cluster, &self.bundles) != gates.saved_roots {
             revision = revision.min(self.svid_status.report().borrow().bundles);
-            self.roots_changed.notify_one();
+            self.save_now.notify_one();
         }
         self.svid_status.on_bundles_changed(revision, &self.svid.current(), &self.bundles);
     }
@@ -500,6 +513,39 @@ impl ClientState {
         self.change_access(|access| access.update(received));
     }
 
+    /// Applies egress policies from a gateway, unless they are outdated.
+    pub(super) fn update_egress(&self, received: EgressPolicies) {
+        let has_changed = self.egress.send_if_modified(|known| {
+            if known.as_ref().is_some_and(|known| known.revision > received.revision) {
+                return false;
+            }
+            let received = Arc::new(received);
+            known.replace(Arc::clone(&received)).is_none_or(|old| old.policies != received.policies)
+        });
+        // a restart must not open what has just been closed
+        match self.egress.borrow().as_ref().filter(|_| has_changed) {
+            Some(known) if known.policies.is_empty() => self.dirty.notify_one(),
+            Some(_) => self.save_now.notify_one(),
+            None => {}
+        }
+    }
+
+    /// This sidecar as an endpoint.
+    pub(super) fn own_endpoint(&self) -> Option<EndpointView> {
+        let keys = CidKeys::new(
+            self.cluster.id,
+            self.keys.lock().cids.iter().map(|it| (it.epoch, it.key)),
+        );
+        let key = keys.newest()?;
+        Some(EndpointView {
+            instance: self.workload,
+            cid: Cid::endpoint(self.cluster.id, key.epoch(), key.endpoint_tag(self.workload), 0),
+            locality: self.locality(),
+            weight: 1,
+            health: Health::Healthy,
+        })
+    }
+
     /// Called after registering with a gateway that predates access policies.
     pub(super) fn assume_no_policies(&self) {
         let services = self.registration.borrow().services();
@@ -556,6 +602,7 @@ impl ClientState {
             access: ServedPolicies::clone(&self.access.borrow()),
             routes: RouteCache::clone(&self.routes.borrow()),
             assigned: self.assignment.current(),
+            egress: self.egress.borrow().clone(),
             vips: self.vips.entries(),
             addresses: self.addresses.snapshot(Instant::now()),
         }

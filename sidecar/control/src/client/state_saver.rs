@@ -24,7 +24,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
         };
         tokio::select! {
             () = token.cancelled() => break,
-            () = shared.roots_changed.notified() => {}
+            () = shared.save_now.notified() => {}
             () = due => {}
         }
         save(&shared).await;

@@ -103,6 +103,12 @@ pub(super) fn report_traffic(shared: &ClientState) {
     {
         queue.send(details.into());
     }
+    // these wait for a gateway, because an allow list needs every destination
+    if shared.traffic.has_outside()
+        && let Some(queue) = reserve(shared)
+    {
+        queue.send(shared.traffic.take_outside().into());
+    }
 }
 
 /// Reserves a place in the queue of the oldest session whose gateway responds to probes. Reports to

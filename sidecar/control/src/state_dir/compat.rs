@@ -26,6 +26,7 @@ pub(super) fn read(bytes: &[u8], path: &Path) -> Result<StateSnapshot, Error> {
     drop_if_invalid::<Assigned>(&mut known, "assigned", path);
     drop_if_invalid::<Vec<ServiceView>>(&mut known, "services", path);
     drop_if_invalid::<Vec<(VipName, Vip)>>(&mut known, "vips", path);
+    drop_if_invalid::<causeway_wire::control::EgressPolicies>(&mut known, "egress", path);
     drop_if_invalid::<SavedAddresses>(&mut known, "addresses", path);
     serde_json::from_value(Value::Object(known))
 }

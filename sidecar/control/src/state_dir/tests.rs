@@ -102,6 +102,7 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
     let assigned = Some(serde_json::from_str(ASSIGNED).unwrap());
     let gateways = vec![gateway];
     StateSnapshot {
+        egress: Some(Default::default()),
         cluster,
         bundles,
         trust: Revision(12),

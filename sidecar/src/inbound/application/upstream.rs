@@ -1,12 +1,13 @@
 //! The addresses at which the application may listen for one port, in the order they are tried.
 
 use super::client_source::ClientSourceDialer;
+use super::outside_servers::connect_any;
 use super::socket::connect_to;
 use crate::config::{LoopbackExposure, ServeSpec, SidecarConfig};
 use crate::host_ports::is_listening;
 use crate::peer::own_addresses;
 use crate::udp;
-use causeway_model::Transport;
+use causeway_model::{HostPort, Transport};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::AtomicBool;
@@ -75,6 +76,7 @@ impl OwnAddresses {
         }
         let own = self.ips.iter().copied();
         AppUpstream {
+            host: spec.host.clone(),
             from: config.delivery_source_for(spec.upstream),
             fallback_ips: match is_assigned {
                 true => [LOCALHOST_V6].into_iter().chain(own.clone()).collect(),
@@ -90,6 +92,8 @@ impl OwnAddresses {
 #[derive(Debug)]
 pub(super) struct AppUpstream {
     pub(super) addr: SocketAddr,
+    /// If set, this name is resolved for each connection instead.
+    host: Option<HostPort>,
     from: Option<IpAddr>,
     /// Other local addresses on which it may listen.
     fallback_ips: Vec<IpAddr>,
@@ -107,6 +111,7 @@ impl AppUpstream {
     pub(super) fn at_own(addr: SocketAddr) -> Self {
         Self {
             addr,
+            host: None,
             from: None,
             fallback_ips: Vec::new(),
             own_ips: vec![addr.ip()],
@@ -118,7 +123,15 @@ impl AppUpstream {
 
     /// The address, followed by the fallback addresses.
     pub(super) fn addrs(&self) -> Vec<SocketAddr> {
+        if self.host.is_some() {
+            return Vec::new();
+        }
         [self.addr].into_iter().chain(self.fallback_ips.iter().map(|ip| self.at(*ip))).collect()
+    }
+
+    /// Its address or name, for messages.
+    pub(super) fn label(&self) -> String {
+        self.host.as_ref().map_or_else(|| self.addr.to_string(), ToString::to_string)
     }
 
     fn at(&self, ip: IpAddr) -> SocketAddr {
@@ -145,6 +158,10 @@ impl AppUpstream {
         dialer: &ClientSourceDialer,
         sources: &[IpAddr],
     ) -> io::Result<TcpStream> {
+        if let Some(host) = &self.host {
+            let addrs = tokio::net::lookup_host(host.to_string()).await?.collect();
+            return Box::pin(connect_any(addrs)).await;
+        }
         for ip in &self.own_ips {
             if let Some(tcp) = dialer.connect(self.at(*ip), sources).await {
                 self.set_refusing(false);

@@ -127,16 +127,11 @@ impl PeerResponder {
     /// Like [`respond_locally`](Self::respond_locally), with additional headers.
     pub(super) async fn respond(
         &mut self,
-        LocalResponse { refusal, headers: more, .. }: LocalResponse,
+        response: LocalResponse,
         format: ErrorFormat,
         access: &mut AccessLogEntry,
     ) {
-        let (status, mut headers, text) =
-            refusal.to_response(RefusingHop::Server, format == ErrorFormat::Grpc);
-        for (name, value) in more {
-            headers.insert(name, value);
-        }
-        access.record_refusal(&refusal, RefusingHop::Server);
+        let (status, headers, text) = response.into_parts(RefusingHop::Server, format, access);
         self.responded = true;
         let mut frames = self.accept_frames();
         frames.extend(frame(&ResponseHead::new(status, headers, text.is_empty())));

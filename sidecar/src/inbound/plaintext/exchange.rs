@@ -11,12 +11,11 @@ use crate::inbound::http::MAX_SEND_ATTEMPTS;
 use crate::inbound::http::half_close::HalfCloseForwarder;
 use crate::inbound::http::upstream_error::UpstreamRequestError;
 use crate::inbound::refusal::StreamRefusal;
-use crate::local_response::{ErrorFormat, denial_prefix};
+use crate::local_response::{ErrorFormat, LocalResponse, denial_prefix};
 use crate::metrics::TrafficDirection;
 use causeway_http::{
-    AppBody, AppConnectionPool, AppHttpVersion, AppSender, HttpRefusal, InterimResponses,
-    InterimSender, RefusingHop, ReplayBody, RequestHead, ResetStream, SendRequestError,
-    sanitize_from_peer,
+    AppBody, AppConnectionPool, AppHttpVersion, AppSender, InterimResponses, InterimSender,
+    RefusingHop, ReplayBody, RequestHead, ResetStream, SendRequestError, sanitize_from_peer,
 };
 use causeway_wire::CloseCode;
 use http::{Request, Response, Version};
@@ -100,6 +99,8 @@ impl PlaintextSession {
         let policy = Arc::clone(&policies.inbound.policy.borrow());
         policies.admit(&policy, PortAccess::Opening)?;
         policies.admit_request(&mut admitted, &exchange.access).await?;
+        let checks = policies.external_checks(None, &admitted);
+        Box::pin(admitted.ask_servers(policies.inbound, policies.caller, checks)).await?;
         let admitted = Arc::new(admitted);
         let watch = tokio::spawn(Arc::clone(self).watch_policies(Arc::clone(&admitted)));
         exchange.watch = Some(AbortOnDropHandle::new(watch));
@@ -190,7 +191,7 @@ fn inspect(body: AppBody, received: Arc<AtomicUsize>) -> AppBody {
 /// Why the sidecar responds instead of the application.
 struct PlaintextFailure {
     /// For the caller.
-    refusal: HttpRefusal,
+    response: LocalResponse,
     /// For the operator.
     detail: String,
     reset: Option<ResetStream>,
@@ -198,14 +199,13 @@ struct PlaintextFailure {
 
 impl PlaintextFailure {
     fn new(reason: &'static str, text: &impl ToString, detail: String) -> Self {
-        Self { refusal: HttpRefusal { reason, text: text.to_string() }, detail, reset: None }
+        Self { response: LocalResponse::new(reason, text), detail, reset: None }
     }
 
     fn into_response(self, format: ErrorFormat, access: &mut AccessLogEntry) -> Response<AppBody> {
-        access.record_refusal(&self.refusal, RefusingHop::Server);
-        access.record_failure(self.refusal.reason, &self.detail);
-        let (status, headers, text) =
-            self.refusal.to_response(RefusingHop::Server, format == ErrorFormat::Grpc);
+        let reason = self.response.refusal.reason;
+        let (status, headers, text) = self.response.into_parts(RefusingHop::Server, format, access);
+        access.record_failure(reason, &self.detail);
         let mut response = Response::new(Full::new(text).map_err(|never| match never {}).boxed());
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
         if let Some(reset) = self.reset {
@@ -241,7 +241,7 @@ impl From<RequestRejection> for PlaintextFailure {
                 Self::new(reason, &text, why.detail)
             }
             RequestRejection::Local { response, .. } => {
-                Self { refusal: response.refusal, detail: String::new(), reset: None }
+                Self { detail: response.refusal.text.clone(), response, reset: None }
             }
         }
     }

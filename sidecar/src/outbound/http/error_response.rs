@@ -2,7 +2,7 @@
 
 use super::exchange::{ReceivedResponse, RequestRemainder};
 use super::response_body::ProxyResponseBody;
-use crate::access_log::{AccessLogEntry, grpc_status};
+use crate::access_log::AccessLogEntry;
 use crate::local_response::{ErrorFormat, LocalResponse, denial_prefix};
 use crate::outbound::AcceptedConnection;
 use crate::outbound::error::OutboundError;
@@ -90,20 +90,9 @@ impl LocalResponse {
         format: ErrorFormat,
         access: &mut AccessLogEntry,
     ) -> Response<ProxyResponseBody> {
-        access.record_refusal(&self.refusal, RefusingHop::Client);
-        let mut response = refusal_response(&self.refusal, RefusingHop::Client, format);
-        // gRPC responses always use status 200
-        if let Some(status) =
-            self.status.filter(|status| format == ErrorFormat::Http || status.is_redirection())
-        {
-            *response.status_mut() = status;
-            access.set_status(status);
-        }
-        for (name, value) in self.headers {
-            response.headers_mut().insert(name, value);
-        }
-        // an injected fault may have replaced the status
-        access.record_trailer_status(grpc_status(response.headers()));
+        let (status, headers, text) = self.into_parts(RefusingHop::Client, format, access);
+        let mut response = Response::new(ProxyResponseBody::local(text));
+        (*response.status_mut(), *response.headers_mut()) = (status, headers);
         response
     }
 }

@@ -7,7 +7,7 @@ use super::interim::InterimForwarder;
 use super::response_body::ProxyResponseBody;
 use super::{CallerKind, HttpClientContext, RequestProxy};
 use crate::access_log::{AccessLogEntry, HttpLogFields};
-use crate::ingress::{IngressClient, IngressRequest};
+use crate::ingress::{HostTarget, IngressClient, IngressRequest};
 use crate::local_response::ErrorFormat;
 use crate::metrics::TrafficDirection;
 use crate::wake_filter::poll_when_woken;
@@ -48,8 +48,14 @@ impl RequestProxy {
         let handle = |request, interim, connection: Option<ClientConnection>, upgrade| {
             let open = requests.begin(connection.as_ref());
             let (interim, caller) = (InterimForwarder::new(interim), CallerKind::Outside);
-            let context =
-                HttpClientContext { from: Some(client.peer), caller, interim, connection, upgrade };
+            let context = HttpClientContext {
+                from: Some(client.peer),
+                caller,
+                interim,
+                connection,
+                upgrade,
+                assigned: None,
+            };
             Box::pin(Arc::clone(self).proxy_outside(Arc::clone(client), request, context, open))
         };
         let served = async {
@@ -85,7 +91,8 @@ impl RequestProxy {
     ) -> Response<ProxyResponseBody> {
         let (version, is_head) = (request.version(), request.method() == Method::HEAD);
         let mut response = match client.admit(&mut request) {
-            Ok(IngressRequest { mut route, from, permit }) => {
+            Ok(IngressRequest { target: HostTarget { mut route, assigned, .. }, from, permit }) => {
+                context.assigned = assigned;
                 (context.from, open.permit) = (Some(from), Some(Box::new(permit)));
                 // a service's routes arrive with its first view
                 let known = async { route.view.wait_for(Option::is_some).await.is_ok() };
@@ -138,6 +145,10 @@ fn hide_details(response: &mut Response<ProxyResponseBody>) {
     response.headers_mut().remove(HOP);
     if let Some(message) = response.headers_mut().get_mut("grpc-message") {
         *message = reason;
+        return;
+    }
+    // its body is meant for the client
+    if reason == crate::external_auth::AUTH_DENIED {
         return;
     }
     let text = Bytes::from([reason.as_bytes(), b"\n"].concat());

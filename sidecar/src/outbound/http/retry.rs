@@ -64,6 +64,10 @@ impl RoutedSender {
     ) -> Result<ReceivedResponse, OutboundError> {
         routed.record_request();
         opener.set_session(routed.session);
+        let detects_outliers = routed.matched.rule.spec().outlier_detection.is_some();
+        if detects_outliers {
+            self.streams.picker().balancer(route).set_rule(&routed.matched.rule);
+        }
         let mut prior_attempts = 0;
         loop {
             access.await_step(AwaitedStep::Local("max-requests"));
@@ -76,6 +80,11 @@ impl RoutedSender {
             let attempt =
                 with_deadline(until, self.attempt_request(&mut opener, hedge, route, access)).await;
             if let Ok(RequestAttempt { head: Some(head), .. }) = &attempt {
+                if let Some(pick) =
+                    access.pick().filter(|_| detects_outliers && head.status.is_server_error())
+                {
+                    pick.record_failure(EndpointFault::Broken);
+                }
                 access.record_response(head.status, &head.headers);
             }
             // a shorter timeout is not held against the endpoint

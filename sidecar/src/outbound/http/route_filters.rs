@@ -1,22 +1,33 @@
-//! Applies route rules to a request before it is sent: matching, rate limits, faults, redirects and
-//! backend selection.
+//! Applies route rules to a request before it is sent: matching, rate limits, faults, external
+//! authorization, redirects and backend selection.
 
+use super::auth_client::ExternalAuthorizer;
+use super::interim::InterimForwarder;
 use crate::access_log::{AccessLogEntry, AwaitedStep};
+use crate::external_auth::AuthSubject;
 use crate::local_response::LocalResponse;
 use crate::routing::{OutboundRoute, PortRouteTable, RoutedRequest};
+use bytes::Bytes;
 use causeway_http::AppBody;
-use causeway_model::WorkloadId;
-use causeway_policy::route::{Deadline, MatchedRoute, session_hash};
+use causeway_model::route::ExternalAuth;
+use causeway_model::{SpiffeId, WorkloadId};
+use causeway_policy::route::{Deadline, MatchedRoute, SessionToken, session_hash};
+use causeway_runtime::clock::unix_now;
+use http::header::EXPECT;
 use http::{Request, request};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Body;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Who the caller is, for session affinity.
-pub(super) enum AffinitySource {
-    Instance(WorkloadId),
+/// What the filters need to know about the caller.
+pub(super) struct RouteContext<'a> {
+    pub(super) instance: WorkloadId,
     /// The client of an ingress.
-    Client(IpAddr),
+    pub(super) client: Option<IpAddr>,
+    pub(super) authorizer: &'a ExternalAuthorizer,
+    pub(super) interim: &'a mut InterimForwarder,
 }
 
 /// Applies the matching rule in `table` to `request` and points `route` at its backend.
@@ -24,7 +35,7 @@ pub(super) enum AffinitySource {
 /// # Errors
 /// The local response, if the mesh generates one.
 pub(super) async fn route_request(
-    source: AffinitySource,
+    mut context: RouteContext<'_>,
     table: &PortRouteTable,
     request: Request<AppBody>,
     caller_timeout: Option<Duration>,
@@ -32,7 +43,7 @@ pub(super) async fn route_request(
     access: &mut AccessLogEntry,
 ) -> Result<(Request<AppBody>, RoutedRequest), LocalResponse> {
     let arrived = Instant::now();
-    let (mut parts, body) = request.into_parts();
+    let (mut parts, mut body) = request.into_parts();
     let no_route =
         || LocalResponse::new("no-route", &"no route rule of the service matches this request");
     let matched = table.find(&mut parts)?.ok_or_else(no_route)?;
@@ -41,25 +52,82 @@ pub(super) async fn route_request(
     if let Some(headers) = matched.preflight(&parts) {
         return Err(LocalResponse::preflight(headers));
     }
-    table.admit(&matched).map_err(LocalResponse::rate_limited)?;
+    table.admit(&matched, context.client).map_err(LocalResponse::rate_limited)?;
     let deadline = Deadline::new(matched.rule.spec().timeouts, caller_timeout, arrived);
     access.await_step(AwaitedStep::Local("fault-injected"));
     fault(&matched, &parts, &deadline).await?;
+    if let Some(spec) = &matched.rule.spec().filters.external_auth {
+        access.await_step(AwaitedStep::Local("auth-unavailable"));
+        let server = table.auth_server(&matched, route).ok_or_else(no_route)?;
+        Box::pin(context.authorize(spec, server, &mut parts, &mut body)).await?;
+    }
     if let Some(redirect) = matched.redirect(&parts)? {
         return Err(LocalResponse::redirected(redirect));
     }
     let affinity = matched.rule.spec().session_affinity.clone();
-    let mut routed = table.route_request(matched, deadline, route).ok_or_else(no_route)?;
+    let has_sessions = matched.rule.spec().session_persistence.is_some();
+    let token = has_sessions
+        .then(|| SessionToken::read(&matched.rule, &parts.headers, unix_now()))
+        .flatten();
+    let mut routed = table.route_request(matched, token, deadline, route).ok_or_else(no_route)?;
+    routed.is_secure = parts.uri.scheme_str() == Some("https");
     routed.matched.edit_request(&mut parts)?;
     routed.session = affinity.and_then(|affinity| {
         let hash = |source: &[u8]| session_hash(&affinity, &parts.headers, source);
-        match source {
-            AffinitySource::Instance(instance) => hash(&instance.0.to_be_bytes()),
-            AffinitySource::Client(ip) => hash(ip.to_string().as_bytes()),
+        match context.client {
+            None => hash(&context.instance.0.to_be_bytes()),
+            Some(ip) => hash(ip.to_string().as_bytes()),
         }
     });
+    if has_sessions {
+        routed.session = Some(token.map_or_else(rand::random, |token| token.endpoint));
+    }
     access.service = Some((route.service.clone(), route.port.port));
     Ok((Request::from_parts(parts, body), routed))
+}
+
+impl RouteContext<'_> {
+    async fn authorize(
+        &mut self,
+        spec: &ExternalAuth,
+        server: OutboundRoute,
+        parts: &mut request::Parts,
+        body: &mut AppBody,
+    ) -> Result<(), LocalResponse> {
+        let limit = spec.forward_body.map_or(0, |it| it.max_size.into());
+        let mut copy = Bytes::new();
+        if limit > 0 && !body.is_end_stream() {
+            if parts.headers.remove(EXPECT).is_some() {
+                self.interim.send_continue();
+            }
+            copy = buffer(body, limit).await?;
+        }
+        let own = || self.authorizer.streams.identity();
+        let caller = &self.client.map_or_else(own, SpiffeId::unauthenticated);
+        let edits =
+            self.authorizer.check(spec, server, AuthSubject { parts, caller, body: copy }).await?;
+        edits.apply(&mut parts.headers);
+        Ok(())
+    }
+}
+
+/// Reads `body`, and replaces it with a copy.
+async fn buffer(body: &mut AppBody, limit: usize) -> Result<Bytes, LocalResponse> {
+    let (mut data, mut trailers) = (Vec::new(), None);
+    while let Some(frame) = body.frame().await {
+        match frame.map_err(|error| LocalResponse::new("bad-request", &error))?.into_data() {
+            Ok(more) if data.len() + more.len() <= limit => data.extend_from_slice(&more),
+            Ok(_) => {
+                let text = format!("the route's externalAuth takes bodies of up to {limit} bytes");
+                return Err(LocalResponse::new("body-too-large", &text));
+            }
+            Err(frame) => trailers = frame.into_trailers().ok().map(Ok),
+        }
+    }
+    let data = Bytes::from(data);
+    let copy = Full::new(data.clone()).with_trailers(std::future::ready(trailers));
+    *body = copy.map_err(|never| match never {}).boxed();
+    Ok(data)
 }
 
 /// Injects the rule's delay and abort faults.

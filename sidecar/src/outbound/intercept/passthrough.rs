@@ -1,12 +1,15 @@
-//! Intercepted traffic to destinations outside the mesh: passed through or refused, as configured.
+//! Intercepted traffic to destinations outside the mesh: the connection and its relay.
 
-use crate::config::OutsidePolicy;
+use super::outside_call::OutsideCall;
 use crate::outbound::error::OutboundError;
+use crate::outbound::http::refuse_with_response;
 use crate::outbound::{AcceptedConnection, OutboundAdmission};
 use crate::quic_stream::RelayEnd;
 use crate::relay::{RelaySide, relay_plain, reset_tcp};
+use crate::wake_filter::poll_when_woken;
 use socket2::{SockRef, TcpKeepalive};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::OwnedSemaphorePermit;
@@ -42,48 +45,61 @@ async fn connect(addr: SocketAddr, limit: Duration) -> Result<TcpStream, Outboun
 }
 
 /// A connection to a destination outside the mesh, on which nothing has been sent.
-pub(crate) struct OutsideConnection {
+pub(super) struct OutsideConnection {
     upstream: TcpStream,
     /// The access log entry holds the descriptor of the client's socket.
     _descriptor: OwnedSemaphorePermit,
 }
 
 impl OutsideConnection {
-    /// Connects to `original`, unless such traffic is refused.
-    pub(crate) async fn connect(
-        policy: OutsidePolicy,
+    /// Connects to `original`.
+    pub(super) async fn connect(
         admission: &OutboundAdmission,
         original: SocketAddr,
     ) -> Result<Self, OutboundError> {
-        if policy == OutsidePolicy::Refuse {
-            return Err(OutboundError::OutsideMesh { addr: original });
-        }
         let _descriptor = admission.descriptors.try_acquire()?;
         let upstream = connect(original, admission.limits.connect_timeout.get()).await?;
         Ok(Self { upstream, _descriptor })
     }
 
     /// Relays `accepted` until it ends.
-    pub(crate) async fn relay(
+    pub(super) async fn relay(
         self,
+        mut call: OutsideCall<'_>,
         admission: &OutboundAdmission,
         mut accepted: AcceptedConnection,
     ) {
         let Self { upstream, _descriptor } = self;
         let AcceptedConnection { tcp, access, .. } = &mut accepted;
-        access.count_while_open();
+        let idle = admission.limits.idle_timeout.get();
+        let inspected = tokio::select! {
+            inspected = Box::pin(call.inspect(tcp, &upstream)) => inspected.map(|()| None),
+            () = access.meter.idle(idle) => Ok(Some(RelayEnd::Idle.reason())),
+            () = admission.force_close.cancelled() => Ok(Some("cut-short")),
+        };
+        call.record(inspected.as_ref().err(), access);
+        match inspected {
+            Ok(None) => access.count_while_open(),
+            Ok(Some(reason)) => {
+                access.set_reason(reason);
+                reset_tcp(&upstream);
+                return reset_tcp(tcp);
+            }
+            Err(refusal) => return Box::pin(refuse_with_response(accepted, &refusal)).await,
+        }
         let count = |side, bytes| match side {
             RelaySide::One => access.meter.add_to_mesh(bytes),
             RelaySide::Other => access.meter.add_from_mesh(bytes),
         };
-        let idle = admission.limits.idle_timeout.get();
+        let revoked = pin!(call.revoked());
         let broken = tokio::select! {
             result = relay_plain(tcp, &upstream, count) => Some(("outside-reset", match result {
                 Ok(()) => return access.set_reason("outside"),
                 Err(RelaySide::One) => "the application reset the connection",
                 Err(RelaySide::Other) => "the destination reset the connection",
-            })),
-            () = access.meter.idle(idle) => Some((RelayEnd::Idle.reason(), "")),
+            }.to_owned())),
+            refusal = poll_when_woken(revoked) => Some((refusal.reason(), refusal.to_string())),
+            () = access.meter.idle(idle) => Some((RelayEnd::Idle.reason(), String::new())),
             () = admission.force_close.cancelled() => None,
         };
         if let Some((reason, detail)) = broken {

@@ -33,7 +33,7 @@ impl World {
         Self {
             captured: Arc::new(Interceptor::new(
                 entrance,
-                OutsidePolicy::Pass,
+                EgressControl::new(Default::default(), Default::default()).into(),
                 VipRange::default(),
                 None,
                 None,

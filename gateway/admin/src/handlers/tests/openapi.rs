@@ -77,6 +77,9 @@ impl OpenApiBuilder {
                 self.response::<api::ApplyResponse>("200", JSON);
                 self.response::<api::ApplyProblem>("default", JSON);
             }
+            ("put" | "patch", "/v1/ingresses") => {
+                self.request::<api::ingresses::IngressesRequest>()
+            }
             ("put" | "patch", "/v1/assignments") => self.request::<api::AssignmentsRequest>(),
             ("put", "/v1/descriptions") => self.request::<api::DescriptionsRequest>(),
             ("get", "/v1/descriptions") => self.response::<api::PeerDescriptions>("200", JSON),

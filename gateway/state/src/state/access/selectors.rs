@@ -41,6 +41,10 @@ pub(super) fn selections(
 
 /// `policy` for sidecars that only know cluster names. `None` if it selects too many clusters.
 pub(super) fn by_name(catalog: &Catalog, policy: &Arc<AccessPolicy>) -> Option<Arc<AccessPolicy>> {
+    // such a sidecar cannot ask an authorization server either
+    if policy.external_check().is_some() {
+        return None;
+    }
     if policy.cluster_selectors().next().is_none() {
         return Some(policy.clone());
     }

@@ -50,6 +50,8 @@ pub enum ChangeTopic {
     NodePort,
     /// Every change of its inventory: `()`.
     Inventory,
+    /// The configuration of an ingress: `ServiceName`.
+    Ingress,
 }
 
 /// The part of the catalog that has changed.
@@ -59,7 +61,7 @@ pub enum CatalogPart {
     All,
     /// The cluster's gateways.
     Gateways,
-    /// Access policies.
+    /// Access and egress policies.
     Policies,
     /// Routes.
     Routes,
@@ -174,6 +176,7 @@ impl SessionIndex {
             StateChange::Catalog => return self.publish_catalog(CatalogPart::All),
             StateChange::Demand(_) | StateChange::Descriptions => return,
             StateChange::Service(name) => topic_keys(ChangeTopic::UsedService, [name]),
+            StateChange::Ingress(name) => topic_keys(ChangeTopic::Ingress, [name]),
             StateChange::WorkloadGone(gone) => topic_keys(ChangeTopic::LocalInstance, [gone]),
             StateChange::PeerWorkloadGone(cluster, gone) => {
                 topic_keys(ChangeTopic::RemoteInstance, [(cluster, gone)])

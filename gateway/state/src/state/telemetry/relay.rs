@@ -9,6 +9,7 @@ use crate::state::telemetry::TelemetryState;
 use causeway_model::{GatewayRole, NodeId};
 use causeway_wire::codec::to_vec;
 use causeway_wire::peer::PeerMessage;
+use causeway_wire::telemetry::outside::RelayedOutside;
 use causeway_wire::telemetry::siblings::{
     AttributedReport, MAX_RELAYED, RelayedDetails, RelayedReports,
 };
@@ -132,6 +133,7 @@ pub(crate) async fn run(
         () = expire => {}
         () = telemetry.relay.send(replica, &peers, Into::into) => {}
         () = telemetry.details_relay.send(replica, &peers, |it| RelayedDetails(it).into()) => {}
+        () = telemetry.outside_relay.send(replica, &peers, |it| RelayedOutside(it).into()) => {}
     }
 }
 

@@ -9,6 +9,7 @@ use kube::runtime::watcher::Event;
 
 fn resolver<'a>(kind: &str, grants: &'a ReferenceGrants) -> RouteResolver<'a> {
     RouteResolver {
+        find_port: None,
         source: SourceKind::of(kind).unwrap(),
         namespace: "shop",
         services: None,

@@ -2,7 +2,9 @@
 
 use super::BackendRef;
 use crate::route::filters::all;
-use crate::route::{Cors, FaultInjection, HeaderModifier, Percent, RequestRedirect, UrlRewrite};
+use crate::route::{
+    Cors, ExternalAuth, FaultInjection, HeaderModifier, Percent, RequestRedirect, UrlRewrite,
+};
 use crate::{BoundedVec, Since};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,8 @@ pub struct Filters {
     pub fault: Option<FaultInjection>,
     /// The CORS policy.
     pub cors: Option<Cors>,
+    /// External authorization.
+    pub external_auth: Option<Box<ExternalAuth>>,
 }
 
 impl Filters {
@@ -36,7 +40,7 @@ impl Filters {
 
     /// The schema of the filters that are allowed on a backend.
     pub(super) fn backend_schema(generator: &mut SchemaGenerator) -> Schema {
-        let rule_only = ["requestRedirect", "faultInjection", "cors"];
+        let rule_only = ["requestRedirect", "faultInjection", "cors", "externalAuth"];
         let is_allowed = |name: &str| !rule_only.iter().any(|one| one.eq_ignore_ascii_case(name));
         let mut list = Self::json_schema(generator);
         if let Some(Value::Object(fields)) = list.pointer_mut("/items/properties") {
@@ -53,10 +57,13 @@ impl Filters {
 
     /// Returns an error if any filter is not allowed on a backend.
     pub(in crate::route) fn backend_filter_error(&self) -> Option<&'static str> {
-        let for_all = self.redirect.is_some() || self.fault.is_some() || self.cors.is_some();
+        let for_all = self.redirect.is_some()
+            || self.fault.is_some()
+            || self.cors.is_some()
+            || self.external_auth.is_some();
         for_all.then_some(
-            "requestRedirect, faultInjection and cors are not allowed in the filters of a backend: \
-             move them to the filters of the rule",
+            "requestRedirect, faultInjection, externalAuth and cors are not allowed in the filters \
+             of a backend: move them to the filters of the rule",
         )
     }
 }
@@ -103,6 +110,10 @@ struct FilterDoc {
     /// Cross-origin resource sharing. The sidecar responds to preflight requests itself.
     #[serde(skip_serializing_if = "Since::<3>::omit")]
     cors: Option<Cors>,
+    /// Asks a server whether the request may pass, in the ingress or the caller's sidecar. To
+    /// protect a service from every caller, use externalAuth in its access policy.
+    #[serde(skip_serializing_if = "Since::<4>::omit")]
+    external_auth: Option<Box<ExternalAuth>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -116,6 +127,7 @@ enum FilterType {
     FaultInjection,
     #[serde(rename = "CORS")]
     Cors,
+    ExternalAuth,
 }
 
 impl FilterDoc {
@@ -134,6 +146,7 @@ impl FilterDoc {
             (self.request_mirror.is_some(), FilterType::RequestMirror),
             (self.fault_injection.is_some(), FilterType::FaultInjection),
             (self.cors.is_some(), FilterType::Cors),
+            (self.external_auth.is_some(), FilterType::ExternalAuth),
         ];
         let mut given = given.into_iter().filter_map(|(is, kind)| is.then_some(kind));
         match (given.next(), given.next()) {
@@ -193,6 +206,7 @@ impl Filters {
             && put(&mut self.redirect, doc.request_redirect)
             && put(&mut self.fault, doc.fault_injection)
             && put(&mut self.cors, doc.cors)
+            && put(&mut self.external_auth, doc.external_auth)
     }
 }
 
@@ -209,6 +223,7 @@ impl From<Filters> for Vec<FilterDoc> {
         let after = [
             FilterDoc { fault_injection: filters.fault, ..none() },
             FilterDoc { cors: filters.cors, ..none() },
+            FilterDoc { external_auth: filters.external_auth, ..none() },
         ];
         let all = before.into_iter().chain(filters.mirrors.into_iter().map(mirror)).chain(after);
         let set = all.filter_map(|doc| Some(FilterDoc { r#type: Some(doc.kind().ok()?), ..doc }));

@@ -1,5 +1,6 @@
 //! Compiles routes into a route table.
 
+use super::lookup::changes_path;
 use super::{RouteCandidate, RouteTable};
 use crate::route::compiler::{CompileError, RouteCompiler};
 use crate::route::matcher::RequestMatcher;
@@ -36,7 +37,7 @@ pub struct InvalidRouteError {
 pub fn check_route(route: &Route) -> Vec<CompileError> {
     let mut compiler = RouteCompiler::for_errors_only();
     if let Some(parent) = route.parent_refs.first() {
-        compile(route, None, &parent.name, 0, &mut compiler);
+        compile(route, None, &parent.name, 0, &mut compiler, &mut KnownRules::new());
     }
     compiler.errors
 }
@@ -53,6 +54,19 @@ impl RouteTable {
         port: u16,
         sources: &[RouteSource<'_>],
     ) -> Result<Self, Vec<InvalidRouteError>> {
+        Self::recompile(None, service, port, sources)
+    }
+
+    /// Like [`Self::compile`], but shares the unchanged rules with the port's `previous` table.
+    ///
+    /// # Errors
+    /// All compile errors.
+    pub fn recompile(
+        previous: Option<&Self>,
+        service: &ServiceName,
+        port: u16,
+        sources: &[RouteSource<'_>],
+    ) -> Result<Self, Vec<InvalidRouteError>> {
         // Routes that name the caller replace the routes for all callers.
         let for_all = sources
             .iter()
@@ -65,7 +79,8 @@ impl RouteTable {
             })
             .collect();
         sources.sort_by_key(|source| (source.created, source.name));
-        let mut table = RouteTableBuilder::default();
+        let known = previous.map(Self::known_rules).unwrap_or_default();
+        let mut table = RouteTableBuilder { known, ..RouteTableBuilder::default() };
         for source in &sources {
             table.add(source, service, port);
         }
@@ -80,7 +95,28 @@ impl RouteTable {
         for candidates in table.hosts.values_mut() {
             candidates.sort_by_key(|candidate| Reverse(candidate.rank));
         }
-        Ok(Self { hosts: table.hosts, tcp_rule: table.tcp_rule.unwrap_or(passthrough.tcp_rule) })
+        Ok(Self::new(table.hosts, table.tcp_rule.unwrap_or(passthrough.tcp_rule)))
+    }
+
+    fn new(hosts: BTreeMap<String, Vec<RouteCandidate>>, tcp_rule: Arc<CompiledRule>) -> Self {
+        let all = || hosts.values().flatten();
+        let has_external_auth = all().any(|it| it.rule.auth_server().is_some());
+        let uses_paths = has_external_auth
+            || all().any(|it| !it.matcher.matches_all_paths() || changes_path(&it.rule));
+        Self { hosts, tcp_rule, uses_paths, has_external_auth }
+    }
+
+    fn known_rules(&self) -> KnownRules {
+        let mut known = KnownRules::new();
+        for RouteCandidate { matcher, rule, .. } in self.hosts.values().flatten() {
+            let entry = known.entry(rule.id().clone());
+            let (_, matchers) = entry.or_insert_with(|| (Arc::clone(rule), Vec::new()));
+            // they repeat for each host
+            if matchers.len() < rule.spec().matches.len().max(1) {
+                matchers.push(Arc::clone(matcher));
+            }
+        }
+        known
     }
 
     /// The table of a service without routes: one rule that sends everything to the service itself.
@@ -97,12 +133,15 @@ impl RouteTable {
         let all = RequestMatcher::new(&RouteMatch::default(), "", &mut RouteCompiler::default())
             .map(Arc::new);
         let all = candidates(&rule, all.into_iter().collect());
-        Self { hosts: BTreeMap::from([(String::new(), all)]), tcp_rule: rule }
+        Self::new(BTreeMap::from([(String::new(), all)]), rule)
     }
 }
 
+type KnownRules = BTreeMap<RuleId, (Arc<CompiledRule>, Vec<Arc<RequestMatcher>>)>;
+
 #[derive(Default)]
 struct RouteTableBuilder {
+    known: KnownRules,
     hosts: BTreeMap<String, Vec<RouteCandidate>>,
     tcp_rule: Option<Arc<CompiledRule>>,
     invalid: Vec<InvalidRouteError>,
@@ -112,7 +151,7 @@ impl RouteTableBuilder {
     fn add(&mut self, source: &RouteSource<'_>, service: &ServiceName, port: u16) {
         let mut compiler = RouteCompiler::default();
         for (rule, matchers) in
-            compile(source.route, Some(source.name), service, port, &mut compiler)
+            compile(source.route, Some(source.name), service, port, &mut compiler, &mut self.known)
         {
             if self.tcp_rule.is_none() && is_tcp_rule(source.route, rule.spec()) {
                 self.tcp_rule = Some(Arc::clone(&rule));
@@ -143,10 +182,14 @@ fn compile(
     service: &ServiceName,
     port: u16,
     compiler: &mut RouteCompiler,
+    known: &mut KnownRules,
 ) -> Vec<(Arc<CompiledRule>, Vec<Arc<RequestMatcher>>)> {
     let any = [RouteMatch::default()];
     let rules = route.rules.iter().enumerate().map(|(index, spec)| {
         let id = RuleId { route: name.cloned(), index, name: spec.name.clone() };
+        if let Some(same) = known.remove(&id).filter(|(rule, _)| rule.spec() == spec) {
+            return same;
+        }
         let rule = Arc::new(CompiledRule::new(id, spec, service, port, compiler));
         let matches = if spec.matches.is_empty() { &any[..] } else { &spec.matches };
         let matchers = matches.iter().enumerate().filter_map(|(at, one)| {

@@ -33,7 +33,7 @@ impl RouteTable {
         parts: &mut request::Parts,
     ) -> Result<Option<MatchedRoute>, RequestPathError> {
         let path = parts.uri.path();
-        if parts.method == Method::CONNECT || path == "*" || !self.uses_paths() {
+        if parts.method == Method::CONNECT || path == "*" || !self.uses_paths {
             return Ok(self.match_request(parts));
         }
         match RequestPath::parse(path) {
@@ -44,20 +44,14 @@ impl RouteTable {
                 }
                 Ok(self.match_request(parts))
             }
+            // the application could read it as a path of the rule with the authorization
+            Err(bad) if self.has_external_auth => Err(bad),
             Err(bad) => {
                 let chosen = self.match_request_among(parts, |matcher| matcher.matches_all_paths());
                 let chosen = chosen.filter(|chosen| !chosen.changes_path());
                 chosen.map(Some).ok_or(bad)
             }
         }
-    }
-
-    /// Whether any rule matches on paths or rewrites them.
-    fn uses_paths(&self) -> bool {
-        let mut candidates = self.hosts.values().flatten();
-        candidates.any(|candidate| {
-            !candidate.matcher.matches_all_paths() || changes_path(&candidate.rule)
-        })
     }
 }
 
@@ -67,7 +61,7 @@ impl MatchedRoute {
     }
 }
 
-fn changes_path(rule: &super::CompiledRule) -> bool {
+pub(super) fn changes_path(rule: &super::CompiledRule) -> bool {
     rule.spec().path_modifiers().next().is_some()
 }
 

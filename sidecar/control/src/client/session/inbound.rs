@@ -7,10 +7,13 @@ use crate::access_policies::PendingPolicies;
 use crate::control_stream::ControlStreamError;
 use crate::refusal::{RefusalTracker, registration_severity};
 use crate::trust_bundles::PendingBundles;
+use causeway_model::ingress::IngressEntries;
 use causeway_runtime::logs;
 use causeway_transport::{Connection, FrameError, FrameReader};
 use causeway_wire::CloseCode;
-use causeway_wire::control::{ACCESS_POLICIES, ExportedTo, MAX_ADVICE, ToSidecar, VipIs};
+use causeway_wire::control::{
+    ACCESS_POLICIES, EgressPolicies, ExportedTo, MAX_ADVICE, MESH_EDGES, ToSidecar, VipIs,
+};
 use causeway_wire::telemetry::{MAX_TEXT, SetLogFilter};
 use causeway_wire::view::{Offer, Refusal, ServiceView};
 use std::sync::Arc;
@@ -28,8 +31,10 @@ pub(super) struct SessionReader {
     pending_bundles: PendingBundles,
     /// Access policies received on this session.
     pending_policies: PendingPolicies,
-    /// Whether the gateway's release supports access policies.
-    supports_policies: bool,
+    /// The entries of an ingress, as received on this session.
+    ingress: IngressEntries,
+    /// The gateway's protocol version.
+    protocol: u16,
 }
 
 impl SessionReader {
@@ -48,7 +53,8 @@ impl SessionReader {
             early_exports: None,
             pending_bundles: PendingBundles::default(),
             pending_policies: PendingPolicies::default(),
-            supports_policies: protocol >= ACCESS_POLICIES,
+            ingress: IngressEntries::new(),
+            protocol,
         }
     }
 
@@ -71,6 +77,11 @@ impl SessionReader {
                     }
                     self.apply_update(message);
                 }
+                Ok(Some(ToSidecar::Ingress(update))) => {
+                    if !self.shared.ingress.update(&mut self.ingress, update, Instant::now()) {
+                        return ControlStreamError::Protocol("too many entries for an ingress");
+                    }
+                }
                 Ok(Some(message)) => self.handle_message(message).await,
                 Ok(None) => return ControlStreamError::Protocol("the gateway closed the stream"),
                 Err(error) => return error.into(),
@@ -91,7 +102,10 @@ impl SessionReader {
                     self.context.registered.send_replace(Some(Ok(())));
                     self.context.emit(SessionEvent::Registered).await;
                     self.registered = true;
-                    if !self.supports_policies {
+                    if self.protocol < MESH_EDGES {
+                        self.shared.update_egress(EgressPolicies::default());
+                    }
+                    if self.protocol < ACCESS_POLICIES {
                         self.shared.assume_no_policies();
                     }
                     if let Some(received) = self.early_exports.take() {
@@ -132,6 +146,7 @@ impl SessionReader {
                     self.shared.count_invalid_message();
                 }
             }
+            ToSidecar::Egress(received) => self.shared.update_egress(received),
             ToSidecar::AccessKnown(received) => {
                 self.shared.update_access(self.pending_policies.commit(&received))
             }

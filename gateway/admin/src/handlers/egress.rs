@@ -1,0 +1,32 @@
+//! `/v1/egress`: which workloads connect to which hosts outside the mesh.
+
+use crate::traffic;
+use axum::Json;
+use axum::extract::State;
+use causeway_api::egress::{EgressDestination, EgressResponse};
+use causeway_gateway_state::GatewayState;
+use causeway_model::SpiffeRole;
+
+pub(super) async fn list(State(state): State<GatewayState>) -> Json<EgressResponse> {
+    Json(traffic::compute(&state, collect).await)
+}
+
+fn collect(state: &GatewayState) -> EgressResponse {
+    let (now, observed_seconds) = (state.telemetry.now(), state.replica.uptime().as_secs());
+    let (log, mut destinations) = (state.telemetry.outside(), Vec::new());
+    for (caller, hosts) in log.callers() {
+        let SpiffeRole::Workload { namespace, account } = caller.role() else { continue };
+        destinations.extend(hosts.iter().map(|(to, entry)| EgressDestination {
+            namespace: namespace.to_string(),
+            account: account.to_string(),
+            host: to.host.clone(),
+            port: to.port,
+            connections: entry.counts.connections,
+            refused: entry.counts.refused,
+            would_refuse: entry.counts.would_refuse,
+            failed: entry.counts.failed,
+            idle_seconds: now.saturating_sub(entry.seen_at),
+        }));
+    }
+    EgressResponse { observed_seconds, destinations, omitted: log.omitted }
+}

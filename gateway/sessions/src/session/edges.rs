@@ -1,0 +1,60 @@
+//! Sends a sidecar its egress policies, and an ingress its configuration.
+
+use super::SidecarSession;
+use crate::stream::SidecarSessionError;
+use causeway_model::ingress::{IngressEntries, difference};
+use causeway_model::{Revision, ServiceName, SpiffeRole};
+use causeway_wire::control::{Advice, EgressPolicies, IngressUpdate, MESH_EDGES};
+use std::sync::Arc;
+
+/// What was last sent.
+#[derive(Default)]
+pub(super) struct SentEdges {
+    /// Unchanged policies are sent again when this advances, because another gateway may have sent
+    /// an intermediate state.
+    egress: Option<Revision>,
+    ingress: Option<Arc<IngressEntries>>,
+}
+
+impl SidecarSession<'_> {
+    pub(super) async fn send_egress_policies(&mut self) -> Result<(), SidecarSessionError> {
+        let catalog = self.state.replica.catalog();
+        let changed = catalog.egress_revision();
+        if self.sent_edges.egress.replace(changed) == Some(changed) {
+            return Ok(());
+        }
+        let policies = catalog.egress_policies_of(&self.sidecar.identity);
+        if self.sidecar.protocol >= MESH_EDGES {
+            return self.out.send(EgressPolicies { revision: catalog.revision(), policies }).await;
+        }
+        let Some((name, _)) = policies.first() else { return Ok(()) };
+        let message = format!("this release does not enforce egress policy {name}: upgrade it");
+        self.out.send(Advice { reason: "egress-unenforced".to_owned(), message }).await
+    }
+
+    /// The name under which the platform may configure this workload as an ingress.
+    pub(super) fn ingress_name(&self) -> Option<ServiceName> {
+        let SpiffeRole::Workload { namespace, account } = self.sidecar.identity.role() else {
+            return None;
+        };
+        let is_supported =
+            self.assignment.instance.is_some() && self.sidecar.protocol >= MESH_EDGES;
+        is_supported.then(|| ServiceName::new(account, namespace))
+    }
+
+    /// Sends the changes, or only the revision. A removed ingress keeps serving until it stops.
+    pub(super) async fn send_ingress(&mut self) -> Result<(), SidecarSessionError> {
+        let current = self.ingress_name().and_then(|name| {
+            let table = self.state.platform.ingresses();
+            Some((table.as_ref()?.revision, Arc::clone(table.as_ref()?.entries.get(&name)?)))
+        });
+        let Some((revision, entries)) = current else { return Ok(()) };
+        let sent = self.sent_edges.ingress.replace(Arc::clone(&entries)).unwrap_or_default();
+        let mut batches = difference(&sent, &entries).into_iter().peekable();
+        while let Some(changes) = batches.next() {
+            let revision = batches.peek().is_none().then_some(revision);
+            self.out.send(IngressUpdate { revision, changes }).await?;
+        }
+        Ok(())
+    }
+}

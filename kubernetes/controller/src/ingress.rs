@@ -1,0 +1,106 @@
+//! Implements the Gateway API's `Gateway` with one Deployment of `causeway ingress` each.
+//!
+//! Every controller watches the objects (`cache`), computes the result (`plan`), and sends the
+//! configuration to its gateway, which passes it on to the ingresses. Only the leader writes
+//! Deployments and status (`writer`).
+
+mod backends;
+mod cache;
+mod gateways;
+mod listeners;
+mod objects;
+mod plan;
+mod routes;
+#[cfg(test)]
+mod tests;
+mod workload;
+mod writer;
+
+pub use workload::IngressTemplate;
+pub(crate) use writer::IngressWriter;
+
+use crate::admin::{GatewayAdminApi, GatewayAdminError};
+use crate::pods::DeclaredSnapshot;
+use cache::IngressObjects;
+use causeway_api::ingresses::IngressesRequest;
+use causeway_model::ingress::{IngressEntries, difference};
+use futures_util::StreamExt;
+use http::Method;
+use k8s_openapi::jiff::Timestamp;
+use kube::Client;
+use plan::{IngressPlan, PendingWrites};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// How long changes are batched.
+const DEBOUNCE: Duration = Duration::from_millis(5);
+/// Maximum time between updates. A gateway that has restarted gets everything at the next one.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+type EntriesByIngress = BTreeMap<String, IngressEntries>;
+
+/// Keeps the gateway in this pod up to date, and publishes what the leader has to write.
+pub(crate) async fn run(
+    client: Client,
+    admin: GatewayAdminApi,
+    mut declared: watch::Receiver<DeclaredSnapshot>,
+    writes: watch::Sender<Arc<PendingWrites>>,
+) {
+    let (mut objects, mut translations) = (IngressObjects::new(), Default::default());
+    let (mut events, mut sent, mut has_warned) = (objects.watch(&client), None, false);
+    let (mut next, mut earliest) = (Instant::now(), Instant::now());
+    loop {
+        tokio::select! {
+            Some(update) = events.next() => update(&mut objects),
+            Ok(()) = declared.changed() => objects.declared = declared.borrow().clone(),
+            () = sleep_until(next), if objects.is_complete() => {
+                let (began, now) = (Instant::now(), format!("{:.0}", Timestamp::now()));
+                let plan = IngressPlan::new(&objects, &mut translations, &now);
+                // planning takes at most a third of the time
+                earliest = Instant::now() + 2 * began.elapsed();
+                next = began + HEARTBEAT_INTERVAL;
+                match send(&admin, objects.revision, sent.take(), &plan.entries).await {
+                    Ok(()) => {
+                        (sent, has_warned) = (Some(plan.entries), false);
+                        writes.send_replace(Arc::new(plan.writes));
+                    }
+                    Err(error) => {
+                        next = began + RETRY_DELAY;
+                        warn_once(&error, &mut has_warned);
+                    }
+                }
+                continue;
+            }
+        }
+        next = next.min(earliest.max(Instant::now() + DEBOUNCE));
+    }
+}
+
+fn warn_once(error: &GatewayAdminError, has_warned: &mut bool) {
+    // That one is expected after a restart of the gateway.
+    if error.reason() != "assignments-unknown" && !std::mem::replace(has_warned, true) {
+        tracing::warn!(%error, "cannot send the ingresses to the gateway, retrying");
+    }
+}
+
+/// Sends what differs from the entries that were `sent`, or everything.
+async fn send(
+    admin: &GatewayAdminApi,
+    revision: u64,
+    sent: Option<EntriesByIngress>,
+    wanted: &EntriesByIngress,
+) -> Result<(), GatewayAdminError> {
+    let method = if sent.is_some() { Method::PATCH } else { Method::PUT };
+    let (mut sent, mut ingresses) = (sent.unwrap_or_default(), BTreeMap::new());
+    for (name, entries) in wanted {
+        let changes = difference(&sent.remove(name).unwrap_or_default(), entries);
+        ingresses.insert(name.clone(), Some(changes.into_iter().flatten().collect()));
+    }
+    ingresses.extend(sent.into_keys().map(|name| (name, None)));
+    let request = IngressesRequest { revision, ingresses };
+    admin.call::<serde_json::Value>(method, "/v1/ingresses", &request).await.map(drop)
+}

@@ -1,0 +1,216 @@
+//! One Gateway: its attached routes, its entries and its status.
+
+use super::backends::{BackendIndex, BackendKey};
+use super::cache::IngressObjects;
+use super::listeners::{PlannedListener, UnmetReason, condition};
+use super::objects::{GatewayObject, KubeGatewayStatus, KubeReference, ListenerStatus};
+use super::routes::RouteInput;
+use super::workload::{IngressWorkload, SERVICE_TYPE, workload_key};
+use crate::kinds::GATEWAY_API;
+use crate::object_key::ObjectKey;
+use crate::resources::conditions::merged;
+use crate::resources::object_status::{ConditionStatus, StatusCondition};
+use causeway_model::ingress::{IngressEntries, IngressEntry};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+pub(super) struct PlannedGateway<'a> {
+    pub(super) object: &'a GatewayObject,
+    /// Of its Deployment, Service and service account.
+    workload: ObjectKey,
+    /// The same as `ACCOUNT.NAMESPACE`.
+    pub(super) ingress: Arc<str>,
+    pub(super) listeners: Vec<PlannedListener<'a>>,
+    pub(super) routes: IngressEntries,
+    pub(super) backends: BTreeSet<BackendKey>,
+}
+
+impl<'a> PlannedGateway<'a> {
+    pub(super) fn new(
+        objects: &IngressObjects,
+        key: &ObjectKey,
+        object: &'a GatewayObject,
+    ) -> Self {
+        let listener = |spec| PlannedListener::new(objects, &key.namespace, &object.spec, spec);
+        let (listeners, workload) =
+            (object.spec.listeners.iter().map(listener).collect(), workload_key(key));
+        let (routes, backends) = Default::default();
+        Self {
+            object,
+            ingress: workload.service_name().into(),
+            workload,
+            listeners,
+            routes,
+            backends,
+        }
+    }
+
+    fn service_type(&self) -> Option<&str> {
+        self.object.metadata.annotations.as_ref()?.get(SERVICE_TYPE).map(String::as_str)
+    }
+
+    fn rejection(&self) -> Option<UnmetReason> {
+        let spec = &self.object.spec;
+        let is_chosen = |it: &Value| it.get("value").is_some() || it["type"] != "IPAddress";
+        Some(if !spec.infrastructure["parametersRef"].is_null() {
+            ("InvalidParameters", "parametersRef is not supported: use the chart's values".into())
+        } else if spec.addresses.iter().any(is_chosen) {
+            ("UnsupportedAddress", "choose the address with infrastructure.annotations".into())
+        } else if self.listeners.iter().all(|listener| listener.rejection.is_some()) {
+            ("ListenersNotValid", "no listener is accepted: see their conditions".into())
+        } else {
+            let other = self
+                .service_type()
+                .filter(|it| !["ClusterIP", "NodePort", "LoadBalancer"].contains(it))?;
+            (
+                "Invalid",
+                format!("{SERVICE_TYPE} is {other:.64}: use ClusterIP, NodePort or LoadBalancer"),
+            )
+        })
+    }
+
+    /// Attaches a route to the listeners that `parent` selects.
+    pub(super) fn attach(
+        &self,
+        parent: &KubeReference,
+        input: &mut RouteInput<'_>,
+    ) -> Result<(), UnmetReason> {
+        let mut found: Vec<_> = self.listeners.iter().filter(|it| it.is_named_by(parent)).collect();
+        if found.is_empty() {
+            return Err(("NoMatchingParent", "no listener has this sectionName and port".into()));
+        }
+        let (kind, namespace) = (input.kind.kind, &input.key.namespace);
+        found.retain(|it| {
+            it.kinds.contains(&kind)
+                && it.allows(input.objects, &self.workload.namespace, namespace)
+        });
+        if found.is_empty() {
+            let message =
+                format!("no listener accepts {kind}s from {namespace}: check allowedRoutes");
+            return Err(("NotAllowedByListeners", message));
+        }
+        found.retain(|listener| listener.shares_a_host(&input.route.hostnames));
+        if found.is_empty() {
+            return Err((
+                "NoMatchingListenerHostname",
+                "no listener has one of its hostnames".into(),
+            ));
+        }
+        let keys = input.attachments.entry(self.ingress.clone()).or_default();
+        keys.extend(found.iter().map(|listener| listener.key.clone()));
+        keys.sort();
+        keys.dedup();
+        Ok(())
+    }
+
+    /// `None` if it is not accepted. Its existing objects then stay as they are.
+    pub(super) fn workload(&self, objects: &IngressObjects) -> Option<IngressWorkload> {
+        let accepted = self.listeners.iter().filter(|listener| listener.rejection.is_none());
+        self.rejection().is_none().then(|| IngressWorkload {
+            uid: self.object.metadata.uid.clone().unwrap_or_default(),
+            ports: accepted.map(|listener| listener.spec.port).collect(),
+            infrastructure: self.object.spec.infrastructure.clone(),
+            service_type: self.service_type().map(String::from),
+            exists: objects.deployments.contains_key(&self.workload)
+                && objects.services.contains_key(&self.workload),
+        })
+    }
+
+    pub(super) fn into_entries(mut self, backends: &BackendIndex<'_>) -> IngressEntries {
+        let listeners = self
+            .listeners
+            .into_iter()
+            .filter_map(|it| Some((it.key, IngressEntry::Listener(it.entry?))));
+        let backends = backends.entries(&self.backends).into_iter();
+        let backends = backends.map(|it| {
+            (format!("backend {}:{}", it.service, it.port).into(), IngressEntry::Backend(it))
+        });
+        for (key, entry) in listeners.chain(backends) {
+            self.routes.extend(serde_json::to_string(&entry).map(|text| (key, text.into())));
+        }
+        self.routes
+    }
+
+    /// Why clients cannot reach it yet.
+    fn pending(&self, objects: &IngressObjects) -> Option<UnmetReason> {
+        let (name, service) = (&self.workload.name, objects.services.get(&self.workload));
+        Some(match objects.deployments.get(&self.workload) {
+            _ if self.rejection().is_some() => ("Invalid", "the Gateway is not accepted".into()),
+            _ if !self.listeners.iter().any(PlannedListener::is_valid) => {
+                ("Invalid", "no listener is valid: see their conditions".into())
+            }
+            None => ("Pending", format!("there is no Deployment {name} yet: see the events")),
+            Some(0) => ("Pending", format!("no pod of the Deployment {name} is ready")),
+            _ if service.is_some_and(|service| !service.addresses.is_empty()) => return None,
+            _ => (
+                "AddressNotAssigned",
+                format!(
+                    "the Service {name} has no address: without a load balancer, set the \
+                     annotation {SERVICE_TYPE} to NodePort"
+                ),
+            ),
+        })
+    }
+
+    pub(super) fn status(&self, objects: &IngressObjects, now: &str) -> KubeGatewayStatus {
+        let (before, generation) = (&self.object.status, self.object.metadata.generation);
+        let (pending, rejection) = (self.pending(objects), self.rejection());
+        let mut accepted = condition("Accepted", rejection.as_ref());
+        if rejection.is_none() && !self.listeners.iter().all(PlannedListener::is_valid) {
+            accepted = StatusCondition::met("Accepted", "ListenersNotValid");
+        }
+        let wanted = vec![accepted, condition("Programmed", pending.as_ref())];
+        let listener = |listener: &PlannedListener<'_>| {
+            let name = listener.spec.name.clone();
+            let known =
+                before.listeners.iter().find(|it| it.name == name).map(|it| it.conditions.clone());
+            let kinds =
+                listener.kinds.iter().map(|kind| json!({ "group": GATEWAY_API, "kind": kind }));
+            ListenerStatus {
+                name,
+                supported_kinds: kinds.collect(),
+                attached_routes: listener.attached_routes,
+                conditions: merged(
+                    known,
+                    listener_conditions(listener, pending.as_ref()),
+                    generation,
+                    now,
+                ),
+            }
+        };
+        let service =
+            objects.deployments.get(&self.workload).and(objects.services.get(&self.workload));
+        let address = |value: &String| {
+            let kind = if value.parse::<IpAddr>().is_ok() { "IPAddress" } else { "Hostname" };
+            json!({ "type": kind, "value": value })
+        };
+        KubeGatewayStatus {
+            // the API allows 16
+            addresses: service.iter().flat_map(|it| &it.addresses).take(16).map(address).collect(),
+            conditions: merged(Some(before.conditions.clone()), wanted, generation, now),
+            listeners: self.listeners.iter().map(listener).collect(),
+        }
+    }
+}
+
+fn listener_conditions(
+    listener: &PlannedListener<'_>,
+    pending: Option<&UnmetReason>,
+) -> Vec<StatusCondition> {
+    let programmed = match listener.is_valid() {
+        true => pending.map(|(_, message)| ("Pending", message.clone())),
+        false => Some(("Invalid", "see the other conditions".to_owned())),
+    };
+    let conflicted = match listener.rejection.as_ref().filter(|it| it.0.ends_with("Conflict")) {
+        None => StatusCondition::unmet("Conflicted", "NoConflicts", ""),
+        some => StatusCondition { status: ConditionStatus::True, ..condition("Conflicted", some) },
+    };
+    vec![
+        condition("Accepted", listener.rejection.as_ref()),
+        condition("Programmed", programmed.as_ref()),
+        condition("ResolvedRefs", listener.unresolved.as_ref()),
+        conflicted,
+    ]
+}

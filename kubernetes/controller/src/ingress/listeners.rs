@@ -1,0 +1,204 @@
+//! Validates the listeners of a Gateway, and decides which routes they accept.
+
+use super::cache::IngressObjects;
+use super::objects::{GATEWAY, KubeGatewaySpec, KubeListener, KubeReference};
+use crate::inventory::requirements;
+use crate::kinds::GATEWAY_API;
+use crate::object_key::ObjectKey;
+use crate::resources::grants::GrantTarget;
+use crate::resources::object_status::StatusCondition;
+use causeway_model::ingress::{IngressProtocol, ListenerEntry, MAX_ENTRY_BYTES};
+use causeway_model::route::HostPattern;
+use std::sync::Arc;
+
+/// The port of the pods' metrics and probes.
+const TELEMETRY_PORT: u16 = 7446;
+
+/// The reason and message of a condition that is not met.
+pub(super) type UnmetReason = (&'static str, String);
+
+/// The condition `name`, which is met unless there is a `problem`.
+pub(super) fn condition(name: &str, problem: Option<&UnmetReason>) -> StatusCondition {
+    match problem {
+        Some((reason, message)) => StatusCondition::unmet(name, reason, message),
+        None => StatusCondition::met(name, name),
+    }
+}
+
+pub(super) struct PlannedListener<'a> {
+    pub(super) spec: &'a KubeListener,
+    /// The key of its entry.
+    pub(super) key: Arc<str>,
+    /// The kinds of routes that it accepts.
+    pub(super) kinds: Vec<&'static str>,
+    pub(super) rejection: Option<UnmetReason>,
+    pub(super) unresolved: Option<UnmetReason>,
+    /// `None` if it gets no traffic.
+    pub(super) entry: Option<ListenerEntry>,
+    pub(super) attached_routes: usize,
+    host: Option<HostPattern>,
+}
+
+impl<'a> PlannedListener<'a> {
+    pub(super) fn new(
+        objects: &IngressObjects,
+        namespace: &str,
+        gateway: &KubeGatewaySpec,
+        spec: &'a KubeListener,
+    ) -> Self {
+        let entry = validate(gateway, spec);
+        let mut listener = Self {
+            spec,
+            key: format!("listener {}", spec.name).into(),
+            kinds: match entry.as_ref().map(|entry| entry.protocol) {
+                Ok(IngressProtocol::Passthrough) => vec!["TLSRoute"],
+                Ok(_) => vec!["HTTPRoute", "GRPCRoute"],
+                Err(_) => Vec::new(),
+            },
+            rejection: entry.as_ref().err().cloned(),
+            unresolved: None,
+            host: entry.as_ref().ok().and_then(|entry| entry.host.clone()),
+            entry: entry.ok(),
+            attached_routes: 0,
+        };
+        listener.restrict_kinds();
+        if let Err(problem) = listener.add_certificates(objects, namespace) {
+            (listener.unresolved, listener.entry) = (Some(problem), None);
+        }
+        listener
+    }
+
+    fn restrict_kinds(&mut self) {
+        let wanted = &self.spec.allowed_routes.kinds;
+        let is = |it: &KubeReference, kind: &str| it.group == GATEWAY_API && it.kind == kind;
+        let unknown = wanted.iter().find(|it| !self.kinds.iter().any(|kind| is(it, kind)));
+        self.unresolved = unknown.filter(|_| self.rejection.is_none()).map(|it| {
+            let known = self.kinds.join(" or ");
+            ("InvalidRouteKinds", format!("{} is not supported here: use {known}", it.kind))
+        });
+        self.kinds.retain(|kind| wanted.is_empty() || wanted.iter().any(|it| is(it, kind)));
+    }
+
+    /// With a malformed Secret, the entry has no certificates, so that running pods keep theirs.
+    fn add_certificates(
+        &mut self,
+        objects: &IngressObjects,
+        namespace: &str,
+    ) -> Result<(), UnmetReason> {
+        let Some(entry) = self.entry.as_mut().filter(|it| it.protocol == IngressProtocol::Https)
+        else {
+            return Ok(());
+        };
+        let secrets =
+            self.spec.tls.certificate_refs.iter().map(|it| secret(objects, namespace, it));
+        let all: Result<Vec<_>, _> = secrets.collect::<Result<Vec<_>, _>>()?.into_iter().collect();
+        let checked = all.and_then(|all| match all.iter().map(|pem| pem.len()).sum::<usize>() {
+            0 => Err("there is no certificate: set tls.certificateRefs".to_owned()),
+            size if size > MAX_ENTRY_BYTES / 2 => {
+                Err(format!("the certificates have {size} bytes: use several listeners"))
+            }
+            _ => Ok(all),
+        });
+        match checked {
+            Ok(all) => entry.certificates = all,
+            Err(why) => self.unresolved = Some(("InvalidCertificateRef", why)),
+        }
+        Ok(())
+    }
+
+    /// Whether a new pod can serve it.
+    pub(super) fn is_valid(&self) -> bool {
+        self.entry
+            .as_ref()
+            .is_some_and(|it| it.protocol != IngressProtocol::Https || !it.certificates.is_empty())
+    }
+
+    pub(super) fn is_named_by(&self, parent: &KubeReference) -> bool {
+        parent.section_name.as_ref().is_none_or(|name| *name == self.spec.name)
+            && parent.port.is_none_or(|port| port == self.spec.port)
+    }
+
+    /// Whether it accepts routes from `namespace`. Its own is `own`.
+    pub(super) fn allows(&self, objects: &IngressObjects, own: &str, namespace: &str) -> bool {
+        let allowed = &self.spec.allowed_routes.namespaces;
+        match allowed.from.as_str() {
+            "All" => true,
+            "Selector" => {
+                let labels = objects.namespaces.get(&ObjectKey::new("", namespace));
+                let both = allowed.selector.as_ref().map(requirements).zip(labels);
+                both.is_some_and(|(all, labels)| all.iter().all(|it| it.is_met_by(labels)))
+            }
+            _ => namespace == own,
+        }
+    }
+
+    pub(super) fn shares_a_host(&self, hosts: &[HostPattern]) -> bool {
+        let Some(own) = self.host.as_ref().filter(|_| !hosts.is_empty()) else { return true };
+        hosts.iter().any(|host| host.covers(own.as_str()) || own.covers(host.as_str()))
+    }
+}
+
+fn protocol(spec: &KubeListener) -> Result<IngressProtocol, UnmetReason> {
+    match spec.protocol.as_str() {
+        "HTTP" => Ok(IngressProtocol::Http),
+        "HTTPS" => Ok(IngressProtocol::Https),
+        "TLS" if spec.tls.mode == "Passthrough" => Ok(IngressProtocol::Passthrough),
+        "TLS" => Err(("UnsupportedValue", "TLS needs tls.mode Passthrough, or use HTTPS".into())),
+        other => Err((
+            "UnsupportedProtocol",
+            format!("{other} is not supported: use HTTP, HTTPS or TLS"),
+        )),
+    }
+}
+
+fn validate(gateway: &KubeGatewaySpec, spec: &KubeListener) -> Result<ListenerEntry, UnmetReason> {
+    let (own, port) = (protocol(spec)?, spec.port);
+    if port == TELEMETRY_PORT {
+        return Err(("PortUnavailable", format!("port {port} serves metrics: use another one")));
+    }
+    if own == IngressProtocol::Https && !gateway.tls["frontend"].is_null() {
+        return Err((
+            "UnsupportedValue",
+            "client certificates are not checked: remove tls.frontend".into(),
+        ));
+    }
+    for other in gateway.listeners.iter().filter(|it| it.port == port && it.name != spec.name) {
+        let (Ok(theirs), name) = (protocol(other), &other.name) else { continue };
+        if (own == IngressProtocol::Http) != (theirs == IngressProtocol::Http) {
+            return Err((
+                "ProtocolConflict",
+                format!("{name} uses {} on port {port}", other.protocol),
+            ));
+        }
+        if other.hostname == spec.hostname {
+            return Err(("HostnameConflict", format!("{name} has the same port and hostname")));
+        }
+    }
+    let host = spec.hostname.as_deref().map(str::parse::<HostPattern>).transpose();
+    let host = host.map_err(|error| ("UnsupportedValue", error.to_string()))?;
+    Ok(ListenerEntry { port, host, protocol: own, certificates: Vec::new() })
+}
+
+/// The contents of the Secret that a Gateway in the namespace `own` refers to.
+fn secret(
+    objects: &IngressObjects,
+    own: &str,
+    to: &KubeReference,
+) -> Result<Result<Arc<str>, String>, UnmetReason> {
+    let (KubeReference { group, kind, name, .. }, key) = (to, to.key(own));
+    let namespace = &*key.namespace;
+    let what = format!("{kind} {namespace}/{name}");
+    if objects.grants.allow(&GATEWAY, own, &GrantTarget { group, kind, namespace, name })
+        != Some(true)
+    {
+        let remedy = format!("create one in {namespace}, from kind Gateway in {own}");
+        return Err(("RefNotPermitted", format!("no ReferenceGrant allows {what}: {remedy}")));
+    }
+    match objects.certificates.get(&key).filter(|_| group.is_empty() && kind == "Secret") {
+        Some(pem) => Ok(pem.clone().map_err(|why| format!("{what}: {why}"))),
+        None => Err((
+            "InvalidCertificateRef",
+            format!("{what} must be a Secret of type kubernetes.io/tls"),
+        )),
+    }
+}

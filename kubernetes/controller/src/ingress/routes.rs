@@ -1,0 +1,152 @@
+//! Translates the routes of Gateways, and keeps the results until something in them changes.
+
+use super::backends::{BackendIndex, BackendKey};
+use super::cache::IngressObjects;
+use super::objects::{RULES, RouteObject};
+use crate::kinds::SourceKind;
+use crate::object_key::ObjectKey;
+use crate::resources::gateway_api::translate_rule;
+use crate::resources::grants::GrantTarget;
+use crate::resources::object_status::StatusCondition;
+use crate::resources::references::RouteResolver;
+use crate::resources::route_spec::{items, label};
+use causeway_model::Route;
+use causeway_model::ingress::{IngressEntry, RouteEntry};
+use causeway_policy::route::check_route;
+use serde_json::{Map, Value, json};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The fields that [`RULES`] may set. None of them names a backend, which would need a grant.
+const EXTENSIONS: [&str; 9] = [
+    "adaptiveConcurrency",
+    "circuitBreaker",
+    "hedge",
+    "outlierDetection",
+    "rateLimit",
+    "retry",
+    "sessionAffinity",
+    "sessionPersistence",
+    "timeouts",
+];
+
+/// The keys of the listeners that a route is attached to, by ingress.
+pub(super) type RouteAttachments = BTreeMap<Arc<str>, Vec<Arc<str>>>;
+
+/// A route with what it is translated against.
+pub(super) struct RouteInput<'a> {
+    pub(super) objects: &'a IngressObjects,
+    pub(super) backends: &'a BackendIndex<'a>,
+    pub(super) kind: &'static SourceKind,
+    pub(super) key: &'a ObjectKey,
+    pub(super) route: &'a RouteObject,
+    pub(super) attachments: RouteAttachments,
+}
+
+pub(super) struct RouteTranslation {
+    /// The key of its entries.
+    pub(super) key: Arc<str>,
+    /// Its entry for each of the `attachments`, or why it is invalid.
+    pub(super) entries: Result<Vec<Arc<str>>, String>,
+    pub(super) resolved_refs: StatusCondition,
+    pub(super) attachments: RouteAttachments,
+    /// Each with the result of [`BackendIndex::mesh_port`].
+    pub(super) backends: Vec<(BackendKey, Result<u16, String>)>,
+    source: Arc<str>,
+    grants_version: u64,
+}
+
+impl RouteInput<'_> {
+    pub(super) fn is_unchanged(&self, old: &RouteTranslation) -> bool {
+        (&old.source, &old.attachments) == (&self.route.source, &self.attachments)
+            && old.grants_version == self.objects.grants_version
+            && old.backends.iter().all(|(key, port)| self.backends.mesh_port(key) == *port)
+    }
+
+    /// `None` until grants are listed.
+    pub(super) fn translate(self) -> Option<RouteTranslation> {
+        let backends = RefCell::new(Vec::new());
+        let find_port = |to: &GrantTarget<'_>, port| {
+            let service = ObjectKey::new(to.namespace, to.name);
+            let key = BackendKey { is_import: to.kind != "Service", service, port };
+            let found = self.backends.mesh_port(&key);
+            backends.borrow_mut().push((key, found.clone()));
+            found
+        };
+        let ObjectKey { namespace, name } = self.key;
+        let (source, grants) = (self.kind, &self.objects.grants);
+        let resolver = RouteResolver {
+            source,
+            namespace,
+            services: None,
+            grants,
+            find_port: Some(&find_port),
+        };
+        let mut spec: Value = serde_json::from_str(&self.route.source).ok()?;
+        if spec["rules"][0].is_null() {
+            spec["rules"] = json!([{}]);
+        }
+        let resolved = resolver.resolve(&spec).ok()?;
+        Some(RouteTranslation {
+            key: format!("{} {namespace}/{name}", source.kind).into(),
+            entries: self.entries(resolved.spec).map_err(|error| error.to_string()),
+            resolved_refs: match resolved.unresolved.backend {
+                Some(it) => StatusCondition::unmet("ResolvedRefs", &it.reason, &it.message),
+                None => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
+            },
+            backends: backends.take(),
+            source: self.route.source.clone(),
+            grants_version: self.objects.grants_version,
+            attachments: self.attachments,
+        })
+    }
+
+    fn entries(&self, mut spec: Value) -> Result<Vec<Arc<str>>, Box<dyn std::error::Error>> {
+        let ObjectKey { namespace, name } = self.key;
+        let extensions = extensions(&spec).map_err(|why| format!("annotation {RULES}: {why}"))?;
+        for rule in items(spec.get_mut("rules")) {
+            let own = rule["name"].as_str().and_then(|name| extensions.get(name));
+            translate_rule(rule, namespace);
+            for (field, value) in extensions.get("*").into_iter().chain(own).flatten() {
+                rule[field] = value.clone();
+            }
+        }
+        let protocol = self.kind.kind.trim_end_matches("Route").to_lowercase();
+        let created =
+            self.route.metadata.creation_timestamp.as_ref().map_or(0, |it| it.0.as_second());
+        let hostnames = spec["hostnames"].as_array().cloned().unwrap_or_default();
+        let entry = |(ingress, listeners): (&Arc<str>, &Vec<Arc<str>>)| {
+            let route: Route = serde_json::from_value(json!({
+                "parentRefs": [{ "name": ingress }], "hostnames": hostnames, "rules": spec["rules"]
+            }))?;
+            check_route(&route).pop().map_or(Ok(()), Err)?;
+            let entry = IngressEntry::Route(RouteEntry {
+                name: format!("{}-{protocol}.{namespace}", label(name)).parse()?,
+                created: created.unsigned_abs(),
+                listeners: listeners.as_slice().into(),
+                spec: route.into(),
+            });
+            Ok(serde_json::to_string(&entry)?.into())
+        };
+        self.attachments.iter().map(entry).collect()
+    }
+}
+
+/// The further fields of rules, by their name or `*`.
+fn extensions(spec: &Value) -> Result<BTreeMap<String, Map<String, Value>>, String> {
+    let all: BTreeMap<String, Map<_, _>> =
+        serde_json::from_str(spec[RULES].as_str().unwrap_or("{}")).map_err(|error| {
+            format!("{error}: expected a JSON object with the fields for each rule")
+        })?;
+    for (name, fields) in &all {
+        let mut rules = spec["rules"].as_array().into_iter().flatten();
+        if name != "*" && !rules.any(|rule| rule["name"] == *name) {
+            return Err(format!("no rule has the name {name:?}: name one, or use * for all"));
+        }
+        if let Some(field) = fields.keys().find(|field| !EXTENSIONS.contains(&field.as_str())) {
+            return Err(format!("unknown field {field:?}: expected {}", EXTENSIONS.join(", ")));
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,154 @@
+//! The configuration that a platform's controller assigns to an ingress.
+//!
+//! It is a map from keys to the JSON of an [`IngressEntry`], so that a change sends one entry.
+//! Gateways pass entries on without reading them.
+
+use crate::route::HostPattern;
+use crate::{Route, RouteName, ServiceName};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// Maximum size of one entry with its key, in bytes.
+pub const MAX_ENTRY_BYTES: usize = 256 << 10;
+/// Maximum [size](total_size) of the entries of all ingresses, in bytes.
+pub const MAX_TOTAL_BYTES: usize = 64 << 20;
+
+/// The entries of one ingress. They contain private keys.
+pub type IngressEntries = BTreeMap<Arc<str>, Arc<str>>;
+/// Changed entries. `None` removes one.
+pub type IngressChanges = BTreeMap<Arc<str>, Option<Arc<str>>>;
+
+/// One part of the configuration.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum IngressEntry {
+    /// Accepts the traffic for a host at a port.
+    Listener(ListenerEntry),
+    /// Applies to the traffic of listeners.
+    Route(RouteEntry),
+    /// Describes a backend of routes.
+    Backend(BackendEntry),
+}
+
+/// What a listener does with a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum IngressProtocol {
+    /// Serves HTTP.
+    Http,
+    /// Terminates TLS and serves HTTP.
+    Https,
+    /// Relays TLS.
+    Passthrough,
+}
+
+impl IngressProtocol {
+    /// The flag that configures it.
+    pub fn flag(self) -> &'static str {
+        match self {
+            Self::Http => "--http",
+            Self::Https => "--https",
+            Self::Passthrough => "--tls-passthrough",
+        }
+    }
+}
+
+/// A listener, on all addresses of the ingress.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct ListenerEntry {
+    /// Its TCP port.
+    pub port: u16,
+    /// `None` for all other hosts.
+    pub host: Option<HostPattern>,
+    /// Plain HTTP cannot share a port with the others.
+    pub protocol: IngressProtocol,
+    /// Each is a chain and its key, as PEM. Without any, the listener keeps those that it has.
+    #[serde(default)]
+    pub certificates: Vec<Arc<str>>,
+}
+
+/// A route.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct RouteEntry {
+    /// Its name in logs and statistics.
+    pub name: RouteName,
+    /// The lower number wins a tie.
+    pub created: u64,
+    /// The keys of its listeners.
+    pub listeners: Box<[Arc<str>]>,
+    /// Its parent is the ingress, as `ACCOUNT.NAMESPACE`.
+    pub spec: Arc<Route>,
+}
+
+/// A port of a service.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BackendEntry {
+    /// The service.
+    pub service: ServiceName,
+    /// The port.
+    pub port: u16,
+    /// Whether it expects HTTP/2.
+    #[serde(default)]
+    pub http2: bool,
+    /// Its servers, if it is outside the mesh.
+    #[serde(default)]
+    pub addresses: Vec<SocketAddr>,
+}
+
+/// The approximate memory of an entry, in bytes.
+pub fn entry_size(key: &str, entry: Option<&str>) -> usize {
+    96 + key.len() + entry.map_or(0, str::len)
+}
+
+/// The approximate memory of `entries`, in bytes.
+pub fn total_size(entries: &IngressEntries) -> usize {
+    entries.iter().map(|(key, entry)| entry_size(key, Some(entry))).sum()
+}
+
+/// Applies `changes` to `entries`.
+pub fn apply(entries: &mut IngressEntries, changes: IngressChanges) {
+    for (key, entry) in changes {
+        match entry {
+            Some(entry) => entries.insert(key, entry),
+            None => entries.remove(&key),
+        };
+    }
+}
+
+/// The changes from `old` to `new`, in batches that each fit into a message.
+pub fn difference(old: &IngressEntries, new: &IngressEntries) -> Vec<IngressChanges> {
+    let removed = old.keys().filter(|key| !new.contains_key(*key)).map(|key| (key, None));
+    let changed = new.iter().filter(|(key, entry)| old.get(*key) != Some(entry));
+    let (mut batches, mut batch, mut bytes) = (Vec::new(), IngressChanges::new(), 0);
+    for (key, entry) in removed.chain(changed.map(|(key, entry)| (key, Some(entry.clone())))) {
+        if bytes > MAX_ENTRY_BYTES {
+            batches.push(std::mem::take(&mut batch));
+            bytes = 0;
+        }
+        bytes += entry_size(key, entry.as_deref());
+        batch.insert(key.clone(), entry);
+    }
+    batches.push(batch);
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_difference_has_only_changes_and_leads_to_the_new_entries() {
+        let entry = |key: u32, fill: &str| (key.to_string().into(), fill.repeat(50_000).into());
+        let mut old: IngressEntries = (0..40).map(|key| entry(key, "a")).collect();
+        let new = (10..60).map(|key| entry(key, if key < 30 { "a" } else { "b" })).collect();
+        let batches = difference(&old, &new);
+        assert_eq!(batches.iter().map(IngressChanges::len).sum::<usize>(), 40);
+        for batch in batches {
+            assert!(batch.values().flatten().count() * 50_000 < 2 * MAX_ENTRY_BYTES);
+            apply(&mut old, batch);
+        }
+        assert!(old == new);
+    }
+}

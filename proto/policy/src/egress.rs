@@ -1,0 +1,143 @@
+//! Decides whether a connection may leave the mesh.
+//!
+//! Only DNS ties a name to an address. The name that a client states in its traffic can restrict
+//! the connection further, but never allows one.
+
+use causeway_model::route::HostPattern;
+use causeway_model::{AccessMode, EgressPolicy, EgressRule, PolicyName, ServiceName};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+/// Where a connection goes. Names are in lower case, without a final dot.
+#[derive(Clone, Debug)]
+pub struct OutsideDestination {
+    /// What the client has dialed.
+    pub addr: SocketAddr,
+    /// The names that DNS has resolved to that address, the latest first.
+    pub names: Vec<Arc<str>>,
+    /// The client's TLS server name or HTTP host.
+    pub stated: Option<String>,
+}
+
+impl OutsideDestination {
+    /// The stated name, completed as a search list does.
+    pub fn stated_name(&self) -> Option<&str> {
+        let stated = self.stated.as_deref().filter(|it| it.parse::<IpAddr>().is_err())?;
+        let completes = |name: &&Arc<str>| {
+            name.strip_prefix(stated).is_some_and(|rest| rest.starts_with('.'))
+                && (!stated.contains('.') || name.contains(".svc."))
+        };
+        Some(self.names.iter().find(completes).map_or(stated, |name| name))
+    }
+
+    /// The host or address that a rule must list to allow it.
+    pub fn host(&self) -> String {
+        let stated = self.stated_name();
+        let name = self.names.iter().find(|name| stated.is_none_or(|stated| stated == &***name));
+        let name = name.filter(|name| !name.contains('*') && name.parse::<HostPattern>().is_ok());
+        name.map_or_else(|| self.addr.ip().to_canonical().to_string(), ToString::to_string)
+    }
+}
+
+/// What happens to a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EgressVerdict<'a> {
+    /// It goes to its destination.
+    Allowed,
+    /// It goes to this service.
+    Via(&'a ServiceName),
+    /// It is refused.
+    Refused,
+}
+
+/// The policies of one workload.
+#[derive(Clone, Copy, Debug)]
+pub struct EgressRules<'a> {
+    /// All that select it.
+    pub policies: &'a [(PolicyName, Arc<EgressPolicy>)],
+    /// With `DryRun`, the policies in that mode count too.
+    pub mode: AccessMode,
+}
+
+impl<'a> EgressRules<'a> {
+    /// The policies that count.
+    pub fn counted(self) -> impl Iterator<Item = &'a (PolicyName, Arc<EgressPolicy>)> {
+        self.policies
+            .iter()
+            .filter(move |(_, it)| it.mode == AccessMode::Enforce || it.mode == self.mode)
+    }
+
+    /// The hosts that are allowed on `port`.
+    pub fn hosts(self, port: u16) -> impl Iterator<Item = &'a HostPattern> {
+        self.for_port(port).flat_map(|rule| rule.hosts.iter().flatten())
+    }
+
+    /// Rules with `via` win, so that a wider rule does not bypass an exit.
+    pub fn decide(self, to: &OutsideDestination) -> EgressVerdict<'a> {
+        let lists = |rule: &EgressRule, name| rule.hosts.iter().flatten().any(|it| it.covers(name));
+        let allows = |rule: &&EgressRule| {
+            rule.cidrs.iter().flatten().any(|network| network.contains(to.addr.ip()))
+                || to.names.iter().any(|name| lists(rule, &**name))
+                    && to.stated_name().is_none_or(|name| lists(rule, name))
+        };
+        match self.for_port(to.addr.port()).filter(allows).min_by_key(|it| it.via.is_none()) {
+            Some(rule) => rule.via.as_ref().map_or(EgressVerdict::Allowed, EgressVerdict::Via),
+            None if self.counted().next().is_none() => EgressVerdict::Allowed,
+            None => EgressVerdict::Refused,
+        }
+    }
+
+    fn for_port(self, port: u16) -> impl Iterator<Item = &'a EgressRule> {
+        let rules = self.counted().flat_map(|(_, policy)| &policy.allow);
+        rules.filter(move |it| {
+            it.ports.as_ref().is_none_or(|all| all.iter().any(|it| it.get() == port))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::EgressVerdict::{Allowed, Refused, Via};
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_address_and_the_stated_name_must_both_be_allowed() {
+        let policies = [
+            json!({ "allow": [
+                { "hosts": ["a.test", "*.b.test", "*.svc.cluster.local"], "ports": [443] },
+                { "cidrs": ["10.0.0.0/8"] },
+                { "hosts": ["db.b.test"], "via": "db.exits" },
+            ] }),
+            json!({ "mode": "dry-run", "allow": [{ "hosts": ["trial.test"] }] }),
+        ];
+        let policies =
+            policies.map(|it| ("a.b".parse().unwrap(), serde_json::from_value(it).unwrap()));
+        let (exit, public) = ("db.exits".parse().unwrap(), "192.0.2.1:443");
+        for (addr, names, stated, verdict, host) in [
+            (public, "a.test", None, Allowed, "a.test"),
+            (public, "c.test x.y.b.test", Some("x.y.b.test"), Allowed, "x.y.b.test"),
+            (public, "a.test", Some("192.0.2.1"), Allowed, "a.test"),
+            (public, "a.b.svc.cluster.local", Some("a.b"), Allowed, "a.b.svc.cluster.local"),
+            ("[::ffff:10.1.1.1]:22", "", Some("c.test"), Allowed, "10.1.1.1"),
+            (public, "db.b.test", None, Via(&exit), "db.b.test"),
+            ("192.0.2.1:80", "a.test", None, Refused, "a.test"),
+            (public, "b.test xb.test", None, Refused, "b.test"),
+            (public, "trial.test", None, Refused, "trial.test"),
+            (public, "c.test", Some("a.test"), Refused, "192.0.2.1"),
+            (public, "a.test c.test", Some("c.test"), Refused, "c.test"),
+            (public, "c.com.b.test", Some("c.com"), Refused, "192.0.2.1"),
+            (public, "*.c.test", None, Refused, "192.0.2.1"),
+        ] {
+            let names = names.split_whitespace().map(Arc::from).collect();
+            let to = OutsideDestination {
+                addr: addr.parse().unwrap(),
+                names,
+                stated: stated.map(String::from),
+            };
+            let rules = EgressRules { policies: &policies, mode: AccessMode::Enforce };
+            assert_eq!((rules.decide(&to), &*to.host()), (verdict, host), "{to:?}");
+            assert_eq!(EgressRules { policies: &policies[1..], ..rules }.decide(&to), Allowed);
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The messages of external authorization. `outbound::http::auth_client` sends them.
+
+mod grpc;
+
+use crate::local_response::LocalResponse;
+use bytes::Bytes;
+use causeway_http::REASON;
+use causeway_model::SpiffeId;
+use causeway_model::route::{AuthProtocol, EditableHeader, ExternalAuth, HeaderKey, HttpAuth};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
+use http::uri::{Authority, PathAndQuery};
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode, request};
+use std::fmt::Display;
+
+/// The reason of a response that an authorization server has written.
+pub(crate) const AUTH_DENIED: &str = "auth-denied";
+
+/// The request in question.
+pub(crate) struct AuthSubject<'a> {
+    pub(crate) parts: &'a request::Parts,
+    /// Its identity, or only its address.
+    pub(crate) caller: &'a SpiffeId,
+    pub(crate) body: Bytes,
+}
+
+impl AuthSubject<'_> {
+    fn host(&self) -> &str {
+        let header = || self.parts.headers.get(HOST)?.to_str().ok();
+        self.parts.uri.authority().map(Authority::as_str).or_else(header).unwrap_or_default()
+    }
+
+    fn target(&self) -> &str {
+        self.parts.uri.path_and_query().map_or("/", PathAndQuery::as_str)
+    }
+
+    /// The request for the server.
+    pub(crate) fn into_request(self, spec: &ExternalAuth) -> http::Result<Request<Bytes>> {
+        if spec.protocol == AuthProtocol::Grpc {
+            return grpc::request(spec, &self);
+        }
+        let HttpAuth { path, allowed_headers, .. } = spec.http.clone().unwrap_or_default();
+        let prefix = path.as_ref().map_or("", |path| path.as_str().trim_end_matches('/'));
+        let mut request = Request::builder()
+            .method(&self.parts.method)
+            .uri(format!("{prefix}{}", self.target()))
+            .header(HOST, self.host())
+            .header(CONTENT_LENGTH, self.body.len());
+        for (name, value) in &self.parts.headers {
+            if name == AUTHORIZATION || is_listed(&allowed_headers, name) && is_editable(name) {
+                request = request.header(name, value);
+            }
+        }
+        request.body(self.body)
+    }
+}
+
+/// What the server changes in a request that it allows.
+#[derive(Default)]
+pub(crate) struct AuthHeaderEdits {
+    remove: Vec<String>,
+    add: HeaderMap,
+}
+
+impl AuthHeaderEdits {
+    /// Reads the server's `response`, with its trailers among its headers.
+    ///
+    /// # Errors
+    /// The response for the client.
+    pub(crate) fn read(
+        spec: &ExternalAuth,
+        response: Response<Bytes>,
+    ) -> Result<Self, LocalResponse> {
+        let (http::response::Parts { status, headers, .. }, body) = response.into_parts();
+        if let Some(reason) = headers.get(REASON) {
+            return Err(unavailable(spec, &String::from_utf8_lossy(reason.as_bytes())));
+        }
+        match spec.protocol {
+            _ if status.is_server_error() => Err(unavailable(spec, &format!("status {status}"))),
+            AuthProtocol::Grpc => grpc::read(spec, &headers, &body),
+            AuthProtocol::Http if status == StatusCode::OK => Ok(Self::of_http(spec, &headers)),
+            AuthProtocol::Http => Err(denied(spec, status, &headers, body)),
+        }
+    }
+
+    fn of_http(spec: &ExternalAuth, headers: &HeaderMap) -> Self {
+        let listed = spec.http.iter().flat_map(|http| &http.allowed_response_headers);
+        let mut remove: Vec<_> = listed.map(|name| name.as_str().to_ascii_lowercase()).collect();
+        if remove.is_empty() {
+            let names = headers.keys().map(ToString::to_string);
+            remove.extend(
+                names.filter(|it| !it.starts_with("content-") && it != "date" && it != "server"),
+            );
+        }
+        let add = headers.iter().filter(|(name, _)| remove.iter().any(|it| it == name.as_str()));
+        Self { add: add.map(|(name, value)| (name.clone(), value.clone())).collect(), remove }
+    }
+
+    pub(crate) fn apply(self, headers: &mut HeaderMap) {
+        // applications may read `_` as `-`
+        let canonical = |name: &str| name.to_ascii_lowercase().replace('_', "-");
+        let removed: Vec<_> = self.remove.iter().map(|name| canonical(name)).collect();
+        let names = headers.keys().filter(|it| removed.contains(&canonical(it.as_str())));
+        for name in names.filter(|name| is_editable(name)).cloned().collect::<Vec<_>>() {
+            headers.remove(name);
+        }
+        for (name, value) in self.add.iter().filter(|(name, _)| is_editable(name)) {
+            headers.append(name, value.clone());
+        }
+    }
+}
+
+fn is_listed(list: &[HeaderKey], name: &HeaderName) -> bool {
+    list.iter().any(|listed| listed.as_str().eq_ignore_ascii_case(name.as_str()))
+}
+
+/// The others frame the message, or belong to the mesh.
+fn is_editable(name: &HeaderName) -> bool {
+    name.as_str().parse::<EditableHeader>().is_ok()
+}
+
+/// The server's own response, such as a redirect to a login page. It never looks like a success.
+fn denied(
+    spec: &ExternalAuth,
+    status: StatusCode,
+    headers: &HeaderMap,
+    body: Bytes,
+) -> LocalResponse {
+    let text =
+        format!("the authorization server {} responded with {status}", spec.backend_ref.name);
+    let headers = headers.iter().filter(|(name, _)| is_editable(name));
+    LocalResponse {
+        status: Some(status).filter(|status| status.as_u16() >= 300),
+        headers: headers.map(|(name, value)| (name.clone(), value.clone())).collect(),
+        body: Some(body),
+        ..LocalResponse::new(AUTH_DENIED, &text)
+    }
+}
+
+/// The response if the server has made no decision.
+pub(crate) fn unavailable(spec: &ExternalAuth, cause: &dyn Display) -> LocalResponse {
+    let text = format!("the authorization server {} failed: {cause}", spec.backend_ref.name);
+    LocalResponse::new("auth-unavailable", &text)
+}

@@ -1,0 +1,136 @@
+//! Compiles the entries from a controller into host tables. Unchanged parts keep their state.
+
+use super::certificates::expiry_problem;
+use super::hosts::{AssignedRoutes, HostTable, HostTarget};
+use crate::names::SubscribedService;
+use crate::routing::{OutboundRoute, PortRouteTable};
+use causeway_control::CachedRoute;
+use causeway_identity::{IdentityError, PublicCertificate, PublicCertificateSet};
+use causeway_model::ingress::{
+    BackendEntry, IngressEntries, IngressEntry, IngressProtocol, ListenerEntry,
+};
+use causeway_model::{PortKey, Revision, ServiceName, VipName};
+use causeway_wire::view::ServiceView;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::SystemTime;
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+
+struct ListenerCertificates {
+    parsed: Vec<PublicCertificate>,
+    acceptor: TlsAcceptor,
+}
+
+impl ListenerCertificates {
+    fn new(texts: &[Arc<str>]) -> Result<Self, IdentityError> {
+        let parsed = texts.iter().map(|pem| PublicCertificate::from_pem(pem, pem));
+        let parsed = parsed.collect::<Result<Vec<_>, _>>()?;
+        let set = Arc::new(PublicCertificateSet::default());
+        set.replace(&parsed);
+        Ok(Self { parsed, acceptor: set.server_config()?.into() })
+    }
+}
+
+/// The last valid version of each entry. All maps have the keys of the entries.
+#[derive(Default)]
+pub(crate) struct AssignedConfiguration {
+    texts: Arc<IngressEntries>,
+    entries: BTreeMap<Arc<str>, IngressEntry>,
+    errors: BTreeMap<Arc<str>, String>,
+    certificates: BTreeMap<Arc<str>, ListenerCertificates>,
+    tables: BTreeMap<Arc<str>, Arc<PortRouteTable>>,
+}
+
+impl AssignedConfiguration {
+    /// Reads the entries that have changed.
+    pub(crate) fn update(&mut self, texts: &Arc<IngressEntries>) {
+        let old = std::mem::replace(&mut self.texts, Arc::clone(texts));
+        self.entries.retain(|key, _| texts.contains_key(key));
+        self.certificates.retain(|key, _| texts.contains_key(key));
+        self.errors.retain(|key, _| texts.get(key) == old.get(key));
+        for (key, text) in texts.iter().filter(|(key, text)| old.get(*key) != Some(text)) {
+            if let Err(error) = self.read(key, text) {
+                tracing::warn!(%key, %error, "invalid ingress entry; keeping its previous version");
+                self.errors.insert(key.clone(), format!("{key} is invalid: {error}"));
+            }
+        }
+    }
+
+    fn read(&mut self, key: &Arc<str>, text: &str) -> Result<(), Box<dyn std::error::Error>> {
+        let entry = serde_json::from_str(text)?;
+        if let IngressEntry::Listener(ListenerEntry { protocol, certificates, .. }) = &entry {
+            if *protocol != IngressProtocol::Https {
+                self.certificates.remove(key);
+            } else if !certificates.is_empty() {
+                self.certificates.insert(key.clone(), ListenerCertificates::new(certificates)?);
+            }
+        }
+        self.entries.insert(key.clone(), entry);
+        Ok(())
+    }
+
+    /// Describes what needs attention.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
+        let expiring = self.certificates.iter().flat_map(|(key, all)| {
+            all.parsed.iter().filter_map(move |it| expiry_problem(it, key, SystemTime::now()))
+        });
+        self.errors.values().cloned().chain(expiring)
+    }
+
+    pub(crate) fn backends(&self) -> impl Iterator<Item = &BackendEntry> {
+        self.entries.values().filter_map(|entry| match entry {
+            IngressEntry::Backend(backend) => Some(backend),
+            _ => None,
+        })
+    }
+
+    /// The hosts at each port of the ingress `name`.
+    pub(crate) fn compile(
+        &mut self,
+        name: &ServiceName,
+        subscribe: &dyn Fn(&VipName) -> SubscribedService,
+    ) -> BTreeMap<u16, HostTable<HostTarget>> {
+        let (mut routes, before) = (self.routes_by_listener(), std::mem::take(&mut self.tables));
+        let http2 = self.backends().filter(|it| it.http2).map(|it| (it.service.clone(), it.port));
+        let http2: Arc<BTreeSet<_>> = Arc::new(http2.collect());
+        let (_, view) =
+            watch::channel(Some(ServiceView { name: name.clone(), offers: vec![] }.into()));
+        let mut ports = BTreeMap::<_, Vec<_>>::new();
+        for (key, entry) in &self.entries {
+            let &IngressEntry::Listener(ListenerEntry { port, ref host, protocol, .. }) = entry
+            else {
+                continue;
+            };
+            let before = before.get(key).map(AsRef::as_ref);
+            let compile =
+                |routes| PortRouteTable::new(name, port, Arc::new(routes), before, subscribe);
+            let table = routes.remove(key).map(compile).map(Arc::new);
+            self.tables.extend(table.clone().map(|table| (key.clone(), table)));
+            let tls = self.certificates.get(key).map(|it| it.acceptor.clone());
+            let assigned =
+                Some(AssignedRoutes { table, tls, http2_backends: http2.clone() }.into());
+            let route = OutboundRoute::new(name.clone(), PortKey::tcp(port), view.clone());
+            ports
+                .entry(port)
+                .or_default()
+                .push((host.as_ref(), HostTarget { protocol, route, assigned }));
+        }
+        ports.into_iter().map(|(port, hosts)| (port, HostTable::new(hosts.into_iter()))).collect()
+    }
+
+    fn routes_by_listener(&self) -> BTreeMap<Arc<str>, Vec<CachedRoute>> {
+        let mut routes = BTreeMap::<_, Vec<_>>::new();
+        for entry in self.entries.values() {
+            let IngressEntry::Route(entry) = entry else { continue };
+            for listener in &entry.listeners {
+                routes.entry(listener.clone()).or_default().push(CachedRoute {
+                    name: entry.name.clone(),
+                    created: Revision(entry.created),
+                    route: Arc::clone(&entry.spec),
+                });
+            }
+        }
+        routes
+    }
+}

@@ -1,0 +1,178 @@
+//! Keeps the ports of an ingress as a platform's controller has configured them.
+//!
+//! For a backend outside the mesh, the only endpoint is the ingress itself, whose inbound proxy
+//! connects to the servers. Retries, timeouts and mirrors thus work as for any other backend.
+
+use super::{ConnectionProxy, IngressListener};
+use crate::config::{IngressProtocol, IngressSettings};
+use crate::ingress::{AssignedConfiguration, HostTable, HostTarget, IngressLimits, IngressPort};
+use crate::names::{ServiceDirectory, SubscribedService};
+use crate::routing::OutboundRoute;
+use crate::socket_ownership::ListenerTasks;
+use arc_swap::ArcSwap;
+use causeway_control::ControlClient;
+use causeway_model::{PortKey, Protocol, ServiceName, ServicePort, SpiffeRole, VipName};
+use causeway_runtime::{BindError, ReadyGuard, all_addresses, bind_tcp};
+use causeway_wire::telemetry::{SidecarProblem, bounded_text};
+use causeway_wire::view::{Offer, ServiceView};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// How often ports are retried and certificates checked. A removed backend stays for this long.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const PROBLEM: &str = "ingress-listener";
+
+type ServersByPort = BTreeMap<(ServiceName, u16), Vec<SocketAddr>>;
+type OpenPorts = BTreeMap<u16, (Arc<IngressPort>, DropGuard)>;
+
+/// Follows the controller's configuration.
+pub(crate) struct AssignedIngress {
+    pub(crate) control: ControlClient,
+    pub(crate) services: Arc<dyn ServiceDirectory>,
+    pub(crate) proxy: Arc<ConnectionProxy>,
+    pub(crate) runtime: ListenerTasks,
+    pub(crate) settings: Arc<IngressSettings>,
+    pub(crate) limits: IngressLimits,
+    /// For listeners without certificates.
+    pub(crate) tls: TlsAcceptor,
+    /// Tells the inbound proxy the backends outside the mesh.
+    pub(crate) set_servers: Box<dyn Fn(&ServersByPort) + Send + Sync>,
+}
+
+impl AssignedIngress {
+    /// Drops `ready` once all ports are open.
+    pub(crate) async fn run(self, ready: ReadyGuard) {
+        let SpiffeRole::Workload { namespace, account } = self.proxy.identity().role() else {
+            return;
+        };
+        let (name, mut updates) = (ServiceName::new(account, namespace), self.control.ingress());
+        let (mut config, mut ready) = (AssignedConfiguration::default(), Some(ready));
+        let (mut ports, mut servers, mut errors) =
+            (OpenPorts::new(), ServersByPort::new(), Vec::new());
+        let mut endpoint = None;
+        updates.mark_changed();
+        loop {
+            let has_changed = timeout(CHECK_INTERVAL, updates.changed()).await.is_ok();
+            let Some(entries) = updates.borrow().clone() else { continue };
+            match has_changed {
+                true => config.update(&entries),
+                false => servers.clear(),
+            }
+            let outside = config.backends().filter(|it| !it.addresses.is_empty());
+            let outside: ServersByPort =
+                outside.map(|it| ((it.service.clone(), it.port), it.addresses.clone())).collect();
+            servers.extend(outside.clone());
+            (self.set_servers)(&servers);
+            let has_new_keys =
+                std::mem::replace(&mut endpoint, self.control.own_endpoint()) != endpoint;
+            if has_changed || has_new_keys || !errors.is_empty() {
+                let subscribe = |to: &VipName| {
+                    self.own_view(&to.service, &outside)
+                        .unwrap_or_else(|| self.services.subscribe(to))
+                };
+                errors = self.open(&mut ports, config.compile(&name, &subscribe));
+            }
+            ready.take_if(|_| errors.is_empty());
+            self.stay_connected(&outside);
+            self.report(errors.iter().map(ToString::to_string).chain(config.problems()));
+        }
+    }
+
+    /// Returns why ports could not be opened.
+    fn open(
+        &self,
+        ports: &mut OpenPorts,
+        wanted: BTreeMap<u16, HostTable<HostTarget>>,
+    ) -> Vec<BindError> {
+        let is_gone = |number: &u16, (port, _): &mut (Arc<IngressPort>, _)| {
+            wanted.get(number).map(has_tls) != Some(port.tls.is_some())
+        };
+        // open connections must not keep its routes
+        for (_, (port, _)) in ports.extract_if(.., is_gone) {
+            port.hosts.store(HostTable::new(std::iter::empty()).into());
+        }
+        let mut errors = Vec::new();
+        for (number, hosts) in wanted {
+            match ports.get(&number) {
+                Some((port, _)) => port.hosts.store(hosts.into()),
+                None => errors.extend(self.listen(ports, number, hosts).err()),
+            }
+        }
+        errors
+    }
+
+    fn listen(
+        &self,
+        ports: &mut OpenPorts,
+        number: u16,
+        hosts: HostTable<HostTarget>,
+    ) -> Result<(), BindError> {
+        let socket = bind_tcp("the ingress", "the listener's port", all_addresses(number))?;
+        let port = Arc::new(IngressPort {
+            settings: Arc::clone(&self.settings),
+            limits: self.limits.clone(),
+            tls: has_tls(&hosts).then(|| self.tls.clone()),
+            hosts: ArcSwap::from_pointee(hosts),
+        });
+        let closed = CancellationToken::new();
+        ports.insert(number, (Arc::clone(&port), closed.clone().drop_guard()));
+        let listener = Arc::new(IngressListener { proxy: Arc::clone(&self.proxy), port });
+        self.runtime.spawn(format!("ingress port {number}"), async move {
+            closed.run_until_cancelled(listener.listen(socket)).await.unwrap_or(Ok(()))
+        });
+        Ok(())
+    }
+
+    /// The view of `service`, if it is among the backends `outside` the mesh.
+    fn own_view(
+        &self,
+        service: &ServiceName,
+        outside: &ServersByPort,
+    ) -> Option<SubscribedService> {
+        let ports = outside.range((service.clone(), 0)..=(service.clone(), u16::MAX));
+        let ports = ports.map(|(&(_, port), _)| ServicePort { port, protocol: Protocol::Tcp });
+        let ports = Some(Vec::from_iter(ports)).filter(|ports| !ports.is_empty())?;
+        let offer = Offer {
+            cluster: self.control.cluster(),
+            handle: None,
+            ports: ports.try_into().ok()?,
+            identities: vec![self.proxy.identity()],
+            healthy: 1,
+            total: 1,
+            stale_for: None,
+            endpoints: vec![self.control.own_endpoint()?],
+            evacuated: Default::default(),
+        };
+        let view = ServiceView { name: service.clone(), offers: vec![offer] };
+        let (sender, view) = watch::channel(Some(view.into()));
+        Some(SubscribedService { view, guard: Box::new(sender) })
+    }
+
+    /// Keeps a connection to the ingress itself, because the first one needs a gateway.
+    fn stay_connected(&self, outside: &ServersByPort) {
+        let Some((service, port)) = outside.keys().next() else { return };
+        let Some(own) = self.own_view(service, outside) else { return };
+        let route = OutboundRoute::new(service.clone(), PortKey::tcp(*port), own.view);
+        let preconnector = Arc::clone(&self.proxy.preconnector);
+        self.runtime.data.spawn(async move { preconnector.keep_open(&route) });
+    }
+
+    fn report(&self, texts: impl Iterator<Item = String>) {
+        let problem = |text: String| SidecarProblem {
+            reason: PROBLEM.to_owned(),
+            service: None,
+            text: bounded_text(&text),
+        };
+        self.proxy.admission.metrics.traffic.set_problems(PROBLEM, texts.map(problem).collect());
+    }
+}
+
+fn has_tls(hosts: &HostTable<HostTarget>) -> bool {
+    hosts.targets().any(|target| target.protocol != IngressProtocol::Http)
+}

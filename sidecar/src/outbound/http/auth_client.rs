@@ -1,0 +1,95 @@
+//! Calls authorization servers through the mesh. Their own routes do not apply.
+
+use super::exchange::{RequestOpener, RequestSender};
+use super::interim::InterimForwarder;
+use super::{CallerKind, relay_response, request_log_entry};
+use crate::access_log::HttpLogFields;
+use crate::external_auth::{AuthHeaderEdits, AuthSubject, unavailable};
+use crate::local_response::LocalResponse;
+use crate::names::SubscribedService;
+use crate::outbound::OutboundAdmission;
+use crate::outbound::open_stream::StreamConnector;
+use crate::routing::{OutboundRoute, OutboundRouting};
+use bytes::Bytes;
+use causeway_http::{AppBody, RequestHead};
+use causeway_model::route::{AuthBackend, ExternalAuth};
+use causeway_model::{PortKey, RequestPath, ServiceName};
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full, Limited};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use tokio::time::timeout;
+
+/// Maximum size of a server's response body, such as a login page.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+/// Maximum number of servers of access policies that stay subscribed.
+const MAX_SERVERS: usize = 64;
+
+/// Asks whether requests may pass.
+pub(crate) struct ExternalAuthorizer {
+    pub(super) admission: OutboundAdmission,
+    pub(super) streams: Arc<StreamConnector>,
+    pub(super) sender: RequestSender,
+    pub(super) routing: Arc<OutboundRouting>,
+    pub(super) servers: Mutex<BTreeMap<ServiceName, SubscribedService>>,
+}
+
+impl ExternalAuthorizer {
+    /// Subscribes to the server of an access policy.
+    pub(crate) fn route_to(&self, AuthBackend { name, port }: &AuthBackend) -> OutboundRoute {
+        let mut servers = self.servers.lock();
+        if servers.len() > MAX_SERVERS {
+            servers.clear();
+        }
+        let server = servers.entry(name.clone()).or_insert_with(|| self.routing.subscribe(name));
+        OutboundRoute::new(name.clone(), PortKey::tcp(port.get()), server.view.clone())
+    }
+
+    /// Asks `server` about `subject`.
+    ///
+    /// # Errors
+    /// The response for the client, unless the server consents.
+    pub(crate) async fn check(
+        &self,
+        spec: &ExternalAuth,
+        server: OutboundRoute,
+        subject: AuthSubject<'_>,
+    ) -> Result<AuthHeaderEdits, LocalResponse> {
+        // the server and the application could read an ambiguous path differently
+        RequestPath::parse(subject.parts.uri.path())?;
+        let request = subject.into_request(spec).map_err(|error| unavailable(spec, &error))?;
+        match timeout(spec.timeout.get(), Box::pin(self.call(request, server))).await {
+            Ok(Ok(response)) => AuthHeaderEdits::read(spec, response),
+            Ok(Err(error)) => Err(unavailable(spec, &error)),
+            Err(_) => Err(unavailable(spec, &format!("no response within {}", spec.timeout))),
+        }
+    }
+
+    async fn call(
+        &self,
+        request: Request<Bytes>,
+        mut server: OutboundRoute,
+    ) -> Result<Response<Bytes>, Box<dyn Error + Send + Sync>> {
+        let mut request = request.map(whole_body);
+        let mut access = request_log_entry(&self.admission, self.streams.identity(), &server);
+        access.record_request(HttpLogFields::from_request(&request), request.headers());
+        let head = RequestHead::of(&mut request)?;
+        let opener =
+            RequestOpener::new(&head, request.into_body(), InterimForwarder::default(), None)?;
+        let received = self.sender.exchange(opener, &mut server, &mut access).await;
+        let received =
+            received.inspect_err(|error| access.record_failure(error.reason(), error))?;
+        let (mut parts, body) =
+            relay_response(received, head.version, CallerKind::Application, None, access)
+                .into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
+        parts.headers.extend(body.trailers().cloned().unwrap_or_default());
+        Ok(Response::from_parts(parts, body.to_bytes()))
+    }
+}
+
+fn whole_body(bytes: Bytes) -> AppBody {
+    Full::new(bytes).map_err(|never| match never {}).boxed()
+}

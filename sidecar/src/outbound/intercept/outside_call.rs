@@ -1,0 +1,134 @@
+//! Applies egress policies to one connection: before it is made, at its first bytes, and whenever
+//! the policies change.
+
+use crate::access_log::AccessLogEntry;
+use crate::config::OutsidePolicy;
+use crate::egress::{EgressControl, denial_text, peek_stated_name};
+use crate::outbound::error::OutboundError;
+use causeway_model::{AccessMode, ServiceName};
+use causeway_policy::{EgressRules, EgressVerdict, OutsideDestination};
+use causeway_wire::control::EgressPolicies;
+use causeway_wire::telemetry::outside::{OutsideCounts, OutsideHost};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// How long a client has to state a name, if its address alone does not decide.
+const NAME_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long it has to complete the message with the name.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A connection that wants to leave the mesh.
+pub(super) struct OutsideCall<'a> {
+    control: &'a EgressControl,
+    to: OutsideDestination,
+}
+
+impl<'a> OutsideCall<'a> {
+    pub(super) fn new(control: &'a EgressControl, addr: SocketAddr) -> Self {
+        let names = control.hosts.names(addr.ip());
+        Self { control, to: OutsideDestination { addr, names, stated: None } }
+    }
+
+    fn policies(&self) -> Arc<EgressPolicies> {
+        self.control.policies.borrow().clone().unwrap_or_default()
+    }
+
+    /// Decides before anything is sent to the destination. Returns the service of an exit.
+    pub(super) async fn admit(
+        &mut self,
+        tcp: &TcpStream,
+        limit: Duration,
+    ) -> Result<Option<ServiceName>, OutboundError> {
+        match self.control.outside {
+            OutsidePolicy::Refuse => return Err(OutboundError::OutsideMesh { addr: self.to.addr }),
+            OutsidePolicy::Policy => {
+                let mut known = self.control.policies.subscribe();
+                if timeout(limit, known.wait_for(Option::is_some)).await.is_err() {
+                    let text = "no gateway has sent the egress policies yet, and outside is policy";
+                    return Err(OutboundError::OutsideDenied(text.to_owned()));
+                }
+            }
+            OutsidePolicy::Pass => {}
+        }
+        let known = self.policies();
+        let needs_name = match rules(&known, AccessMode::Enforce).decide(&self.to) {
+            EgressVerdict::Allowed => return Ok(None),
+            EgressVerdict::Via(_) => self.to.names.len() > 1,
+            EgressVerdict::Refused => true,
+        };
+        if needs_name {
+            self.to.stated = timeout(NAME_TIMEOUT, peek_stated_name(tcp, NAME_TIMEOUT))
+                .await
+                .unwrap_or_default();
+        }
+        self.decide().await
+    }
+
+    /// Decides again when the client or the server has begun to send.
+    pub(super) async fn inspect(
+        &mut self,
+        client: &TcpStream,
+        server: &TcpStream,
+    ) -> Result<(), OutboundError> {
+        let known = self.policies();
+        let patience = if known.policies.is_empty() { Duration::ZERO } else { MESSAGE_TIMEOUT };
+        tokio::select! {
+            biased;
+            stated = peek_stated_name(client, patience) => self.to.stated = stated,
+            _ = server.readable() => {}
+        }
+        self.control.find_names(rules(&known, AccessMode::DryRun), &mut self.to).await;
+        self.decide().await.map(drop)
+    }
+
+    /// Resolves when a change of the policies refuses the connection.
+    pub(super) async fn revoked(&mut self) -> OutboundError {
+        let mut changes = self.control.policies.subscribe();
+        loop {
+            if let Err(refusal) = Box::pin(self.decide()).await {
+                return refusal;
+            }
+            // the sender outlives the call
+            let _ = changes.changed().await;
+        }
+    }
+
+    async fn decide(&mut self) -> Result<Option<ServiceName>, OutboundError> {
+        let known = self.policies();
+        let rules = rules(&known, AccessMode::Enforce);
+        if rules.decide(&self.to) == EgressVerdict::Refused {
+            self.control.find_names(rules, &mut self.to).await;
+        }
+        match rules.decide(&self.to) {
+            EgressVerdict::Allowed => Ok(None),
+            EgressVerdict::Via(exit) => Ok(Some(exit.clone())),
+            EgressVerdict::Refused => {
+                Err(OutboundError::OutsideDenied(self.control.refuse(rules, &self.to)))
+            }
+        }
+    }
+
+    /// Counts the connection, and names its destination in `access`.
+    pub(super) fn record(&self, failure: Option<&OutboundError>, access: &mut AccessLogEntry) {
+        use OutboundError::{OutsideDenied, OutsideMesh};
+        let is_refused = matches!(failure, Some(OutsideDenied(_) | OutsideMesh { .. }));
+        let known = self.policies();
+        let all = rules(&known, AccessMode::DryRun);
+        let would_refuse = !is_refused && all.decide(&self.to) == EgressVerdict::Refused;
+        let counts = OutsideCounts {
+            connections: 1,
+            refused: is_refused.into(),
+            would_refuse: would_refuse.into(),
+            failed: (failure.is_some() && !is_refused).into(),
+        };
+        let to = OutsideHost { host: self.to.host(), port: self.to.addr.port() };
+        access.record_outside(to, counts, would_refuse.then(|| denial_text(all, &self.to)));
+    }
+}
+
+fn rules(known: &EgressPolicies, mode: AccessMode) -> EgressRules<'_> {
+    EgressRules { policies: &known.policies, mode }
+}
