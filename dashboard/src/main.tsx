@@ -9,6 +9,7 @@ import { SignIn } from "./components/SignIn";
 import { useObservable } from "./observable";
 import { AuditPage } from "./pages/AuditPage";
 import { CertificatesPage } from "./pages/CertificatesPage";
+import { EgressPage } from "./pages/EgressPage";
 import { FleetPage } from "./pages/FleetPage";
 import { GatewaysPage } from "./pages/GatewaysPage";
 import { LinksPage } from "./pages/LinksPage";
@@ -27,6 +28,7 @@ const PAGES = [
   { path: "fleet", title: "Fleet", Content: FleetPage },
   { path: "links", title: "Links", Content: LinksPage },
   { path: "gateways", title: "Gateways", Content: GatewaysPage },
+  { path: "egress", title: "Egress", Content: EgressPage },
   { path: "certificates", title: "Certificates", Content: CertificatesPage },
   { path: "registry", title: "Registry", Content: RegistryPage },
   { path: "audit", title: "Audit log", Content: AuditPage },

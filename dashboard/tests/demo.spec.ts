@@ -159,6 +159,18 @@ test("a browser uses the ingress, which appears as a caller", async ({ browser, 
   await expectRow(rows(page, "Callers"), "ingress.edge");
 });
 
+test("outside hosts are listed by caller", async ({ page, demo }) => {
+  await open(page, demo, "egress");
+  await expect(panel(page, "Outside hosts")).toContainText(/observed for.*None/);
+  // The demo captures no traffic.
+  const counts = { connections: 7, refused: 3, would_refuse: 0, failed: 0, idle_seconds: 1 };
+  const row = { namespace: "shop", account: "web", host: "<b>.test", port: 8443, ...counts };
+  const json = { observed_seconds: 60, omitted: 0, destinations: [row] };
+  await page.route("**/v1/egress", (route) => route.fulfill({ json }));
+  await page.reload();
+  await expectRow(rows(page, "Outside hosts"), "web.shop", "<b>.test", "844373");
+});
+
 test("markup in a request path stays text", async ({ page, demo }) => {
   const path = `/&lt;img/src="x"/onerror="alert(1)"&gt;&lt;b&gt;bold`;
   await open(page, demo, "service/payments.shop");

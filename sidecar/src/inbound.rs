@@ -120,7 +120,7 @@ impl InboundProxy {
         }
     }
 
-    /// The network policies for `peer`. Those for the backends of an ingress apply when it connects.
+    /// The network policies for `peer`. Those for an ingress's backends apply when it connects.
     fn callers_for(&self, peer: &PeerConnection) -> Option<&PlatformCallers> {
         self.callers.as_ref().filter(|_| !self.policy.borrow().is_own_call(&peer.caller))
     }

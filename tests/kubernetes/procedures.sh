@@ -108,6 +108,8 @@ define_istio_kinds() {
     for entry in VirtualService/virtualservices.networking \
         DestinationRule/destinationrules.networking \
         AuthorizationPolicy/authorizationpolicies.security \
+        Gateway/gateways.networking ServiceEntry/serviceentries.networking \
+        Sidecar/sidecars.networking PeerAuthentication/peerauthentications.security \
         RequestAuthentication/requestauthentications.security; do
         IFS=/. read -r kind plural group <<<"$entry"
         cat <<EOF

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 /// The mesh to convert from.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Convert Istio VirtualServices, DestinationRules and AuthorizationPolicies
+    /// Convert the traffic and security objects of Istio
     Istio(IstioImportArgs),
 }
 
@@ -26,8 +26,10 @@ impl Command {
     }
 }
 
-const ISTIO_HELP: &str = "VirtualServices and DestinationRules become routes, and \
-    AuthorizationPolicies become access policies. Pass all objects of a namespace together, \
+const ISTIO_HELP: &str = "VirtualServices and DestinationRules become routes, \
+    AuthorizationPolicies become access policies, ServiceEntries and Sidecars become egress \
+    policies, and Gateways become those of the Gateway API. Outbound policies and CUSTOM actions \
+    depend on the ConfigMap istio. Pass all objects of a namespace together, \
     including its Services and Deployments, which are needed to resolve selectors and subsets. No \
     cluster is modified.\n\nAnything without an equivalent is listed on standard error with an \
     alternative. `not converted` marks a skipped object, `left out` a skipped field, and `note` is \
@@ -54,6 +56,9 @@ pub(crate) struct IstioImportArgs {
     /// The namespace whose policies apply to the whole mesh
     #[arg(long, value_name = "NS", default_value = "istio-system")]
     root_namespace: String,
+    /// Causeway's namespace, which gets the policies for the whole cluster
+    #[arg(long, value_name = "NS", default_value = "causeway-system")]
+    install_namespace: String,
     /// The Istio trust domain
     #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
     trust_domain: String,
@@ -73,6 +78,8 @@ enum ImportFormat {
     Yaml,
     /// Objects for `kubectl apply`
     Kubernetes,
+    /// The annotations for PeerAuthentications, for `kubectl apply --server-side`
+    Annotations,
 }
 
 impl IstioImportArgs {
@@ -86,7 +93,7 @@ impl IstioImportArgs {
             let failure = CliError::new("no-documents", "no Istio objects found in these files");
             return Err(failure.fix(INPUT_HINT).into());
         }
-        output::print(&render(&conversion.documents, self.format))?;
+        output::print(&render(&conversion, self.format))?;
         finding_lines(&conversion, &found).iter().for_each(|line| output::note(line));
         if self.cluster.is_none() && conversion.documents.iter().any(allows_named_callers) {
             output::note(
@@ -112,21 +119,23 @@ impl IstioImportArgs {
         let settings = IstioSettings {
             namespace: self.namespace.clone(),
             root_namespace: self.root_namespace.clone(),
+            install_namespace: self.install_namespace.clone(),
             trust_domain: self.trust_domain.clone(),
             cluster: self.cluster.clone(),
-            generates_services: self.format == ImportFormat::Kubernetes,
+            is_for_kubernetes: self.format != ImportFormat::Yaml,
         };
         convert(&manifests, &settings)
     }
 }
 
 /// Renders the documents in `format`.
-fn render(documents: &[ConvertedDocument], format: ImportFormat) -> String {
+fn render(conversion: &Conversion, format: ImportFormat) -> String {
     let value = match format {
         ImportFormat::Yaml => ConvertedDocument::to_document,
         ImportFormat::Kubernetes => ConvertedDocument::to_object,
+        ImportFormat::Annotations => return write_manifests(&conversion.annotations),
     };
-    write_manifests(&documents.iter().map(value).collect::<Vec<_>>())
+    write_manifests(&conversion.documents.iter().map(value).collect::<Vec<_>>())
 }
 
 /// Formats each finding with its file and line.
@@ -185,7 +194,7 @@ mod tests {
 
             let findings: String =
                 conversion.findings.iter().map(|finding| format!("# {finding}\n")).collect();
-            let text = findings + &render(&conversion.documents, ImportFormat::Yaml);
+            let text = findings + &render(&conversion, args.format);
             let expected = path.parent().unwrap().join("expected").join(path.file_name().unwrap());
             let known = std::fs::read_to_string(&expected).unwrap_or_default();
             assert_eq!(text, known, "{}", expected.display());
@@ -267,8 +276,12 @@ spec:
             name: "a".to_owned(),
             namespace: "shop".to_owned(),
             spec: serde_json::json!({}),
+            annotations: Default::default(),
         };
-        let text = render(&[document], ImportFormat::Kubernetes);
+        let text = render(
+            &Conversion { documents: vec![document], ..Conversion::default() },
+            ImportFormat::Kubernetes,
+        );
         assert!(
             text.contains("apiVersion: causeway.mesh/v1\n") && text.contains("namespace: shop\n"),
             "{text}"

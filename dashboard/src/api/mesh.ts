@@ -156,6 +156,7 @@ export interface AccessPolicySpec {
   service?: string;
   mode?: string;
   jwt?: { issuer: string }[];
+  externalAuth?: unknown;
   rules?: { action: string; from?: unknown; to?: unknown; when?: unknown }[];
 }
 

@@ -160,3 +160,21 @@ export interface CauseLocation {
   service: string | null;
   host?: string | null;
 }
+
+export interface EgressResponse {
+  observed_seconds: number;
+  destinations: EgressDestination[];
+  omitted: number;
+}
+
+export interface EgressDestination {
+  namespace: string;
+  account: string;
+  host: string;
+  port: number;
+  connections: number;
+  refused: number;
+  would_refuse: number;
+  failed: number;
+  idle_seconds: number;
+}

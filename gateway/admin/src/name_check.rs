@@ -131,6 +131,7 @@ impl NameChecker {
         {
             let Some(path) = field.path.strip_prefix("spec.") else {
                 let name = match (field.name_kind, name.split_once('.')) {
+                    _ if spec["allNamespaces"] == true => continue,
                     (NameKind::CallerNamespace, Some((_, namespace))) => namespace,
                     _ => name,
                 };

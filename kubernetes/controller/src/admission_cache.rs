@@ -5,6 +5,7 @@ use crate::error_chain::with_causes;
 use crate::kinds::EGRESS_POLICY;
 use crate::list_tracker::ListTracker;
 use crate::object_key::ObjectKey;
+use crate::resources::translate::is_cluster_wide;
 use causeway_inject::{NamespaceSettings, ServiceManifest};
 use causeway_runtime::Readiness;
 use futures_util::StreamExt;
@@ -37,8 +38,12 @@ pub(crate) struct AdmissionCache {
     services: CachedKind<Option<ServiceManifest>>,
     mutating: CachedKind<Vec<ServiceReference>>,
     validating: CachedKind<Vec<ServiceReference>>,
-    /// Whether each egress policy is enforced.
-    egress: CachedKind<bool>,
+    egress: CachedKind<CachedEgressPolicy>,
+}
+
+struct CachedEgressPolicy {
+    is_enforced: bool,
+    is_cluster_wide: bool,
 }
 
 impl AdmissionCache {
@@ -77,10 +82,12 @@ impl AdmissionCache {
         }
     }
 
-    /// Whether `namespace` has an enforced egress policy.
-    pub(crate) fn restricts_egress(&self, namespace: &str) -> bool {
-        ObjectKey::in_namespace(&self.egress.borrow(), namespace)
-            .any(|(_, is_enforced)| *is_enforced)
+    /// Whether an enforced egress policy applies to `namespace`. Causeway is installed in `own`.
+    pub(crate) fn restricts_egress(&self, namespace: &str, own: &str) -> bool {
+        let all = self.egress.borrow();
+        ObjectKey::in_namespace(&all, namespace).any(|(_, it)| it.is_enforced)
+            || ObjectKey::in_namespace(&all, own)
+                .any(|(_, it)| it.is_enforced && it.is_cluster_wide)
     }
 
     /// The settings of a namespace. `None` if it is new and the API server is too slow to tell.
@@ -113,13 +120,17 @@ impl AdmissionCache {
 }
 
 /// Readiness does not wait for this kind, because its CRD may be missing.
-async fn follow_egress(client: Client, cache: CachedKind<bool>) {
+async fn follow_egress(client: Client, cache: CachedKind<CachedEgressPolicy>) {
     let api = Api::<DynamicObject>::all_with(client, &EGRESS_POLICY.resource());
     let (mut events, mut list) =
-        (watcher(api, watch_config()).default_backoff().boxed(), ListTracker::default());
+        (watcher(api, watch_config()).backoff(watch_backoff()).boxed(), ListTracker::default());
     while let Some(event) = events.next().await {
         let Ok(event) = event else { continue };
-        cache.send_modify(|all| list.update(all, event, |it| it.data["spec"]["mode"] != "dry-run"));
+        let policy = |object: DynamicObject| CachedEgressPolicy {
+            is_enforced: object.data["spec"]["mode"] != "dry-run",
+            is_cluster_wide: is_cluster_wide(&object),
+        };
+        cache.send_modify(|all| list.update(all, event, policy));
     }
 }
 

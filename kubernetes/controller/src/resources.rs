@@ -19,7 +19,7 @@ pub(crate) mod references;
 pub(crate) mod route_spec;
 mod routes;
 mod services;
-mod translate;
+pub(crate) mod translate;
 
 pub(crate) use apply::rejected;
 pub(crate) use translate::{document, document_id, spec};
@@ -318,7 +318,7 @@ impl ResourceReconciler {
                 claims.entry(document).or_insert_with(|| id.clone());
                 continue;
             };
-            let Some(spec) = spec(source, &object).transpose() else {
+            let Some(spec) = spec(source, &object, &self.install.namespace).transpose() else {
                 // A route without usable parents still needs its status updated.
                 outcomes.extend(is_due.then(|| (id.clone(), ObjectOutcome::default())));
                 continue;

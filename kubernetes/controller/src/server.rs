@@ -71,7 +71,7 @@ async fn inject(
     }
     let (pod, namespace) = (&review.request.object, &review.request.namespace);
     settings.open_ports = state.cache.webhook_ports(pod, namespace);
-    if state.cache.restricts_egress(namespace) {
+    if state.cache.restricts_egress(namespace, &state.install.namespace) {
         settings.config.await_egress_policies();
     }
     match state.cache.namespace(&state.client, namespace).await {
@@ -92,7 +92,7 @@ async fn validate(
     State(state): State<Arc<WebhookState>>,
     Json(review): Json<AdmissionReview>,
 ) -> Json<Value> {
-    Json(validating_webhook::review(review, &state.admin).await)
+    Json(validating_webhook::review(review, &state.admin, &state.install.namespace).await)
 }
 
 /// Exchanges a gateway's service-account token for a join token.

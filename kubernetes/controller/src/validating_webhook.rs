@@ -17,14 +17,18 @@ use serde_json::{Value, json};
 const TOKEN_PATH: &str = "spec.token";
 
 /// Builds the response to an admission review.
-pub(crate) async fn review(review: AdmissionReview, admin: &GatewayAdminApi) -> Value {
+pub(crate) async fn review(
+    review: AdmissionReview,
+    admin: &GatewayAdminApi,
+    own_namespace: &str,
+) -> Value {
     let request = review.request;
     let allowed = |warnings: Vec<String>| {
         json!({
             "uid": request.uid, "allowed": true, "warnings": warnings
         })
     };
-    let response = match validate_object(request.object) {
+    let response = match validate_object(request.object, own_namespace) {
         Ok(Some(document)) => allowed(warnings(admin, &document).await),
         Ok(None) => allowed(Vec::new()),
         Err(message) => {
@@ -36,12 +40,13 @@ pub(crate) async fn review(review: AdmissionReview, admin: &GatewayAdminApi) -> 
 }
 
 /// Translates an object to its document and validates that offline.
-fn validate_object(object: Value) -> Result<Option<Value>, String> {
+fn validate_object(object: Value, own_namespace: &str) -> Result<Option<Value>, String> {
     let object: DynamicObject =
         serde_json::from_value(object).map_err(|error| error.to_string())?;
     let kind = object.types.as_ref().map_or("", |types| &types.kind);
     let Some(source) = SourceKind::of(kind) else { return Ok(None) };
-    let Some(spec) = spec(source, &object).map_err(|rejection| rejection.message)? else {
+    let Some(spec) = spec(source, &object, own_namespace).map_err(|rejection| rejection.message)?
+    else {
         return Ok(None);
     };
     let document = document(&document_id(source, &object), &spec);
@@ -85,13 +90,15 @@ mod tests {
 
     #[test]
     fn only_objects_that_can_never_be_valid_are_refused() {
-        let good = validate_object(policy(&json!({ "service": "payments" }))).unwrap().unwrap();
+        let good =
+            validate_object(policy(&json!({ "service": "payments" })), "mesh").unwrap().unwrap();
         assert_eq!(good["spec"]["service"], "payments.shop");
         let message =
-            validate_object(policy(&json!({ "service": "payments", "mode": "enforced" })))
+            validate_object(policy(&json!({ "service": "payments", "mode": "enforced" })), "mesh")
                 .unwrap_err();
         assert!(message.contains("spec.mode"), "{message}");
-        let message = validate_object(policy(&json!({ "service": "ledger.bank" }))).unwrap_err();
+        let message =
+            validate_object(policy(&json!({ "service": "ledger.bank" })), "mesh").unwrap_err();
         assert!(message.contains("create it in bank"), "{message}");
     }
 }

@@ -6,6 +6,7 @@
 
 mod caller;
 mod claims;
+mod custom;
 mod issuers;
 mod negation;
 mod operation;
@@ -13,7 +14,7 @@ mod rule;
 mod target;
 
 use crate::document::ConvertedDocument;
-use crate::fields::{UnreadFields, validation_error};
+use crate::fields::UnreadFields;
 use crate::finding::{ConversionFinding, ObjectFindings};
 use crate::object::ManifestObject;
 use crate::{ConversionContext, IstioSettings};
@@ -31,7 +32,7 @@ const NO_NEGATION: &str = "access policies do not support negation: list what sh
 const ALLOW_OTHERS_NOTE: &str = "the files have no ALLOW policy for these services, so a rule was \
     added that allows all other clients: convert all policies of a namespace together";
 
-/// An Istio ALLOW or DENY policy.
+/// An Istio policy.
 struct IstioPolicy<'a> {
     object: &'a ManifestObject<'a>,
     denies: bool,
@@ -71,12 +72,16 @@ pub(crate) fn convert(
     findings: &mut Vec<ConversionFinding>,
 ) -> Vec<ConvertedDocument> {
     let issuers = issuers(objects, context, findings);
-    let (mut policies, mut found) = (Vec::new(), Vec::new());
+    let (mut policies, mut found, mut documents) = (Vec::new(), Vec::new(), Vec::new());
     for object in
         objects.iter().filter(|object| object.is("security.istio.io", "AuthorizationPolicy"))
     {
         let mut own = ObjectFindings::of(object);
         match read(object, context, &mut own) {
+            Some(policy) if object.spec()["action"] == "CUSTOM" => {
+                documents.extend(custom::convert(&policy, context, &mut own));
+                findings.extend(own.list);
+            }
             Some(policy) => {
                 policies.push(policy);
                 found.push(own);
@@ -85,29 +90,15 @@ pub(crate) fn convert(
         }
     }
     invert(&mut policies, &mut found);
-    let mut documents = Vec::new();
     for (policy, mut own) in policies.iter().zip(found) {
         let converted = policy.documents(&policies, &issuers, context, &mut own);
         for document in &converted {
-            if let Some(mistake) = validation_error::<AccessPolicy>(&document.spec) {
-                own.refuse(
-                    "spec",
-                    &Value::Null,
-                    format!("the resulting access policy is invalid: {mistake}"),
-                );
-            }
+            own.validate::<AccessPolicy>("access policy", &document.spec);
         }
         if !own.is_refused() {
             documents.extend(converted);
         }
-        // Rules are converted once per service, which repeats findings.
-        let mut unique: Vec<ConversionFinding> = Vec::new();
-        for finding in own.list {
-            if !unique.contains(&finding) {
-                unique.push(finding);
-            }
-        }
-        findings.extend(unique);
+        findings.extend(own.list);
     }
     let jwt = |document: &ConvertedDocument| {
         document.spec.get("jwt").and_then(Value::as_array).cloned().unwrap_or_default()
@@ -117,7 +108,7 @@ pub(crate) fn convert(
     documents
 }
 
-/// Reads a policy; `None` if its action is neither ALLOW nor DENY.
+/// Reads a policy; `None` if its action is not supported.
 fn read<'a>(
     object: &'a ManifestObject<'a>,
     context: &ConversionContext<'_>,
@@ -125,13 +116,12 @@ fn read<'a>(
 ) -> Option<IstioPolicy<'a>> {
     let mut spec = UnreadFields::new(object.spec(), "spec", findings);
     let action = spec.text("action", findings).unwrap_or("ALLOW");
-    if !matches!(action, "ALLOW" | "DENY") {
+    if action == "CUSTOM" {
+        spec.inner(("provider", "name"), UnreadFields::text, findings);
+    } else if !matches!(action, "ALLOW" | "DENY") {
         let advice = match action {
             "AUDIT" => "sidecar access logs already record every request",
-            _ => {
-                "external authorization is not supported: call the authorizer from the \
-                 application, or write rules"
-            }
+            _ => "use ALLOW, DENY or CUSTOM",
         };
         findings.refuse("spec.action", &action, advice);
         return None;
@@ -246,7 +236,7 @@ impl IstioPolicy<'_> {
         }
     }
 
-    /// Copies this policy into every known namespace.
+    /// One policy for the cluster, or a copy for each known namespace if these have to differ.
     fn mesh_documents(
         &self,
         all: &[IstioPolicy<'_>],
@@ -254,9 +244,20 @@ impl IstioPolicy<'_> {
         context: &ConversionContext<'_>,
         findings: &mut ObjectFindings<'_>,
     ) -> Vec<ConvertedDocument> {
+        let target = &IstioPolicyTarget::Mesh;
+        let allows_others = self.denies && self.allow_policies(all).next().is_none();
+        if (allows_others || self.allow_policies(all).any(|other| other.target == *target))
+            && issuers.iter().all(|issuer| issuer.applies_to(target) || !self.uses_claims())
+        {
+            let subject =
+                PolicySubject { name: "*.*".into(), service: None, target, allows_others };
+            let spec = self.spec(&subject, issuers, context, findings);
+            let namespace = &context.settings.install_namespace;
+            return vec![ConvertedDocument::new("AccessPolicy", self.object.name, namespace, spec)];
+        }
         let namespaces = context.inventory.namespaces();
-        let advice = "an access policy applies to one namespace, so only those with a Service in \
-            the files get a copy: copy it into all others, including later ones";
+        let advice = "its effect depends on the policies of a namespace, so only those with a \
+            Service in the files get a copy: copy it into all others, including later ones";
         if namespaces.is_empty() {
             findings.refuse("metadata.namespace", &self.object.namespace, advice);
         } else {
@@ -309,6 +310,11 @@ impl IstioPolicy<'_> {
         documents
     }
 
+    fn uses_claims(&self) -> bool {
+        let text = json!(self.rules).to_string();
+        text.contains("requestPrincipals") || text.contains("request.auth.")
+    }
+
     /// The ALLOW policies that affect this one.
     fn allow_policies<'p>(
         &self,
@@ -357,6 +363,7 @@ impl IstioPolicy<'_> {
             namespace,
             target_namespace: match target {
                 IstioPolicyTarget::Namespace(own) => own,
+                IstioPolicyTarget::Mesh => "*",
                 _ => namespace,
             },
             issuers: &names,

@@ -1,9 +1,12 @@
 //! Converts DestinationRules. Limits and session affinity go into route rules; subsets map to
 //! Services.
 
+mod outliers;
+
 use crate::document::ConvertedDocument;
-use crate::fields::{UnreadFields, validation_error};
-use crate::finding::{ConversionFinding, ObjectFindings};
+use crate::duration::span;
+use crate::fields::UnreadFields;
+use crate::finding::{ConversionFinding, ObjectFindings, validation_error};
 use crate::inventory::{LabelMap, ManifestInventory};
 use crate::object::ManifestObject;
 use causeway_model::ServiceName;
@@ -14,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The largest limit that a route accepts.
 const MAX_LIMIT: u64 = 1_000_000;
 
-/// The `circuitBreaker` and `sessionAffinity` fields of a route rule.
+/// The fields of a route rule for limits, sessions and outliers.
 pub(crate) type TrafficPolicy = Map<String, Value>;
 
 /// The DestinationRules, by service.
@@ -159,15 +162,12 @@ fn traffic_policy(
         );
     }
     if let Some(balancer) = fields.fields("loadBalancer", findings) {
-        policy.extend(
-            affinity(balancer, findings).map(|session| ("sessionAffinity".to_owned(), session)),
-        );
+        policy.extend(affinity(balancer, findings));
     }
-    if let Some(value) = fields.take("outlierDetection") {
-        let advice = "endpoints that refuse connections or do not respond are ejected \
-            automatically; for 5xx responses, set the route's circuitBreaker.consecutiveErrors, \
-            which counts errors across the whole service";
-        findings.leave_out(&fields.path_of("outlierDetection"), value, advice);
+    if let Some(outliers) = fields.fields("outlierDetection", findings) {
+        policy.extend(
+            outliers::convert(outliers, findings).map(|it| ("outlierDetection".to_owned(), it)),
+        );
     }
     if let Some(mut tls) = fields.fields("tls", findings) {
         match tls.take("mode") {
@@ -253,7 +253,10 @@ fn limit(
 }
 
 /// Converts the load balancer's consistent hashing to session affinity.
-fn affinity(mut balancer: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Option<Value> {
+fn affinity(
+    mut balancer: UnreadFields<'_>,
+    findings: &mut ObjectFindings<'_>,
+) -> Option<(String, Value)> {
     if let Some(simple) = balancer.take("simple") {
         let path = balancer.path_of("simple");
         match simple.as_str() {
@@ -278,19 +281,29 @@ fn affinity(mut balancer: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -
         Some(json!({ "header": header }))
     } else if let Some(mut cookie) = hash.fields("httpCookie", findings) {
         let name = cookie.text("name", findings).unwrap_or_default();
-        cookie
-            .leave_out_rest("the mesh does not set cookies: the application must set it", findings);
-        Some(json!({ "cookie": name }))
+        // With a lifetime, even of 0, Istio sets the cookie.
+        let is_set = cookie.clone().take("ttl").is_some();
+        let mut session =
+            if is_set { json!({ "sessionName": name }) } else { json!({ "cookie": name }) };
+        if let Some(lifetime) = span(&mut cookie, "ttl", findings) {
+            session["absoluteTimeout"] = json!(lifetime);
+            session["cookieConfig"]["lifetimeType"] = "Permanent".into();
+        }
+        for (_, path, value) in cookie.rest().filter(|(_, _, value)| **value != "/") {
+            findings.leave_out(&path, value, "the attributes of the cookie are fixed");
+        }
+        Some(session)
     } else {
         hash.flag("useSourceIp", findings).then(|| json!("source"))
     };
     let path = hash.path().to_owned();
     hash.leave_out_rest("Causeway has no equivalent", findings);
     let session = session?;
-    if let Some(mistake) = validation_error::<RouteRule>(&json!({ "sessionAffinity": session })) {
+    let field = session.get("sessionName").map_or("sessionAffinity", |_| "sessionPersistence");
+    if let Some(mistake) = validation_error::<RouteRule>(&json!({ field: session })) {
         findings.refuse(&path, &session, mistake);
     }
-    Some(session)
+    Some((field.to_owned(), session))
 }
 
 #[cfg(test)]
@@ -353,9 +366,12 @@ mod tests {
         );
         assert_eq!(session(json!({ "useSourceIp": true })).0["sessionAffinity"], "source");
         let (rule, printed) = session(json!({ "httpCookie": { "name": "user", "ttl": "0s" } }));
+        assert_eq!(
+            (&rule["sessionPersistence"], printed),
+            (&json!({ "sessionName": "user" }), vec![])
+        );
+        let (rule, _) = session(json!({ "httpCookie": { "name": "user" } }));
         assert_eq!(rule["sessionAffinity"], json!({ "cookie": "user" }));
-        let ttl = "spec.trafficPolicy.loadBalancer.consistentHash.httpCookie.ttl".to_owned();
-        assert_eq!(printed, [(ttl, FindingEffect::LeftOut)]);
     }
 
     #[test]
@@ -378,7 +394,6 @@ mod tests {
                 "spec.trafficPolicy.connectionPool.http.maxRequestsPerConnection".to_owned(),
                 FindingEffect::Note,
             ),
-            ("spec.trafficPolicy.outlierDetection".to_owned(), FindingEffect::LeftOut),
         ];
         assert_eq!(converted(&policy).1, expected);
     }

@@ -1,19 +1,18 @@
 //! The documents that a conversion produces.
 
 use causeway_model::ServiceName;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 /// Maximum length of a document name without its namespace: one DNS label.
 const MAX_NAME: usize = 63;
 
-/// The kind that only `kubectl apply` accepts.
 pub(crate) const SERVICE: &str = "Service";
 
 /// A converted document.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConvertedDocument {
-    /// `Route`, `AccessPolicy` or `Service`.
+    /// A kind of Causeway or of the Gateway API, or `Service`.
     pub kind: &'static str,
     /// Its name in the namespace.
     pub name: String,
@@ -21,11 +20,19 @@ pub struct ConvertedDocument {
     pub namespace: String,
     /// Its `spec`.
     pub spec: Value,
+    /// For Kubernetes objects.
+    pub annotations: Map<String, Value>,
 }
 
 impl ConvertedDocument {
     pub(crate) fn new(kind: &'static str, name: &str, namespace: &str, spec: Value) -> Self {
-        Self { kind, name: label(name), namespace: namespace.to_owned(), spec }
+        Self {
+            kind,
+            name: label(name),
+            namespace: namespace.to_owned(),
+            spec,
+            annotations: Map::new(),
+        }
     }
 
     /// Creates a document for one of an object's services. The name includes the service to keep it
@@ -44,6 +51,15 @@ impl ConvertedDocument {
         )
     }
 
+    /// Lets the objects of a kind in a namespace refer to a Service or a Secret in `namespace`.
+    pub(crate) fn grant(from: (&str, &str), (kind, name): (&str, &str), namespace: &str) -> Self {
+        let spec = json!({
+            "from": [{ "group": "gateway.networking.k8s.io", "kind": from.0, "namespace": from.1 }],
+            "to": [{ "group": "", "kind": kind, "name": name }],
+        });
+        Self::new("ReferenceGrant", &format!("{name}-{}", from.1), namespace, spec)
+    }
+
     /// The form for `causeway apply`.
     pub fn to_document(&self) -> Value {
         let name = format!("{}.{}", self.name, self.namespace);
@@ -55,8 +71,16 @@ impl ConvertedDocument {
 
     /// The form for `kubectl apply`.
     pub fn to_object(&self) -> Value {
-        let metadata = json!({ "name": self.name, "namespace": self.namespace });
-        let version = if self.kind == SERVICE { "v1" } else { "causeway.mesh/v1" };
+        let mut metadata = json!({ "name": self.name, "namespace": self.namespace });
+        if !self.annotations.is_empty() {
+            metadata["annotations"] = self.annotations.clone().into();
+        }
+        let version = match self.kind {
+            SERVICE => "v1",
+            "Gateway" | "HTTPRoute" | "TLSRoute" => "gateway.networking.k8s.io/v1",
+            "ReferenceGrant" => "gateway.networking.k8s.io/v1beta1",
+            _ => "causeway.mesh/v1",
+        };
         json!({ "apiVersion": version, "kind": self.kind, "metadata": metadata, "spec": self.spec })
     }
 }
@@ -68,8 +92,10 @@ pub(crate) fn label(name: &str) -> String {
     label.trim_matches('-').to_owned()
 }
 
-/// Appends a number to documents with the same kind, namespace and name.
-pub(crate) fn rename_duplicates(documents: &mut [ConvertedDocument]) {
+/// Appends a number to documents with the same kind, namespace and name. Drops repeated grants.
+pub(crate) fn rename_duplicates(documents: &mut Vec<ConvertedDocument>) {
+    let mut grants = BTreeSet::new();
+    documents.retain(|it| it.kind != "ReferenceGrant" || grants.insert(it.to_object().to_string()));
     let mut taken = BTreeSet::new();
     for document in documents {
         let (base, mut number) = (document.name.clone(), 1);

@@ -1,5 +1,7 @@
 //! Parses Istio durations: `10s`, `1.500s`, `1h30m`, `250ms`.
 
+use crate::fields::UnreadFields;
+use crate::finding::ObjectFindings;
 use causeway_model::route::RouteDuration;
 
 /// Nanoseconds per unit.
@@ -19,6 +21,27 @@ pub(crate) enum IstioDuration {
     None,
     /// A positive duration.
     Span(RouteDuration),
+}
+
+/// Reads a duration; `None` for zero, which means no limit.
+pub(crate) fn span(
+    fields: &mut UnreadFields<'_>,
+    name: &str,
+    findings: &mut ObjectFindings<'_>,
+) -> Option<RouteDuration> {
+    let text = fields.text(name, findings)?;
+    match parse_duration(text) {
+        Some(IstioDuration::Span(span)) => Some(span),
+        Some(IstioDuration::None) => None,
+        None => {
+            findings.refuse(
+                &fields.path_of(name),
+                &text,
+                "write whole milliseconds up to 24h, for example 1.5s",
+            );
+            None
+        }
+    }
 }
 
 /// Parses a duration of whole milliseconds up to one day; `None` for anything else.

@@ -1,10 +1,11 @@
 //! Reads a mapping field by field and tracks the unread ones, so that none is silently ignored.
 
 use crate::finding::ObjectFindings;
-use serde::de::DeserializeOwned;
+use crate::inventory::LabelMap;
 use serde_json::Value;
 
 /// The fields of a mapping that were not read yet.
+#[derive(Clone)]
 pub(crate) struct UnreadFields<'a> {
     path: String,
     left: Vec<(&'a str, &'a Value)>,
@@ -79,6 +80,37 @@ impl<'a> UnreadFields<'a> {
             .filter(|texts: &Vec<&str>| !texts.is_empty())
     }
 
+    /// Reads a mapping of strings. An empty one counts as absent.
+    pub(crate) fn labels(
+        &mut self,
+        name: &str,
+        findings: &mut ObjectFindings<'_>,
+    ) -> Option<&'a LabelMap> {
+        let labels =
+            |value: &'a Value| value.as_object().filter(|it| it.values().all(Value::is_string));
+        self.read(name, "a mapping of strings", labels, findings).filter(|it| !it.is_empty())
+    }
+
+    /// Reads the mapping `name`, whose only field is `key`, with `read`.
+    pub(crate) fn inner<T>(
+        &mut self,
+        (name, key): (&str, &str),
+        read: impl FnOnce(&mut Self, &str, &mut ObjectFindings<'_>) -> Option<T>,
+        findings: &mut ObjectFindings<'_>,
+    ) -> Option<T> {
+        let mut fields = self.fields(name, findings)?;
+        let value = read(&mut fields, key, findings);
+        fields.refuse_rest(&format!("only {key} is supported"), findings);
+        value
+    }
+
+    pub(crate) fn port(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<u16> {
+        // protobuf also accepts numbers in quotes
+        let port =
+            |value: &Value| value.to_string().trim_matches('"').parse().ok().filter(|it| *it > 0);
+        self.read(name, "a port from 1 to 65535", port, findings)
+    }
+
     /// The items of a list, each with its path.
     pub(crate) fn items(
         &mut self,
@@ -115,9 +147,4 @@ impl<'a> UnreadFields<'a> {
             findings.leave_out(&path, value, advice);
         }
     }
-}
-
-/// The error from deserializing `value` as a `T`, if any.
-pub(crate) fn validation_error<T: DeserializeOwned>(value: &Value) -> Option<String> {
-    serde_json::from_value::<T>(value.clone()).err().map(|error| error.to_string())
 }

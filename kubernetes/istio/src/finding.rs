@@ -2,6 +2,7 @@
 
 use crate::object::ManifestObject;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::fmt;
 
@@ -93,8 +94,24 @@ impl<'a> ObjectFindings<'a> {
         });
     }
 
+    /// Refuses the object unless `spec`, which it was converted to, is a valid `T`.
+    pub(crate) fn validate<T: DeserializeOwned>(&mut self, what: &str, spec: &Value) {
+        if let Some(mistake) = validation_error::<T>(spec).filter(|_| !self.is_refused()) {
+            self.refuse(
+                "spec",
+                &Value::Null,
+                format!("the resulting {what} is invalid: {mistake}"),
+            );
+        }
+    }
+
     /// Whether the object cannot be converted.
     pub(crate) fn is_refused(&self) -> bool {
         self.list.iter().any(|finding| finding.effect == FindingEffect::Refused)
     }
+}
+
+/// The error from deserializing `value` as a `T`, if any.
+pub(crate) fn validation_error<T: DeserializeOwned>(value: &Value) -> Option<String> {
+    serde_json::from_value::<T>(value.clone()).err().map(|error| error.to_string())
 }

@@ -30,17 +30,23 @@ pub(crate) struct InventoryService<'a> {
 
 /// The pod template of a workload.
 #[derive(Debug)]
-struct InventoryPods<'a> {
-    namespace: &'a str,
-    labels: &'a LabelMap,
+pub(crate) struct InventoryPods<'a> {
+    pub(crate) owner: ManifestObject<'a>,
+    pub(crate) labels: &'a LabelMap,
     spec: &'a Value,
+}
+
+impl<'a> InventoryPods<'a> {
+    pub(crate) fn account(&self) -> &'a str {
+        self.spec["serviceAccountName"].as_str().unwrap_or("default")
+    }
 }
 
 /// What the manifests show of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct ManifestInventory<'a> {
     pub(crate) services: BTreeMap<ServiceName, InventoryService<'a>>,
-    pods: Vec<InventoryPods<'a>>,
+    pub(crate) pods: Vec<InventoryPods<'a>>,
     /// The hosts of ServiceEntries.
     external: BTreeSet<&'a str>,
 }
@@ -142,9 +148,9 @@ impl<'a> ManifestInventory<'a> {
         selector: &'s LabelMap,
     ) -> impl Iterator<Item = &'s InventoryPods<'a>> {
         let namespace = name.namespace().as_str().to_owned();
-        self.pods
-            .iter()
-            .filter(move |pods| pods.namespace == namespace && has_labels(pods.labels, selector))
+        self.pods.iter().filter(move |pods| {
+            pods.owner.namespace == namespace && has_labels(pods.labels, selector)
+        })
     }
 
     /// The service ports that map to the pod port `target`; `None` if unknown.
@@ -184,14 +190,16 @@ impl<'a> ManifestInventory<'a> {
         u16::try_from(number).ok()
     }
 
-    /// The services of `namespace`.
+    /// The services of `namespace`, or of all for `*`.
     pub(crate) fn services_in(&self, namespace: &str) -> impl Iterator<Item = &ServiceName> {
-        self.services.keys().filter(move |name| name.namespace().as_str() == namespace)
+        self.services
+            .keys()
+            .filter(move |name| ["*", name.namespace().as_str()].contains(&namespace))
     }
 }
 
 /// Whether `labels` has all of `wanted`.
-fn has_labels(labels: &LabelMap, wanted: &LabelMap) -> bool {
+pub(crate) fn has_labels(labels: &LabelMap, wanted: &LabelMap) -> bool {
     wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
 }
 
@@ -224,7 +232,7 @@ fn pods<'a>(object: &ManifestObject<'a>) -> Option<InventoryPods<'a>> {
     let template =
         if object.kind == "Pod" { object.value } else { object.value.pointer("/spec/template")? };
     let labels = template.pointer("/metadata/labels")?.as_object()?;
-    Some(InventoryPods { namespace: object.namespace, labels, spec: template.get("spec")? })
+    Some(InventoryPods { owner: *object, labels, spec: template.get("spec")? })
 }
 
 /// The number of the container port called `name`.

@@ -1,9 +1,8 @@
 //! Converts Istio objects to Causeway documents.
 //!
 //! Does no I/O: manifests go in, and JSON documents come out with a list of what could not be
-//! converted. Each kind has a file: `virtual_service.rs`, `destination_rule.rs` and
-//! `authorization_policy.rs`. `inventory.rs` derives the pods and ports of each Service from the
-//! manifests.
+//! converted. Each kind has a file with its name; ServiceEntry and Sidecar share `egress.rs`.
+//! `inventory.rs` derives the pods and ports of each Service from the manifests.
 //!
 //! A route is converted exactly or not at all, except for fields that do not affect where requests
 //! go. An access policy never allows more than the original policy.
@@ -12,10 +11,15 @@ mod authorization_policy;
 mod destination_rule;
 mod document;
 mod duration;
+mod egress;
 mod fields;
 mod finding;
+mod gateway;
+mod hosts;
 mod inventory;
+mod mesh_config;
 mod object;
+mod peer_authentication;
 mod subsets;
 mod virtual_service;
 
@@ -26,7 +30,7 @@ use causeway_model::ServiceName;
 use destination_rule::DestinationRules;
 use finding::ObjectFindings;
 use inventory::ManifestInventory;
-use object::{ManifestObject, objects};
+use object::{ManifestObject, NETWORKING, SECURITY, objects};
 use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,13 +42,15 @@ pub struct IstioSettings {
     pub namespace: String,
     /// The namespace whose policies Istio applies to the whole mesh (`meshConfig.rootNamespace`).
     pub root_namespace: String,
+    /// Causeway's namespace, which gets the policies for the whole cluster.
+    pub install_namespace: String,
     /// The trust domain in `principals` (`meshConfig.trustDomain`).
     pub trust_domain: String,
     /// The cluster of clients that are allowed by namespace or service account, with at most one
     /// `*`. `None` means this cluster and all linked ones.
     pub cluster: Option<String>,
-    /// Whether the output may have Kubernetes Services, for subsets that lack one.
-    pub generates_services: bool,
+    /// Whether the output may have Services and objects of the Gateway API.
+    pub is_for_kubernetes: bool,
 }
 
 impl Default for IstioSettings {
@@ -52,9 +58,10 @@ impl Default for IstioSettings {
         Self {
             namespace: "default".to_owned(),
             root_namespace: "istio-system".to_owned(),
+            install_namespace: "causeway-system".to_owned(),
             trust_domain: "cluster.local".to_owned(),
             cluster: None,
-            generates_services: false,
+            is_for_kubernetes: false,
         }
     }
 }
@@ -64,6 +71,8 @@ impl Default for IstioSettings {
 pub struct Conversion {
     /// The generated Services, then the documents in the order of their source objects.
     pub documents: Vec<ConvertedDocument>,
+    /// Partial namespaces and workloads, with the annotations that refuse plain connections.
+    pub annotations: Vec<Value>,
     /// The findings, in the order of their objects.
     pub findings: Vec<ConversionFinding>,
     /// The number of objects of convertible kinds.
@@ -75,6 +84,8 @@ struct ConversionContext<'a> {
     settings: &'a IstioSettings,
     inventory: ManifestInventory<'a>,
     destinations: DestinationRules,
+    /// Istio's `meshConfig`, or null.
+    mesh: Value,
     /// The Services generated for subsets.
     generated: RefCell<BTreeMap<ServiceName, ConvertedDocument>>,
 }
@@ -87,14 +98,26 @@ pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
     let inventory = ManifestInventory::new(&all);
     let mut findings = Vec::new();
     let destinations = DestinationRules::read(&all, &inventory, &mut findings);
-    let context =
-        ConversionContext { settings, inventory, destinations, generated: RefCell::default() };
+    let mesh = mesh_config::read(&all, &mut findings);
+    let context = ConversionContext {
+        settings,
+        inventory,
+        destinations,
+        mesh,
+        generated: RefCell::default(),
+    };
 
-    let mut documents = Vec::new();
+    let (gateways, mut documents) = gateway::convert(&all, &context, &mut findings);
     let mut routed = BTreeSet::new();
-    for object in all.iter().filter(|object| object.is("networking.istio.io", "VirtualService")) {
+    for object in all.iter().filter(|object| object.is(NETWORKING, "VirtualService")) {
         let mut found = ObjectFindings::of(object);
-        documents.extend(virtual_service::convert(object, &context, &mut routed, &mut found));
+        documents.extend(virtual_service::convert(
+            object,
+            &context,
+            &gateways,
+            &mut routed,
+            &mut found,
+        ));
         findings.extend(found.list);
     }
     documents.extend(context.destinations.documents(&routed));
@@ -106,16 +129,26 @@ pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
     }
     documents.splice(..0, generated.values().cloned());
     documents.extend(authorization_policy::convert(&all, &context, &mut findings));
+    documents.extend(egress::convert(&all, &context, &mut findings));
+    let annotations = peer_authentication::convert(&all, &context, &mut findings);
     findings.extend(all.iter().filter_map(unsupported_kind));
     document::rename_duplicates(&mut documents);
+    // Rules are converted once per service or Gateway, which repeats findings.
+    let mut seen = BTreeSet::new();
+    findings.retain(|finding| seen.insert((finding.index, finding.to_string())));
     findings.sort_by_key(|finding| finding.index);
     let objects = all.iter().filter(|object| is_converted(object)).count();
-    Conversion { documents, findings, objects }
+    Conversion { documents, annotations, findings, objects }
 }
 
 fn is_converted(object: &ManifestObject<'_>) -> bool {
-    matches!(object.kind, "VirtualService" | "DestinationRule" | "AuthorizationPolicy")
-        && object.group().ends_with("istio.io")
+    let group = match object.kind {
+        "VirtualService" | "DestinationRule" | "Gateway" | "ServiceEntry" | "Sidecar" => NETWORKING,
+        "AuthorizationPolicy" | "PeerAuthentication" | "RequestAuthentication" => SECURITY,
+        "IstioOperator" => "install.istio.io",
+        _ => return false,
+    };
+    object.group() == group
 }
 
 /// The finding for an Istio object of an unsupported kind.
@@ -123,25 +156,8 @@ fn unsupported_kind(object: &ManifestObject<'_>) -> Option<ConversionFinding> {
     if is_converted(object) || !object.group().ends_with("istio.io") {
         return None;
     }
-    let advice = match object.kind {
-        // Read by authorization_policy.rs.
-        "RequestAuthentication" => return None,
-        "PeerAuthentication" => {
-            "the mesh always uses mutual TLS; for `STRICT` annotate the pods with \
-             causeway.mesh/inbound: refuse"
-        }
-        "Gateway" => {
-            "the chart has no ingress: keep this gateway, or use an ingress controller whose pods \
-             have a sidecar"
-        }
-        "ServiceEntry" => {
-            "all outside hosts are reachable: if this is an allow list, enforce it with a firewall"
-        }
-        "Sidecar" => "sidecars automatically receive only the services that they use",
-        _ => "Causeway has no equivalent",
-    };
     let mut findings = ObjectFindings::of(object);
-    findings.refuse("kind", &object.kind, advice);
+    findings.refuse("kind", &object.kind, "Causeway has no equivalent");
     findings.list.pop()
 }
 

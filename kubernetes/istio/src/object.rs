@@ -1,6 +1,9 @@
 //! The kind, name and namespace of each input object.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
+
+pub(crate) const NETWORKING: &str = "networking.istio.io";
+pub(crate) const SECURITY: &str = "security.istio.io";
 
 /// A Kubernetes object.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +38,11 @@ impl<'a> ManifestObject<'a> {
 
     pub(crate) fn is(&self, group: &str, kind: &str) -> bool {
         self.kind == kind && self.group() == group
+    }
+
+    /// The non-empty labels at `pointer` in its `spec`.
+    pub(crate) fn labels(&self, pointer: &str) -> Option<&'a Map<String, Value>> {
+        self.spec().pointer(pointer)?.as_object().filter(|labels| !labels.is_empty())
     }
 
     pub(crate) fn spec(&self) -> &'a Value {

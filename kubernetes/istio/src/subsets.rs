@@ -49,7 +49,7 @@ fn generate(
 ) -> Result<(ServiceName, bool), String> {
     let ConvertedDocument { name, namespace, spec, .. } = &document;
     let by_hand = format!("with the selector {}, and add it to the files", spec["selector"]);
-    if !context.settings.generates_services {
+    if !context.settings.is_for_kubernetes {
         return Err(format!(
             "each subset needs its own Service, and this one has none: use -o kubernetes, or \
              create {name} {by_hand}"
@@ -111,7 +111,7 @@ mod tests {
             istio("DestinationRule", json!({ "host": "web", "subsets": subsets })),
             object("v1", "Service", "web", &service),
         ];
-        let settings = IstioSettings { generates_services: true, ..IstioSettings::default() };
+        let settings = IstioSettings { is_for_kubernetes: true, ..IstioSettings::default() };
         convert(&[&manifests, others].concat(), &settings)
     }
 

@@ -1,5 +1,7 @@
 //! Manifests as a whole: conversion, findings and document names.
 
+mod edges;
+
 use super::*;
 use serde_json::json;
 

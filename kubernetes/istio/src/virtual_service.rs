@@ -1,40 +1,37 @@
 //! Converts VirtualServices to routes.
 //!
 //! `condition.rs` and `paths.rs` convert matches, `order.rs` preserves rule precedence, and the
-//! other files convert actions.
+//! other files convert actions. `ingress.rs` builds the routes for Gateways.
 
+mod audience;
 mod backend;
 mod condition;
 mod destination;
 mod filters;
+mod gateway_api;
+mod http_rule;
+mod ingress;
 mod order;
 mod paths;
 mod pattern;
 mod retry;
 
 use crate::ConversionContext;
-use crate::document::{ConvertedDocument, label};
-use crate::fields::{UnreadFields, validation_error};
+use crate::document::ConvertedDocument;
+use crate::fields::UnreadFields;
 use crate::finding::ObjectFindings;
+use crate::gateway::IstioGateways;
 use crate::object::ManifestObject;
+use audience::RouteAudience;
 use backend::backends;
+use causeway_model::ServiceName;
 use causeway_model::route::Route;
-use causeway_model::{Label, ServiceName};
-use condition::{ConvertedMatch, MatchCondition, PrefixUse, conditions};
-use filters::{FilterBuilder, abort_filter};
+use condition::{ConvertedMatch, MatchCondition};
+use filters::abort_filter;
+use http_rule::{IstioHttpRule, http_rules};
 use order::arrange;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-
-/// An `http` rule.
-struct IstioHttpRule {
-    path: String,
-    conditions: Vec<MatchCondition>,
-    /// The replacement for the matched prefix, if any.
-    prefix: Option<Value>,
-    /// The route rule, without `matches`.
-    action: Map<String, Value>,
-}
 
 /// A `tcp` rule for one port, or for all.
 struct IstioTcpRule {
@@ -49,21 +46,53 @@ type PortRules = (BTreeSet<u16>, Vec<Value>);
 pub(crate) fn convert(
     object: &ManifestObject<'_>,
     context: &ConversionContext<'_>,
+    gateways: &IstioGateways<'_>,
+    routed: &mut BTreeSet<ServiceName>,
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<ConvertedDocument> {
+    let mut spec = UnreadFields::new(object.spec(), "spec", findings);
+    let names = spec.texts("gateways", findings).unwrap_or_else(|| vec!["mesh"]);
+    let mut documents = Vec::new();
+    if findings.is_refused() {
+        return documents;
+    }
+    for name in &names {
+        let audience = RouteAudience::new(name, object.namespace);
+        let mut own = ObjectFindings::of(object);
+        documents.extend(match audience.gateway.map(|key| gateways.get(&key)) {
+            None => mesh_routes(object, spec.clone(), context, routed, &mut own),
+            Some(Some(listeners)) => {
+                let route =
+                    ingress::IngressRoute { name: object.name, audience, listeners, context };
+                route.convert(spec.clone(), &mut own)
+            }
+            Some(None) => {
+                let advice = "this Gateway is missing from the files, or was not converted";
+                let report = if names.len() > 1 {
+                    ObjectFindings::leave_out
+                } else {
+                    ObjectFindings::refuse
+                };
+                report(&mut own, "spec.gateways", name, advice);
+                Vec::new()
+            }
+        });
+        findings.list.extend(own.list);
+    }
+    documents
+}
+
+/// The routes for sidecars.
+fn mesh_routes(
+    object: &ManifestObject<'_>,
+    mut spec: UnreadFields<'_>,
+    context: &ConversionContext<'_>,
     routed: &mut BTreeSet<ServiceName>,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<ConvertedDocument> {
     let namespace = object.namespace;
-    let mut spec = UnreadFields::new(object.spec(), "spec", findings);
-    gateways(&mut spec, findings);
-    if findings.is_refused() {
-        return Vec::new();
-    }
-    let parents = parents(&mut spec, namespace, context, routed, findings);
-    let http: Vec<_> = spec
-        .items("http", findings)
-        .into_iter()
-        .map(|(path, value)| rule(value, &path, namespace, context, findings))
-        .collect();
+    let parents = parents(&mut spec, object, context, routed, findings);
+    let http = http_rules(&mut spec, RouteAudience { namespace, gateway: None }, context, findings);
     let tcp = spec.items("tcp", findings);
     let tcp: Vec<_> = tcp
         .into_iter()
@@ -84,18 +113,7 @@ pub(crate) fn convert(
     }
     let scopes = scopes(&http, &tcp, &parents, context, findings);
     let documents = documents(object.name, &scopes, &parents, context);
-    for document in &documents {
-        if findings.is_refused() {
-            return Vec::new();
-        }
-        if let Some(mistake) = validation_error::<Route>(&document.spec) {
-            findings.refuse(
-                "spec",
-                &Value::Null,
-                format!("the resulting route is invalid: {mistake}"),
-            );
-        }
-    }
+    documents.iter().for_each(|document| findings.validate::<Route>("route", &document.spec));
     if findings.is_refused() {
         return Vec::new();
     }
@@ -103,26 +121,10 @@ pub(crate) fn convert(
     documents
 }
 
-fn gateways(spec: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
-    let Some(gateways) = spec.texts("gateways", findings) else { return };
-    let path = spec.path_of("gateways");
-    if !gateways.contains(&"mesh") {
-        let advice = "it is for ingress gateways, which the chart lacks: keep this gateway, \
-            or use an HTTPRoute with your ingress controller";
-        findings.refuse(&path, &gateways, advice);
-    } else if gateways.len() > 1 {
-        findings.leave_out(
-            &path,
-            &gateways,
-            "routes apply only to traffic within the mesh: keep this object for the other gateways",
-        );
-    }
-}
-
 /// Resolves `hosts` to services.
 fn parents(
     spec: &mut UnreadFields<'_>,
-    namespace: &str,
+    object: &ManifestObject<'_>,
     context: &ConversionContext<'_>,
     routed: &BTreeSet<ServiceName>,
     findings: &mut ObjectFindings<'_>,
@@ -131,7 +133,9 @@ fn parents(
     let hosts = spec.texts("hosts", findings).unwrap_or_default();
     for (index, host) in hosts.iter().enumerate() {
         let (path, value) = (format!("{path}[{index}]"), Value::from(*host));
-        match context.inventory.resolve_host(host, namespace) {
+        let has_gateway = !object.spec()["gateways"][1].is_null();
+        match context.inventory.resolve_host(host, object.namespace) {
+            None if has_gateway => {}
             Some(service) if routed.contains(&service) => {
                 let advice = "another VirtualService in the files has this host, and Istio uses \
                     only one of them: merge their rules";
@@ -151,71 +155,6 @@ fn parents(
         findings.refuse(&path, &hosts, "none of the hosts is a mesh service");
     }
     parents
-}
-
-fn rule(
-    value: &Value,
-    path: &str,
-    namespace: &str,
-    context: &ConversionContext<'_>,
-    findings: &mut ObjectFindings<'_>,
-) -> IstioHttpRule {
-    let mut fields = UnreadFields::new(value, path, findings);
-    let prefixes = match value.pointer("/rewrite/uri") {
-        Some(_) => PrefixUse::Rewrite,
-        None => PrefixUse::Match,
-    };
-    let alternatives = fields.items("match", findings);
-    let all = alternatives.is_empty().then(MatchCondition::default);
-    let given = alternatives
-        .into_iter()
-        .flat_map(|(path, value)| conditions(value, &path, prefixes, findings));
-    let conditions: Vec<MatchCondition> = given.chain(all).collect();
-
-    let (mut action, mut filters) = (Map::new(), FilterBuilder::default());
-    if let Some(name) =
-        fields.text("name", findings).map(label).filter(|name| name.parse::<Label>().is_ok())
-    {
-        action.insert("name".to_owned(), name.into());
-    }
-    let headers = fields.path_of("headers");
-    if let Some(value) = fields.take("headers") {
-        filters.headers(value, &headers, findings);
-    }
-    let backends = backends(&mut fields, namespace, context, findings);
-    if let Some((path, value)) = &backends.headers {
-        filters.headers(value, path, findings);
-    }
-    filters.rewrite(&mut fields, &conditions, findings);
-    filters.redirect(&mut fields, findings);
-    filters.direct_response(&mut fields, findings);
-    filters.cors(&mut fields, findings);
-    filters.fault(&mut fields, findings);
-    filters.mirrors(&mut fields, namespace, context, findings);
-    retry::limits(&mut fields, &mut action, findings);
-    for (name, path, value) in fields.rest() {
-        match name {
-            "delegate" => {
-                findings.refuse(&path, value, "inline the rules of the delegate VirtualService")
-            }
-            _ => findings.leave_out(&path, value, "Causeway has no equivalent"),
-        }
-    }
-    if backends.refs.is_empty() && !filters.responds_directly && !findings.is_refused() {
-        findings.refuse(
-            path,
-            value,
-            "it has no destination: add route, redirect or directResponse",
-        );
-    }
-    if !backends.refs.is_empty() {
-        action.insert("backendRefs".to_owned(), backends.refs.into());
-    }
-    if !filters.list.is_empty() {
-        action.insert("filters".to_owned(), filters.list.into());
-    }
-    action.extend(backends.policy);
-    IstioHttpRule { path: path.to_owned(), conditions, prefix: filters.prefix, action }
 }
 
 /// Converts a `tcp` rule, once for each port that it matches.

@@ -35,6 +35,7 @@ pub use selection::ClusterSelection;
 
 use crate::ParseError;
 use derive_more::Display;
+use crate::Since;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -123,8 +124,8 @@ type TokenIssuerList = AccessList<TokenIssuer, 0, { AccessPolicy::MAX_ISSUERS }>
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct AccessPolicyFields {
-    /// The service that the policy applies to: SERVICE.NAMESPACE, or *.NAMESPACE for all services
-    /// in a namespace.
+    /// The service that the policy applies to: SERVICE.NAMESPACE, *.NAMESPACE for all services in
+    /// a namespace, or *.* for those of the whole cluster.
     service: AccessTarget,
     /// Whether the policy is enforced, or only logs and counts what it would refuse.
     #[serde(default)]
@@ -139,7 +140,7 @@ struct AccessPolicyFields {
     rules: AccessRuleList,
     /// Requests that the rules allow also need the consent of this server. With it, a policy
     /// without rules denies nothing else. A dry run does not ask the server.
-    #[serde(default, skip_serializing_if = "crate::Since::<4>::omit")]
+    #[serde(default, skip_serializing_if = "Since::<4>::omit")]
     external_auth: Option<ExternalCheck>,
 }
 
@@ -172,6 +173,12 @@ impl AccessPolicy {
     /// The services that the policy applies to.
     pub fn service(&self) -> &AccessTarget {
         &self.0.service
+    }
+
+    /// The same policy for other services.
+    #[must_use]
+    pub fn with_service(&self, service: AccessTarget) -> Self {
+        Self(AccessPolicyFields { service, ..self.0.clone() })
     }
 
     /// Whether the policy is enforced or in dry-run mode.

@@ -14,6 +14,10 @@ pub struct EgressPolicy {
     /// The workloads that it restricts, in the policy's namespace. Defaults to all of them.
     #[serde(default)]
     pub service_accounts: Option<BoundedVec<AccountPattern, 1, 64>>,
+    /// Makes it apply in every namespace of the cluster. On Kubernetes, such a policy must be in
+    /// Causeway's own namespace.
+    #[serde(default)]
+    pub all_namespaces: bool,
     /// With dry-run, connections are only reported, by `causeway egress list`.
     #[serde(default)]
     pub mode: AccessMode,
@@ -48,7 +52,7 @@ checked!(EgressRule);
 impl EgressPolicy {
     /// Maximum size as JSON, in bytes.
     pub const MAX_SIZE: usize = 16 * 1024;
-    /// Maximum number of policies in a namespace, so that they fit in one message to a sidecar.
+    /// Maximum number of policies for a namespace, so that they fit in one message to a sidecar.
     pub const MAX_PER_NAMESPACE: usize = 48;
 
     /// Whether it restricts `account` of its namespace.

@@ -210,7 +210,7 @@ impl Catalog {
     }
 
     /// The access policies for `service`, which need not exist: its own first, then its
-    /// namespace's.
+    /// namespace's and the cluster's.
     pub fn access_policies_of(
         &self,
         service: &ServiceName,
@@ -218,6 +218,7 @@ impl Catalog {
         let targets = [
             AccessTarget::Service(service.clone()),
             AccessTarget::Namespace(service.namespace().clone()),
+            AccessTarget::Cluster,
         ];
         let names = targets.into_iter().filter_map(|target| self.by_target.get(&target)).flatten();
         names.filter_map(|name| self.access.get_key_value(name))

@@ -10,7 +10,10 @@ use std::str::FromStr;
 /// A served service port and the application's address:
 /// `SERVICE.NAMESPACE:PORT[/PROTOCOL]=IP:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
-#[display("{service}:{port}={}", host.as_ref().map_or_else(|| upstream.to_string(), ToString::to_string))]
+#[display(
+    "{service}:{port}={}",
+    host.as_ref().map_or_else(|| upstream.to_string(), ToString::to_string)
+)]
 pub struct ServeSpec {
     /// The service.
     pub service: ServiceName,

@@ -137,7 +137,7 @@ fn grpc_status(status: StatusCode) -> u16 {
         401 => 16,
         403 => 7,
         404 => 12,
-        429 => 8,
+        413 | 429 => 8,
         504 => 4,
         _ => UNAVAILABLE,
     }

@@ -220,3 +220,38 @@ struct BoolValue {
     #[prost(bool, tag = 1)]
     value: bool,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Encoded with Envoy's own definitions, from the Python package xds-protos.
+    const ALLOWED: &[u8] = b"\n\x00\x1a \x12\x0f\n\r\n\x06x-user\x12\x03ann*\rauthorization";
+    const DENIED: &[u8] =
+        b"\n\x02\x08\x07\x12\x1b\n\x03\x08\x91\x03\x12\x10\n\x0e\n\x05x-why\x12\x05token\x1a\x02no";
+
+    fn headers(all: &[(&str, &str)]) -> HeaderMap {
+        all.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()
+    }
+
+    #[test]
+    fn only_a_complete_approval_allows_a_request() {
+        let spec = r#"{ "protocol": "GRPC", "backendRef": { "name": "a.b", "port": 1 } }"#;
+        let spec = serde_json::from_str(spec).unwrap();
+        let framed = |it: &[u8]| [&[0, 0, 0, 0, it.len().try_into().unwrap()], it].concat();
+        let (ok, allowed) = (headers(&[("grpc-status", "0")]), framed(ALLOWED));
+        let mut request = headers(&[("authorization", "a"), ("x-user", "forged")]);
+        read(&spec, &ok, &allowed).ok().unwrap().apply(&mut request);
+        assert_eq!(request, headers(&[("x-user", "ann")]));
+
+        let denial = read(&spec, &ok, &framed(DENIED)).err().unwrap();
+        assert_eq!(
+            (denial.status, denial.body),
+            (Some(StatusCode::UNAUTHORIZED), Some("no".into()))
+        );
+        assert!((0..allowed.len()).all(|end| read(&spec, &ok, &allowed[..end]).is_err()));
+        for trailers in [headers(&[]), headers(&[("grpc-status", "14")])] {
+            assert!(read(&spec, &trailers, &allowed).is_err());
+        }
+    }
+}

@@ -207,8 +207,9 @@ impl RequestProxy {
         self: Arc<Self>,
         mut request: Request<AppBody>,
         mut route: OutboundRoute,
-        HttpClientContext { from, caller, mut interim, connection, upgrade, assigned }: HttpClientContext,
+        client: HttpClientContext,
     ) -> Response<ProxyResponseBody> {
+        let HttpClientContext { from, caller, mut interim, connection, upgrade, assigned } = client;
         let mut access = request_log_entry(&self.admission, self.streams.identity(), &route);
         access.src_addr = from;
         access.record_request(HttpLogFields::from_request(&request), request.headers());

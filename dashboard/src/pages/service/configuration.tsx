@@ -87,7 +87,10 @@ function Policy({ metadata, spec }: ResourceDocument<AccessPolicySpec>) {
           of={{ [`${action} from`]: isSet(from) ? from : "any caller", to, when }}
         />
       ))}
-      <p class="muted">{isDryRun ? "Would deny" : "Denies"} everything that no rule allows.</p>
+      {isSet(spec.externalAuth) && <Fields of={{ "external authorization": spec.externalAuth }} />}
+      {(isSet(spec.rules) || !isSet(spec.externalAuth)) && (
+        <p class="muted">{isDryRun ? "Would deny" : "Denies"} everything that no rule allows.</p>
+      )}
     </div>
   );
 }
@@ -122,7 +125,7 @@ function DryRunReport({ service }: { service: string }) {
 
 export function Policies({ service, callers }: { service: string; callers: EdgeStats[] }) {
   const policies = useResources<AccessPolicySpec>("accesspolicies");
-  const targets = [service, service.replace(/^[^.]*/, "*")];
+  const targets = [service, service.replace(/^[^.]*/, "*"), "*.*"];
   const own = policies.data?.filter(({ spec }) => targets.includes(spec.service ?? "")) ?? [];
   const denied = failureRows(callers).filter(({ reason }) => reason === "denied");
   return (

@@ -53,7 +53,7 @@ impl KnownNames {
             NameKind::New => true,
             NameKind::Service => self.is_local(name) || !self.exporting_clusters(name).is_empty(),
             NameKind::LocalService => match name.strip_prefix("*.") {
-                Some(namespace) => self.namespaces().contains(namespace),
+                Some(namespace) => namespace == "*" || self.namespaces().contains(namespace),
                 None => self.is_local(name),
             },
             NameKind::Namespace => self.namespaces().contains(name),

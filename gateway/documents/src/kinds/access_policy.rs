@@ -88,7 +88,7 @@ spec:
                 "serviceKnown".to_owned(),
                 json!(catalog.service(service).is_some()),
             )]),
-            Some(AccessTarget::Namespace(_)) | None => Map::new(),
+            Some(AccessTarget::Namespace(_) | AccessTarget::Cluster) | None => Map::new(),
         }
     }
 

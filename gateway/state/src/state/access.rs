@@ -5,7 +5,7 @@ mod selectors;
 mod tests;
 
 use causeway_catalog::Catalog;
-use causeway_model::{AccessMode, AccessPolicy, ClusterFacts, ServiceName};
+use causeway_model::{AccessMode, AccessPolicy, AccessTarget, ClusterFacts, ServiceName};
 use causeway_policy::{AccessRules, ClustersByDomain, InboundPolicy};
 use causeway_wire::control::{ACCESS_POLICIES, CLUSTER_SELECTORS, INNER_CLAIMS, ServiceAccess};
 use std::collections::BTreeMap;
@@ -44,7 +44,16 @@ pub fn service_access(
     let has_selectors = protocol >= CLUSTER_SELECTORS;
     let readable = |policy: &Arc<AccessPolicy>| match has_selectors {
         true => policy.clone(),
-        false => selectors::by_name(catalog, policy).unwrap_or_else(|| policy.denying_all().into()),
+        false => {
+            let named =
+                selectors::by_name(catalog, policy).unwrap_or_else(|| policy.denying_all().into());
+            match named.service() {
+                AccessTarget::Cluster => {
+                    named.with_service(AccessTarget::Service(service.clone())).into()
+                }
+                _ => named,
+            }
+        }
     };
     let policies = catalog.access_policies_of(service);
     let policies: Vec<_> =

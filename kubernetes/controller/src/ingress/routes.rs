@@ -19,9 +19,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The fields that [`RULES`] may set. None of them names a backend, which would need a grant.
-const EXTENSIONS: [&str; 9] = [
+const EXTENSIONS: [&str; 10] = [
     "adaptiveConcurrency",
     "circuitBreaker",
+    FAULT,
     "hedge",
     "outlierDetection",
     "rateLimit",
@@ -30,6 +31,9 @@ const EXTENSIONS: [&str; 9] = [
     "sessionPersistence",
     "timeouts",
 ];
+
+/// The only filter among them.
+const FAULT: &str = "faultInjection";
 
 /// The keys of the listeners that a route is attached to, by ingress.
 pub(super) type RouteAttachments = BTreeMap<Arc<str>, Vec<Arc<str>>>;
@@ -90,7 +94,7 @@ impl RouteInput<'_> {
         let resolved = resolver.resolve(&spec).ok()?;
         Some(RouteTranslation {
             key: format!("{} {namespace}/{name}", source.kind).into(),
-            entries: self.entries(resolved.spec).map_err(|error| error.to_string()),
+            entries: self.entries(resolved.spec, &spec).map_err(|error| error.to_string()),
             resolved_refs: match resolved.unresolved.backend {
                 Some(it) => StatusCondition::unmet("ResolvedRefs", &it.reason, &it.message),
                 None => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
@@ -102,15 +106,24 @@ impl RouteInput<'_> {
         })
     }
 
-    fn entries(&self, mut spec: Value) -> Result<Vec<Arc<str>>, Box<dyn std::error::Error>> {
+    fn entries(
+        &self,
+        mut spec: Value,
+        original: &Value,
+    ) -> Result<Vec<Arc<str>>, Box<dyn std::error::Error>> {
         let ObjectKey { namespace, name } = self.key;
         let extensions = extensions(&spec).map_err(|why| format!("annotation {RULES}: {why}"))?;
-        for rule in items(spec.get_mut("rules")) {
+        for (index, rule) in items(spec.get_mut("rules")).enumerate() {
             let own = rule["name"].as_str().and_then(|name| extensions.get(name));
             translate_rule(rule, namespace);
+            if let Some(retry) = rule.get_mut("retry").and_then(Value::as_object_mut) {
+                // the Gateway API's default (GEP-3388)
+                retry.insert("budget".to_owned(), json!({ "minPerSecond": 10 }));
+            }
             for (field, value) in extensions.get("*").into_iter().chain(own).flatten() {
                 rule[field] = value.clone();
             }
+            inject_fault(rule, &original["rules"][index]);
         }
         let protocol = self.kind.kind.trim_end_matches("Route").to_lowercase();
         let created =
@@ -131,6 +144,20 @@ impl RouteInput<'_> {
         };
         self.attachments.iter().map(entry).collect()
     }
+}
+
+/// Moves a rule's [`FAULT`] to its filters. The failure for an invalid reference takes precedence.
+fn inject_fault(rule: &mut Value, original: &Value) {
+    let Some(fault) = rule.as_object_mut().and_then(|rule| rule.remove(FAULT)) else { return };
+    let mut filters = rule["filters"].as_array().cloned().unwrap_or_default();
+    let aborts_all = fault.get("headers").is_none()
+        && fault.get("abort").is_some_and(|it| it["percent"].as_f64().is_none_or(|it| it >= 100.0));
+    match filters.iter_mut().find_map(|filter| filter.get_mut(FAULT)) {
+        None => filters.push(json!({ FAULT: fault })),
+        Some(failure) if aborts_all && original["backendRefs"][0].is_null() => *failure = fault,
+        Some(_) => {}
+    }
+    rule["filters"] = filters.into();
 }
 
 /// The further fields of rules, by their name or `*`.

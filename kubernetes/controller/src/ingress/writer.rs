@@ -32,11 +32,24 @@ pub(crate) struct IngressWriter {
 impl IngressWriter {
     /// Runs until the future is dropped.
     pub(crate) async fn run(&self, leader: &LeaderContext) {
-        let (mut plans, mut applied, mut patched) =
-            (self.writes.clone(), BTreeMap::new(), HashSet::new());
-        loop {
+        // Many new Gateways must not delay the status of others.
+        tokio::join!(self.write_workloads(leader), self.write_statuses(leader));
+    }
+
+    async fn write_workloads(&self, leader: &LeaderContext) {
+        let (mut plans, mut applied) = (self.writes.clone(), BTreeMap::new());
+        plans.mark_changed();
+        while plans.changed().await.is_ok() {
             let writes = Arc::clone(&plans.borrow_and_update());
             self.apply_all(leader, &writes, &mut applied).await;
+        }
+    }
+
+    async fn write_statuses(&self, leader: &LeaderContext) {
+        let (mut plans, mut patched) = (self.writes.clone(), HashSet::new());
+        plans.mark_changed();
+        while plans.changed().await.is_ok() {
+            let writes = Arc::clone(&plans.borrow_and_update());
             // a plan can be older than the last writes
             let before = std::mem::take(&mut patched);
             for patch in &writes.statuses {
@@ -44,9 +57,6 @@ impl IngressWriter {
                 if before.contains(&id) || write_status(&leader.client, patch).await {
                     patched.insert(id);
                 }
-            }
-            if plans.changed().await.is_err() {
-                return;
             }
         }
     }

@@ -111,8 +111,10 @@ mod tests {
     fn translated(kind: &str, given: &Value) -> Value {
         let (source, object) =
             (SourceKind::of(kind).unwrap(), object(kind, Some("shop"), "a", given));
-        let document =
-            document(&document_id(source, &object), &spec(source, &object).unwrap().unwrap());
+        let document = document(
+            &document_id(source, &object),
+            &spec(source, &object, "mesh").unwrap().unwrap(),
+        );
         assert_eq!(check_documents(std::slice::from_ref(&document)), [], "{document}");
         document
     }

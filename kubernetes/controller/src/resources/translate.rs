@@ -1,7 +1,7 @@
 //! Translates Kubernetes objects to registry documents.
 //!
 //! Does no I/O. An object affects only its own namespace, so write access to one namespace gives no
-//! control over others.
+//! control over others. Causeway's own namespace is the exception.
 
 use super::gateway_api;
 use super::route_spec::{callers, items, label};
@@ -59,11 +59,20 @@ pub(crate) fn document_id(source: &SourceKind, object: &DynamicObject) -> Docume
 }
 
 /// The document's `spec`; `None` if the object is meant for another controller.
+/// Causeway is installed in `own_namespace`.
 pub(crate) fn spec(
     source: &SourceKind,
     object: &DynamicObject,
+    own_namespace: &str,
 ) -> Result<Option<Map<String, Value>>, ObjectRejection> {
     let namespace = object.namespace().unwrap_or_default();
+    if is_cluster_wide(object) && namespace != own_namespace {
+        let message = format!(
+            "an object in namespace {namespace} cannot apply to all namespaces: create it in \
+             {own_namespace}"
+        );
+        return Err(ObjectRejection::new("other-namespace", message));
+    }
     let given = object.data.get("spec").and_then(Value::as_object).cloned().unwrap_or_default();
     match source.form {
         SourceForm::ServiceExport => export_spec(object).map(Some),
@@ -81,6 +90,12 @@ pub(crate) fn spec(
             causeway_spec(source.kind, &object.name_any(), &namespace, given).map(Some)
         }
     }
+}
+
+/// Whether `object` is a policy for all namespaces.
+pub(crate) fn is_cluster_wide(object: &DynamicObject) -> bool {
+    let spec = &object.data["spec"];
+    spec["service"] == "*.*" || spec["allNamespaces"] == true
 }
 
 /// The annotations of `object` that are, or resemble, [`CLUSTER_SELECTOR`].
@@ -118,7 +133,7 @@ fn causeway_spec(
 ) -> Result<Map<String, Value>, ObjectRejection> {
     match kind {
         "AccessPolicy" => {
-            if let Some(service) = spec.get_mut("service") {
+            if let Some(service) = spec.get_mut("service").filter(|it| **it != "*.*") {
                 qualify_name(service, namespace, AllowedNamespaces::Own)?;
             }
             if let Some(server) =
@@ -259,8 +274,10 @@ pub(crate) mod tests {
         spec: &Value,
     ) -> Result<Value, ObjectRejection> {
         let (source, object) = (SourceKind::of(kind).unwrap(), object(kind, namespace, name, spec));
-        let document =
-            document(&document_id(source, &object), &super::spec(source, &object)?.unwrap());
+        let document = document(
+            &document_id(source, &object),
+            &super::spec(source, &object, "mesh")?.unwrap(),
+        );
         assert_eq!(check_documents(std::slice::from_ref(&document)), [], "{document}");
         Ok(document)
     }
@@ -284,6 +301,18 @@ pub(crate) mod tests {
                 .unwrap_err();
         assert_eq!(refused.reason, "other-namespace");
         assert!(refused.message.ends_with("create it in bank"), "{}", refused.message);
+    }
+
+    #[test]
+    fn policies_for_all_namespaces_belong_in_the_namespace_of_the_mesh() {
+        for (kind, spec) in [
+            ("AccessPolicy", json!({ "service": "*.*" })),
+            ("EgressPolicy", json!({ "allNamespaces": true })),
+        ] {
+            assert_eq!(translated(kind, Some("mesh"), "all", &spec).unwrap()["spec"], spec);
+            let refused = translated(kind, Some("shop"), "all", &spec).unwrap_err();
+            assert!(refused.message.ends_with("create it in mesh"), "{}", refused.message);
+        }
     }
 
     #[test]
@@ -357,7 +386,7 @@ pub(crate) mod tests {
     fn an_export_does_not_ignore_the_annotation_of_a_service_export() {
         let object = json!({ "metadata": { "annotations": { CLUSTER_SELECTOR: "env=prod" } } });
         let object: DynamicObject = serde_json::from_value(object).unwrap();
-        let rejection = spec(&crate::kinds::EXPORT, &object).unwrap_err();
+        let rejection = spec(&crate::kinds::EXPORT, &object, "mesh").unwrap_err();
         assert!(rejection.message.contains("spec.clusterSelector"), "{}", rejection.message);
     }
 

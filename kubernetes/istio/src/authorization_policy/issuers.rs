@@ -23,10 +23,10 @@ impl IstioIssuer<'_> {
             IstioPolicyTarget::Services(services) => {
                 services.iter().all(|service| self.target.covers(service))
             }
-            IstioPolicyTarget::Namespace(_) => {
+            IstioPolicyTarget::Namespace(_) | IstioPolicyTarget::Mesh => {
                 self.target == *target || self.target == IstioPolicyTarget::Mesh
             }
-            IstioPolicyTarget::Mesh | IstioPolicyTarget::Unclear(_) => false,
+            IstioPolicyTarget::Unclear(_) => false,
         }
     }
 }

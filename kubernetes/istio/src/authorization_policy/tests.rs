@@ -283,9 +283,12 @@ fn root_namespace_policies_apply_to_the_whole_mesh() {
     let deny = json!({ "action": "DENY", "rules": [{}] });
     let conversion = converted(&[all, policy("d", &deny)]);
     // The mesh-wide policy allows nothing, so the deny policy must not add an allow rule.
-    let expected = [json!(["a", "*.shop", []]), json!(["d", "*.shop", [{ "action": "deny" }]])];
+    let expected = [json!(["a", "*.*", []]), json!(["d", "*.shop", [{ "action": "deny" }]])];
     assert_eq!(shown(&conversion), expected);
-    assert_eq!(conversion.findings[0].effect, FindingEffect::LeftOut);
+    assert_eq!(
+        (&*conversion.documents[0].namespace, conversion.findings),
+        ("causeway-system", vec![])
+    );
 }
 
 #[test]

@@ -59,7 +59,7 @@ pub(super) fn backends(
         backends.policy = policy;
     } else {
         let advice = "the DestinationRules of these services differ, but a rule has only one \
-            circuitBreaker and sessionAffinity: add them to the rule by hand";
+            traffic policy: add the settings to the rule by hand";
         findings.leave_out(&path, &policies, advice);
     }
     backends

@@ -80,8 +80,7 @@ enum IstioStringMatch<'a> {
     Regex(&'a str),
 }
 
-/// Converts the match at `path`. It may need several conditions, or none if it applies only to
-/// ingress gateways.
+/// Converts the match at `path`. It may need several conditions.
 pub(super) fn conditions(
     value: &Value,
     path: &str,
@@ -89,16 +88,7 @@ pub(super) fn conditions(
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<MatchCondition> {
     let mut fields = UnreadFields::new(value, path, findings);
-    if let Some(gateways) =
-        fields.texts("gateways", findings).filter(|names| !names.contains(&"mesh"))
-    {
-        findings.leave_out(
-            &fields.path_of("gateways"),
-            &gateways,
-            "the chart has no ingress: keep this gateway",
-        );
-        return Vec::new();
-    }
+    fields.texts("gateways", findings);
     let port = fields.number("port", findings).and_then(|port| u16::try_from(port).ok());
     let headers = headers(&mut fields, "headers", findings);
     let without = self::headers(&mut fields, "withoutHeaders", findings);

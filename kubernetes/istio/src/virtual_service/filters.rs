@@ -1,12 +1,13 @@
 //! Converts a rule's request and response actions to route filters.
 
+use super::audience::RouteAudience;
 use super::condition::{MatchCondition, MatchException};
 use super::destination::to_backend;
 use super::paths::PathSet;
-use super::retry::span;
 use crate::ConversionContext;
-use crate::fields::{UnreadFields, validation_error};
-use crate::finding::ObjectFindings;
+use crate::duration::span;
+use crate::fields::UnreadFields;
+use crate::finding::{ObjectFindings, validation_error};
 use causeway_model::route::Filters;
 use serde_json::{Map, Value, json};
 
@@ -158,6 +159,7 @@ impl FilterBuilder {
     pub(super) fn redirect(
         &mut self,
         fields: &mut UnreadFields<'_>,
+        audience: RouteAudience<'_>,
         findings: &mut ObjectFindings<'_>,
     ) {
         let path = fields.path_of("redirect");
@@ -167,6 +169,7 @@ impl FilterBuilder {
         redirect
             .extend(given.take("redirectCode").map(|code| ("statusCode".to_owned(), code.clone())));
         redirect.extend(given.take("scheme").map(|scheme| ("scheme".to_owned(), scheme.clone())));
+        let is_plain = !redirect.contains_key("scheme") && audience.gateway.is_none();
         let replaced = |uri: &Value| {
             ("path".to_owned(), json!({ "type": "ReplaceFullPath", "replaceFullPath": uri }))
         };
@@ -177,12 +180,12 @@ impl FilterBuilder {
                 .map_or((authority, None), |(host, port)| (host, port.parse().ok()));
             redirect.insert("hostname".to_owned(), host.into());
             // Without a port, the redirect would keep the port of the request.
-            let plain = (!redirect.contains_key("scheme")).then_some(80);
+            let plain = is_plain.then_some(80);
             redirect.extend(port.or(plain).map(|port: u16| ("port".to_owned(), port.into())));
         }
         redirect.extend(given.take("port").map(|port| ("port".to_owned(), port.clone())));
         match given.text("derivePort", findings) {
-            Some("FROM_PROTOCOL_DEFAULT") if !redirect.contains_key("scheme") => {
+            Some("FROM_PROTOCOL_DEFAULT") if is_plain => {
                 redirect.insert("scheme".to_owned(), "http".into());
             }
             Some("FROM_REQUEST_PORT") if redirect.contains_key("scheme") => {

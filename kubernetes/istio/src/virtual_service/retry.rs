@@ -1,6 +1,6 @@
 //! Converts the `timeout` and `retries` of a rule.
 
-use crate::duration::{IstioDuration, parse_duration};
+use crate::duration::span;
 use crate::fields::UnreadFields;
 use crate::finding::ObjectFindings;
 use causeway_model::route::RouteDuration;
@@ -30,27 +30,6 @@ pub(super) fn limits(
     }
     if !timeouts.is_empty() {
         rule.insert("timeouts".to_owned(), Value::Object(timeouts));
-    }
-}
-
-/// Reads a duration; `None` for zero, which means no limit.
-pub(super) fn span(
-    fields: &mut UnreadFields<'_>,
-    name: &str,
-    findings: &mut ObjectFindings<'_>,
-) -> Option<RouteDuration> {
-    let text = fields.text(name, findings)?;
-    match parse_duration(text) {
-        Some(IstioDuration::Span(span)) => Some(span),
-        Some(IstioDuration::None) => None,
-        None => {
-            findings.refuse(
-                &fields.path_of(name),
-                &text,
-                "write whole milliseconds up to 24h, for example 1.5s",
-            );
-            None
-        }
     }
 }
 

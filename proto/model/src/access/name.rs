@@ -37,6 +37,9 @@ pub enum AccessTarget {
     /// All current and future services of a namespace: `*.shop`.
     #[display("*.{_0}")]
     Namespace(Label),
+    /// All current and future services of the cluster.
+    #[display("*.*")]
+    Cluster,
 }
 
 impl AccessTarget {
@@ -45,14 +48,7 @@ impl AccessTarget {
         match self {
             Self::Service(name) => name == service,
             Self::Namespace(namespace) => namespace == service.namespace(),
-        }
-    }
-
-    /// The namespace of the target services.
-    pub fn namespace(&self) -> &Label {
-        match self {
-            Self::Service(name) => name.namespace(),
-            Self::Namespace(namespace) => namespace,
+            Self::Cluster => true,
         }
     }
 }
@@ -62,8 +58,9 @@ impl FromStr for AccessTarget {
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
         const RULE: &str = "expected SERVICE.NAMESPACE, or *.NAMESPACE for all services of a \
-            namespace, for example payments.shop or *.shop";
+            namespace, for example payments.shop or *.shop; *.* is the whole cluster";
         let parsed = match text.strip_prefix("*.") {
+            Some("*") => Ok(Self::Cluster),
             Some(namespace) => namespace.parse().map(Self::Namespace),
             None => text.parse().map(Self::Service),
         };

@@ -65,6 +65,9 @@ impl TryFrom<StoredPolicy> for AccessPolicyFields {
 
 impl Serialize for AccessPolicy {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.0.service == AccessTarget::Cluster {
+            crate::format::require(4);
+        }
         if serializer.is_human_readable() {
             return self.0.serialize(serializer);
         }

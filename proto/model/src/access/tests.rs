@@ -25,8 +25,8 @@ fn names_and_patterns_have_a_canonical_form() {
     let long = "a".repeat(2_000);
     reads::<PolicyName>(&[("callers.shop", "callers.shop")], &["callers", "*.shop", "a.b.c", ""]);
     reads::<AccessTarget>(
-        &[("pay.shop", "pay.shop"), ("*.shop", "*.shop")],
-        &["*", "*.*", "pay.*", "pay", "*."],
+        &[("pay.shop", "pay.shop"), ("*.shop", "*.shop"), ("*.*", "*.*")],
+        &["*", "pay.*", "pay", "*."],
     );
     reads::<NamePattern>(
         &[("web", "web"), ("web-*", "web-*"), ("*", "*")],

@@ -26,7 +26,7 @@ pub(super) fn preflight_headers(
     cors: &Cors,
     request_headers: &HeaderMap,
 ) -> Vec<(HeaderName, HeaderValue)> {
-    let mut fields = origin(cors, request_headers);
+    let mut fields = response_headers(cors, request_headers);
     if fields.is_empty() {
         return fields;
     }

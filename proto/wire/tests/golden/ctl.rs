@@ -19,6 +19,7 @@ pub(crate) fn to_gateway() -> Examples<ToGateway> {
         .with("renew", Renew { request: 2, csr: vec![0x30; 251] })
         .with("attach", Attach { request: 70_000 })
         .with("details", telemetry::details())
+        .with("outside", telemetry::outside())
         .with("traffic", telemetry::report())
         .with("register", register())
         .with("register-opaque", register_opaque())
@@ -98,6 +99,8 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
                 services: vec![(parsed("a.b"), vec![parsed("phx.mesh"), parsed("lhr.mesh")])],
             },
         )
+        .with("egress", egress())
+        .with("ingress", ingress())
         .with("instances-gone", InstancesGone { instances: instances() })
         .with("keys", Keys { cid_keys: cid_keys(), probe_key: probe_key() })
         .with("draining", Draining {})
@@ -119,6 +122,19 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
         )
         .with("assigned", assigned())
         .with("endpoint-is", EndpointIs { request: 8, endpoint: endpoints().remove(0) })
+}
+
+fn egress() -> EgressPolicies {
+    let policy = r#"{ "serviceAccounts": ["web"], "allow": [
+        { "hosts": ["*.a.test"], "cidrs": ["10.0.0.0/8"], "ports": [443], "via": "exit.shop" }
+    ] }"#;
+    let policies = vec![(parsed("a.shop"), serde_json::from_str(policy).unwrap())];
+    EgressPolicies { revision: Revision(7), policies }
+}
+
+fn ingress() -> IngressUpdate {
+    let changes = [("added".into(), Some("{}".into())), ("removed".into(), None)].into();
+    IngressUpdate { revision: Some(7), changes }
 }
 
 fn assigned() -> Assigned {

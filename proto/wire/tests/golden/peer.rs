@@ -48,6 +48,7 @@ pub(crate) fn messages() -> Examples<PeerMessage> {
         )
         .with("ask-seal-key", causeway_wire::peer::AskSealKey {})
         .with("seal-key", causeway_wire::peer::SealKeyCopy { key: "5e".repeat(32) })
+        .with("outside", telemetry::relayed_outside())
         .with("ask-causes", AskCauses {})
         .with("causes", LocalCauses { json: "[]".into() })
         .with("ask-dry-runs", AskDryRuns {})

@@ -58,6 +58,20 @@ pub(crate) fn relayed_details() -> RelayedDetails {
     RelayedDetails(RelayedReports { reports: vec![causeway_wire::codec::to_vec(&sent).unwrap()] })
 }
 
+pub(crate) fn outside() -> outside::OutsideReport {
+    let counts = outside::OutsideCounts { connections: 9, refused: 1, would_refuse: 2, failed: 3 };
+    let rows = vec![(outside::OutsideHost { host: "a.test".into(), port: 443 }, counts)];
+    outside::OutsideReport { rows, omitted: 4 }
+}
+
+pub(crate) fn relayed_outside() -> outside::RelayedOutside {
+    let sent =
+        AttributedReport { workload: WorkloadId(8), identity: parsed(CALLER), report: outside() };
+    outside::RelayedOutside(RelayedReports {
+        reports: vec![causeway_wire::codec::to_vec(&sent).unwrap()],
+    })
+}
+
 fn event() -> TapEvent {
     TapEvent {
         unix_ms: 1_700_000_000_123,

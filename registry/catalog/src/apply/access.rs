@@ -32,18 +32,20 @@ impl Catalog {
             let existing = self.by_target.get(target).map_or(0, BTreeSet::len);
             existing - usize::from(before == Some(target) && existing > 0)
         };
-        let wide = count(&AccessTarget::Namespace(target.namespace().clone()));
-        let own = match target {
-            AccessTarget::Service(_) => count(target),
-            AccessTarget::Namespace(namespace) => {
-                let inside = |other: &&AccessTarget| {
-                    matches!(
-                        other, AccessTarget::Service(service) if service.namespace() == namespace
-                    )
-                };
-                self.by_target.keys().filter(inside).map(count).max().unwrap_or(0)
+        let with_namespace = |target: &AccessTarget| match target {
+            AccessTarget::Service(service) => {
+                count(target) + count(&AccessTarget::Namespace(service.namespace().clone()))
             }
+            AccessTarget::Namespace(_) => count(target),
+            AccessTarget::Cluster => 0,
         };
-        CatalogLimit::ServicePolicies.check(wide + own + 1)
+        let is_inside = |other: &&AccessTarget| match other {
+            AccessTarget::Service(service) => target.covers(service),
+            _ => *target == AccessTarget::Cluster,
+        };
+        let is_wide = !matches!(target, AccessTarget::Service(_));
+        let inside = self.by_target.keys().take_while(|_| is_wide).filter(is_inside);
+        let most = inside.chain([target]).map(with_namespace).max().unwrap_or(0);
+        CatalogLimit::ServicePolicies.check(most + count(&AccessTarget::Cluster) + 1)
     }
 }

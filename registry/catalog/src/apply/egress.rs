@@ -2,6 +2,7 @@
 
 use crate::{Catalog, CatalogLimit, CommandRefusal};
 use causeway_model::{EgressPolicy, Label, PolicyName, Revision, SpiffeId, SpiffeRole};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Catalog {
@@ -15,15 +16,10 @@ impl Catalog {
         let SpiffeRole::Workload { namespace, account } = identity.role() else {
             return Vec::new();
         };
-        let own = self.egress_in(&namespace).filter(|(_, policy)| policy.selects(&account));
+        let own = self.egress.after(None).filter(|(name, policy)| {
+            (policy.all_namespaces || *name.namespace() == namespace) && policy.selects(&account)
+        });
         own.map(|(name, policy)| (name.clone(), Arc::clone(policy))).collect()
-    }
-
-    fn egress_in(
-        &self,
-        namespace: &Label,
-    ) -> impl Iterator<Item = (&PolicyName, &Arc<EgressPolicy>)> {
-        self.egress.after(None).filter(move |(name, _)| name.namespace() == namespace)
     }
 
     /// Prepares for `name` to become `policy`, or to be removed.
@@ -32,8 +28,14 @@ impl Catalog {
         name: &PolicyName,
         policy: Option<&EgressPolicy>,
     ) -> Result<(), CommandRefusal> {
-        let others = self.egress_in(name.namespace()).filter(|(other, _)| *other != name).count();
-        CatalogLimit::NamespaceEgressPolicies.check(others + usize::from(policy.is_some()))?;
+        let others = self.egress.after(None).filter(|(other, _)| *other != name);
+        let mut counts = BTreeMap::<Option<&Label>, usize>::new();
+        for (name, policy) in others.map(|(name, it)| (name, &**it)).chain(Some(name).zip(policy)) {
+            *counts.entry((!policy.all_namespaces).then(|| name.namespace())).or_default() += 1;
+        }
+        let wide = counts.remove(&None).unwrap_or(0);
+        CatalogLimit::NamespaceEgressPolicies
+            .check(wide + counts.into_values().max().unwrap_or(0))?;
         self.egress_changed = self.revision;
         Ok(())
     }

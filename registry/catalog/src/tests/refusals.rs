@@ -118,6 +118,7 @@ fn refused() -> Vec<(&'static str, CommandBody)> {
         ("not-exported", unexport("web.shop", Some(&["lhr"])).into()),
         ("exported-to-all", unexport("pay.shop", Some(&["phx"])).into()),
         ("access-policy-unknown", RemoveAccessPolicy { name: parsed("none.shop") }.into()),
+        ("egress-policy-unknown", crate::RemoveEgressPolicy { name: parsed("none.shop") }.into()),
         ("route-unknown", RemoveRoute { name: parsed("none.shop") }.into()),
         ("attestor-unknown", RemoveAttestor { name: parsed("none") }.into()),
         (

@@ -324,8 +324,11 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
         },
     ];
     let [evacuate, advance, undo] = evacuations();
+    let policy = serde_json::from_str(r#"{ "allow": [{ "hosts": ["a.test"] }] }"#).unwrap();
     let named = [
         ("share-exports", causeway_catalog::ShareExports { services: None }.into()),
+        ("set-egress-policy", SetEgressPolicy { name: parsed("a.shop"), policy }.into()),
+        ("remove-egress-policy", RemoveEgressPolicy { name: parsed("a.shop") }.into()),
         ("allow-lifetime", causeway_catalog::AllowLifetime { secs: 604_800 }.into()),
         (
             "rotate-seal-key",

@@ -1,7 +1,7 @@
 //! Captured connections before the sidecar has joined.
 
 use super::*;
-use crate::config::{OutsidePolicy, SidecarLimits};
+use crate::config::SidecarLimits;
 use crate::metrics::TrafficDirection;
 use causeway_runtime::config::ConfigDuration;
 use causeway_runtime::{Drain, Metrics};

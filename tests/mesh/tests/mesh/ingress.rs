@@ -1,7 +1,10 @@
 //! `causeway ingress` with real clients. Needs OpenSSL 3, curl and h2load.
 
+mod browser;
+mod external_auth;
 mod failover;
 mod fixture;
+mod sessions;
 mod slow_clients;
 
 use crate::company_ca::pki::{EC, RSA};

@@ -13,6 +13,7 @@ mod accounts;
 mod calls;
 mod capture;
 mod clients;
+mod egress;
 mod mesh;
 mod names;
 mod network;

@@ -27,7 +27,7 @@ pub(crate) const SERVER: Ipv4Addr = Ipv4Addr::new(10, 232, 2, 1);
 pub(crate) const WORLD: Ipv4Addr = Ipv4Addr::new(10, 232, 3, 2);
 pub(crate) const WORLD_V6: Ipv6Addr = Ipv6Addr::new(0xfd82, 3, 0, 0, 0, 0, 0, 2);
 /// The address of `world` on the server's link.
-const WORLD_OF_SERVER: Ipv4Addr = Ipv4Addr::new(10, 232, 4, 2);
+pub(crate) const WORLD_OF_SERVER: Ipv4Addr = Ipv4Addr::new(10, 232, 4, 2);
 /// The server's addresses on its link to `world`.
 pub(crate) const SERVER_OUTSIDE: [&str; 2] = ["10.232.4.1", "[fd82:4::1]"];
 /// A host name outside the mesh.

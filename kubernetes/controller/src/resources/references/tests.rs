@@ -21,7 +21,7 @@ fn resolver<'a>(kind: &str, grants: &'a ReferenceGrants) -> RouteResolver<'a> {
 fn translated(resolver: &RouteResolver<'_>, given: &Value) -> (Value, UnresolvedRefs) {
     let (route, source) = (resolver.resolve(given).unwrap(), resolver.source);
     let object = object(source.kind, Some("shop"), "a", &route.spec);
-    let spec = spec(source, &object).unwrap().unwrap();
+    let spec = spec(source, &object, "mesh").unwrap().unwrap();
     let document = document(&document_id(source, &object), &spec);
     assert_eq!(check_documents(std::slice::from_ref(&document)), [], "{document}");
     (spec.into(), route.unresolved)

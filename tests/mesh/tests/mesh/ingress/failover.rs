@@ -1,5 +1,6 @@
 //! Changes and faults behind an ingress, under load.
 
+use super::browser::Browser;
 use super::fixture::{Edge, WEB, assert_has, read_head};
 use crate::company_ca::pki::EC;
 use causeway_test_mesh::{Process, SOON, Service, Sidecar, is_measured, wait_until};
@@ -47,7 +48,7 @@ fn requests_move_to_another_cluster_when_the_local_backends_are_killed() {
     let Some(edge) = Edge::new("ingress-failover", "h2load") else { return };
     let (mesh, phx) = (&edge.mesh, edge.mesh.cluster("phx").start());
     mesh.link(&edge.iad, &phx);
-    let [near, far] = ["near", "far"].map(Service::http);
+    let [near, far] = ["near", "far"].map(Browser::site);
     let mut local: [Sidecar; 2] =
         ["a", "b"].map(|it| mesh.sidecar(&edge.iad, it).serve(WEB, near.addr()).start());
     let _remote = mesh.sidecar(&phx, "c").serve(WEB, far.addr()).start();
@@ -56,9 +57,11 @@ fn requests_move_to_another_cluster_when_the_local_backends_are_killed() {
     edge.certify("a.test", EC);
     let _ingress = edge.start(&["a.test"], FLAGS);
     assert_has(&edge.curl("https://a.test:8443"), &["\n\nnear"]);
-    let loads = start_loads(&edge);
+    let (loads, browser) = (start_loads(&edge), Browser::open(&edge));
+    browser.iter().for_each(|browser| browser.wait_for("near"));
     local.iter_mut().for_each(|sidecar| sidecar.process.kill());
     assert_has(&edge.curl("https://a.test:8443"), &["\n\nfar"]);
+    browser.into_iter().for_each(|browser| browser.finish("far"));
     loads.iter().for_each(LoadLoop::wait_progress);
     loads.into_iter().for_each(|load| load.assert_no_failures(&edge));
 }
@@ -92,7 +95,7 @@ fn route_changes_a_new_certificate_and_a_restart_fail_no_request() {
     let (loads, changes) = (start_loads(&edge), if is_measured() { 1000 } else { 10 });
     for backend in ["web", "new"].iter().cycle().take(changes) {
         let rule = format!("{{ backendRefs: [{{ name: {backend}.shop }}] }}");
-        edge.apply("Route", &format!("{{ parentRefs: [{{ name: web.shop }}], rules: [{rule}] }}"));
+        edge.set_rule(&rule);
     }
     let second = edge.certify("a.test", EC);
     wait_until(SOON, "the new certificate", || edge.presents("a.test", &second));

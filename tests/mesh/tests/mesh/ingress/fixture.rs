@@ -67,6 +67,11 @@ impl Edge {
         String::from_utf8([done.stdout, done.stderr].concat()).unwrap().replace('\r', "")
     }
 
+    /// Replaces the route of web.shop with this rule.
+    pub(super) fn set_rule(&self, rule: &str) {
+        self.apply("Route", &format!("{{ parentRefs: [{{ name: web.shop }}], rules: [{rule}] }}"));
+    }
+
     pub(super) fn connect(&self, port: u16) -> TcpStream {
         let tcp = TcpStream::connect((self.ip, port)).unwrap();
         tcp.set_read_timeout(Some(SOON)).unwrap();

@@ -1,0 +1,107 @@
+//! External authorization in routes and in access policies, for an ingress and for a sidecar.
+
+use super::fixture::{Edge, WEB, assert_has, read_head, reflector};
+use causeway_test_mesh::{SOON, Service, wait_until};
+use std::io::{Read, Write};
+
+const SERVER: &str = "protocol: HTTP, backendRef: { name: auth.shop, port: 80 }, timeout: 4s, \
+    http: { path: /check, allowedResponseHeaders: [x-user, x-role] }";
+
+/// Decides by the authorization header, and gives the body as the user.
+fn authorization_server() -> Service {
+    Service::tcp(|mut tcp| {
+        loop {
+            let (head, mut body) = (read_head(&mut tcp)?, String::new());
+            let header = |name: &str| head.lines().find_map(|line| line.strip_prefix(name));
+            let length = header("content-length: ").map_or(0, |it| it.parse().unwrap());
+            (&tcp).take(length).read_to_string(&mut body)?;
+            let response = match header("authorization: ").filter(|_| head.contains(" /check/")) {
+                Some("good") => &format!("200 OK\r\nx-user: ann{body}\r\nx-private: 1"),
+                Some("error") => "500 Error",
+                Some("empty") => "204 No Content",
+                Some("crash") => return Ok(()),
+                Some("hang") => continue,
+                _ => "302 Found\r\nlocation: /login",
+            };
+            write!(tcp, "HTTP/1.1 {response}\r\ncontent-length: 0\r\n\r\n")?;
+        }
+    })
+}
+
+/// Checks what `configure` must achieve. Then runs `more` with the URL of each client.
+fn check(name: &str, configure: fn(&Edge), more: fn(&Edge, &str)) {
+    let Some(edge) = Edge::new(name, "curl") else { return };
+    configure(&edge);
+    let (app, auth) = (reflector(), authorization_server());
+    let (web, mut server) = (edge.serve(WEB, &app), edge.serve("auth.shop:80", &auth));
+    let listen = format!("{}:8081={WEB}", edge.ip);
+    let _client = edge.mesh.sidecar(&edge.iad, "client").flag("--listen", &listen).start();
+    let _ingress = edge.start(&[], "--http IP:8080=web.shop:80");
+    for url in ["a.test:8080", "--http2-prior-knowledge a.test:8080", "a.test:8081"] {
+        let call = |token: &str| edge.curl(&format!("-H authorization:{token} {url}/x"));
+        let seen = call("good -H x-user:forged -H x_user:forged -H x-role:forged");
+        assert_has(&seen, &["GET /x ", "x-user: ann\n"]);
+        assert!(!seen.contains("forged") && !seen.contains("x-private"), "{seen}");
+        assert_has(&call("bad"), &[" 302", "location: /login", "auth-denied"]);
+        assert_has(&call("empty"), &[" 403", "auth-denied"]);
+        for failure in ["error", "crash"] {
+            assert_has(&call(failure), &[" 503", "auth-unavailable"]);
+        }
+        assert_has(&edge.curl(&format!("{url}/public/a")), &["GET /public/a "]);
+        for path in ["/public/../x", "/public/%2e%2e/x", "/public/..%2fx", "/public/..;/x"] {
+            let seen = edge.curl(&format!("--path-as-is {url}{path}"));
+            assert_has(&seen, &["causeway-reason"]);
+        }
+        more(&edge, url);
+    }
+    // Bytes that a sidecar does not take for HTTP must not get around the check.
+    let mut tcp = edge.connect(8081);
+    tcp.write_all(b"\0 /x\r\n\r\n").unwrap();
+    assert!(
+        !read_head(&mut tcp).is_ok_and(|head| head.contains(" 200 ")),
+        "{}",
+        web.process.tail()
+    );
+    assert_has(&edge.curl("-H authorization:hang a.test:8080"), &["auth-unavailable"]);
+    server.process.kill();
+    assert_has(&edge.curl("-H authorization:good a.test:8080"), &["auth-unavailable"]);
+}
+
+#[test]
+fn a_route_lets_only_approved_requests_pass() {
+    let configure = |edge: &Edge| {
+        let filter = format!("{{ externalAuth: {{ {SERVER}, forwardBody: {{ maxSize: 4 }} }} }}");
+        edge.set_rule(&format!(
+            "{{ matches: [{{ path: {{ value: /public }} }}] }}, {{ filters: [{filter}] }}"
+        ));
+    };
+    check("auth-route", configure, |edge, url| {
+        let post = |body: &str| edge.curl(&format!("-H authorization:good -d {body} {url}"));
+        assert_has(&post("1234"), &["x-user: ann1234\n", "\n\n1234"]);
+        assert_has(&post("12345"), &[" 413", "body-too-large"]);
+    });
+}
+
+#[test]
+fn an_access_policy_lets_only_approved_requests_pass() {
+    let configure = |edge: &Edge| {
+        let check = format!("{{ server: {{ {SERVER} }}, except: [{{ paths: [/public/*] }}] }}");
+        // It also covers the server's own service, which must not have to ask itself.
+        edge.apply("AccessPolicy", &format!("{{ service: '*.*', externalAuth: {check} }}"));
+    };
+    check("auth-policy", configure, |edge, url| {
+        assert_has(&edge.curl(&format!("-H authorization:good -d body {url}")), &["\n\nbody"]);
+    });
+}
+
+#[test]
+fn a_policy_for_the_cluster_covers_a_later_namespace() {
+    let Some(edge) = Edge::new("cluster-policy", "curl") else { return };
+    edge.apply("AccessPolicy", "{ service: '*.*' }");
+    let app = Service::http("later");
+    let _sidecars =
+        [edge.serve("web.later:80", &app), edge.start(&[], "--http IP:8080=web.later:80")];
+    assert_has(&edge.curl("a.test:8080"), &[" 403"]);
+    edge.apply("AccessPolicy", "{ service: '*.shop' }");
+    wait_until(SOON, "the service is open", || edge.curl("a.test:8080").ends_with("later"));
+}
