@@ -194,6 +194,176 @@ spec:
             type: object
           spec:
             properties:
+              externalAuth:
+                description: >-
+                  Requests that the rules allow also need the consent of this server. With it, a
+                  policy without rules denies nothing else. A dry run does not ask the server.
+                properties:
+                  except:
+                    description: Requests that need no check.
+                    items:
+                      properties:
+                        grpc:
+                          description: "gRPC methods: package.Service/Method, or package.Service/*."
+                          items:
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        hosts:
+                          description: HTTP request hosts; *.DOMAIN matches all subdomains.
+                          items:
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        methods:
+                          description: HTTP methods, in upper case.
+                          items:
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        paths:
+                          description: HTTP request paths; /orders/* matches everything under /orders/.
+                          items:
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        ports:
+                          description: Service ports, such as 80, or 53/udp for UDP.
+                          items:
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                      type: object
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                  server:
+                    description: How to ask it.
+                    properties:
+                      backendRef:
+                        description: The server.
+                        properties:
+                          name:
+                            description: Its service.
+                            type: string
+                          port:
+                            description: Its port.
+                            maximum: 65535
+                            minimum: 1
+                            type: integer
+                        required:
+                        - name
+                        - port
+                        type: object
+                      forwardBody:
+                        description: Also sends the request's body. Only in routes.
+                        properties:
+                          maxSize:
+                            description: Requests with more bytes get 413. With 0, no body is sent. Defaults to 0.
+                            maximum: 65535
+                            minimum: 0
+                            type: integer
+                        type: object
+                      grpc:
+                        description: Settings for GRPC.
+                        properties:
+                          allowedHeaders:
+                            description: The headers that it gets. Defaults to all.
+                            items:
+                              type: string
+                            maxItems: 64
+                            minItems: 0
+                            type: array
+                        type: object
+                      http:
+                        description: Settings for HTTP.
+                        properties:
+                          allowedHeaders:
+                            description: The headers that it gets besides host and authorization.
+                            items:
+                              type: string
+                            maxItems: 64
+                            minItems: 0
+                            type: array
+                          allowedResponseHeaders:
+                            description: >-
+                              The headers of its response that the application gets; the client's own are
+                              removed. Defaults to all but content-*, date and server.
+                            items:
+                              type: string
+                            maxItems: 64
+                            minItems: 0
+                            type: array
+                          path:
+                            description: A prefix for the request's path.
+                            type: string
+                        type: object
+                      protocol:
+                        description: >-
+                          With HTTP, status 200 allows the request. GRPC is Envoy's ext_authz protocol,
+                          version 3.
+                        enum:
+                        - HTTP
+                        - GRPC
+                        type: string
+                      timeout:
+                        description: How long the server may take. Defaults to "2s".
+                        type: string
+                    required:
+                    - protocol
+                    - backendRef
+                    type: object
+                  to:
+                    description: The requests to check. Defaults to all. Other traffic to their ports is refused.
+                    items:
+                      properties:
+                        grpc:
+                          description: "gRPC methods: package.Service/Method, or package.Service/*."
+                          items:
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        hosts:
+                          description: HTTP request hosts; *.DOMAIN matches all subdomains.
+                          items:
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        methods:
+                          description: HTTP methods, in upper case.
+                          items:
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        paths:
+                          description: HTTP request paths; /orders/* matches everything under /orders/.
+                          items:
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                        ports:
+                          description: Service ports, such as 80, or 53/udp for UDP.
+                          items:
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                      type: object
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                required:
+                - server
+                type: object
               jwt:
                 description: "Trusted issuers of end-user tokens (Authorization: Bearer). A request with any other token gets 401. Defaults to []."
                 items:
@@ -794,6 +964,85 @@ spec:
                                 minimum: 1
                                 type: integer
                             type: object
+                          externalAuth:
+                            description: >-
+                              Asks a server whether the request may pass, in the ingress or the caller's
+                              sidecar. To protect a service from every caller, use externalAuth in its access
+                              policy.
+                            properties:
+                              backendRef:
+                                description: The server.
+                                properties:
+                                  name:
+                                    description: Its service.
+                                    type: string
+                                  port:
+                                    description: Its port.
+                                    maximum: 65535
+                                    minimum: 1
+                                    type: integer
+                                required:
+                                - name
+                                - port
+                                type: object
+                              forwardBody:
+                                description: Also sends the request's body. Only in routes.
+                                properties:
+                                  maxSize:
+                                    description: Requests with more bytes get 413. With 0, no body is sent. Defaults to 0.
+                                    maximum: 65535
+                                    minimum: 0
+                                    type: integer
+                                type: object
+                              grpc:
+                                description: Settings for GRPC.
+                                properties:
+                                  allowedHeaders:
+                                    description: The headers that it gets. Defaults to all.
+                                    items:
+                                      type: string
+                                    maxItems: 64
+                                    minItems: 0
+                                    type: array
+                                type: object
+                              http:
+                                description: Settings for HTTP.
+                                properties:
+                                  allowedHeaders:
+                                    description: The headers that it gets besides host and authorization.
+                                    items:
+                                      type: string
+                                    maxItems: 64
+                                    minItems: 0
+                                    type: array
+                                  allowedResponseHeaders:
+                                    description: >-
+                                      The headers of its response that the application gets; the client's own are
+                                      removed. Defaults to all but content-*, date and server.
+                                    items:
+                                      type: string
+                                    maxItems: 64
+                                    minItems: 0
+                                    type: array
+                                  path:
+                                    description: A prefix for the request's path.
+                                    type: string
+                                type: object
+                              protocol:
+                                description: >-
+                                  With HTTP, status 200 allows the request. GRPC is Envoy's ext_authz protocol,
+                                  version 3.
+                                enum:
+                                - HTTP
+                                - GRPC
+                                type: string
+                              timeout:
+                                description: How long the server may take. Defaults to "2s".
+                                type: string
+                            required:
+                            - protocol
+                            - backendRef
+                            type: object
                           faultInjection:
                             description: Injects faults, for testing.
                             properties:
@@ -1034,6 +1283,7 @@ spec:
                             - RequestMirror
                             - FaultInjection
                             - CORS
+                            - ExternalAuth
                             type: string
                           urlRewrite:
                             description: Rewrites the host or path sent to the server.
@@ -1174,6 +1424,25 @@ spec:
                     name:
                       description: The rule's name in logs and metrics, unique in the route.
                       type: string
+                    outlierDetection:
+                      description: >-
+                        When failing endpoints of the backends are ejected. Rules with the same backend
+                        share it.
+                      properties:
+                        consecutiveErrors:
+                          description: The failures in a row that eject an endpoint.
+                          maximum: 1000000
+                          minimum: 1
+                          type: integer
+                        ejectionTime:
+                          description: The time of the first ejection. It doubles up to balance.longest-ejection.
+                          type: string
+                        maxEjectedPercent:
+                          description: The largest share of ejected endpoints.
+                          maximum: 100
+                          minimum: 0
+                          type: integer
+                      type: object
                     rateLimit:
                       description: Request rate limit. Excess requests get 429.
                       properties:
@@ -1188,6 +1457,9 @@ spec:
                           - sidecar
                           - client
                           type: string
+                        perAddress:
+                          description: Whether an ingress counts each client address separately.
+                          type: boolean
                         requestsPerSecond:
                           description: The sustained rate.
                           maximum: 1000000
@@ -1272,6 +1544,34 @@ spec:
                     sessionAffinity:
                       description: Requests with the same value of this key go to the same endpoint.
                       x-kubernetes-preserve-unknown-fields: true
+                    sessionPersistence:
+                      description: >-
+                        Keeps a client with its backend and endpoint, by a cookie or header that the
+                        mesh sets.
+                      properties:
+                        absoluteTimeout:
+                          description: The time after which a token is replaced.
+                          type: string
+                        cookieConfig:
+                          description: Settings of the cookie.
+                          properties:
+                            lifetimeType:
+                              description: A browser keeps a Permanent cookie for absoluteTimeout. Defaults to "Session".
+                              enum:
+                              - Session
+                              - Permanent
+                              type: string
+                          type: object
+                        sessionName:
+                          description: The name of the cookie or header. Defaults to one that is unique to the rule.
+                          type: string
+                        type:
+                          description: What carries the token. Defaults to "Cookie".
+                          enum:
+                          - Cookie
+                          - Header
+                          type: string
+                      type: object
                     timeouts:
                       description: >-
                         Request timeouts. A shorter deadline from the caller takes precedence. 0s means
@@ -1942,6 +2242,153 @@ spec:
     storage: true
     subresources:
       status: {}
+---
+# Source: causeway/templates/definitions.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    app.kubernetes.io/part-of: causeway
+  name: egresspolicies.causeway.mesh
+spec:
+  group: causeway.mesh
+  names:
+    categories:
+    - causeway
+    kind: EgressPolicy
+    listKind: EgressPolicyList
+    plural: egresspolicies
+    singular: egresspolicy
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Accepted")].status
+      name: Accepted
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Programmed")].status
+      name: Programmed
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: Lists what the workloads of its namespace may connect to outside the mesh.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            properties:
+              allNamespaces:
+                description: >-
+                  Makes it apply in every namespace of the cluster. On Kubernetes, such a policy
+                  must be in Causeway's own namespace. Defaults to false.
+                type: boolean
+              allow:
+                description: >-
+                  The allowed destinations. The policies of a workload add up, and other TCP
+                  connections that leave the mesh are refused. Defaults to [].
+                items:
+                  properties:
+                    cidrs:
+                      description: These networks, under any name.
+                      items:
+                        type: string
+                      maxItems: 256
+                      minItems: 1
+                      type: array
+                    hosts:
+                      description: >-
+                        The addresses that DNS returns for these names; *.a.b matches all subdomains of
+                        a.b.
+                      items:
+                        type: string
+                      maxItems: 256
+                      minItems: 1
+                      type: array
+                    ports:
+                      description: Their TCP ports. Defaults to all.
+                      items:
+                        maximum: 65535
+                        minimum: 1
+                        type: integer
+                      maxItems: 64
+                      minItems: 1
+                      type: array
+                    via:
+                      description: >-
+                        Sends the connections to the same port of this service, which exit proxies
+                        serve.
+                      type: string
+                  type: object
+                maxItems: 256
+                minItems: 0
+                type: array
+              mode:
+                description: >-
+                  With dry-run, connections are only reported, by `causeway egress list`.
+                  Defaults to "enforce".
+                enum:
+                - enforce
+                - dry-run
+                type: string
+              serviceAccounts:
+                description: >-
+                  The workloads that it restricts, in the policy's namespace. Defaults to all of
+                  them.
+                items:
+                  type: string
+                maxItems: 64
+                minItems: 1
+                type: array
+            type: object
+          status:
+            properties:
+              conditions:
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  - reason
+                  - message
+                  - lastTransitionTime
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+            type: object
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
 
 
 ---
@@ -2252,7 +2699,7 @@ rules:
     resourceNames: [causeway-causeway-system]
     verbs: [get]
   - apiGroups: [causeway.mesh]
-    resources: [accesspolicies, routes, exports, links, federations, attestors]
+    resources: [accesspolicies, routes, exports, links, federations, attestors, egresspolicies]
     verbs: [get, list, watch]
   - apiGroups: [causeway.mesh]
     resources:
@@ -2262,6 +2709,7 @@ rules:
       - links/status
       - federations/status
       - attestors/status
+      - egresspolicies/status
     verbs: [patch]
   - apiGroups: [gateway.networking.k8s.io]
     resources: [httproutes, grpcroutes]
@@ -2300,7 +2748,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [causeway.mesh]
-    resources: [accesspolicies, routes, exports]
+    resources: [accesspolicies, routes, exports, egresspolicies]
     verbs: [get, list, watch]
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceexports, serviceimports]
@@ -2320,7 +2768,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [causeway.mesh]
-    resources: [accesspolicies, routes, exports]
+    resources: [accesspolicies, routes, exports, egresspolicies]
     verbs: [create, update, patch, delete, deletecollection]
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceexports]
@@ -2834,8 +3282,6 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: proxy
-          image: "MY-REGISTRY/causeway-image:0.2.0"
-          imagePullPolicy: IfNotPresent
           args:
             - sidecar
             - --join-with=kubernetes
@@ -2849,9 +3295,16 @@ spec:
             # Written by the controller.
             - name: CAUSEWAY_PIN
               valueFrom: { configMapKeyRef: { name: causeway-pin, key: pin } }
+          resources:
+            limits:
+              memory: 256Mi
+            requests:
+              cpu: 10m
+              memory: 32Mi
+          image: "MY-REGISTRY/causeway-image:0.2.0"
+          imagePullPolicy: IfNotPresent
           ports: [{ name: metrics, containerPort: 7446 }]
-          # Clients without sidecars are routed here until all nodes learn that this pod is
-          # stopping.
+          # Clients without sidecars are routed here until all nodes learn that this pod is stopping.
           lifecycle:
             preStop: { exec: { command: [/usr/bin/causeway-controller, pause, --seconds=5] } }
           readinessProbe:
@@ -2867,12 +3320,6 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
-          resources:
-            limits:
-              memory: 256Mi
-            requests:
-              cpu: 10m
-              memory: 32Mi
           volumeMounts:
             - { name: token, mountPath: /var/run/secrets/tokens, readOnly: true }
             - { name: state, mountPath: /var/lib/causeway }
@@ -3416,7 +3863,7 @@ webhooks:
       - apiGroups: [causeway.mesh]
         apiVersions: [v1]
         operations: [CREATE, UPDATE]
-        resources: [accesspolicies, routes, exports, links, federations, attestors]
+        resources: [accesspolicies, routes, exports, links, federations, attestors, egresspolicies]
   - name: namespace.validate.causeway.mesh
     admissionReviewVersions: [v1]
     sideEffects: None

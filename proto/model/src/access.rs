@@ -34,8 +34,8 @@ pub use pattern::{AccountPattern, DomainPattern, NamePattern};
 pub use selection::ClusterSelection;
 
 use crate::ParseError;
-use derive_more::Display;
 use crate::Since;
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
