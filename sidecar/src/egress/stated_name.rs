@@ -1,9 +1,12 @@
 //! Finds the TLS server name or HTTP/1 host in a client's first bytes, without consuming them.
 
 use http::uri::Authority;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::server::Acceptor;
+use std::io;
 use std::task::Poll;
 use std::time::{Duration, Instant};
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 const MAX_BYTES: usize = 16 << 10;
@@ -13,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Waits for the first bytes, and up to `patience` for the rest of their message.
 pub(crate) async fn peek_stated_name(tcp: &TcpStream, patience: Duration) -> Option<String> {
     // A peek without data would consume a reset, which the relay must see.
-    tcp.readable().await.ok()?;
+    tcp.async_io(Interest::READABLE, || check_readable(tcp)).await.ok()?;
     let began = Instant::now();
     loop {
         let unread = rustix::io::ioctl_fionread(tcp).ok().filter(|unread| *unread > 0)?;
@@ -24,6 +27,14 @@ pub(crate) async fn peek_stated_name(tcp: &TcpStream, patience: Duration) -> Opt
             Poll::Pending if count == MAX_BYTES || began.elapsed() >= patience => return None,
             Poll::Pending => tokio::time::sleep(POLL_INTERVAL).await,
         }
+    }
+}
+
+/// The runtime assumes that an accepted socket is readable, until a read says otherwise.
+fn check_readable(tcp: &TcpStream) -> io::Result<()> {
+    match poll(&mut [PollFd::new(tcp, PollFlags::IN)], Some(&Timespec::default()))? {
+        0 => Err(io::ErrorKind::WouldBlock.into()),
+        _ => Ok(()),
     }
 }
 

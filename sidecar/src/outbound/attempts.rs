@@ -2,8 +2,9 @@
 
 use super::error::{OpenAttemptError, OutboundError, endpoint_fault};
 use crate::load_balancing::PortBalancer;
-use crate::peer::PeerTarget;
+use crate::peer::{PeerTarget, TIMED_OUT};
 use causeway_balance::EndpointFault;
+use causeway_model::ClusterId;
 use causeway_wire::CloseCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,8 @@ pub(super) struct AttemptRound {
     /// The most informative failure so far.
     pub(super) failure: Option<OutboundError>,
     pub(super) all_absent: bool,
+    /// The cluster of each attempt that did not reach its sidecar.
+    unreached: Vec<ClusterId>,
 }
 
 impl AttemptRound {
@@ -54,17 +57,25 @@ impl AttemptRound {
             pinned: None,
             failure: None,
             all_absent: true,
+            unreached: Vec::new(),
         }
+    }
+
+    /// The cluster that two attempts in a row have not reached. All its endpoints may be gone.
+    pub(super) fn failing_cluster(&self) -> Option<ClusterId> {
+        self.unreached.last_chunk().filter(|[one, other]| one == other).map(|[one, _]| *one)
     }
 
     /// Records a failed attempt. Fails if it is not safe to try another endpoint.
     pub(super) fn record_failure(
         &mut self,
+        target: PeerTarget,
         OpenAttemptError { failure, retryable }: OpenAttemptError,
     ) -> Result<(), FailedAttempts> {
         if !retryable {
             return Err(FailedAttempts { failure, all_absent: false });
         }
+        self.unreached.extend(is_unreachable(&failure).then(|| target.cluster()));
         self.all_absent &= is_application_absent(&failure);
         self.failure = Some(most_informative(self.failure.take(), failure));
         Ok(())
@@ -123,6 +134,16 @@ impl EndpointAttempt {
         let fair = began.elapsed() >= self.timeout.min(self.limit) / 2;
         if late { fair.then_some(EndpointFault::Unresponsive) } else { endpoint_fault(failure) }
     }
+}
+
+/// Whether the endpoint's sidecar has not responded.
+pub(super) fn is_unreachable(failure: &OutboundError) -> bool {
+    matches!(
+        failure,
+        OutboundError::Timeout { .. }
+            | OutboundError::Unresponsive { .. }
+            | OutboundError::Connection { reason: TIMED_OUT, .. }
+    )
 }
 
 /// Whether the sidecar is reachable but its application is down or draining. A replacement may be

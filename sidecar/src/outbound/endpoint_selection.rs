@@ -1,6 +1,8 @@
 //! Selects the endpoint for the next attempt, and preconnects to likely later picks.
 
-use super::attempts::{AttemptRound, DISCOVERY_TIMEOUT, EndpointAttempt, FailedAttempts};
+use super::attempts::{
+    AttemptRound, DISCOVERY_TIMEOUT, EndpointAttempt, FailedAttempts, is_unreachable,
+};
 use super::candidates::{CandidateSelector, OfferCandidate};
 use super::dial::DialPlan;
 use super::error::OutboundError;
@@ -8,7 +10,7 @@ use super::pool::{PeerPool, PooledCandidate};
 use crate::access_log::AccessLogEntry;
 use crate::load_balancing::{ByteCounting, EndpointPick, LoadBalancers, PortBalancer};
 use crate::metrics::SidecarMetrics;
-use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
+use crate::peer::{PeerConnection, PeerTarget};
 use crate::routing::OutboundRoute;
 use causeway_balance::{LocalityTier, TrafficClass};
 use causeway_control::BalancingWatch;
@@ -66,6 +68,18 @@ fn previous_endpoint(
     (found.healthy && found.reachable && !found.tried).then_some(*found)
 }
 
+fn is_usable(one: &BalancerCandidate, balancer: &PortBalancer) -> bool {
+    let is_known = !one.tier.stale && !one.tier.last_resort;
+    is_known && one.healthy && one.reachable && !one.tried && balancer.may_connect(one.key)
+}
+
+/// Excludes the endpoints of `cluster`, if another one has a usable endpoint.
+fn leave_cluster(cluster: ClusterId, all: &mut [BalancerCandidate], balancer: &PortBalancer) {
+    if all.iter().any(|one| one.key.cluster() != cluster && is_usable(one, balancer)) {
+        all.iter_mut().for_each(|one| one.tried |= one.key.cluster() == cluster);
+    }
+}
+
 /// How many of the first candidates a call may use. It only gets evacuated ones if no other works.
 fn count_least_avoided(
     found: &[PooledCandidate<'_>],
@@ -75,11 +89,8 @@ fn count_least_avoided(
     if found.last().is_none_or(|(last, _)| last.avoidance == 0) {
         return found.len();
     }
-    let works = |one: &BalancerCandidate| {
-        let is_known = !one.tier.stale && !one.tier.last_resort;
-        is_known && one.healthy && one.reachable && !one.tried && balancer.may_connect(one.key)
-    };
-    let first = offered.iter().position(works).and_then(|at| found.get(at));
+    let first =
+        offered.iter().position(|one| is_usable(one, balancer)).and_then(|at| found.get(at));
     let least = first.map_or(u8::MAX, |(first, _)| first.avoidance);
     found.partition_point(|(one, _)| one.avoidance <= least)
 }
@@ -237,7 +248,10 @@ impl EndpointPicker {
             connected: peer.is_some(),
             tried: tried.contains(&candidate.target),
         };
-        let all: Vec<_> = found.iter().map(offer).collect();
+        let mut all: Vec<_> = found.iter().map(offer).collect();
+        if let Some(cluster) = round.failing_cluster().filter(|_| has_gateway) {
+            leave_cluster(cluster, &mut all, balancer);
+        }
         let kept = count_least_avoided(&found, &all, balancer);
         let evacuations = if kept < all.len() { count_evacuations(&view, draw) } else { 0 };
         let (found, offered) = (&found[..kept], &all[..kept]);
@@ -397,16 +411,8 @@ impl EndpointPicker {
         // not borrowed, because the control plane locks the balancing rules before the view
         let view = route.view.borrow().clone();
         let offers = || view.iter().flat_map(|view| &view.offers);
-        let unreachable = |failure: &OutboundError| {
-            matches!(
-                failure,
-                OutboundError::Timeout { .. }
-                    | OutboundError::Unresponsive { .. }
-                    | OutboundError::Connection { reason: TIMED_OUT, .. }
-            )
-        };
         match last {
-            Some(failure) if unreachable(&failure) && !self.balancers.has_gateway() => {
+            Some(failure) if is_unreachable(&failure) && !self.balancers.has_gateway() => {
                 OutboundError::NoGateway { service }
             }
             Some(failure) => failure,

@@ -109,7 +109,7 @@ impl StreamConnector {
             });
             match opened.await {
                 Ok(opened) => return Ok(opened),
-                Err(error) => round.record_failure(error)?,
+                Err(error) => round.record_failure(attempt.target, error)?,
             }
         }
         Err(self.picker.end_round(round, route))

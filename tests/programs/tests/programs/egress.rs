@@ -110,6 +110,13 @@ fn a_forged_name_opens_no_other_address() {
     client.gets(&format!("-H host:{PLAIN} {addr}"), "DNS has not returned");
     client.gets(&format!("--connect-to ::{addr} https://{PLAIN}"), "curl: (35)");
     assert_eq!(server.taken(), 0);
+    // This client states its name only after the sidecar has connected.
+    client.clusters.network.hosts.enter("world");
+    let listed = Service::http_at((WORLD, 8001).into(), "listed");
+    let mut late = client.connect(WORLD, 8001).unwrap();
+    wait_until(SOON, "the sidecar connects", || listed.taken() == 1);
+    late.write_all(b"GET / HTTP/1.1\r\nhost: other.test\r\n\r\n").unwrap();
+    assert_eq!(BufReader::new(late).lines().next().unwrap().unwrap(), "HTTP/1.1 403 Forbidden");
 
     let network = format!("allow: [{{ cidrs: [{WORLD_OF_SERVER}/32], ports: [8000] }}]");
     let everything = "allow: [{ cidrs: [0.0.0.0/0] }]";

@@ -125,13 +125,14 @@ fn mirrors_and_our_own_routes_need_grants_too() {
 
 #[test]
 fn requests_fail_without_a_usable_backend_or_filter() {
+    let auth = json!({ "protocol": "HTTP", "backendRef": { "kind": "Bucket", "name": "b" } });
     let grants = ReferenceGrants::default();
     let extension = json!([{ "type": "ExtensionRef", "extensionRef": { "name": "login" } }]);
     for (rule, is_reported) in [
         (json!({ "backendRefs": [{ "group": "x", "kind": "Bucket", "name": "b" }] }), true),
         (json!({ "filters": extension, "backendRefs": [{ "name": "orders" }] }), true),
         (json!({ "backendRefs": [{ "name": "orders", "filters": extension }] }), true),
-        (json!({ "filters": [{ "type": "ExternalAuth", "externalAuth": {} }] }), true),
+        (json!({ "filters": [{ "type": "ExternalAuth", "externalAuth": auth }] }), true),
         (json!({ "backendRefs": [{ "name": "orders", "weight": 0 }] }), false),
     ] {
         let (spec, unresolved) = translated(&resolver("HTTPRoute", &grants), &route(&rule));

@@ -49,9 +49,10 @@ fn requests_move_to_another_cluster_when_the_local_backends_are_killed() {
     let (mesh, phx) = (&edge.mesh, edge.mesh.cluster("phx").start());
     mesh.link(&edge.iad, &phx);
     let [near, far] = ["near", "far"].map(Browser::site);
-    let mut local: [Sidecar; 2] =
-        ["a", "b"].map(|it| mesh.sidecar(&edge.iad, it).serve(WEB, near.addr()).start());
-    let _remote = mesh.sidecar(&phx, "c").serve(WEB, far.addr()).start();
+    // More than a request has attempts.
+    let mut local: [Sidecar; 4] =
+        ["a", "b", "c", "d"].map(|it| mesh.sidecar(&edge.iad, it).serve(WEB, near.addr()).start());
+    let _remote = mesh.sidecar(&phx, "remote").serve(WEB, far.addr()).start();
     mesh.ok(&["export", "web.shop", "--context", "phx"]);
     mesh.wait_offer("iad", "web.shop", "phx", 1);
     edge.certify("a.test", EC);
