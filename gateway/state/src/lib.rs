@@ -36,8 +36,8 @@ pub use state::{
     OfferSources, OwnStatus, PlatformMirror, PlatformView, RefusedOffers, ReplicaLag, RootId,
     ServiceViews, SessionFeed, SessionMeter, SessionMetrics, SessionUpdate, SiblingGateways,
     StateChange, TrustedDomains, ViewRequester, VipAllocator, VipOutcome, VipWaiter, WatchCursor,
-    cluster_addrs, command, evacuation, inbound_policy, link_addrs, min_enforcing_version,
-    names_from, root_id, service_access, spawn_tasks, telemetry,
+    cluster_addrs, command, evacuation, explain_access, inbound_policy, link_addrs,
+    min_enforcing_version, names_from, root_id, service_access, spawn_tasks, telemetry,
 };
 
 // The fixture is shared with other crates, so it names this one as they do.

@@ -16,7 +16,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use causeway_api::{
     AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
 };
-use causeway_gateway_state::{GatewayState, inbound_policy};
+use causeway_gateway_state::{GatewayState, explain_access, inbound_policy};
 use causeway_model::{AccessPolicy, AccessPort, ClaimName, PolicyName, PortKey, ServiceName};
 use causeway_policy::{
     AccessOutcome, AccessRequest, Caller, Claims, InboundDecision, InboundPolicy, Operation,
@@ -35,13 +35,13 @@ pub(super) async fn test_access(
     let (service, port) = parse_destination(&query.to)?;
     let catalog = state.replica.catalog();
     let policy = inbound_policy(state.replica.node.cluster(), &catalog, &service);
-    let decision = match &query.request {
-        None => policy.authorize(&caller, &service, &Operation::Opaque { port }),
+    let (decision, message) = match &query.request {
+        None => explain_access(&policy, &caller, &service, &Operation::Opaque { port }),
         Some(request) => {
             let head = TestRequestHead::from_request(request)?;
             let trusting = policies_trusting_token(&policy, &service, &head.claims);
             let request = head.request().trusted_by(&trusting);
-            policy.authorize(&caller, &service, &Operation::Request { port, request })
+            explain_access(&policy, &caller, &service, &Operation::Request { port, request })
         }
     };
     let names = NameChecker::new(&state);
@@ -60,7 +60,7 @@ pub(super) async fn test_access(
         revision: catalog.revision().0,
         from: caller.id().caller_text(),
         to: format!("{service}:{port}"),
-        ruling: decision_to_api(&decision),
+        ruling: decision_to_api(&decision, message),
         dry_run: decision.access.and_then(|verdict| verdict.dry_run).as_ref().map(ruling),
         warnings: caller_unknown
             .into_iter()
@@ -139,13 +139,13 @@ impl TestRequestHead {
     }
 }
 
-fn decision_to_api(decision: &InboundDecision) -> AccessTestDecision {
+fn decision_to_api(decision: &InboundDecision, message: String) -> AccessTestDecision {
     match (&decision.access, &decision.refused) {
-        (Some(verdict), _) => ruling(&verdict.outcome),
+        (Some(verdict), _) => AccessTestDecision { message, ..ruling(&verdict.outcome) },
         (None, refused) => AccessTestDecision {
             allowed: refused.is_none(),
             reason: refused.as_ref().map_or("allowed", |refused| refused.reason()).to_owned(),
-            message: refused.as_ref().map(ToString::to_string).unwrap_or_default(),
+            message,
             rule: None,
         },
     }

@@ -6,7 +6,9 @@ mod tests;
 
 use causeway_catalog::Catalog;
 use causeway_model::{AccessMode, AccessPolicy, AccessTarget, ClusterFacts, ServiceName};
-use causeway_policy::{AccessRules, ClustersByDomain, InboundPolicy};
+use causeway_policy::{
+    AccessRules, Caller, ClustersByDomain, InboundDecision, InboundPolicy, Operation,
+};
 use causeway_wire::control::{ACCESS_POLICIES, CLUSTER_SELECTORS, INNER_CLAIMS, ServiceAccess};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,6 +68,26 @@ pub fn service_access(
         if has_selectors { selectors::selections(catalog, service, &clusters) } else { Vec::new() };
     let clusters = clusters.into_iter().collect();
     ServiceAccess { service: service.clone(), policies, clusters, selections }
+}
+
+/// The decision of a sidecar with `policy`, and a sentence about it.
+pub fn explain_access(
+    policy: &InboundPolicy,
+    caller: &Caller,
+    service: &ServiceName,
+    operation: &Operation<'_>,
+) -> (InboundDecision, String) {
+    let decision = policy.authorize(caller, service, operation);
+    let checks = policy.external_checks(service, operation);
+    let text = match (&decision.refused, &decision.access, checks.first()) {
+        (None, _, Some((name, _))) => {
+            format!("allowed if the authorization server of access policy {name} consents")
+        }
+        (_, Some(verdict), _) => verdict.outcome.to_string(),
+        (Some(refused), None, _) => refused.to_string(),
+        (None, None, None) => "allowed".to_owned(),
+    };
+    (decision, text)
 }
 
 /// The inbound policy that a sidecar serving `service` applies.

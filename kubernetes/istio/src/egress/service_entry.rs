@@ -27,7 +27,7 @@ impl<'a> IstioServiceEntry<'a> {
         let mut spec = UnreadFields::new(object.spec(), "spec", findings);
         let hosts = spec.texts("hosts", findings).unwrap_or_default();
         let addresses = spec.texts("addresses", findings).unwrap_or_default();
-        let networks: Vec<String> = addresses.iter().copied().map(network).collect();
+        let mut networks: Vec<String> = addresses.iter().copied().map(network).collect();
         let ports = ports(&mut spec, findings);
         let own = |name| if name == "." { object.namespace } else { name };
         let export_to = spec.texts("exportTo", findings).unwrap_or_else(|| vec!["*"]);
@@ -44,6 +44,7 @@ impl<'a> IstioServiceEntry<'a> {
             && !addresses.is_empty()
         {
             findings.leave_out("spec.addresses", &addresses, NO_REDIRECT);
+            networks.clear();
         }
         for (path, endpoint) in spec.items("endpoints", findings) {
             let address = endpoint["address"].as_str().unwrap_or_default();

@@ -6,6 +6,7 @@
 
 mod cluster_labels;
 mod company_ca;
+mod edges;
 mod evacuation;
 mod fixture;
 mod interface;

@@ -2,7 +2,7 @@
 
 use crate::RequestError;
 use crate::state::telemetry::TelemetryState;
-use crate::state::{ClusterReplica, LiveWorkloads, inbound_policy};
+use crate::state::{ClusterReplica, LiveWorkloads, explain_access, inbound_policy};
 use causeway_catalog::Catalog;
 use causeway_model::{ClusterFacts, Health, ServiceName};
 use causeway_policy::{AccessRequest, Caller, Claims, InboundDecision, Operation};
@@ -91,12 +91,7 @@ pub fn trace_call(
     workloads: &LiveWorkloads,
     call: &AskCall,
 ) -> Result<CallTrace, RequestError> {
-    let decision = decide(&telemetry.replica, call)?;
-    let text = match (&decision.refused, &decision.access) {
-        (_, Some(verdict)) => verdict.outcome.to_string(),
-        (Some(refused), None) => refused.to_string(),
-        (None, None) => "allowed".to_owned(),
-    };
+    let (decision, text) = decide(&telemetry.replica, call)?;
     Ok(CallTrace {
         is_allowed: decision.refused.is_none(),
         decision: bounded_text(&text),
@@ -104,18 +99,21 @@ pub fn trace_call(
     })
 }
 
-fn decide(replica: &ClusterReplica, call: &AskCall) -> Result<InboundDecision, RequestError> {
+fn decide(
+    replica: &ClusterReplica,
+    call: &AskCall,
+) -> Result<(InboundDecision, String), RequestError> {
     let policy = inbound_policy(replica.node.cluster(), &replica.catalog(), &call.service);
     let (caller, port) = (Caller::new(call.caller.clone()), call.port);
     let Some((method, path)) = &call.request else {
-        return Ok(policy.authorize(&caller, &call.service, &Operation::Opaque { port }));
+        return Ok(explain_access(&policy, &caller, &call.service, &Operation::Opaque { port }));
     };
     let (Ok(method), Ok(uri)) = (method.parse::<Method>(), path.parse::<Uri>()) else {
         return Err(RequestError::new("invalid", "the method or path is not valid HTTP"));
     };
     let (headers, claims) = (HeaderMap::new(), Claims::new());
     let request = AccessRequest::new(&method, &uri, &headers, &claims);
-    Ok(policy.authorize(&caller, &call.service, &Operation::Request { port, request }))
+    Ok(explain_access(&policy, &caller, &call.service, &Operation::Request { port, request }))
 }
 
 fn traced_endpoint(
