@@ -142,8 +142,9 @@ istio() {
         run_server istio-system "$name"
         echo "$(pod_ip istio-system "$name") $name.example.test"
     done >hosts
-    (select_host iad && printf 'example.test {\n  bind %s\n  hosts %s\n}\n' "${control[0]}" \
-        "$PWD/hosts" >>"$state/Corefile")
+    printf 'example.test {\n  bind %s\n  hosts %s\n}\n' \
+        "$(sed -n 's/^nameserver //p' "$work/clusters/iad/resolv.conf")" "$PWD/hosts" \
+        >>"$work/clusters/iad/Corefile"
     for name in v1 v2 v3; do run_server books "$name"; done
     address=$(gateway_address books)
     check_subsets from_outside https://books.example.test

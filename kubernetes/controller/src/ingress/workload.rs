@@ -74,6 +74,8 @@ impl IngressWorkload {
         let selector = json!({ GATEWAY_NAME: label, causeway_inject::SIDECAR: INGRESS });
         let matches = json!({ "matchLabels": selector });
         let mut pod = self.labeled(template.pod.clone().into(), &selector);
+        // Injection would change a label of the selector, and new pods would be created forever.
+        pod["metadata"]["labels"][causeway_inject::INJECT] = "disabled".into();
         pod["spec"]["serviceAccountName"] = json!(name);
         for variable in items(pod.pointer_mut("/spec/containers/0/env"))
             .filter(|it| it["name"] == "CAUSEWAY_PIN")

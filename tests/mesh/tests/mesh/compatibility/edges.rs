@@ -33,6 +33,6 @@ fn old_sidecars_fail_closed() {
     }
     run("apply", "EgressPolicy", "allNamespaces: true");
     wait_until(SOON, "the ignored policy is reported", || {
-        mesh.run(&["diagnose", "--context", "iad"]).stdout.contains("egress policy a.shop")
+        mesh.run(&["diagnose", "--context", "iad"]).stdout.contains("ignores a.shop")
     });
 }
