@@ -27,8 +27,10 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum EgressCommand {
     /// List each workload's destinations
+    #[command(after_help = AFTER_HELP)]
     List(EgressSelection),
     /// Print dry-run policies that allow those destinations, including refused ones
+    #[command(after_help = AFTER_HELP)]
     Propose {
         #[command(flatten)]
         selection: EgressSelection,

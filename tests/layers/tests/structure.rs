@@ -197,8 +197,13 @@ fn serialized_fields(version: u16) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for module in trees.flat_map(|tree| tree.0.into_values()) {
         let is_route = relative(&module.file).starts_with("proto/model/src/route");
-        let encoding = if is_route { FieldEncoding::Json } else { FieldEncoding::Bincode };
-        lines.extend(module.items.iter().flat_map(|item| field_layouts(item, encoding, version)));
+        for item in &module.items {
+            // StoredPolicy is the binary form of this one
+            let is_json = is_route
+                || matches!(item, syn::Item::Struct(it) if it.ident == "AccessPolicyFields");
+            let encoding = if is_json { FieldEncoding::Json } else { FieldEncoding::Bincode };
+            lines.extend(field_layouts(item, encoding, version));
+        }
     }
     lines
 }

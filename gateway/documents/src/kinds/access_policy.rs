@@ -155,7 +155,9 @@ mod tests {
     #[test]
     fn the_schema_has_the_fields_that_are_read() {
         let spec: Arc<AccessPolicy> = serde_json::from_value(full()).unwrap();
-        let schema = spec_schema::<AccessPolicy>();
+        let mut schema = spec_schema::<AccessPolicy>();
+        // No value has all its fields, because they exclude each other.
+        assert!(schema["properties"].as_object_mut().unwrap().remove("externalAuth").is_some());
         has_fields_of(&schema, &AccessPolicy::to_json(&spec).unwrap(), "spec");
     }
 }

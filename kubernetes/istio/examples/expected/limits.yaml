@@ -1,6 +1,5 @@
 # VirtualService shop/orders-limits: spec.http[0].match[0].uri {"prefix":"/quick"}: note: with a rewrite it matches only /quick and paths below it, not other paths with this prefix
 # DestinationRule shop/orders-limits: spec.trafficPolicy.connectionPool.http.maxRequestsPerConnection 1: note: sidecars manage the connections between them automatically
-# DestinationRule shop/orders-limits: spec.trafficPolicy.outlierDetection {"baseEjectionTime":"3m","consecutive5xxErrors":1,"interval":"1s","maxEjectionPercent":100}: left out: endpoints that refuse connections or do not respond are ejected automatically; for 5xx responses, set the route's circuitBreaker.consecutiveErrors, which counts errors across the whole service
 apiVersion: causeway/v1
 kind: Route
 metadata:
@@ -24,6 +23,10 @@ spec:
     - path:
         type: PathPrefix
         value: /quick
+    outlierDetection:
+      consecutiveErrors: 1
+      ejectionTime: 3m
+      maxEjectedPercent: 100
     timeouts:
       request: 500ms
   - backendRefs:
@@ -37,6 +40,10 @@ spec:
         allowOrigins:
         - https://shop.example.com
         maxAge: 86400
+    outlierDetection:
+      consecutiveErrors: 1
+      ejectionTime: 3m
+      maxEjectedPercent: 100
     retry:
       attempts: 3
       codes:

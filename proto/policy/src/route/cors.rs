@@ -124,7 +124,12 @@ mod tests {
             (
                 &plain,
                 web,
-                &["allow-origin: https://web.shop.example", "vary: origin", "max-age: 5"],
+                &[
+                    "allow-origin: https://web.shop.example",
+                    "vary: origin",
+                    "expose-headers: x-a, x-b",
+                    "max-age: 5",
+                ],
                 &[
                     "allow-origin: https://web.shop.example",
                     "vary: origin",
@@ -135,7 +140,13 @@ mod tests {
             (
                 &all,
                 web,
-                &["allow-origin: *", "allow-methods: *", "allow-headers: *", "max-age: 60"],
+                &[
+                    "allow-origin: *",
+                    "expose-headers: *",
+                    "allow-methods: *",
+                    "allow-headers: *",
+                    "max-age: 60",
+                ],
                 &["allow-origin: *", "expose-headers: *"],
             ),
             (

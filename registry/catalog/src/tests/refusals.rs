@@ -333,7 +333,7 @@ fn numbers_and_names_of_commands_are_stable() {
     for (number, body) in first {
         assert_eq!(body.number(), number);
     }
-    assert_eq!(CommandBody::KNOWN, (1..=50).collect::<Vec<u16>>());
+    assert_eq!(CommandBody::KNOWN, (1..=52).collect::<Vec<u16>>());
     let names: BTreeSet<&str> = refused().iter().map(|(_, body)| body.name()).collect();
     assert!(names.contains("establish-link") && names.contains("use-token"), "{names:?}");
 }
