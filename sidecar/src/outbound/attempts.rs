@@ -75,7 +75,8 @@ impl AttemptRound {
         if !retryable {
             return Err(FailedAttempts { failure, all_absent: false });
         }
-        self.unreached.extend(is_unreachable(&failure).then(|| target.cluster()));
+        let is_lost = matches!(failure, OutboundError::Connection { .. });
+        self.unreached.extend((is_lost || is_unreachable(&failure)).then(|| target.cluster()));
         self.all_absent &= is_application_absent(&failure);
         self.failure = Some(most_informative(self.failure.take(), failure));
         Ok(())

@@ -88,13 +88,13 @@ fn an_access_policy_lets_only_approved_requests_pass() {
         let check = format!("{{ server: {{ {SERVER} }}, except: [{{ paths: [/public/*] }}] }}");
         // It also covers the server's own service, which must not have to ask itself.
         edge.apply("AccessPolicy", &format!("{{ service: '*.*', externalAuth: {check} }}"));
+    };
+    check("auth-policy", configure, |edge, url| {
         let test = "policy test --context iad --from a/b --to web.shop:80 --method GET --path /x";
         assert_has(
             &edge.mesh.ok(&Vec::from_iter(test.split(' '))),
             &["if the authorization server"],
         );
-    };
-    check("auth-policy", configure, |edge, url| {
         assert_has(&edge.curl(&format!("-H authorization:good -d body {url}")), &["\n\nbody"]);
     });
 }
