@@ -93,6 +93,15 @@ fn observed_traffic_becomes_a_dry_run_and_then_an_allow_list() {
         client.gets(&other, DENIED);
         client.operate("diagnose").contains("plain.example port 8080")
     });
+    std::thread::scope(|scope| {
+        let tap = scope.spawn(|| client.operate("tap --failed --count 1"));
+        wait_until(SOON, "the tap has an event", || {
+            client.gets(&other, DENIED);
+            tap.is_finished()
+        });
+        let event = tap.join().unwrap();
+        assert!(event.contains(PLAIN) && event.contains("egress-denied"), "{event}");
+    });
     println!("{}\n{}", client.curl(&other), client.operate("egress list"));
 }
 
