@@ -83,7 +83,7 @@ pub(crate) async fn run(
 fn warn_once(error: &GatewayAdminError, has_warned: &mut bool) {
     // That one is expected after a restart of the gateway.
     if error.reason() != "assignments-unknown" && !std::mem::replace(has_warned, true) {
-        tracing::warn!(%error, "cannot send the ingresses to the gateway, retrying");
+        tracing::warn!(%error, "cannot send the ingress configuration to the gateway, retrying");
     }
 }
 

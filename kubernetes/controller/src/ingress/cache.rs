@@ -103,7 +103,9 @@ impl IngressObjects {
             Err(Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
                 self.lists.entry(kind.to_owned()).or_default().is_complete = true;
             }
-            Err(error) => tracing::warn!(%error, kind, "cannot watch objects, retrying"),
+            Err(error) => {
+                tracing::warn!(%error, kind, "cannot watch objects for ingresses, retrying")
+            }
         }
     }
 

@@ -162,7 +162,7 @@ async fn write_status(
         Ok(_) => true,
         Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => true,
         Err(error) => {
-            tracing::warn!(%error, kind = kind.kind, name = &*key.name, "cannot write a status");
+            tracing::warn!(%error, kind = kind.kind, name = &*key.name, "cannot update the status");
             false
         }
     }
