@@ -6,7 +6,7 @@
 use crate::ClusterReplica;
 use crate::ca_rotation::{RotateCaError, default_keep, requires_named_signers, stage, summary};
 use crate::node::{CaFiles, NodeError};
-use causeway_catalog::{AllowLifetime, CaState, ClusterState, DropRoot, Revoke};
+use causeway_catalog::{AllowLifetime, CaState, Catalog, ClusterState, DropRoot, Revoke};
 use causeway_identity::{CaSummary, ClusterCa, ROOT_TTL};
 use causeway_runtime::clock::{next_tick, unix_now, unix_secs};
 use std::sync::Arc;
@@ -69,26 +69,44 @@ async fn reconcile(
 ) -> Result<(), RotateCaError> {
     let catalog = replica.catalog();
     let Some(cluster) = catalog.cluster() else { return Ok(()) };
-    let is_named = summary(&cluster.ca).is_some_and(|it| it.trust_domain.is_some());
-    if !is_named {
+    if !is_named(&cluster.ca) {
         *named_since = Instant::now();
     }
     let node = replica.node.clone();
     let load = move || node.ca_files().map(|files| files.load(Some(&node.cluster().trust_domain)));
     let Ok(Some(loaded)) = tokio::task::spawn_blocking(load).await else { return Ok(()) };
     let given = loaded.map_err(|error| NodeError::CaFile(Box::new(error)))?;
-    if is_named
-        && !requires_named_signers(&catalog)
-        && (has_no_unnamed_signers(cluster) || named_since.elapsed() > default_keep(replica))
-    {
-        let subjects = format!("spiffe://{}", given.trust_domain()).parse().into_iter().collect();
-        let ends_at = unix_now() + 10 * ROOT_TTL.as_secs();
-        replica.propose(ACTOR, Revoke { subjects, ends_at }).await?;
-    }
+    refuse_unnamed_signers(replica, &catalog, *named_since).await?;
     if is_replacement(&given, &cluster.ca) {
         replace(replica, &given).await?;
     }
     Ok(())
+}
+
+/// Revokes the CAs that name no trust domain, once no valid SVID can be from one.
+async fn refuse_unnamed_signers(
+    replica: &ClusterReplica,
+    local: &Catalog,
+    named_since: Instant,
+) -> Result<(), RotateCaError> {
+    let have_expired = named_since.elapsed() > default_keep(replica);
+    let is_due = |catalog: &Catalog| {
+        let cluster = catalog.cluster().filter(|it| is_named(&it.ca));
+        !requires_named_signers(catalog)
+            && cluster.is_some_and(|it| have_expired || has_no_unnamed_signers(it))
+    };
+    // A replica that is catching up may not have the rotation to such a CA yet.
+    if is_due(local) && is_due(&*replica.registry.current().await?) {
+        let domain = &replica.node.cluster().trust_domain;
+        let subjects = format!("spiffe://{domain}").parse().into_iter().collect();
+        let ends_at = unix_now() + 10 * ROOT_TTL.as_secs();
+        replica.propose(ACTOR, Revoke { subjects, ends_at }).await?;
+    }
+    Ok(())
+}
+
+fn is_named(ca: &CaState) -> bool {
+    summary(ca).is_some_and(|it| it.trust_domain.is_some())
 }
 
 /// Whether a cluster whose CA names the trust domain cannot have SVIDs from one that does not.
@@ -144,4 +162,32 @@ async fn replace(replica: &ClusterReplica, given: &ClusterCa) -> Result<(), Rota
     stage(replica, ACTOR, given, keep_secs).await?;
     tracing::info!(expires_at = unix_secs(given.expires()), "new CA certificate announced");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Fixture;
+    use causeway_catalog::{ActivateRoot, StageRoot};
+
+    #[tokio::test]
+    async fn a_replica_that_is_catching_up_does_not_revoke_the_signer() {
+        for has_rotated in [false, true] {
+            let gateway = Fixture::start().await;
+            let (replica, local) = (&gateway.state.replica, gateway.state.replica.catalog());
+            if has_rotated {
+                let unnamed = StageRoot {
+                    root_der: vec![1],
+                    chain: Vec::new(),
+                    sealed_key: vec![2],
+                    keep_secs: 0,
+                    has_rsa_key: false,
+                };
+                replica.propose("test", unnamed).await.unwrap();
+                replica.propose("test", ActivateRoot { root_der: vec![1] }).await.unwrap();
+            }
+            refuse_unnamed_signers(replica, &local, Instant::now()).await.unwrap();
+            assert_eq!(requires_named_signers(&replica.catalog()), !has_rotated);
+        }
+    }
 }
