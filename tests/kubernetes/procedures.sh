@@ -110,6 +110,7 @@ define_istio_kinds() {
         AuthorizationPolicy/authorizationpolicies.security \
         Gateway/gateways.networking ServiceEntry/serviceentries.networking \
         Sidecar/sidecars.networking PeerAuthentication/peerauthentications.security \
+        EnvoyFilter/envoyfilters.networking WasmPlugin/wasmplugins.extensions \
         RequestAuthentication/requestauthentications.security; do
         IFS=/. read -r kind plural group <<<"$entry"
         cat <<EOF

@@ -16,6 +16,7 @@ mod target;
 use crate::document::ConvertedDocument;
 use crate::fields::UnreadFields;
 use crate::finding::{ConversionFinding, ObjectFindings};
+use crate::gateway::IdentityChange;
 use crate::object::ManifestObject;
 use crate::{ConversionContext, IstioSettings};
 use causeway_model::{AccessPolicy, ServiceName};
@@ -68,6 +69,7 @@ impl RuleContext<'_> {
 /// converted together.
 pub(crate) fn convert(
     objects: &[ManifestObject<'_>],
+    ingresses: &[IdentityChange<'_>],
     context: &ConversionContext<'_>,
     findings: &mut Vec<ConversionFinding>,
 ) -> Vec<ConvertedDocument> {
@@ -94,6 +96,9 @@ pub(crate) fn convert(
         let converted = policy.documents(&policies, &issuers, context, &mut own);
         for document in &converted {
             own.validate::<AccessPolicy>("access policy", &document.spec);
+            if !policy.dry_run && !own.is_refused() {
+                ingresses.iter().for_each(|ingress| ingress.check(&document.spec, &mut own));
+            }
         }
         if !own.is_refused() {
             documents.extend(converted);

@@ -8,6 +8,7 @@ use crate::duration::span;
 use crate::fields::UnreadFields;
 use crate::finding::{ConversionFinding, ObjectFindings, validation_error};
 use crate::inventory::{LabelMap, ManifestInventory};
+use crate::mesh_config::{DESTINATION_RULE_EXPORT, export_to};
 use crate::object::ManifestObject;
 use causeway_model::ServiceName;
 use causeway_model::route::RouteRule;
@@ -37,6 +38,7 @@ impl DestinationRules {
     pub(crate) fn read(
         objects: &[ManifestObject<'_>],
         inventory: &ManifestInventory<'_>,
+        mesh: &Value,
         findings: &mut Vec<ConversionFinding>,
     ) -> Self {
         let mut all = Self::default();
@@ -44,7 +46,7 @@ impl DestinationRules {
             objects.iter().filter(|object| object.is("networking.istio.io", "DestinationRule"))
         {
             let mut found = ObjectFindings::of(object);
-            if let Some((host, destination)) = destination(object, inventory, &mut found) {
+            if let Some((host, destination)) = destination(object, inventory, mesh, &mut found) {
                 all.add(host, destination, object, &mut found);
             }
             findings.extend(found.list);
@@ -109,6 +111,7 @@ impl DestinationRules {
 fn destination(
     object: &ManifestObject<'_>,
     inventory: &ManifestInventory<'_>,
+    mesh: &Value,
     findings: &mut ObjectFindings<'_>,
 ) -> Option<(ServiceName, DestinationRule)> {
     let mut spec = UnreadFields::new(object.spec(), "spec", findings);
@@ -132,14 +135,12 @@ fn destination(
         subset.refuse_rest("unknown field", findings);
         subsets.insert(name, (labels, own));
     }
-    for name in ["exportTo", "workloadSelector"] {
-        if let Some(value) = spec.take(name).filter(|value| **value != json!(["*"])) {
-            findings.leave_out(
-                &spec.path_of(name),
-                value,
-                "routes apply to all clients in the cluster",
-            );
-        }
+    let advice = "routes apply to all clients in the cluster";
+    if let Some(visible) = export_to(&mut spec, &mesh[DESTINATION_RULE_EXPORT], findings) {
+        findings.leave_out("spec.exportTo", &visible, advice);
+    }
+    if let Some(selector) = spec.take("workloadSelector") {
+        findings.leave_out("spec.workloadSelector", selector, advice);
     }
     spec.refuse_rest("unknown field", findings);
     if service.is_none() && !(policy.is_empty() && subsets.is_empty()) {

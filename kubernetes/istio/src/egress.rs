@@ -30,7 +30,7 @@ pub(crate) fn convert(
     for object in objects {
         let mut found = ObjectFindings::of(object);
         if object.is(NETWORKING, "ServiceEntry") {
-            entries.extend(IstioServiceEntry::read(object, &mut found));
+            entries.extend(IstioServiceEntry::read(object, &context.mesh, &mut found));
         } else if object.is(NETWORKING, "Sidecar") {
             sidecars.extend(IstioSidecar::read(object, context, &mut found));
         }

@@ -1,14 +1,18 @@
 //! Converts Gateways to those of the Gateway API, with one listener for each server and host.
 
+mod annotations;
 mod exposure;
+mod identity;
 mod listener;
 
 use crate::ConversionContext;
 use crate::document::ConvertedDocument;
 use crate::fields::UnreadFields;
 use crate::finding::{ConversionFinding, ObjectFindings};
+use crate::inventory::{LabelMap, has_labels};
 use crate::object::{ManifestObject, NETWORKING};
 use exposure::GatewayPods;
+pub(crate) use identity::IdentityChange;
 pub(crate) use listener::{IstioListener, ListenerUse};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +36,7 @@ pub(crate) fn convert<'a>(
         let pods = GatewayPods::find(object, objects, context);
         pods.check_restrictions(objects, context, &mut found);
         let listeners = listeners(object, &pods, &mut found);
+        let annotations = annotations::copied(pods.service, &mut found);
         if !context.settings.is_for_kubernetes {
             found.refuse("kind", &object.kind, "it becomes a Kubernetes object: use -o kubernetes");
         }
@@ -42,12 +47,28 @@ pub(crate) fn convert<'a>(
                 object.name
             );
             found.note("metadata.name", &object.name, note);
-            converted.extend(documents(object, &listeners, &pods));
+            converted.extend(documents(object, &listeners, &pods, annotations));
             gateways.insert((object.namespace, object.name), listeners);
         }
         findings.extend(found.list);
     }
     (gateways, converted)
+}
+
+/// The old and new identities of the converted `gateways`.
+pub(crate) fn identity_changes<'a>(
+    objects: &[ManifestObject<'a>],
+    gateways: &IstioGateways<'_>,
+    context: &'a ConversionContext<'_>,
+) -> Vec<IdentityChange<'a>> {
+    let change = |gateway: &ManifestObject<'a>| {
+        let selector = gateway.labels("/selector");
+        let pods = context.inventory.pods.iter();
+        let pods = pods.filter(|pods| selector.is_some_and(|it| has_labels(pods.labels, it)));
+        IdentityChange { gateway: *gateway, old_pods: pods.collect() }
+    };
+    let all = objects.iter().filter(|object| object.is(NETWORKING, "Gateway"));
+    all.filter(|it| gateways.contains_key(&(it.namespace, it.name))).map(change).collect()
 }
 
 fn listeners<'a>(
@@ -61,7 +82,7 @@ fn listeners<'a>(
     for (path, server) in spec.items("servers", findings) {
         let server = UnreadFields::new(server, &path, findings);
         for mut listener in listener::read(server, object.namespace, findings) {
-            listener.port = pods.service_port(listener.port);
+            listener.port = pods.service_port(listener.server_port);
             listener.name = format!("port-{}-{}", listener.port, all.len() + 1);
             if !seen.insert((listener.port, listener.host)) {
                 let advice = "a listener already has this host and port: list it once";
@@ -83,6 +104,7 @@ fn documents(
     object: &ManifestObject<'_>,
     listeners: &[IstioListener<'_>],
     pods: &GatewayPods<'_>,
+    annotations: LabelMap,
 ) -> Vec<ConvertedDocument> {
     let &ManifestObject { name, namespace, .. } = object;
     let list: Vec<Value> = listeners.iter().map(|it| it.to_json(pods.namespace)).collect();
@@ -90,7 +112,10 @@ fn documents(
     let mut gateway = ConvertedDocument::new("Gateway", name, namespace, spec);
     // routes refer to it by this name
     name.clone_into(&mut gateway.name);
-    pods.copy_service_settings(&mut gateway);
+    pods.copy_service_type(&mut gateway);
+    if !annotations.is_empty() {
+        gateway.spec["infrastructure"]["annotations"] = annotations.into();
+    }
 
     let secrets =
         listeners.iter().flat_map(|it| &it.secrets).filter(|_| pods.namespace != namespace);

@@ -97,8 +97,8 @@ pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
     let all = objects(manifests, &settings.namespace);
     let inventory = ManifestInventory::new(&all);
     let mut findings = Vec::new();
-    let destinations = DestinationRules::read(&all, &inventory, &mut findings);
-    let mesh = mesh_config::read(&all, &mut findings);
+    let mesh = mesh_config::read(&all, settings, &mut findings);
+    let destinations = DestinationRules::read(&all, &inventory, &mesh, &mut findings);
     let context = ConversionContext {
         settings,
         inventory,
@@ -128,10 +128,11 @@ pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
         context.inventory.add_service(name.clone(), &service.spec);
     }
     documents.splice(..0, generated.values().cloned());
-    documents.extend(authorization_policy::convert(&all, &context, &mut findings));
+    let ingresses = gateway::identity_changes(&all, &gateways, &context);
+    documents.extend(authorization_policy::convert(&all, &ingresses, &context, &mut findings));
     documents.extend(egress::convert(&all, &context, &mut findings));
     let annotations = peer_authentication::convert(&all, &context, &mut findings);
-    findings.extend(all.iter().filter_map(unsupported_kind));
+    findings.extend(all.iter().filter_map(|object| unsupported_kind(object, settings)));
     document::rename_duplicates(&mut documents);
     // Rules are converted once per service or Gateway, which repeats findings.
     let mut seen = BTreeSet::new();
@@ -152,13 +153,27 @@ fn is_converted(object: &ManifestObject<'_>) -> bool {
 }
 
 /// The finding for an Istio object of an unsupported kind.
-fn unsupported_kind(object: &ManifestObject<'_>) -> Option<ConversionFinding> {
+fn unsupported_kind(
+    object: &ManifestObject<'_>,
+    settings: &IstioSettings,
+) -> Option<ConversionFinding> {
     if is_converted(object) || !object.group().ends_with("istio.io") {
         return None;
     }
     let mut findings = ObjectFindings::of(object);
-    findings.refuse("kind", &object.kind, "Causeway has no equivalent");
+    if object.namespace == settings.root_namespace && is_telemetry_filter(object) {
+        findings.note("kind", &object.kind, "Istio installs it for metrics, which are built in");
+    } else {
+        findings.refuse("kind", &object.kind, "Causeway has no equivalent");
+    }
     findings.list.pop()
+}
+
+/// Whether it is an EnvoyFilter that older releases of Istio install, such as `stats-filter-1.17`.
+fn is_telemetry_filter(object: &ManifestObject<'_>) -> bool {
+    let name = object.name.strip_prefix("tcp-").unwrap_or(object.name);
+    object.is(NETWORKING, "EnvoyFilter")
+        && ["stats-filter-1.", "metadata-exchange-1."].iter().any(|it| name.starts_with(it))
 }
 
 #[cfg(test)]

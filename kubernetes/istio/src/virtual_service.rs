@@ -21,6 +21,7 @@ use crate::document::ConvertedDocument;
 use crate::fields::UnreadFields;
 use crate::finding::ObjectFindings;
 use crate::gateway::IstioGateways;
+use crate::mesh_config::{VIRTUAL_SERVICE_EXPORT, export_to};
 use crate::object::ManifestObject;
 use audience::RouteAudience;
 use backend::backends;
@@ -98,19 +99,11 @@ fn mesh_routes(
         .into_iter()
         .flat_map(|(path, value)| tcp_rules(value, &path, namespace, context, findings))
         .collect();
-    for (name, path, value) in spec.rest() {
-        match name {
-            "exportTo" if *value == json!(["*"]) => {}
-            "exportTo" => {
-                findings.leave_out(&path, value, "routes apply to all clients in the cluster")
-            }
-            _ => findings.leave_out(
-                &path,
-                value,
-                "TLS connections are not inspected: they follow a route without matches",
-            ),
-        }
+    if let Some(visible) = export_to(&mut spec, &context.mesh[VIRTUAL_SERVICE_EXPORT], findings) {
+        findings.leave_out("spec.exportTo", &visible, "routes apply to all clients in the cluster");
     }
+    let advice = "TLS connections are not inspected: they follow a route without matches";
+    spec.leave_out_rest(advice, findings);
     let scopes = scopes(&http, &tcp, &parents, context, findings);
     let documents = documents(object.name, &scopes, &parents, context);
     documents.iter().for_each(|document| findings.validate::<Route>("route", &document.spec));
@@ -134,7 +127,19 @@ fn parents(
     for (index, host) in hosts.iter().enumerate() {
         let (path, value) = (format!("{path}[{index}]"), Value::from(*host));
         let has_gateway = !object.spec()["gateways"][1].is_null();
-        match context.inventory.resolve_host(host, object.namespace) {
+        let service = context.inventory.resolve_host(host, object.namespace);
+        // `example.com` has the same form as `SERVICE.NAMESPACE`
+        let may_be_domain = service.as_ref().is_some_and(|service| {
+            host.trim_end_matches('.').split('.').count() == 2
+                && service.namespace().as_str() != object.namespace
+                && !context.inventory.services.contains_key(service)
+        });
+        if may_be_domain {
+            let meaning = if has_gateway { "a domain of the Gateway" } else { "SERVICE.NAMESPACE" };
+            let note = format!("no such Service is in the files: it was read as {meaning}");
+            findings.note(&path, &value, note);
+        }
+        match service.filter(|_| !(has_gateway && may_be_domain)) {
             None if has_gateway => {}
             Some(service) if routed.contains(&service) => {
                 let advice = "another VirtualService in the files has this host, and Istio uses \

@@ -2,6 +2,7 @@
 
 use crate::fields::UnreadFields;
 use crate::finding::ObjectFindings;
+use crate::mesh_config::{SERVICE_EXPORT, export_to};
 use crate::object::ManifestObject;
 use causeway_model::EgressRule;
 use serde_json::{Value, json};
@@ -22,6 +23,7 @@ pub(super) struct IstioServiceEntry<'a> {
 impl<'a> IstioServiceEntry<'a> {
     pub(super) fn read(
         object: &'a ManifestObject<'a>,
+        mesh: &'a Value,
         findings: &mut ObjectFindings<'_>,
     ) -> Option<Self> {
         let mut spec = UnreadFields::new(object.spec(), "spec", findings);
@@ -30,7 +32,8 @@ impl<'a> IstioServiceEntry<'a> {
         let mut networks: Vec<String> = addresses.iter().copied().map(network).collect();
         let ports = ports(&mut spec, findings);
         let own = |name| if name == "." { object.namespace } else { name };
-        let export_to = spec.texts("exportTo", findings).unwrap_or_else(|| vec!["*"]);
+        let export_to =
+            export_to(&mut spec, &mesh[SERVICE_EXPORT], findings).unwrap_or_else(|| vec!["*"]);
         let export_to = export_to.into_iter().filter(|name| *name != "~").map(own).collect();
         if let Some(location) = spec.text("location", findings).filter(|it| *it != "MESH_EXTERNAL")
         {

@@ -14,7 +14,7 @@ pub(super) struct GatewayPods<'a> {
     labels: LabelMap,
     /// Whether `labels` are all that they have.
     is_known: bool,
-    service: &'a Value,
+    pub(super) service: &'a Value,
 }
 
 impl<'a> GatewayPods<'a> {
@@ -55,11 +55,14 @@ impl<'a> GatewayPods<'a> {
         if self.labels.values().filter_map(Value::as_str).any(|it| it.contains("egress")) {
             refuse("this is an egress gateway: use exit proxies, and `via` in an EgressPolicy");
         }
-        if !self.service["spec"]["loadBalancerSourceRanges"][0].is_null() {
-            refuse(
-                "its Service has loadBalancerSourceRanges: restrict the new load balancer with \
-                annotations, and remove the field from the files",
-            );
+        for field in ["loadBalancerSourceRanges", "loadBalancerClass"] {
+            let value = &self.service["spec"][field];
+            if !value.is_null() && *value != json!([]) {
+                refuse(&format!(
+                    "its Service has {field}: restrict the new load balancer with annotations, \
+                    and remove the field from the files"
+                ));
+            }
         }
         let root = &*context.settings.root_namespace;
         let may_select = |labels: &LabelMap| {
@@ -69,8 +72,11 @@ impl<'a> GatewayPods<'a> {
         };
         let policies = objects.iter().filter(|it| it.is(SECURITY, "AuthorizationPolicy"));
         for policy in policies.filter(|it| [root, self.namespace].contains(&it.namespace)) {
-            // the backends enforce a mesh-wide policy
-            if policy.labels("/selector/matchLabels").map_or(policy.namespace != root, may_select) {
+            // Backends cannot stand in for a mesh-wide policy: they see the identity of the ingress
+            // and rewritten requests, and may have no sidecar.
+            if policy.labels("/selector/matchLabels").is_none_or(may_select)
+                && !admits_outside_clients(policy)
+            {
                 refuse(&format!(
                     "the AuthorizationPolicy {}/{} may protect these pods: move its rules to the \
                      backends, and remove it from the files",
@@ -88,21 +94,28 @@ impl<'a> GatewayPods<'a> {
         found.and_then(|it| it["port"].as_u64()?.try_into().ok()).unwrap_or(port)
     }
 
-    /// An internal load balancer must stay internal.
-    pub(super) fn copy_service_settings(&self, gateway: &mut ConvertedDocument) {
+    /// A gateway without a load balancer must not get one.
+    pub(super) fn copy_service_type(&self, gateway: &mut ConvertedDocument) {
         let Some(spec) = self.service.get("spec") else { return };
         let kind = spec["type"].as_str().unwrap_or("ClusterIP");
         gateway.annotations.insert("causeway.mesh/service-type".to_owned(), json!(kind));
-        for (key, value) in
-            self.service["metadata"]["annotations"].as_object().into_iter().flatten()
-        {
-            // these would take over the release or the DNS records
-            if !["kubectl.", "helm.sh", "argoproj.io", "external-dns"]
-                .iter()
-                .any(|it| key.contains(it))
-            {
-                gateway.spec["infrastructure"]["annotations"][key] = value.clone();
-            }
-        }
+    }
+}
+
+/// Whether `policy` certainly lets every request of a client without a mesh identity pass.
+fn admits_outside_clients(policy: &ManifestObject<'_>) -> bool {
+    let needs_identity = |from: &Value| {
+        let fields = ["principals", "namespaces", "serviceAccounts"];
+        fields.iter().any(|field| from["source"][field][0].is_string())
+    };
+    let is_for_mesh_clients = |rule: &Value| {
+        rule["from"].as_array().is_some_and(|all| !all.is_empty() && all.iter().all(needs_identity))
+    };
+    let mut rules = policy.spec()["rules"].as_array().into_iter().flatten();
+    match policy.spec()["action"].as_str().unwrap_or("ALLOW") {
+        _ if policy.value["metadata"]["annotations"]["istio.io/dry-run"] == "true" => true,
+        "ALLOW" => rules.any(|rule| *rule == json!({})),
+        "DENY" => rules.all(is_for_mesh_clients),
+        action => action == "AUDIT",
     }
 }

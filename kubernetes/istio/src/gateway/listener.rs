@@ -16,7 +16,10 @@ pub(crate) enum ListenerUse {
 
 pub(crate) struct IstioListener<'a> {
     pub(crate) name: String,
-    pub(crate) port: u16,
+    /// The port that clients use.
+    pub(super) port: u16,
+    /// The number in the server, which is what `match.port` refers to.
+    pub(crate) server_port: u16,
     pub(crate) host: &'a str,
     /// Where its routes may be, or `*`.
     pub(crate) namespace: &'a str,
@@ -81,6 +84,7 @@ pub(super) fn read<'a>(
         IstioListener {
             name: String::new(),
             port,
+            server_port: port,
             host,
             namespace,
             usage,

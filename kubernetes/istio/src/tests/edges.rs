@@ -5,6 +5,11 @@ use serde_json::{Value, json};
 
 /// Converts objects that are written as `KIND NAMESPACE SPEC`, all with the name `a`.
 fn converted(objects: &[&str]) -> Conversion {
+    converted_with(objects, |_| {})
+}
+
+/// The same, after a `change` to the last object.
+fn converted_with(objects: &[&str], change: impl FnOnce(&mut Value)) -> Conversion {
     let object = |text: &&str| {
         let [kind, namespace, spec] = text.splitn(3, ' ').collect::<Vec<_>>()[..] else {
             panic!("{text}")
@@ -19,7 +24,15 @@ fn converted(objects: &[&str]) -> Conversion {
         json!({ "apiVersion": version, "kind": kind, "metadata": metadata, "spec": yaml(spec) })
     };
     let settings = IstioSettings { is_for_kubernetes: true, ..IstioSettings::default() };
-    convert(&Vec::from_iter(objects.iter().map(object)), &settings)
+    let mut all = Vec::from_iter(objects.iter().map(object));
+    change(all.last_mut().unwrap());
+    convert(&all, &settings)
+}
+
+/// The kind and path of each finding that is not a note.
+fn losses(conversion: &Conversion) -> Vec<String> {
+    let all = conversion.findings.iter().filter(|it| it.effect != FindingEffect::Note);
+    all.map(|it| format!("{} {}", it.kind, it.path)).collect()
 }
 
 fn yaml(text: &str) -> Value {
@@ -70,8 +83,136 @@ fn a_gateway_that_would_be_more_open_is_not_converted() {
         (&GATEWAY.replace("ingress", "egressgateway"), WEB),
         (GATEWAY, "AuthorizationPolicy istio-system { selector: { matchLabels: { app: gw } } }"),
         (GATEWAY, "Service gw { selector: { istio: ingress }, loadBalancerSourceRanges: [a] }"),
+        (GATEWAY, "Service gw { selector: { istio: ingress }, loadBalancerClass: internal }"),
     ] {
         assert_eq!(converted(&[gateway, other, ROUTE]).documents, [], "{gateway} {other}");
+    }
+}
+
+#[test]
+fn rules_that_favor_the_new_identity_are_reported() {
+    let pods = "Deployment gw { template: { metadata: { labels: { istio: ingress } }, \
+        spec: { serviceAccountName: old } } }";
+    // whether it is reported with the old pods in the files, and without them
+    for (action, source, expected) in [
+        ("ALLOW", "namespaces: [edge]", [true, true]),
+        ("ALLOW", "principals: ['*-causeway']", [true, true]),
+        ("ALLOW", "namespaces: [edge, gw]", [false, true]),
+        ("ALLOW", "principals: ['*']", [false, false]),
+        ("ALLOW", "principals: [cluster.local/ns/edge/sa/web]", [false, false]),
+        ("DENY", "principals: [cluster.local/ns/gw/sa/old]", [true, true]),
+        ("DENY", "namespaces: ['g*']", [true, true]),
+        ("DENY", "notNamespaces: [edge]", [true, true]),
+        ("DENY", "namespaces: [other]", [false, true]),
+        ("DENY", "namespaces: [edge, gw]", [false, false]),
+    ] {
+        let policy = format!(
+            "AuthorizationPolicy bank {{ action: {action}, \
+             rules: [{{ from: [{{ source: {{ {source} }} }}] }}] }}"
+        );
+        for (pods, is_reported) in [pods, WEB].into_iter().zip(expected) {
+            let expected = Vec::from_iter(is_reported.then_some("AuthorizationPolicy spec.rules"));
+            assert_eq!(losses(&converted(&[GATEWAY, ROUTE, pods, &policy])), expected, "{policy}");
+        }
+    }
+}
+
+#[test]
+fn a_mesh_wide_policy_that_may_refuse_outside_clients_stops_a_gateway() {
+    for (spec, is_converted) in [
+        ("", false),
+        ("action: DENY, rules: [{ to: [{ operation: { paths: [/admin/*] } }] }]", false),
+        ("action: DENY, rules: [{ from: [{ source: { notNamespaces: [a] } }] }]", false),
+        ("action: CUSTOM, provider: { name: opa }, rules: [{}]", false),
+        ("rules: [{ from: [{ source: { principals: ['*'] } }] }]", false),
+        ("action: DENY, rules: [{ from: [{ source: { namespaces: [a] } }] }]", true),
+        ("rules: [{}]", true),
+    ] {
+        let all = converted(&[GATEWAY, &format!("AuthorizationPolicy istio-system {{ {spec} }}")]);
+        assert_eq!(all.documents.iter().any(|it| it.kind == "Gateway"), is_converted, "{spec}");
+    }
+}
+
+#[test]
+fn rules_match_the_port_of_the_server() {
+    let service =
+        "Service gw { selector: { istio: ingress }, ports: [{ port: 443, targetPort: 8443 }] }";
+    let http = ROUTE.replace("http: [{", "http: [{ match: [{ port: 8443 }],");
+    assert_eq!(complete(&[GATEWAY, &http, service]).last().unwrap()["kind"], "HTTPRoute");
+    let gateway = GATEWAY.replace("SIMPLE, credentialName: tls", "PASSTHROUGH");
+    let tls = http.replace("http: [{ match: [{", "tls: [{ match: [{ sniHosts: [a.example.test],");
+    assert_eq!(complete(&[&gateway, &tls, service]).last().unwrap()["kind"], "TLSRoute");
+}
+
+#[test]
+fn a_domain_of_a_gateway_is_not_a_service() {
+    let route = ROUTE.replace("a.example.test", "books.com, reviews, a.bank");
+    let all = complete(&[GATEWAY, &route.replace("edge/a", "edge/a, mesh"), "Service bank {}"]);
+    let routes = all.iter().filter(|it| it["kind"] == "Route");
+    assert_eq!(Vec::from_iter(routes.map(|it| &it["metadata"]["namespace"])), ["bank", "shop"]);
+}
+
+#[test]
+fn annotations_that_do_not_suit_a_second_load_balancer_are_reported() {
+    let with = |annotations: Value| {
+        let objects = [GATEWAY, "Service gw { selector: { istio: ingress } }"];
+        converted_with(&objects, |service| service["metadata"]["annotations"] = annotations)
+    };
+    let aws = |name: &str| format!("service.beta.kubernetes.io/aws-load-balancer-{name}");
+    let kept = json!({ aws("scheme"): "internal", aws("ip-address-type"): "ipv4" });
+    assert!(losses(&with(kept.clone())).is_empty());
+    for (key, value) in [
+        ("metallb.io/loadBalancerIPs".to_owned(), "192.0.2.1"),
+        ("service.beta.kubernetes.io/azure-pip-name".to_owned(), "a"),
+        (aws("eip-allocations"), "a"),
+        (aws("name"), "a"),
+        (aws("proxy-protocol"), "*"),
+        (aws("target-group-attributes"), "proxy_protocol_v2.enabled=true"),
+    ] {
+        let mut annotations = kept.clone();
+        annotations[&key] = value.into();
+        let all = with(annotations);
+        assert_eq!(losses(&all), ["Gateway spec.selector"], "{key}");
+        assert_eq!(all.documents[0].spec["infrastructure"]["annotations"], kept);
+    }
+    assert_eq!(with((0..9).map(|n| (format!("a{n}"), "a")).collect()).documents, []);
+}
+
+#[test]
+fn the_mesh_configuration_has_the_defaults_for_export() {
+    let mesh = |text: &str| format!("IstioOperator istio-system {{ meshConfig: {{ {text} }} }}");
+    let private = mesh("defaultServiceExportTo: ['.']");
+    let all = complete(&[
+        &private,
+        "Sidecar istio-system { outboundTrafficPolicy: { mode: REGISTRY_ONLY } }",
+        "ServiceEntry shop { hosts: [own.test], ports: [{ number: 443 }] }",
+    ]);
+    let allowing = all.iter().filter(|it| it.to_string().contains("own.test"));
+    assert_eq!(Vec::from_iter(allowing.map(|it| &it["metadata"]["namespace"])), ["shop"]);
+
+    let routes = mesh("defaultVirtualServiceExportTo: ['.']");
+    let for_sidecars = ROUTE.replace("a.example.test", "a").replace("edge/a", "mesh");
+    let rules = mesh("defaultDestinationRuleExportTo: ['.']");
+    for (config, object, expected) in [
+        (&routes, ROUTE, "VirtualService spec.exportTo"),
+        (&routes, &for_sidecars, "VirtualService spec.exportTo"),
+        (&rules, "DestinationRule shop { host: a }", "DestinationRule spec.exportTo"),
+        (&routes, &private, "IstioOperator metadata.name"),
+        (&mesh("rootNamespace: other"), WEB, "IstioOperator spec.meshConfig.rootNamespace"),
+    ] {
+        assert_eq!(losses(&converted(&[GATEWAY, config, object])), [expected]);
+    }
+}
+
+#[test]
+fn only_the_telemetry_filters_of_istio_are_not_a_loss() {
+    for (object, name, expected) in [
+        ("EnvoyFilter istio-system {}", "tcp-stats-filter-1.17", 0),
+        ("EnvoyFilter istio-system {}", "check-token", 1),
+        ("EnvoyFilter shop {}", "stats-filter-1.17", 1),
+    ] {
+        let all = converted_with(&[object], |filter| filter["metadata"]["name"] = name.into());
+        assert_eq!(losses(&all).len(), expected, "{object} {name}");
     }
 }
 

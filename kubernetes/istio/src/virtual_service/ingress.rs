@@ -10,6 +10,7 @@ use crate::fields::UnreadFields;
 use crate::finding::ObjectFindings;
 use crate::gateway::{IstioListener, ListenerUse, MAX_PARENTS};
 use crate::hosts::overlap;
+use crate::mesh_config::{VIRTUAL_SERVICE_EXPORT, export_to};
 use causeway_model::route::{HostPattern, Route};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,8 +40,8 @@ impl IngressRoute<'_> {
                     .extend(self.tls_routes(UnreadFields::new(rule, &path, findings), findings));
             }
         }
-        let visible = spec.texts("exportTo", findings).filter(|all| !all.contains(&"*"));
-        if let Some(visible) = visible {
+        let default = &self.context.mesh[VIRTUAL_SERVICE_EXPORT];
+        if let Some(visible) = export_to(&mut spec, default, findings) {
             findings.leave_out(
                 "spec.exportTo",
                 &visible,
@@ -75,7 +76,7 @@ impl IngressRoute<'_> {
         let named: BTreeSet<u16> = conditions.filter_map(|it| it.port).collect();
         let (mut by_port, mut documents) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for listener in self.accepting(ListenerUse::Http, hosts) {
-            by_port.entry(named.get(&listener.port).copied()).or_default().push(listener);
+            by_port.entry(named.get(&listener.server_port).copied()).or_default().push(listener);
         }
         for (port, listeners) in by_port {
             let rules = super::rules(http, port, findings);
@@ -103,7 +104,7 @@ impl IngressRoute<'_> {
                 findings.refuse(&path, &hosts, "a TLSRoute needs host names: list them");
             }
             let mut listeners = self.accepting(ListenerUse::Passthrough, &hosts);
-            listeners.retain(|listener| port.is_none_or(|port| port == listener.port));
+            listeners.retain(|listener| port.is_none_or(|port| port == listener.server_port));
             documents.extend(self.documents(
                 "TLSRoute",
                 &listeners,
