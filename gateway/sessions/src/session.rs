@@ -353,6 +353,8 @@ impl<'h> SidecarSession<'h> {
         self.state
             .workloads
             .supersede_connections(self.sidecar.workload, self.connection.stable_id());
+        // The workload calls out even if the registration waits for a quorum or is refused.
+        self.send_egress_policies().await?;
         let source = match self.assignment.instance {
             Some(_) => PortSource::Controller,
             None => PortSource::Configuration,

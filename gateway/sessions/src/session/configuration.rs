@@ -112,10 +112,10 @@ impl SidecarSession<'_> {
     /// Sends the changed access policies of each served service, then the list of services covered.
     /// A sidecar that cannot enforce them is deregistered. The egress policies go first.
     pub(super) async fn send_access_policies(&mut self) -> Result<(), SidecarSessionError> {
+        self.send_egress_policies().await?;
         if !self.registered {
             return Ok(());
         }
-        self.send_egress_policies().await?;
         let catalog = self.state.replica.catalog();
         let at = (catalog.access_revision(), catalog.trust_revision());
         let serves = self.protected_names();

@@ -2,7 +2,7 @@
 
 use super::*;
 use causeway_catalog::{
-    RemoveAccessPolicy, ServiceDeclaration, SetAccessPolicy, TokenUser, UseToken,
+    RemoveAccessPolicy, ServiceDeclaration, SetAccessPolicy, SetEgressPolicy, TokenUser, UseToken,
 };
 use causeway_model::DryRunRefusal;
 use causeway_wire::control::{
@@ -99,6 +99,23 @@ async fn policies_are_sent_before_the_registration_reply_and_when_they_change() 
     propose(&gateway, RemoveAccessPolicy { name: "closed.shop".parse().unwrap() }).await;
     let second = told(&mut sidecar, &mut policies).await.unwrap();
     assert!(policies == 0 && second.revision > first.revision, "{second:?}");
+    gateway.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sidecar_whose_registration_is_refused_gets_egress_policies() {
+    let gateway = start_gateway().await;
+    let mut sidecar = of_release(&gateway, own_version(), workload(&gateway)).await;
+    let egress = |message| match message {
+        ToSidecar::Egress(egress) => Some(egress.policies.len()),
+        _ => None,
+    };
+    sidecar.send(serving(1)).await;
+    assert_eq!(sidecar.receive(egress).await, 0);
+    sidecar.receive(|message| matches!(message, ToSidecar::Refused(_)).then_some(())).await;
+    let policy = serde_json::from_str("{}").unwrap();
+    propose(&gateway, SetEgressPolicy { name: "closed.shop".parse().unwrap(), policy }).await;
+    assert_eq!(sidecar.receive(egress).await, 1);
     gateway.stop().await;
 }
 
