@@ -8,7 +8,7 @@ use causeway_api::API_VERSION;
 use causeway_api::egress::{EgressDestination, EgressResponse};
 use causeway_model::{EgressPolicy, Label, route::Hostname};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 const AFTER_HELP: &str = "Sidecars with --capture redirect report their TCP connections that leave \
@@ -53,7 +53,8 @@ impl Args {
     pub(crate) fn run(&self) -> Result<()> {
         let (EgressCommand::List(selection) | EgressCommand::Propose { selection, .. }) =
             &self.command;
-        let (found, out) = (selection.fetch()?, &selection.query.output);
+        let api = LiveClient::for_target(&selection.query.target)?;
+        let (found, out) = (selection.fetch(&api)?, &selection.query.output);
         let period =
             format!("the gateway has observed {}", output::duration(found.observed_seconds));
         if let EgressCommand::Propose { kubernetes, .. } = self.command {
@@ -63,7 +64,9 @@ impl Args {
             } else {
                 output::print_yaml_document
             };
-            proposals(&found.destinations, kubernetes).iter().try_for_each(print)?;
+            let existing = super::get::fetch_all(&api.current(), "egresspolicies")?;
+            let taken = existing.into_iter().map(|it| it.metadata.name).collect();
+            proposals(&found.destinations, taken, kubernetes).iter().try_for_each(print)?;
         } else {
             out.show(&found, |found| table(&found.destinations).paint(Palette::for_stdout()))?;
         }
@@ -75,13 +78,12 @@ impl Args {
 }
 
 impl EgressSelection {
-    fn fetch(&self) -> Result<EgressResponse> {
-        let api = LiveClient::for_target(&self.query.target)?;
+    fn fetch(&self, api: &LiveClient) -> Result<EgressResponse> {
         let mut found: EgressResponse = api.get(&AdminRequest::get("/v1/egress"))?;
         if let Some(namespace) = &self.namespace {
             found.destinations.retain(|it| it.namespace == namespace.as_str());
             if found.destinations.is_empty() {
-                super::traffic::warn_of_unknown_namespace(&api, namespace.as_str());
+                super::traffic::warn_of_unknown_namespace(api, namespace.as_str());
             }
         }
         if found.omitted > 0 {
@@ -121,15 +123,22 @@ pub(super) fn table(all: &[EgressDestination]) -> TextTable {
     table
 }
 
-/// One policy per caller, or as many as its destinations need.
-fn proposals(all: &[EgressDestination], for_kubernetes: bool) -> Vec<Value> {
+/// One policy per caller, or as many as its destinations need. Their names are not `taken`, so that
+/// applying them replaces no policy.
+fn proposals(
+    all: &[EgressDestination],
+    mut taken: BTreeSet<String>,
+    for_kubernetes: bool,
+) -> Vec<Value> {
     let mut documents = Vec::new();
     for own in all.chunk_by(|a, b| (&a.namespace, &a.account) == (&b.namespace, &b.account)) {
         let EgressDestination { namespace, account, .. } = &own[0];
         let longest = own.iter().map(|it| it.host.len()).max().unwrap_or_default();
         let per_policy = (EgressPolicy::MAX_SIZE - 1024) / (longest + RULE_BYTES);
-        for (index, part) in own.chunks(per_policy.max(1)).enumerate() {
-            let name = if index == 0 { account.clone() } else { format!("{account:.55}--{index}") };
+        let numbered = (1..u16::MAX).map(|index| format!("{account:.55}--{index}"));
+        let names = std::iter::once(account.clone()).chain(numbered);
+        let unused = names.filter(|name| taken.insert(format!("{name}.{namespace}")));
+        for (part, name) in own.chunks(per_policy.max(1)).zip(unused) {
             let (version, metadata) = match for_kubernetes {
                 true => ("causeway.mesh/v1", json!({ "name": name, "namespace": namespace })),
                 false => (API_VERSION, json!({ "name": format!("{name}.{namespace}") })),

@@ -141,7 +141,7 @@ fn collect_kinds<T>(fetch: impl Fn(&str) -> Result<Vec<T>>) -> Result<Vec<T>> {
 }
 
 /// Fetches all resources of a kind.
-fn fetch_all(api: &AdminClient, kind: &str) -> Result<Vec<ResourceDocument>> {
+pub(super) fn fetch_all(api: &AdminClient, kind: &str) -> Result<Vec<ResourceDocument>> {
     let (mut documents, mut after) = (Vec::new(), None::<String>);
     loop {
         let request =

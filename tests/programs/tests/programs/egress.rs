@@ -102,6 +102,13 @@ fn observed_traffic_becomes_a_dry_run_and_then_an_allow_list() {
         let event = tap.join().unwrap();
         assert!(event.contains(PLAIN) && event.contains("egress-denied"), "{event}");
     });
+    // A second proposal leaves the enforced policy alone, and adds to it once it is enforced too.
+    let second = client.operate("egress propose");
+    assert!(second.contains("client--1.test"), "{second}");
+    client.apply(&second);
+    assert!(!client.operate("get egresspolicy client.test -o yaml").contains("dry-run"));
+    client.apply(&second.replace("dry-run", "enforce"));
+    wait_until(SOON, "the port is allowed", || client.curl(&other).contains("world"));
     println!("{}\n{}", client.curl(&other), client.operate("egress list"));
 }
 
