@@ -311,15 +311,14 @@ impl AccessLogEntry {
         self.datagrams = Some(flow.datagrams());
     }
 
-    /// Counts a connection that leaves the mesh. `dry_run` is why policies would refuse it.
-    pub(crate) fn record_outside(
-        &mut self,
-        to: OutsideHost,
-        counts: OutsideCounts,
-        dry_run: Option<String>,
-    ) {
-        self.dst_host = Some(to.host.as_str().into());
+    /// Names a destination outside the mesh. `dry_run` is why policies would refuse it.
+    pub(crate) fn record_outside(&mut self, host: &str, dry_run: Option<String>) {
+        self.dst_host = Some(host.into());
         self.dry_run = dry_run.map(|why| why.into_boxed_str().into()).unwrap_or_default();
+    }
+
+    /// Counts a connection that leaves the mesh.
+    pub(crate) fn count_outside(&self, to: OutsideHost, counts: OutsideCounts) {
         self.metrics.traffic.count_outside(to, counts);
     }
 

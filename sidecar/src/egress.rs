@@ -10,6 +10,7 @@ pub(crate) use stated_name::peek_stated_name;
 
 use crate::config::OutsidePolicy;
 use causeway_control::SharedEgressPolicies;
+use causeway_dns::ClusterIpLookup;
 use causeway_policy::{EgressRules, EgressVerdict, OutsideDestination};
 use futures_util::StreamExt;
 use parking_lot::Mutex;
@@ -28,30 +29,55 @@ pub(crate) struct EgressControl {
     pub(crate) outside: OutsidePolicy,
     pub(crate) policies: SharedEgressPolicies,
     pub(crate) hosts: ResolvedHosts,
+    pub(crate) cluster_dns: Option<ClusterIpLookup>,
     refused_at: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl EgressControl {
     pub(crate) fn new(outside: OutsidePolicy, hosts: ResolvedHosts) -> Self {
-        Self { outside, hosts, policies: Default::default(), refused_at: Mutex::default() }
+        let (policies, refused_at) = Default::default();
+        Self { outside, hosts, policies, cluster_dns: None, refused_at }
     }
 
     /// Resolves allowed names until `rules` allow `to`. The application may have its address from a
     /// cache or a hosts file.
     pub(crate) async fn find_names(&self, rules: EgressRules<'_>, to: &mut OutsideDestination) {
-        let mut listed = rules.hosts(to.addr.port());
-        let names: Vec<String> = match to.stated_name() {
-            Some(name) => Vec::from_iter(listed.any(|it| it.covers(name)).then(|| name.to_owned())),
-            None => listed
-                .filter(|it| it.wildcard_suffix().is_none())
-                .map(ToString::to_string)
-                .collect(),
-        };
-        let lookups = futures_util::stream::iter(names).map(|name| self.hosts.resolve(name));
+        if rules.decide(to) == EgressVerdict::Refused {
+            let names = to.names_to_resolve(rules.hosts(to.addr.port()));
+            self.resolve_while(EgressVerdict::Refused, rules, names, to).await;
+        }
+    }
+
+    /// Resolves the hosts of rules with `via`, so that a wider rule does not bypass their exits.
+    pub(crate) async fn find_exit(&self, rules: EgressRules<'_>, to: &mut OutsideDestination) {
+        let names = to.names_to_resolve(rules.exit_hosts(to.addr.port()));
+        if !names.is_empty() {
+            self.resolve_while(EgressVerdict::Allowed, rules, names, to).await;
+        }
+    }
+
+    /// Adds those of `names` that have its address to `to`, until the verdict changes. Keeps the
+    /// other names, because a connection may outlive their records.
+    async fn resolve_while(
+        &self,
+        verdict: EgressVerdict<'_>,
+        rules: EgressRules<'_>,
+        names: Vec<String>,
+        to: &mut OutsideDestination,
+    ) {
+        let lookups = futures_util::stream::iter(names).map(|name| async move {
+            self.hosts.resolve(&name, self.cluster_dns.as_ref()).await;
+            name
+        });
         let mut lookups = lookups.buffer_unordered(CONCURRENT_LOOKUPS);
         let search = async {
-            while rules.decide(to) == EgressVerdict::Refused && lookups.next().await.is_some() {
-                to.names = self.hosts.names(to.addr.ip());
+            while rules.decide(to) == verdict
+                && let Some(name) = lookups.next().await
+            {
+                let mut known = self.hosts.names(to.addr.ip()).into_iter();
+                if let Some(found) = known.find(|known| **known == *name) {
+                    to.names.insert(0, found);
+                }
             }
         };
         let _ = tokio::time::timeout(LOOKUP_TIMEOUT, search).await;

@@ -3,6 +3,10 @@
 //! Only DNS ties a name to an address. The name that a client states in its traffic can restrict
 //! the connection further, but never allows one.
 
+mod search_list;
+
+pub use search_list::SearchList;
+
 use causeway_model::route::HostPattern;
 use causeway_model::{AccessMode, EgressPolicy, EgressRule, PolicyName, ServiceName};
 use std::net::{IpAddr, SocketAddr};
@@ -17,17 +21,48 @@ pub struct OutsideDestination {
     pub names: Vec<Arc<str>>,
     /// The client's TLS server name or HTTP host.
     pub stated: Option<String>,
+    /// The domains with which the client may have completed that name.
+    pub search: SearchList,
 }
 
 impl OutsideDestination {
     /// The stated name, completed as a search list does.
     pub fn stated_name(&self) -> Option<&str> {
-        let stated = self.stated.as_deref().filter(|it| it.parse::<IpAddr>().is_err())?;
-        let completes = |name: &&Arc<str>| {
-            name.strip_prefix(stated).is_some_and(|rest| rest.starts_with('.'))
-                && (!stated.contains('.') || name.contains(".svc."))
+        self.stated_names().next()
+    }
+
+    /// What the stated name may mean: those of the address's names that complete it, then itself.
+    fn stated_names(&self) -> impl Iterator<Item = &str> {
+        let stated = self.stated.as_deref().filter(|it| it.parse::<IpAddr>().is_err());
+        stated.into_iter().flat_map(move |stated| {
+            // A single label names no other site, and the client may have its own search list.
+            let completes = move |name: &&str| match stated.contains('.') {
+                true => self.search.completes(stated, name),
+                false => search_list::domain_after(stated, name).is_some(),
+            };
+            self.names.iter().map(|name| &**name).filter(completes).chain([stated])
+        })
+    }
+
+    /// The names that are not known for the address yet, and with which `listed` would match it.
+    pub fn names_to_resolve<'a>(
+        &self,
+        listed: impl Iterator<Item = &'a HostPattern>,
+    ) -> Vec<String> {
+        let listed: Vec<_> = listed.collect();
+        let mut names: Vec<String> = match self.stated.as_deref().zip(self.stated_name()) {
+            Some((stated, _)) => self.search.completions(stated),
+            None => {
+                let exact = listed.iter().filter(|it| it.wildcard_suffix().is_none());
+                return exact.map(ToString::to_string).filter(|it| !self.has_name(it)).collect();
+            }
         };
-        Some(self.names.iter().find(completes).map_or(stated, |name| name))
+        names.retain(|name| !self.has_name(name) && listed.iter().any(|it| it.covers(name)));
+        names
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        self.names.iter().any(|known| **known == *name)
     }
 
     /// The host or address that a rule must list to allow it.
@@ -72,13 +107,19 @@ impl<'a> EgressRules<'a> {
         self.for_port(port).flat_map(|rule| rule.hosts.iter().flatten())
     }
 
+    /// The hosts that are reached through an exit on `port`.
+    pub fn exit_hosts(self, port: u16) -> impl Iterator<Item = &'a HostPattern> {
+        let exits = self.for_port(port).filter(|rule| rule.via.is_some());
+        exits.flat_map(|rule| rule.hosts.iter().flatten())
+    }
+
     /// Rules with `via` win, so that a wider rule does not bypass an exit.
     pub fn decide(self, to: &OutsideDestination) -> EgressVerdict<'a> {
         let lists = |rule: &EgressRule, name| rule.hosts.iter().flatten().any(|it| it.covers(name));
         let allows = |rule: &&EgressRule| {
             rule.cidrs.iter().flatten().any(|network| network.contains(to.addr.ip()))
                 || to.names.iter().any(|name| lists(rule, &**name))
-                    && to.stated_name().is_none_or(|name| lists(rule, name))
+                    && (to.stated_name().is_none() || to.stated_names().any(|it| lists(rule, it)))
         };
         match self.for_port(to.addr.port()).filter(allows).min_by_key(|it| it.via.is_none()) {
             Some(rule) => rule.via.as_ref().map_or(EgressVerdict::Allowed, EgressVerdict::Via),
@@ -114,6 +155,7 @@ mod tests {
         let policies =
             policies.map(|it| ("a.b".parse().unwrap(), serde_json::from_value(it).unwrap()));
         let (exit, public) = ("db.exits".parse().unwrap(), "192.0.2.1:443");
+        let search = SearchList::from_resolv_conf("search svc.cluster.local corp.b.test lan");
         for (addr, names, stated, verdict, host) in [
             (public, "a.test", None, Allowed, "a.test"),
             (public, "c.test x.y.b.test", Some("x.y.b.test"), Allowed, "x.y.b.test"),
@@ -127,6 +169,10 @@ mod tests {
             (public, "c.test", Some("a.test"), Refused, "192.0.2.1"),
             (public, "a.test c.test", Some("c.test"), Refused, "c.test"),
             (public, "c.com.b.test", Some("c.com"), Refused, "192.0.2.1"),
+            (public, "c.com.svc.b.test", Some("c.com"), Refused, "192.0.2.1"),
+            (public, "api.prod.corp.b.test", Some("api.prod"), Allowed, "api.prod.corp.b.test"),
+            (public, "a.test.lan a.test", Some("a.test"), Allowed, "a.test.lan"),
+            (public, "a.test", Some("api.prod"), Refused, "192.0.2.1"),
             (public, "*.c.test", None, Refused, "192.0.2.1"),
         ] {
             let names = names.split_whitespace().map(Arc::from).collect();
@@ -134,6 +180,7 @@ mod tests {
                 addr: addr.parse().unwrap(),
                 names,
                 stated: stated.map(String::from),
+                search: search.clone(),
             };
             let rules = EgressRules { policies: &policies, mode: AccessMode::Enforce };
             assert_eq!((rules.decide(&to), &*to.host()), (verdict, host), "{to:?}");

@@ -1,4 +1,4 @@
-//! Finds the Kubernetes Service of a ClusterIP with a reverse query to the cluster DNS.
+//! The sidecar's own queries to the cluster DNS: the Service of a ClusterIP, and the reverse.
 
 use crate::handler::DnsHandler;
 use crate::question::{DnsQuestion, DnsTransport};
@@ -33,7 +33,8 @@ impl ClusterIpLookup {
     /// caller applies the timeout.
     pub async fn owner(&self, ip: IpAddr) -> AddressOwner {
         let forwarder = self.0.forwarder().filter(|_| self.0.zones().has_kubernetes());
-        let (Some(question), Some(forwarder)) = (question(ip), forwarder) else {
+        let question = question(Name::from(ip), RecordType::PTR);
+        let (Some(question), Some(forwarder)) = (question, forwarder) else {
             return AddressOwner::Unknown;
         };
         let answer = match forwarder.cached(&question) {
@@ -47,12 +48,23 @@ impl ClusterIpLookup {
         answer.write(&question, 0, &mut message);
         parse_owner(&message, self.0.zones())
     }
+
+    /// Looks up `host`, and reports the answers to [`crate::MeshNames::observe_host`].
+    pub async fn look_up_host(&self, host: &str) {
+        let Ok(name) = Name::from_ascii(format!("{host}.")) else { return };
+        for kind in [RecordType::A, RecordType::AAAA] {
+            if let Some(question) = question(name.clone(), kind) {
+                self.0.refresh(&question).await;
+            }
+        }
+    }
 }
 
-/// Builds the PTR query for `ip`.
-fn question(ip: IpAddr) -> Option<DnsQuestion> {
+fn question(name: Name, kind: RecordType) -> Option<DnsQuestion> {
     let mut message = Message::new(0, MessageType::Query, OpCode::Query);
-    message.add_query(Query::query(Name::from(ip), RecordType::PTR));
+    // An ExternalName Service needs recursion.
+    message.metadata.recursion_desired = kind != RecordType::PTR;
+    message.add_query(Query::query(name, kind));
     DnsQuestion::read(&message.to_vec().ok()?, DnsTransport::Tcp).ok()
 }
 
@@ -108,7 +120,7 @@ mod tests {
         failed.metadata.response_code = ResponseCode::ServFail;
         assert_eq!(parse_owner(&failed.to_vec().unwrap(), &zones), AddressOwner::Unknown);
         assert_eq!(
-            question("10.96.0.1".parse().unwrap()).unwrap().name,
+            question(IpAddr::from([10, 96, 0, 1]).into(), RecordType::PTR).unwrap().name,
             name("1.0.96.10.in-addr.arpa.")
         );
     }

@@ -12,6 +12,7 @@ use crate::{MeshNameError, MeshNames, ResolvedVip};
 use causeway_model::{Vip, VipName};
 use hickory_proto::ProtoError;
 use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::Name;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -249,6 +250,7 @@ impl DnsHandler {
     ) -> ImmediateAnswer {
         match self.forwarder.as_ref().and_then(|forwarder| forwarder.cached(question)) {
             Some((answer, age)) => {
+                self.observe_host(question, &answer);
                 answer.write(question, age, out);
                 ImmediateAnswer::Written(Ok(answer.code()))
             }
@@ -458,9 +460,22 @@ impl DnsHandler {
         let late = |_| Err(no_answer(format!("no upstream resolver answered within {timeout:?}")));
         let answer =
             tokio::time::timeout(timeout, forwarder.query(question)).await.unwrap_or_else(late)?;
-        let host = question.name.to_ascii().to_ascii_lowercase();
-        self.names.observe_host(host.trim_end_matches('.'), &answer.addresses());
+        self.observe_host(question, &answer);
         Ok(answer)
+    }
+
+    /// Forwards a query without a client, only to report its answer.
+    pub(crate) async fn refresh(&self, question: &DnsQuestion) {
+        let _ = self.forward(question, self.question_timeout).await;
+    }
+
+    fn observe_host(&self, question: &DnsQuestion, answer: &UpstreamAnswer) {
+        let text = |name: &Name| name.to_ascii().trim_end_matches('.').to_ascii_lowercase();
+        let (target, ips) = answer.resolution();
+        if !ips.is_empty() {
+            let target = target.as_ref().map(text);
+            self.names.observe_host(&text(&question.name), target.as_deref(), &ips);
+        }
     }
 
     fn refuse(

@@ -61,9 +61,9 @@ pub trait MeshNames: Send + Sync + 'static {
     }
 
     /// Reports the addresses that an upstream resolver returned for `host`, which is in lower case,
-    /// before the client gets them. Must not block.
-    fn observe_host(&self, host: &str, ips: &[IpAddr]) {
-        let _ = (host, ips);
+    /// before each client gets them. `target` is its CNAME. Must not block.
+    fn observe_host(&self, host: &str, target: Option<&str>, ips: &[IpAddr]) {
+        let _ = (host, target, ips);
     }
 
     /// Returns the name of a virtual address if it is cached, for reverse queries. Must not block.

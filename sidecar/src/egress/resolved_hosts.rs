@@ -1,5 +1,8 @@
 //! The names that DNS has resolved to each address.
 
+use super::LOOKUP_TIMEOUT;
+use causeway_dns::ClusterIpLookup;
+use causeway_policy::SearchList;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -15,21 +18,31 @@ const MAX_NAMES_PER_ADDRESS: usize = 16;
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_LOOKUPS: usize = 256;
 
+type HostLookup = Shared<BoxFuture<'static, ()>>;
+
 #[derive(Default)]
 struct HostIndex {
     /// With the time of the answer, the latest first.
     names: FxHashMap<IpAddr, Vec<(Arc<str>, Instant)>>,
-    lookups: FxHashMap<String, (Shared<BoxFuture<'static, ()>>, Instant)>,
+    lookups: FxHashMap<String, (HostLookup, Instant)>,
 }
 
 /// Clones share state.
 #[derive(Clone, Default)]
-pub(crate) struct ResolvedHosts(Arc<Mutex<HostIndex>>);
+pub(crate) struct ResolvedHosts {
+    index: Arc<Mutex<HostIndex>>,
+    pub(crate) search: SearchList,
+}
 
 impl ResolvedHosts {
+    pub(crate) fn with_system_search_list() -> Self {
+        let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+        Self { index: Arc::default(), search: SearchList::from_resolv_conf(&text) }
+    }
+
     /// Records an answer. Drops the older half of the addresses if there are too many.
     pub(crate) fn insert(&self, host: &str, ips: impl Iterator<Item = IpAddr>) {
-        let (all, host) = (&mut self.0.lock().names, Arc::<str>::from(host));
+        let (all, host) = (&mut self.index.lock().names, Arc::<str>::from(host));
         for ip in ips {
             let names = all.entry(ip.to_canonical()).or_default();
             names.retain(|(name, _)| *name != host);
@@ -46,29 +59,47 @@ impl ResolvedHosts {
 
     /// The names of `ip`, the latest first.
     pub(crate) fn names(&self, ip: IpAddr) -> Vec<Arc<str>> {
-        let index = self.0.lock();
+        let index = self.index.lock();
         let names = index.names.get(&ip.to_canonical()).into_iter().flatten();
         names.filter(|(_, at)| at.elapsed() < LIFETIME).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Asks the system's resolver for `host`, unless that was done recently.
-    pub(super) async fn resolve(&self, host: String) {
-        if let Some(lookup) = self.start_lookup(&host) {
-            lookup.await;
+    /// Looks up `host`, unless that was done recently. All callers share the lookup's deadline.
+    pub(super) async fn resolve(&self, host: &str, cluster_dns: Option<&ClusterIpLookup>) {
+        if let Some((lookup, began)) = self.start_lookup(host, cluster_dns) {
+            let _ = tokio::time::timeout_at((began + LOOKUP_TIMEOUT).into(), lookup).await;
         }
     }
 
-    fn start_lookup(&self, host: &str) -> Option<Shared<BoxFuture<'static, ()>>> {
-        let lookups = &mut self.0.lock().lookups;
+    fn start_lookup(
+        &self,
+        host: &str,
+        cluster_dns: Option<&ClusterIpLookup>,
+    ) -> Option<(HostLookup, Instant)> {
+        let lookups = &mut self.index.lock().lookups;
         lookups.retain(|_, (_, at)| at.elapsed() < LOOKUP_INTERVAL);
         if lookups.len() < MAX_LOOKUPS && !lookups.contains_key(host) {
-            let (hosts, name) = (self.clone(), host.to_owned());
-            let lookup = async move {
-                let found = tokio::net::lookup_host((&*name, 0)).await;
-                hosts.insert(&name, found.into_iter().flatten().map(|addr| addr.ip()));
-            };
-            lookups.insert(host.to_owned(), (lookup.boxed().shared(), Instant::now()));
+            // A task, because applications' queries may join it after its callers have left.
+            let task = tokio::spawn(self.clone().look_up(host.to_owned(), cluster_dns.cloned()));
+            lookups.insert(host.to_owned(), (task.map(drop).boxed().shared(), Instant::now()));
         }
-        lookups.get(host).map(|(lookup, _)| lookup.clone())
+        lookups.get(host).cloned()
+    }
+
+    async fn look_up(self, host: String, cluster_dns: Option<ClusterIpLookup>) {
+        // The system's resolver would hide an alias to another host.
+        if let Some(dns) = cluster_dns.filter(|_| self.search.autopath_name(&host).is_some()) {
+            return dns.look_up_host(&host).await;
+        }
+        let found = tokio::net::lookup_host((&*host, 0)).await;
+        self.insert(&host, found.into_iter().flatten().map(|addr| addr.ip()));
+    }
+
+    /// Makes the lookup of `host` return what `answer` does.
+    #[cfg(test)]
+    pub(crate) fn mock(&self, host: &str, answer: impl Future<Output = IpAddr> + Send + 'static) {
+        let (hosts, name) = (self.clone(), host.to_owned());
+        let lookup = answer.map(move |ip| hosts.insert(&name, [ip].into_iter())).boxed().shared();
+        self.index.lock().lookups.insert(host.to_owned(), (lookup, Instant::now()));
     }
 }

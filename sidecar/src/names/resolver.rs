@@ -96,8 +96,8 @@ impl MeshNames for MeshNameResolver {
         self.addresses.learn(&service.service, ips, are_pods);
     }
 
-    fn observe_host(&self, host: &str, ips: &[IpAddr]) {
-        self.hosts.insert(host, ips.iter().copied());
+    fn observe_host(&self, host: &str, target: Option<&str>, ips: &[IpAddr]) {
+        self.hosts.insert(self.hosts.search.answered_name(host, target), ips.iter().copied());
     }
 
     fn name_of(&self, vip: Vip) -> Option<VipName> {

@@ -4,7 +4,7 @@ use super::control::ControlDiscovery;
 use super::error::{SidecarError, system_error};
 use super::sockets::StartupSockets;
 use crate::config::{CaptureSpec, SidecarConfig};
-use crate::egress::EgressControl;
+use crate::egress::{EgressControl, ResolvedHosts};
 use crate::names::{ActiveName, MeshNameResolver, NameTable, ServiceDirectory, WARM_QUEUE_LEN};
 use crate::outbound::{
     ApplicationPorts, FlowRoutes, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission,
@@ -114,18 +114,21 @@ impl CaptureSockets {
     ) -> Result<CaptureServices, SidecarError> {
         let Self { tcp, udp, dns, vips } = self;
         let spec = &config.capture;
-        let resolver = MeshNameResolver::default();
+        let mut resolver = MeshNameResolver::default();
+        resolver.hosts = ResolvedHosts::with_system_search_list();
+        let mut egress = EgressControl::new(spec.outside, resolver.hosts.clone());
         let dns_metrics = (!dns.udp.is_empty()).then(causeway_dns::DnsMetrics::default);
         let kubernetes_ips = match dns_metrics.clone() {
             None => None,
             Some(metrics) => {
                 all.registry(|registry| metrics.register(registry));
                 let lookup = super::dns::start(dns, spec, resolver.clone(), runtime, metrics)?;
+                egress.cluster_dns = Some(lookup.clone());
                 Some(KubernetesIps::new(lookup, resolver.addresses()))
             }
         };
         let registry = super::addresses::registry(config);
-        let egress = Arc::new(EgressControl::new(spec.outside, resolver.hosts.clone()));
+        let egress = Arc::new(egress);
         egress.policies.send_replace(config.state_dir.as_deref().and_then(saved_egress_policies));
         let interceptor = Arc::new(Interceptor::new(
             admission.clone(),

@@ -3,8 +3,8 @@
 
 use crate::question::{DnsQuestion, HEADER};
 use crate::reply::{EXTENDED_ERROR, opt_record};
-use hickory_proto::op::{Header, Message, MessageType, OpCode, ResponseCode};
-use hickory_proto::rr::{RData, RecordType};
+use hickory_proto::op::{Header, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, DecodeError};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -155,14 +155,23 @@ impl UpstreamAnswer {
 
     /// The addresses in the answer section.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
-        let answers =
-            Message::from_vec(&self.bytes).map(|message| message.answers).unwrap_or_default();
-        let address = |record: &hickory_proto::rr::Record| match &record.data {
-            RData::A(ip) => Some(ip.0.into()),
-            RData::AAAA(ip) => Some(ip.0.into()),
-            _ => None,
-        };
-        answers.iter().filter_map(address).collect()
+        self.resolution().1
+    }
+
+    /// The CNAME of the question's name, and the addresses in the answer section.
+    pub(crate) fn resolution(&self) -> (Option<Name>, Vec<IpAddr>) {
+        let (mut target, mut ips) = (None, Vec::new());
+        let Ok(message) = Message::from_vec(&self.bytes) else { return (target, ips) };
+        let asked = message.queries.first().map(Query::name);
+        for record in message.answers {
+            match record.data {
+                RData::A(ip) => ips.push(ip.0.into()),
+                RData::AAAA(ip) => ips.push(ip.0.into()),
+                RData::CNAME(name) if Some(&record.name) == asked => target = Some(name.0),
+                _ => {}
+            }
+        }
+        (target, ips)
     }
 
     /// How long it may be cached; zero if not at all.

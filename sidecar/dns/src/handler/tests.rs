@@ -2,12 +2,17 @@ use super::*;
 use crate::DnsUpstreams;
 use causeway_model::Vip;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
-use hickory_proto::rr::{Name, RecordType};
+use hickory_proto::rr::rdata::{A, CNAME};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use proptest::prelude::*;
+use std::net::IpAddr;
 use std::pin::Pin;
 
 /// Has every service cached except `nobody`.
-struct All;
+#[derive(Default)]
+struct All {
+    observed: parking_lot::Mutex<Vec<String>>,
+}
 
 impl MeshNames for All {
     fn cached(&self, name: &VipName) -> Option<ResolvedVip> {
@@ -26,6 +31,10 @@ impl MeshNames for All {
         Box::pin(std::future::pending())
     }
 
+    fn observe_host(&self, host: &str, target: Option<&str>, ips: &[IpAddr]) {
+        self.observed.lock().push(format!("{host} {} {ips:?}", target.unwrap_or_default()));
+    }
+
     fn name_of(&self, _: Vip) -> Option<VipName> {
         "pay.shop@phx".parse().ok()
     }
@@ -33,7 +42,7 @@ impl MeshNames for All {
 
 fn handler(upstreams: &[SocketAddr]) -> DnsHandler {
     let config = DnsConfig { upstream: DnsUpstreams::None, ..DnsConfig::default() };
-    DnsHandler::new(&config, upstreams, Arc::new(All), DnsMetrics::new())
+    DnsHandler::new(&config, upstreams, Arc::new(All::default()), DnsMetrics::new())
 }
 
 fn asked(name: &Name, kind: RecordType) -> Vec<u8> {
@@ -66,6 +75,39 @@ fn local_answers_are_immediate() {
         assert!(at_once(name).is_some(), "{name}");
     }
     assert!(at_once("nobody.shop.mesh.").is_none());
+}
+
+#[tokio::test]
+async fn forwarded_and_cached_answers_are_reported_with_their_alias() {
+    let upstream = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let (names, upstreams) = (Arc::new(All::default()), [upstream.local_addr().unwrap()]);
+    let handler =
+        DnsHandler::new(&DnsConfig::default(), &upstreams, names.clone(), DnsMetrics::new());
+    let handler = Arc::new(handler);
+    let [host, target] = ["a.test.lan.", "A.test."].map(|it| Name::from_ascii(it).unwrap());
+    let serve = async {
+        let mut packet = [0; 512];
+        loop {
+            let (len, from) = upstream.recv_from(&mut packet).await.unwrap();
+            let mut message = Message::from_vec(&packet[..len]).unwrap();
+            message.metadata.message_type = MessageType::Response;
+            if message.queries[0].query_type() == RecordType::A {
+                let (alias, ip) = (CNAME(target.clone()), A::new(192, 0, 2, 1));
+                message.add_answer(Record::from_rdata(host.clone(), 600, RData::CNAME(alias)));
+                message.add_answer(Record::from_rdata(target.clone(), 600, RData::A(ip)));
+            }
+            upstream.send_to(&message.to_vec().unwrap(), from).await.unwrap();
+        }
+    };
+    let lookup = crate::ClusterIpLookup::new(&handler);
+    tokio::select! {
+        () = serve => {}
+        () = lookup.look_up_host("a.test.lan") => {}
+    }
+    let mut again = Message::new(1, MessageType::Query, OpCode::Query);
+    again.add_query(Query::query(host, RecordType::A)).metadata.recursion_desired = true;
+    take(&handler, &again.to_vec().unwrap(), DnsTransport::Udp).expect("it is cached");
+    assert_eq!(*names.observed.lock(), ["a.test.lan a.test [192.0.2.1]"; 2]);
 }
 
 proptest! {

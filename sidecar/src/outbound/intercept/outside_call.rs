@@ -21,6 +21,7 @@ const NAME_TIMEOUT: Duration = Duration::from_millis(250);
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection that wants to leave the mesh.
+#[derive(Clone)]
 pub(super) struct OutsideCall<'a> {
     control: &'a EgressControl,
     to: OutsideDestination,
@@ -28,8 +29,8 @@ pub(super) struct OutsideCall<'a> {
 
 impl<'a> OutsideCall<'a> {
     pub(super) fn new(control: &'a EgressControl, addr: SocketAddr) -> Self {
-        let names = control.hosts.names(addr.ip());
-        Self { control, to: OutsideDestination { addr, names, stated: None } }
+        let (names, search) = (control.hosts.names(addr.ip()), control.hosts.search.clone());
+        Self { control, to: OutsideDestination { addr, names, stated: None, search } }
     }
 
     fn policies(&self) -> Arc<EgressPolicies> {
@@ -54,8 +55,15 @@ impl<'a> OutsideCall<'a> {
             OutsidePolicy::Pass => {}
         }
         let known = self.policies();
-        let needs_name = match rules(&known, AccessMode::Enforce).decide(&self.to) {
-            EgressVerdict::Allowed => return Ok(None),
+        let rules = rules(&known, AccessMode::Enforce);
+        if rules.decide(&self.to) == EgressVerdict::Allowed {
+            self.control.find_exit(rules, &mut self.to).await;
+        }
+        let needs_name = match rules.decide(&self.to) {
+            EgressVerdict::Allowed => {
+                let mut exits = rules.exit_hosts(self.to.addr.port());
+                self.to.names.is_empty() && exits.any(|it| it.wildcard_suffix().is_some())
+            }
             EgressVerdict::Via(_) => self.to.names.len() > 1,
             EgressVerdict::Refused => true,
         };
@@ -80,15 +88,14 @@ impl<'a> OutsideCall<'a> {
             stated = peek_stated_name(client, patience) => self.to.stated = stated,
             _ = server.readable() => {}
         }
-        self.control.find_names(rules(&known, AccessMode::DryRun), &mut self.to).await;
-        self.decide().await.map(drop)
+        self.check_direct().await
     }
 
     /// Resolves when a change of the policies refuses the connection.
     pub(super) async fn revoked(&mut self) -> OutboundError {
         let mut changes = self.control.policies.subscribe();
         loop {
-            if let Err(refusal) = Box::pin(self.decide()).await {
+            if let Err(refusal) = Box::pin(self.check_direct()).await {
                 return refusal;
             }
             // the sender outlives the call
@@ -96,12 +103,20 @@ impl<'a> OutsideCall<'a> {
         }
     }
 
+    /// Decides about a connection that has been made directly, and so cannot move to an exit.
+    async fn check_direct(&mut self) -> Result<(), OutboundError> {
+        let Some(exit) = self.decide().await? else { return Ok(()) };
+        let (host, port) = (self.to.host(), self.to.addr.port());
+        Err(OutboundError::OutsideDenied(format!(
+            "egress policies allow port {port} of {host} only via {exit}: connect again"
+        )))
+    }
+
     async fn decide(&mut self) -> Result<Option<ServiceName>, OutboundError> {
         let known = self.policies();
         let rules = rules(&known, AccessMode::Enforce);
-        if rules.decide(&self.to) == EgressVerdict::Refused {
-            self.control.find_names(rules, &mut self.to).await;
-        }
+        self.control.find_names(rules, &mut self.to).await;
+        self.control.find_exit(rules, &mut self.to).await;
         match rules.decide(&self.to) {
             EgressVerdict::Allowed => Ok(None),
             EgressVerdict::Via(exit) => Ok(Some(exit.clone())),
@@ -111,24 +126,48 @@ impl<'a> OutsideCall<'a> {
         }
     }
 
+    /// Whether a dry run refuses it, by the names known so far.
+    pub(super) fn would_refuse(&self) -> bool {
+        rules(&self.policies(), AccessMode::DryRun).decide(&self.to) == EgressVerdict::Refused
+    }
+
+    /// Does the lookups that enforcing the dry runs would.
+    pub(super) async fn find_dry_run_names(&mut self) {
+        self.control.find_names(rules(&self.policies(), AccessMode::DryRun), &mut self.to).await;
+    }
+
     /// Counts the connection, and names its destination in `access`.
     pub(super) fn record(&self, failure: Option<&OutboundError>, access: &mut AccessLogEntry) {
-        use OutboundError::{OutsideDenied, OutsideMesh};
-        let is_refused = matches!(failure, Some(OutsideDenied(_) | OutsideMesh { .. }));
-        let known = self.policies();
-        let all = rules(&known, AccessMode::DryRun);
-        let would_refuse = !is_refused && all.decide(&self.to) == EgressVerdict::Refused;
+        self.describe(failure, access);
+        self.count(failure, access);
+    }
+
+    pub(super) fn describe(&self, failure: Option<&OutboundError>, access: &mut AccessLogEntry) {
+        let why = || denial_text(rules(&self.policies(), AccessMode::DryRun), &self.to);
+        let would_refuse = !is_refusal(failure) && self.would_refuse();
+        access.record_outside(&self.to.host(), would_refuse.then(why));
+    }
+
+    pub(super) fn count(&self, failure: Option<&OutboundError>, access: &AccessLogEntry) {
+        let is_refused = is_refusal(failure);
         let counts = OutsideCounts {
             connections: 1,
             refused: is_refused.into(),
-            would_refuse: would_refuse.into(),
+            would_refuse: (!is_refused && self.would_refuse()).into(),
             failed: (failure.is_some() && !is_refused).into(),
         };
         let to = OutsideHost { host: self.to.host(), port: self.to.addr.port() };
-        access.record_outside(to, counts, would_refuse.then(|| denial_text(all, &self.to)));
+        access.count_outside(to, counts);
     }
+}
+
+fn is_refusal(failure: Option<&OutboundError>) -> bool {
+    matches!(failure, Some(OutboundError::OutsideDenied(_) | OutboundError::OutsideMesh { .. }))
 }
 
 fn rules(known: &EgressPolicies, mode: AccessMode) -> EgressRules<'_> {
     EgressRules { policies: &known.policies, mode }
 }
+
+#[cfg(test)]
+mod tests;

@@ -77,7 +77,13 @@ impl OutsideConnection {
             () = access.meter.idle(idle) => Ok(Some(RelayEnd::Idle.reason())),
             () = admission.force_close.cancelled() => Ok(Some("cut-short")),
         };
-        call.record(inspected.as_ref().err(), access);
+        // The lookups of a dry run must not delay the connection, so they delay its count.
+        let mut dry_run =
+            (matches!(inspected, Ok(None)) && call.would_refuse()).then(|| Box::new(call.clone()));
+        match dry_run {
+            Some(_) => call.describe(None, access),
+            None => call.record(inspected.as_ref().err(), access),
+        }
         match inspected {
             Ok(None) => access.count_while_open(),
             Ok(Some(reason)) => {
@@ -92,16 +98,40 @@ impl OutsideConnection {
             RelaySide::Other => access.meter.add_from_mesh(bytes),
         };
         let revoked = pin!(call.revoked());
-        let broken = tokio::select! {
-            result = relay_plain(tcp, &upstream, count) => Some(("outside-reset", match result {
-                Ok(()) => return access.set_reason("outside"),
-                Err(RelaySide::One) => "the application reset the connection",
-                Err(RelaySide::Other) => "the destination reset the connection",
-            }.to_owned())),
-            refusal = poll_when_woken(revoked) => Some((refusal.reason(), refusal.to_string())),
-            () = access.meter.idle(idle) => Some((RelayEnd::Idle.reason(), String::new())),
-            () = admission.force_close.cancelled() => None,
+        let mut is_counted = false;
+        let count_dry_run = async {
+            if let Some(call) = &mut dry_run {
+                Box::pin(call.find_dry_run_names()).await;
+                call.count(None, access);
+                is_counted = true;
+            }
+            std::future::pending().await
         };
+        let ended = tokio::select! {
+            result = relay_plain(tcp, &upstream, count) => result.map_err(|side| {
+                Some(("outside-reset", match side {
+                    RelaySide::One => "the application reset the connection",
+                    RelaySide::Other => "the destination reset the connection",
+                }.to_owned()))
+            }),
+            refusal = poll_when_woken(revoked) => {
+                Err(Some((refusal.reason(), refusal.to_string())))
+            }
+            () = access.meter.idle(idle) => Err(Some((RelayEnd::Idle.reason(), String::new()))),
+            () = admission.force_close.cancelled() => Err(None),
+            never = count_dry_run => never,
+        };
+        if let Some(mut call) = dry_run {
+            if !is_counted {
+                // After a normal end, both sides have had theirs. A reset cannot wait.
+                if ended.is_ok() {
+                    Box::pin(call.find_dry_run_names()).await;
+                }
+                call.count(None, access);
+            }
+            call.describe(None, access);
+        }
+        let Err(broken) = ended else { return access.set_reason("outside") };
         if let Some((reason, detail)) = broken {
             access.record_failure(reason, &detail);
         }
