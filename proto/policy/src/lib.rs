@@ -13,11 +13,11 @@ mod inbound;
 pub mod route;
 
 pub use access::{
-    AccessDecision, AccessOutcome, AccessRequest, AccessRules, Caller, Claims, ClustersByDomain,
-    Operation, RuleRef, flatten_claims,
+    AccessDecision, AccessOutcome, AccessRequest, AccessRules, ApplicableCheck, Caller, Claims,
+    ClustersByDomain, Operation, RuleRef, flatten_claims,
 };
 pub use dry_run::DryRunCounter;
-pub use egress::{EgressRules, EgressVerdict, OutsideDestination};
+pub use egress::{EgressRules, EgressVerdict, OutsideDestination, SearchList};
 pub use export_set::ExportSet;
 pub use inbound::{
     InboundDecision, InboundPolicy, PortBinding, PortBindings, PortScope, RefuseReason,

@@ -72,7 +72,8 @@ impl Endpoints {
 fn retries_mask_a_failing_endpoint_within_their_budget() {
     let (start, name) = (Instant::now(), "canary.shop".parse::<RouteName>().unwrap());
     let route: Route = serde_json::from_str(ROUTE).unwrap();
-    let source = RouteSource { name: &name, created: Revision(1), route: &route };
+    let route = &route.into();
+    let source = RouteSource { name: &name, created: Revision(1), route };
     let routes = RouteTable::compile(&"orders.shop".parse().unwrap(), 80, &[source]).unwrap();
     let (parts, ()) = http::Request::get("/orders/7")
         .header("host", "orders.shop")

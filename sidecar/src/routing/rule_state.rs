@@ -36,6 +36,8 @@ impl<S: PartialEq, T> SpecBoundState<S, T> {
 
 /// The state of one rule.
 pub(super) struct RuleState {
+    /// The rule that it was created for.
+    pub(super) rule: Arc<CompiledRule>,
     /// Request counter with a random start.
     count: AtomicU64,
     limiter: Option<SpecBoundState<route::RateLimit, RateLimiter>>,
@@ -49,7 +51,7 @@ pub(super) struct RuleState {
 
 impl RuleState {
     /// Creates the state for `rule`, reusing the unchanged parts of `old`.
-    pub(super) fn new(rule: &CompiledRule, old: Option<&Self>, now: Instant) -> Self {
+    pub(super) fn new(rule: &Arc<CompiledRule>, old: Option<&Self>, now: Instant) -> Self {
         let spec = rule.spec();
         let limiter = spec.rate_limit.filter(|_| !spec.has_per_client_limit()).map(|limit| {
             SpecBoundState::new(limit, old.and_then(|old| old.limiter.as_ref()), |limit| {
@@ -80,6 +82,7 @@ impl RuleState {
         };
         let count = old.map_or_else(rand::random, |old| old.count.load(Relaxed));
         Self {
+            rule: Arc::clone(rule),
             count: AtomicU64::new(count),
             limiter,
             by_address,

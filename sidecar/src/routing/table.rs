@@ -15,6 +15,7 @@ use causeway_policy::route::{
 };
 use causeway_runtime::clock::unix_now;
 use http::{HeaderName, HeaderValue, Method, request};
+use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use std::time::{Duration, Instant};
 pub(crate) struct PortRouteTable {
     cached: Arc<Vec<CachedRoute>>,
     routes: RouteTable,
-    rules: BTreeMap<RuleId, Arc<RuleState>>,
+    rules: FxHashMap<RuleId, Arc<RuleState>>,
     /// Subscriptions to backends other than the service itself.
     other_backends: BTreeMap<RouteBackend, SubscribedService>,
 }
@@ -57,11 +58,14 @@ impl PortRouteTable {
         subscribe: &dyn Fn(&VipName) -> SubscribedService,
     ) -> Self {
         let routes = compile(service, port, &cached, before.map(|before| &before.routes));
-        let (mut rules, mut other_backends) = (BTreeMap::new(), BTreeMap::new());
+        let (mut rules, mut other_backends) = (FxHashMap::default(), BTreeMap::new());
+        rules.reserve(before.map_or(0, |before| before.rules.len()));
         for rule in routes.rules() {
             rules.entry(rule.id().clone()).or_insert_with(|| {
                 let old = before.and_then(|before| before.rules.get(rule.id()));
-                Arc::new(RuleState::new(rule, old.map(AsRef::as_ref), Instant::now()))
+                old.filter(|old| Arc::ptr_eq(&old.rule, rule)).cloned().unwrap_or_else(|| {
+                    Arc::new(RuleState::new(rule, old.map(AsRef::as_ref), Instant::now()))
+                })
             });
             let all = rule.destinations();
             for backend in

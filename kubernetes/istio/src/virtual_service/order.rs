@@ -216,7 +216,8 @@ mod tests {
         let name: RouteName = "orders.shop".parse().unwrap();
         let spec = json!({ "parentRefs": [{ "name": service }], "rules": rules });
         let route: Route = serde_json::from_value(spec).ok()?;
-        let source = RouteSource { name: &name, created: Revision(1), route: &route };
+        let route = &route.into();
+        let source = RouteSource { name: &name, created: Revision(1), route };
         Some(RouteTable::compile(&service, 80, &[source]).unwrap())
     }
 

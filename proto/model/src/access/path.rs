@@ -34,6 +34,9 @@ pub enum RequestPathError {
     /// A dot segment with parameters (`..;x`), which some applications resolve and others do not.
     #[error("the path has a dot segment with parameters")]
     DotWithParameters,
+    /// Some applications read it as a path that a route protects with external authorization.
+    #[error("the path is another spelling of one that needs authorization")]
+    ResemblesProtected,
 }
 
 impl RequestPathError {
@@ -105,7 +108,7 @@ impl RequestPath {
 
     /// The path as the most lenient application reads it: fully decoded, in lower case, without
     /// parameters or a trailing slash.
-    fn lenient_form(&self) -> &[u8] {
+    pub fn lenient_form(&self) -> &[u8] {
         let text = self.text.as_bytes();
         self.lenient.as_deref().unwrap_or_else(|| text.strip_suffix(b"/").unwrap_or(text))
     }

@@ -2,6 +2,7 @@
 
 use super::compiler::{RouteCompiler, ValueMatcher};
 use super::request::{MatchInput, has_header, is_grpc};
+use causeway_model::RequestPath;
 use causeway_model::route::{GrpcMethodMatch, MethodMatch, PathMatch, Pattern, RouteMatch};
 use http::{HeaderName, Method};
 use regex::bytes::Regex;
@@ -29,7 +30,7 @@ enum PathMatcher {
 /// The precedence of a match, according to the Gateway API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MatchRank {
-    path: PathRank,
+    pub(super) path: PathRank,
     method: bool,
     headers: usize,
     query: usize,
@@ -38,12 +39,23 @@ pub(super) struct MatchRank {
 /// Ordered from lowest to highest precedence. The Gateway API does not rank regular expressions.
 /// Here only exact paths beat them; otherwise a catch-all `/` prefix would shadow them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum PathRank {
+pub(super) enum PathRank {
     Everything,
     Method,
     Prefix(usize),
     Pattern,
     Exact,
+}
+
+impl PathRank {
+    /// The [`RequestMatcher::literal_path`] that a matcher of this rank needs to match `path`.
+    pub(super) fn compared_part(self, path: &str) -> &str {
+        match self {
+            Self::Exact => path,
+            Self::Prefix(length) => path.get(..length).unwrap_or_default(),
+            Self::Everything | Self::Method | Self::Pattern => "",
+        }
+    }
 }
 
 impl RequestMatcher {
@@ -103,10 +115,39 @@ impl RequestMatcher {
         matches!(&self.path, PathMatcher::Prefix(prefix_len) if prefix_len.is_empty())
     }
 
+    /// The exact path or the prefix. Empty for other matchers.
+    pub(super) fn literal_path(&self) -> &str {
+        match &self.path {
+            PathMatcher::Exact(text) | PathMatcher::Prefix(text) => text,
+            PathMatcher::Pattern(_) | PathMatcher::Method(_) => "",
+        }
+    }
+
     pub(super) fn matches(&self, request: &MatchInput<'_>) -> bool {
+        self.path.matches(request.parts.uri.path()) && self.matches_apart_from_path(request)
+    }
+
+    /// Whether it matches only if `path` is read as the most lenient application would.
+    pub(super) fn matches_only_leniently(
+        &self,
+        request: &MatchInput<'_>,
+        path: &RequestPath,
+    ) -> bool {
+        let (lenient, own) = (path.lenient_form(), self.literal_path().trim_end_matches('/'));
+        let rest = lenient.split_at_checked(own.len());
+        let rest = rest.filter(|(start, _)| start.eq_ignore_ascii_case(own.as_bytes()));
+        let is_match = match &self.path {
+            PathMatcher::Exact(_) => matches!(rest, Some((_, []))),
+            PathMatcher::Prefix(_) => matches!(rest, Some((_, [] | [b'/', ..]))),
+            PathMatcher::Pattern(pattern) => pattern.is_match(lenient),
+            PathMatcher::Method(_) => false,
+        };
+        is_match && !self.path.matches(path.as_str()) && self.matches_apart_from_path(request)
+    }
+
+    fn matches_apart_from_path(&self, request: &MatchInput<'_>) -> bool {
         let parts = request.parts;
         self.method.as_ref().is_none_or(|method| *method == parts.method)
-            && self.path.matches(parts.uri.path())
             && (!self.grpc || is_grpc(&parts.headers))
             && self.headers.iter().all(|(name, test)| has_header(&parts.headers, name, test))
             && self.query.iter().all(|(name, test)| request.has_query(name, test))

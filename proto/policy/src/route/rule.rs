@@ -6,6 +6,7 @@ use super::rewrite::MessageEdits;
 use causeway_model::route::{self, BackendRef, Percent, RequestMirror, RouteName};
 use causeway_model::{ClusterName, Label, ServiceName};
 use std::fmt;
+use std::sync::{Arc, LazyLock};
 
 /// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,7 +62,8 @@ struct WeightedBackend {
 #[derive(Debug)]
 pub struct CompiledRule {
     id: RuleId,
-    spec: route::RouteRule,
+    /// Has the rule at the index of `id`. `None` for the default rule.
+    route: Option<Arc<route::Route>>,
     weighted: Vec<WeightedBackend>,
     mirrors: Vec<(RouteBackend, Percent)>,
     auth_server: Option<RouteBackend>,
@@ -70,15 +72,15 @@ pub struct CompiledRule {
 }
 
 impl CompiledRule {
-    /// Compiles `spec` for requests to `port` of `service`.
+    /// Compiles a rule of `route` for requests to `port` of `service`.
     pub(super) fn new(
         id: RuleId,
-        spec: &route::RouteRule,
+        route: Option<&Arc<route::Route>>,
         service: &ServiceName,
         port: u16,
         compiler: &mut RouteCompiler,
     ) -> Self {
-        let place = format!("rules[{}].filters", id.index);
+        let (spec, place) = (spec_of(route, &id), format!("rules[{}].filters", id.index));
         let mirrors = |mirrors: &[RequestMirror]| {
             mirrors
                 .iter()
@@ -121,7 +123,7 @@ impl CompiledRule {
             mirrors: mirrors(&spec.filters.mirrors),
             edits: MessageEdits::new(&spec.filters, compiler.at(place.clone())),
             faults: FaultInjector::new(spec.filters.fault.as_ref(), &place, compiler),
-            spec: spec.clone(),
+            route: route.cloned(),
             id,
         }
     }
@@ -133,7 +135,7 @@ impl CompiledRule {
 
     /// The rule's specification, including timeouts, retries and limits.
     pub fn spec(&self) -> &route::RouteRule {
-        &self.spec
+        spec_of(self.route.as_ref(), &self.id)
     }
 
     /// Selects a backend for a connection by weight. `None` for a redirect. `random` is in `[0,
@@ -190,6 +192,11 @@ impl CompiledRule {
         let all = self.mirrors.iter().chain(share.into_iter().flat_map(|share| &share.mirrors));
         all.filter(move |(_, percent)| percent.includes(random())).map(|(backend, _)| backend)
     }
+}
+
+fn spec_of<'a>(route: Option<&'a Arc<route::Route>>, id: &RuleId) -> &'a route::RouteRule {
+    static DEFAULT: LazyLock<route::RouteRule> = LazyLock::new(Default::default);
+    route.and_then(|route| route.rules.get(id.index)).unwrap_or_else(|| &DEFAULT)
 }
 
 /// Element `count` of a low-discrepancy sequence in `[0, 1)`: multiples of the golden ratio.

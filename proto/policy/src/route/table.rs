@@ -1,18 +1,21 @@
 //! The route table of a service.
 
 mod compile;
+mod host_routes;
 mod lookup;
 
 pub use compile::{InvalidRouteError, RouteSource, check_route};
 
 use super::cors;
 use super::fault_injection::InjectedFault;
-use super::matcher::{MatchRank, RequestMatcher};
+use super::matcher::RequestMatcher;
 use super::persistence::SessionToken;
 use super::redirect::{RedirectResponse, redirect};
 use super::request::{MatchInput, host};
 use super::rewrite::{MessageEdits, RewriteError};
 use super::rule::{CompiledRule, RouteBackend};
+use compile::CompiledRoute;
+use host_routes::{HostRoutes, RouteCandidate};
 use http::header::VARY;
 use http::{HeaderMap, HeaderName, HeaderValue, request, response};
 use std::borrow::Cow;
@@ -27,20 +30,14 @@ use std::sync::Arc;
 /// A service without routes has one rule that sends everything to the service itself.
 #[derive(Clone, Debug)]
 pub struct RouteTable {
-    /// Candidates in order of precedence, keyed by exact host (`a.b`), suffix (`.b`), or the empty
-    /// string for all hosts.
-    hosts: BTreeMap<String, Vec<RouteCandidate>>,
+    /// By age and name.
+    routes: Vec<Arc<CompiledRoute>>,
+    /// Keyed by exact host (`a.b`), suffix (`.b`), or the empty string for all hosts.
+    hosts: BTreeMap<String, HostRoutes>,
     tcp_rule: Arc<CompiledRule>,
     /// Whether any rule matches on paths, rewrites them, or sends them to an authorization server.
     uses_paths: bool,
     has_external_auth: bool,
-}
-
-#[derive(Clone, Debug)]
-struct RouteCandidate {
-    rank: MatchRank,
-    matcher: Arc<RequestMatcher>,
-    rule: Arc<CompiledRule>,
 }
 
 impl RouteTable {
@@ -55,28 +52,25 @@ impl RouteTable {
         parts: &request::Parts,
         may: impl Fn(&RequestMatcher) -> bool,
     ) -> Option<MatchedRoute> {
-        let request = MatchInput::new(parts);
-        // Trim the trailing dot of a fully qualified name, and a leading dot, which would look like
-        // a suffix key.
-        let named = host(parts).0.trim_matches('.');
-        let host = if named.bytes().any(|b| b.is_ascii_uppercase()) {
-            Cow::from(named.to_ascii_lowercase())
-        } else {
-            Cow::from(named)
-        };
-        let suffixes = host.match_indices('.').filter_map(|(at, _)| host.get(at..));
-        let groups =
-            Some(&*host).filter(|host| !host.is_empty()).into_iter().chain(suffixes).chain([""]);
-        let mut candidates = groups.filter_map(|host| self.hosts.get(host)).flatten();
+        let (request, host) = (MatchInput::new(parts), host_key(parts));
+        let mut candidates = self.routes_for(&host).flat_map(|it| it.for_path(parts.uri.path()));
         let found = candidates
             .find(|candidate| may(&candidate.matcher) && candidate.matcher.matches(&request))?;
         let (rule, prefix_len) = (Arc::clone(&found.rule), found.matcher.prefix_len());
         Some(MatchedRoute { rule, prefix_len, backend: None, cors_headers: Vec::new() })
     }
 
+    /// The routes that apply to `host`, the most specific first.
+    fn routes_for<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a HostRoutes> {
+        let suffixes = host.match_indices('.').filter_map(|(at, _)| host.get(at..));
+        let keys = Some(host).filter(|host| !host.is_empty()).into_iter().chain(suffixes);
+        keys.chain([""]).filter_map(|key| self.hosts.get(key))
+    }
+
     /// All rules. A rule with several matches appears several times.
     pub fn rules(&self) -> impl Iterator<Item = &Arc<CompiledRule>> {
-        self.hosts.values().flatten().map(|candidate| &candidate.rule).chain([&self.tcp_rule])
+        let candidates = self.hosts.values().flat_map(HostRoutes::all);
+        candidates.map(|candidate| &candidate.rule).chain([&self.tcp_rule])
     }
 
     /// Whether any rule has external authorization, which opaque connections would bypass.
@@ -88,6 +82,16 @@ impl RouteTable {
     /// TCPRoute. The default sends them to the service itself.
     pub fn tcp_rule(&self) -> &Arc<CompiledRule> {
         &self.tcp_rule
+    }
+}
+
+fn host_key(parts: &request::Parts) -> Cow<'_, str> {
+    // Trim the trailing dot of a fully qualified name, and a leading dot, which would look like a
+    // suffix key.
+    let named = host(parts).0.trim_matches('.');
+    match named.bytes().any(|b| b.is_ascii_uppercase()) {
+        true => named.to_ascii_lowercase().into(),
+        false => named.into(),
     }
 }
 

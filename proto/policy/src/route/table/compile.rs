@@ -1,14 +1,13 @@
 //! Compiles routes into a route table.
 
 use super::lookup::changes_path;
-use super::{RouteCandidate, RouteTable};
+use super::{HostRoutes, RouteCandidate, RouteTable};
 use crate::route::compiler::{CompileError, RouteCompiler};
 use crate::route::matcher::RequestMatcher;
 use crate::route::rule::{CompiledRule, RuleId};
 use causeway_model::route::{self, Route, RouteMatch, RouteName};
 use causeway_model::{Revision, ServiceName};
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A route with its registry metadata.
@@ -19,7 +18,7 @@ pub struct RouteSource<'a> {
     /// The revision that created the route. The older route wins a tie.
     pub created: Revision,
     /// The specification.
-    pub route: &'a Route,
+    pub route: &'a Arc<Route>,
 }
 
 /// A route that cannot be compiled.
@@ -37,7 +36,7 @@ pub struct InvalidRouteError {
 pub fn check_route(route: &Route) -> Vec<CompileError> {
     let mut compiler = RouteCompiler::for_errors_only();
     if let Some(parent) = route.parent_refs.first() {
-        compile(route, None, &parent.name, 0, &mut compiler, &mut KnownRules::new());
+        compile(&route.clone().into(), None, &parent.name, 0, &mut compiler);
     }
     compiler.errors
 }
@@ -57,7 +56,7 @@ impl RouteTable {
         Self::recompile(None, service, port, sources)
     }
 
-    /// Like [`Self::compile`], but shares the unchanged rules with the port's `previous` table.
+    /// Like [`Self::compile`], but shares the unchanged routes with the port's `previous` table.
     ///
     /// # Errors
     /// All compile errors.
@@ -79,124 +78,117 @@ impl RouteTable {
             })
             .collect();
         sources.sort_by_key(|source| (source.created, source.name));
-        let known = previous.map(Self::known_rules).unwrap_or_default();
-        let mut table = RouteTableBuilder { known, ..RouteTableBuilder::default() };
-        for source in &sources {
-            table.add(source, service, port);
+        let (mut routes, mut invalid) = (Vec::with_capacity(sources.len()), Vec::new());
+        for source in sources {
+            let known = previous.and_then(|previous| previous.compiled(source));
+            routes.push(
+                known.unwrap_or_else(|| {
+                    CompiledRoute::new(source, service, port, &mut invalid).into()
+                }),
+            );
         }
-        if !table.invalid.is_empty() {
-            return Err(table.invalid);
+        if !invalid.is_empty() {
+            return Err(invalid);
         }
         let passthrough = Self::passthrough(service, port);
-        if sources.is_empty() {
+        if routes.is_empty() {
             return Ok(passthrough);
         }
-        // The sort is stable, so the older route and the earlier rule win ties.
-        for candidates in table.hosts.values_mut() {
-            candidates.sort_by_key(|candidate| Reverse(candidate.rank));
-        }
-        Ok(Self::new(table.hosts, table.tcp_rule.unwrap_or(passthrough.tcp_rule)))
-    }
-
-    fn new(hosts: BTreeMap<String, Vec<RouteCandidate>>, tcp_rule: Arc<CompiledRule>) -> Self {
-        let all = || hosts.values().flatten();
-        let has_external_auth = all().any(|it| it.rule.auth_server().is_some());
-        let uses_paths = has_external_auth
-            || all().any(|it| !it.matcher.matches_all_paths() || changes_path(&it.rule));
-        Self { hosts, tcp_rule, uses_paths, has_external_auth }
-    }
-
-    fn known_rules(&self) -> KnownRules {
-        let mut known = KnownRules::new();
-        for RouteCandidate { matcher, rule, .. } in self.hosts.values().flatten() {
-            let entry = known.entry(rule.id().clone());
-            let (_, matchers) = entry.or_insert_with(|| (Arc::clone(rule), Vec::new()));
-            // they repeat for each host
-            if matchers.len() < rule.spec().matches.len().max(1) {
-                matchers.push(Arc::clone(matcher));
+        let mut hosts = BTreeMap::<_, Vec<_>>::new();
+        for route in &routes {
+            for host in keys(&route.spec) {
+                hosts.entry(host).or_default().extend(route.candidates.iter().cloned());
             }
         }
-        known
+        let tcp_rule = routes.iter().find_map(|route| route.tcp_rule());
+        let tcp_rule = tcp_rule.unwrap_or(passthrough.tcp_rule);
+        let uses_paths = routes.iter().any(|route| route.uses_paths);
+        let hosts: BTreeMap<_, _> =
+            hosts.into_iter().map(|(host, all)| (host.to_owned(), HostRoutes::new(all))).collect();
+        let has_external_auth = hosts.values().any(|host| !host.protected().is_empty());
+        Ok(Self { routes, hosts, tcp_rule, uses_paths, has_external_auth })
+    }
+
+    /// What this table has compiled from `source`.
+    fn compiled(&self, source: &RouteSource<'_>) -> Option<Arc<CompiledRoute>> {
+        let key = (source.created, source.name);
+        let at = self.routes.binary_search_by(|it| (it.created, &it.name).cmp(&key)).ok()?;
+        self.routes.get(at).filter(|known| known.spec == *source.route).cloned()
     }
 
     /// The table of a service without routes: one rule that sends everything to the service itself.
     pub fn passthrough(service: &ServiceName, port: u16) -> Self {
         let id = RuleId { route: None, index: 0, name: None };
-        let rule = CompiledRule::new(
-            id,
-            &route::RouteRule::default(),
-            service,
-            port,
-            &mut RouteCompiler::default(),
-        );
-        let rule = Arc::new(rule);
-        let all = RequestMatcher::new(&RouteMatch::default(), "", &mut RouteCompiler::default())
-            .map(Arc::new);
-        let all = candidates(&rule, all.into_iter().collect());
-        Self::new(BTreeMap::from([(String::new(), all)]), rule)
-    }
-}
-
-type KnownRules = BTreeMap<RuleId, (Arc<CompiledRule>, Vec<Arc<RequestMatcher>>)>;
-
-#[derive(Default)]
-struct RouteTableBuilder {
-    known: KnownRules,
-    hosts: BTreeMap<String, Vec<RouteCandidate>>,
-    tcp_rule: Option<Arc<CompiledRule>>,
-    invalid: Vec<InvalidRouteError>,
-}
-
-impl RouteTableBuilder {
-    fn add(&mut self, source: &RouteSource<'_>, service: &ServiceName, port: u16) {
-        let mut compiler = RouteCompiler::default();
-        for (rule, matchers) in
-            compile(source.route, Some(source.name), service, port, &mut compiler, &mut self.known)
-        {
-            if self.tcp_rule.is_none() && is_tcp_rule(source.route, rule.spec()) {
-                self.tcp_rule = Some(Arc::clone(&rule));
-            }
-            let candidates = candidates(&rule, matchers);
-            for host in keys(source.route) {
-                self.hosts.entry(host).or_default().extend(candidates.iter().cloned());
-            }
+        let compiler = &mut RouteCompiler::default();
+        let rule = Arc::new(CompiledRule::new(id, None, service, port, compiler));
+        let all = HostRoutes::new(candidates(&rule, compiler));
+        Self {
+            routes: Vec::new(),
+            hosts: BTreeMap::from([(String::new(), all)]),
+            tcp_rule: rule,
+            uses_paths: false,
+            has_external_auth: false,
         }
-        let invalid = |error| InvalidRouteError { route: source.name.clone(), error };
-        self.invalid.extend(compiler.errors.into_iter().map(invalid));
     }
 }
 
-fn candidates(rule: &Arc<CompiledRule>, matchers: Vec<Arc<RequestMatcher>>) -> Vec<RouteCandidate> {
-    let candidate = |matcher: Arc<RequestMatcher>| RouteCandidate {
-        rank: matcher.rank(),
-        matcher,
-        rule: Arc::clone(rule),
-    };
-    matchers.into_iter().map(candidate).collect()
+/// One route, which later tables share while it does not change.
+#[derive(Debug)]
+pub(super) struct CompiledRoute {
+    name: RouteName,
+    created: Revision,
+    spec: Arc<Route>,
+    /// In the order of the rules and their matches.
+    candidates: Box<[RouteCandidate]>,
+    uses_paths: bool,
 }
 
-/// Compiles the rules of a route and their matchers.
+impl CompiledRoute {
+    fn new(
+        &RouteSource { name, created, route }: &RouteSource<'_>,
+        service: &ServiceName,
+        port: u16,
+        invalid: &mut Vec<InvalidRouteError>,
+    ) -> Self {
+        let mut compiler = RouteCompiler::default();
+        let candidates = compile(route, Some(name), service, port, &mut compiler);
+        let named = |error| InvalidRouteError { route: name.clone(), error };
+        invalid.extend(compiler.errors.into_iter().map(named));
+        let uses_paths = candidates.iter().any(|RouteCandidate { matcher, rule, .. }| {
+            !matcher.matches_all_paths() || changes_path(rule) || rule.auth_server().is_some()
+        });
+        Self { name: name.clone(), created, spec: Arc::clone(route), candidates, uses_paths }
+    }
+
+    fn tcp_rule(&self) -> Option<Arc<CompiledRule>> {
+        let mut rules = self.candidates.iter().map(|candidate| &candidate.rule);
+        rules.find(|rule| is_tcp_rule(&self.spec, rule.spec())).cloned()
+    }
+}
+
+/// Compiles the matches of `rule`.
+fn candidates(rule: &Arc<CompiledRule>, compiler: &mut RouteCompiler) -> Vec<RouteCandidate> {
+    let (any, index, matches) = ([RouteMatch::default()], rule.id().index, &rule.spec().matches);
+    let matches = if matches.is_empty() { &any[..] } else { matches };
+    let candidates = matches.iter().enumerate().filter_map(|(at, one)| {
+        let matcher = RequestMatcher::new(one, &format!("rules[{index}].matches[{at}]"), compiler)?;
+        Some(RouteCandidate { rank: matcher.rank(), matcher: matcher.into(), rule: rule.clone() })
+    });
+    candidates.collect()
+}
+
+/// Compiles the rules of a route and their matches.
 fn compile(
-    route: &Route,
+    route: &Arc<Route>,
     name: Option<&RouteName>,
     service: &ServiceName,
     port: u16,
     compiler: &mut RouteCompiler,
-    known: &mut KnownRules,
-) -> Vec<(Arc<CompiledRule>, Vec<Arc<RequestMatcher>>)> {
-    let any = [RouteMatch::default()];
-    let rules = route.rules.iter().enumerate().map(|(index, spec)| {
+) -> Box<[RouteCandidate]> {
+    let rules = route.rules.iter().enumerate().flat_map(|(index, spec)| {
         let id = RuleId { route: name.cloned(), index, name: spec.name.clone() };
-        if let Some(same) = known.remove(&id).filter(|(rule, _)| rule.spec() == spec) {
-            return same;
-        }
-        let rule = Arc::new(CompiledRule::new(id, spec, service, port, compiler));
-        let matches = if spec.matches.is_empty() { &any[..] } else { &spec.matches };
-        let matchers = matches.iter().enumerate().filter_map(|(at, one)| {
-            RequestMatcher::new(one, &format!("rules[{index}].matches[{at}]"), compiler)
-                .map(Arc::new)
-        });
-        (rule, matchers.collect())
+        let rule = CompiledRule::new(id, Some(route), service, port, compiler);
+        candidates(&rule.into(), compiler)
     });
     rules.collect()
 }
@@ -217,14 +209,9 @@ fn is_tcp_rule(route: &Route, rule: &route::RouteRule) -> bool {
 }
 
 /// The host keys of a route in the table.
-fn keys(route: &Route) -> Vec<String> {
+fn keys(route: &Route) -> BTreeSet<&str> {
     if route.hostnames.is_empty() {
-        return vec![String::new()];
+        return BTreeSet::from([""]);
     }
-    let key =
-        |host: &route::HostPattern| host.wildcard_suffix().unwrap_or(host.as_str()).to_owned();
-    let mut keys: Vec<String> = route.hostnames.iter().map(key).collect();
-    keys.sort();
-    keys.dedup();
-    keys
+    route.hostnames.iter().map(|host| host.wildcard_suffix().unwrap_or(host.as_str())).collect()
 }

@@ -1,6 +1,6 @@
 //! Route lookup with path normalization and CORS preflight handling.
 
-use super::{MatchedRoute, RouteTable, cors};
+use super::{HostRoutes, MatchInput, MatchedRoute, RouteCandidate, RouteTable, cors, host_key};
 use causeway_model::{RequestPath, RequestPathError};
 use http::uri::PathAndQuery;
 use http::{Method, Uri, request};
@@ -12,7 +12,8 @@ impl RouteTable {
     /// unchanged and only matches rules for all paths.
     ///
     /// # Errors
-    /// The path cannot be normalized, and no rule matches without using it.
+    /// The path cannot be normalized, and no rule matches without using it. Or the application
+    /// could read it as one that needs external authorization.
     pub fn find(
         &self,
         parts: &mut request::Parts,
@@ -42,16 +43,34 @@ impl RouteTable {
                     parts.uri = with_path(&parts.uri, normal.as_str())
                         .ok_or(RequestPathError::Forbidden)?;
                 }
-                Ok(self.match_request(parts))
+                let chosen = self.match_request(parts);
+                let is_open = chosen.as_ref().is_some_and(|it| it.rule.auth_server().is_none());
+                let request = MatchInput::new(parts);
+                let resembles =
+                    |it: &RouteCandidate| it.matcher.matches_only_leniently(&request, &normal);
+                match is_open && self.any_protected(parts, resembles) {
+                    true => Err(RequestPathError::ResemblesProtected),
+                    false => Ok(chosen),
+                }
             }
             // the application could read it as a path of the rule with the authorization
-            Err(bad) if self.has_external_auth => Err(bad),
+            Err(bad) if self.any_protected(parts, |_| true) => Err(bad),
             Err(bad) => {
                 let chosen = self.match_request_among(parts, |matcher| matcher.matches_all_paths());
                 let chosen = chosen.filter(|chosen| !chosen.changes_path());
                 chosen.map(Some).ok_or(bad)
             }
         }
+    }
+
+    /// Whether `test` holds for a rule with external authorization for the request's host.
+    fn any_protected(
+        &self,
+        parts: &request::Parts,
+        test: impl Fn(&RouteCandidate) -> bool,
+    ) -> bool {
+        self.has_external_auth
+            && self.routes_for(&host_key(parts)).flat_map(HostRoutes::protected).any(test)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Each kind of rule, with matching and non-matching requests.
 
 mod precedence;
+mod protected_paths;
+mod recompile;
 
 use super::*;
 use crate::route::{CompileError, InjectedAbort, golden_ratio_sequence};
@@ -10,8 +12,8 @@ use http::{Response, StatusCode};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-fn route(spec: &Value) -> Route {
-    serde_json::from_value(spec.clone()).unwrap_or_else(|error| panic!("{spec}: {error}"))
+fn route(spec: &Value) -> Arc<Route> {
+    Arc::new(serde_json::from_value(spec.clone()).unwrap_or_else(|error| panic!("{spec}: {error}")))
 }
 
 /// Compiles the table for orders.shop:80 from one route with these rules.
@@ -22,7 +24,7 @@ fn routes(rules: &Value) -> RouteTable {
 /// Compiles the table for orders.shop:80 from several routes, oldest first, named r0.shop, r1.shop
 /// and so on.
 fn compiled(specs: &[Value]) -> Result<RouteTable, Vec<InvalidRouteError>> {
-    let all: Vec<(RouteName, Route)> = specs
+    let all: Vec<(RouteName, _)> = specs
         .iter()
         .enumerate()
         .map(|(at, spec)| (format!("r{at}.shop").parse().unwrap(), route(spec)))

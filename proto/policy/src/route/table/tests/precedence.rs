@@ -122,7 +122,7 @@ fn naive_rank(host: Option<&str>, one: &RouteMatch) -> [usize; 6] {
 }
 
 /// The indexes of the route and the rule that a request matches.
-fn naive(specs: &[Route], host: &str, parts: &request::Parts) -> Option<(usize, usize)> {
+fn naive(specs: &[Arc<Route>], host: &str, parts: &request::Parts) -> Option<(usize, usize)> {
     let mut best: Option<([usize; 6], (usize, usize))> = None;
     for (at, route) in specs.iter().enumerate() {
         let named = route.hostnames.iter().map(|name| Some(name.as_str()));
@@ -194,7 +194,7 @@ proptest! {
         asked in prop::collection::vec(any_request(), 1..40),
     ) {
         let routes = compiled(&specs).unwrap();
-        let specs: Vec<Route> = specs.iter().map(route).collect();
+        let specs: Vec<Arc<Route>> = specs.iter().map(route).collect();
         for (method, path, host, headers) in asked {
             let mut all: Vec<(&str, &str)> = headers.iter().map(
                 |(name, value)| (name.as_str(), value.as_str())
