@@ -1,19 +1,25 @@
 //! The configuration that a platform's controller assigns to an ingress.
 //!
 //! It is a map from keys to the JSON of an [`IngressEntry`], so that a change sends one entry.
-//! Gateways pass entries on without reading them.
+//! Gateways read only the keys.
 
 use crate::route::HostPattern;
 use crate::{Route, RouteName, ServiceName};
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// Maximum size of one entry with its key, in bytes.
 pub const MAX_ENTRY_BYTES: usize = 256 << 10;
-/// Maximum [size](total_size) of the entries of all ingresses, in bytes.
-pub const MAX_TOTAL_BYTES: usize = 64 << 20;
+/// Maximum [size](total_size) of the entries of all ingresses, in bytes. Quoted as JSON, they
+/// still fit into one request to the admin API.
+pub const MAX_TOTAL_BYTES: usize = 8 << 20;
+
+/// The start of the key of a [`BackendEntry`].
+const BACKEND: &str = "backend ";
 
 /// The entries of one ingress. They contain private keys.
 pub type IngressEntries = BTreeMap<Arc<str>, Arc<str>>;
@@ -97,6 +103,20 @@ pub struct BackendEntry {
     pub addresses: Vec<SocketAddr>,
 }
 
+impl BackendEntry {
+    /// The key of its entry.
+    pub fn key(&self) -> String {
+        format!("{BACKEND}{}:{}", self.service, self.port)
+    }
+}
+
+/// The service of each [`BackendEntry`] in `entries`.
+pub fn backend_services(entries: &IngressEntries) -> impl Iterator<Item = ServiceName> {
+    let keys = entries.range::<str, _>((Bound::Included(BACKEND), Bound::Unbounded));
+    let backends = keys.map_while(|(key, _)| key.strip_prefix(BACKEND));
+    backends.filter_map(|backend| backend.split_once(':')?.0.parse().ok())
+}
+
 /// The approximate memory of an entry, in bytes.
 pub fn entry_size(key: &str, entry: Option<&str>) -> usize {
     96 + key.len() + entry.map_or(0, str::len)
@@ -117,12 +137,37 @@ pub fn apply(entries: &mut IngressEntries, changes: IngressChanges) {
     }
 }
 
-/// The changes from `old` to `new`, in batches that each fit into a message.
+/// The entries that differ from `old` to `new`, in one pass over both. `None` is a removed one.
+pub fn changes<'a>(
+    old: &'a IngressEntries,
+    new: &'a IngressEntries,
+) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a Arc<str>>)> {
+    let (mut old, mut new) = (old.iter().peekable(), new.iter().peekable());
+    // unchanged texts are usually shared
+    let is_same = |a: &Arc<str>, b: &Arc<str>| Arc::ptr_eq(a, b) || a == b;
+    std::iter::from_fn(move || {
+        loop {
+            let order = match (old.peek(), new.peek()) {
+                (Some((a, _)), Some((b, _))) if is_same(a, b) => Ordering::Equal,
+                (Some((a, _)), Some((b, _))) => a.cmp(b),
+                (Some(_), None) => Ordering::Less,
+                (None, _) => Ordering::Greater,
+            };
+            if order.is_lt() {
+                return old.next().map(|(key, _)| (key, None));
+            }
+            let ((key, entry), before) = (new.next()?, old.next_if(|_| order.is_eq()));
+            if before.is_none_or(|(_, before)| !is_same(before, entry)) {
+                return Some((key, Some(entry)));
+            }
+        }
+    })
+}
+
+/// The [`changes`] in batches that each fit into a message.
 pub fn difference(old: &IngressEntries, new: &IngressEntries) -> Vec<IngressChanges> {
-    let removed = old.keys().filter(|key| !new.contains_key(*key)).map(|key| (key, None));
-    let changed = new.iter().filter(|(key, entry)| old.get(*key) != Some(entry));
     let (mut batches, mut batch, mut bytes) = (Vec::new(), IngressChanges::new(), 0);
-    for (key, entry) in removed.chain(changed.map(|(key, entry)| (key, Some(entry.clone())))) {
+    for (key, entry) in changes(old, new).map(|(key, entry)| (key, entry.cloned())) {
         if bytes > MAX_ENTRY_BYTES {
             batches.push(std::mem::take(&mut batch));
             bytes = 0;
@@ -150,5 +195,15 @@ mod tests {
             apply(&mut old, batch);
         }
         assert!(old == new);
+    }
+
+    #[test]
+    fn backends_are_found_by_their_keys() {
+        let service: ServiceName = "web.shop".parse().unwrap();
+        let backend =
+            BackendEntry { service: service.clone(), port: 80, http2: false, addresses: vec![] };
+        let keys = ["HTTPRoute a.b:1", &backend.key(), "listener a.b:1"];
+        let entries = keys.map(|key| (key.into(), "".into())).into();
+        assert_eq!(Vec::from_iter(backend_services(&entries)), [service]);
     }
 }

@@ -4,7 +4,9 @@ mod port_bindings;
 
 pub use port_bindings::{PortBinding, PortBindings, PortScope};
 
-use crate::{AccessDecision, AccessOutcome, AccessRules, Caller, ExportSet, Operation};
+use crate::{
+    AccessDecision, AccessOutcome, AccessRules, ApplicableCheck, Caller, ExportSet, Operation,
+};
 use causeway_model::{
     AccessMode, AccessPolicy, PolicyName, PortKey, PortSet, Protocol, ServiceName, SpiffeId,
     SpiffeRole, TokenIssuer, TrustDomain,
@@ -171,7 +173,8 @@ impl InboundPolicy {
         Self { application, ..self }
     }
 
-    /// Allows `ingress`, the workload itself, to call the services that it does not serve.
+    /// Lets `ingress`, the workload itself, call services that it does not serve, as far as their
+    /// access policies allow.
     #[must_use]
     pub fn with_own_calls(self, ingress: Option<SpiffeId>) -> Self {
         Self { ingress, ..self }
@@ -193,10 +196,20 @@ impl InboundPolicy {
         service: &ServiceName,
         operation: &Operation<'_>,
     ) -> Vec<(PolicyName, std::sync::Arc<AccessPolicy>)> {
-        self.access
-            .get(service)
-            .map(|it| it.external_checks(service, operation))
-            .unwrap_or_default()
+        let checks = self.applicable_checks(service, operation, None).into_iter();
+        checks.filter(|check| check.is_needed).map(|check| (check.name, check.policy)).collect()
+    }
+
+    /// The policies of `service` with an authorization server that apply to `operation`. `named` is
+    /// what the caller has asked for, which may be another service on the same application port.
+    pub fn applicable_checks(
+        &self,
+        service: &ServiceName,
+        operation: &Operation<'_>,
+        named: Option<(&ServiceName, PortKey)>,
+    ) -> Vec<ApplicableCheck> {
+        let rules = self.access.get(service);
+        rules.map(|rules| rules.external_checks(service, operation, named)).unwrap_or_default()
     }
 
     /// The application port that a call to `port` of `service` reaches.
@@ -235,6 +248,11 @@ impl InboundPolicy {
         };
         let restricted = self.application.bindings.iter().filter(is_restricted);
         restricted.map(|binding| binding.application).collect()
+    }
+
+    /// Whether the access policies of `service` have been received.
+    pub fn knows_service(&self, service: &ServiceName) -> bool {
+        self.access.contains_key(service)
     }
 
     /// Whether `service` has an enforced access policy.
@@ -286,7 +304,7 @@ impl InboundPolicy {
         operation: &Operation<'_>,
     ) -> InboundDecision {
         if self.is_own_call(caller) && !self.serves(service) {
-            return InboundDecision { refused: None, access: None };
+            return self.decide(caller, service, operation);
         }
         if let Err(reason) = self.check_reachable(caller, service, operation.port()) {
             return InboundDecision::refused(reason);
@@ -340,7 +358,7 @@ impl InboundPolicy {
         if opaque && self.requires_jwt_inspection(service, port) {
             inspecting.extend(self.enforced_jwt_policies(service).cloned());
         } else if opaque {
-            inspecting.extend(rules.external_checks(service, operation).into_iter().map(|it| it.0));
+            inspecting.extend(self.external_checks(service, operation).into_iter().map(|it| it.0));
         }
         if !inspecting.is_empty() {
             let ruling = AccessOutcome::NotAllowed(inspecting);

@@ -11,9 +11,9 @@ mod to_sidecar;
 pub use crate::evidence::{Evidence, SignedEvidence};
 pub use to_sidecar::{
     AccessKnown, Advice, Assigned, AssignedListener, AssignedPort, AssignedService, Attached,
-    Bundle, Bundles, Draining, EgressPolicies, EndpointIs, ExportedTo, Gateways, IngressUpdate,
-    InstancesGone, Issued, Keys, LinkRtt, Registered, RenewNow, ServiceAccess, ToSidecar, VipIs,
-    Welcome,
+    BackendAccess, Bundle, Bundles, Draining, EgressPolicies, EndpointIs, ExportedTo, Gateways,
+    IngressUpdate, InstancesGone, Issued, Keys, LinkRtt, Registered, RenewNow, ServiceAccess,
+    ToSidecar, VipIs, Welcome,
 };
 
 use crate::addresses::WatchAddresses;

@@ -40,6 +40,7 @@ mod vips;
 pub use addresses::{AddressCache, AddressStatus, AddressWatch, BalancingWatch, PlacementStatus};
 pub use endpoint_lookup::EndpointLookupError;
 pub use exports::ExportedDomains;
+pub use ingress_updates::BackendPolicies;
 pub use instance_watches::InstanceWatchGuard;
 pub use registration::RegistrationError;
 pub use shared_state::ControlStatus;
@@ -232,6 +233,11 @@ impl ControlClient {
     /// The configuration that a platform controller assigned to this ingress.
     pub fn ingress(&self) -> watch::Receiver<Option<Arc<IngressEntries>>> {
         self.shared.ingress.current.subscribe()
+    }
+
+    /// The access policies of this ingress's backends.
+    pub fn backend_policies(&self) -> watch::Receiver<BackendPolicies> {
+        self.shared.ingress.policies.subscribe()
     }
 
     /// How this sidecar dials itself. That changes with the cluster's keys.

@@ -32,9 +32,9 @@ mod trust_bundles;
 pub use access_policies::ServedPolicies;
 pub use bootstrap::{JoinedSidecar, bootstrap};
 pub use client::{
-    AddressCache, AddressStatus, AddressWatch, BalancingWatch, ControlClient, ControlStatus,
-    EndpointLookupError, ExportedDomains, InstanceWatchGuard, PlacementStatus, RegistrationError,
-    ServiceSubscription, VipQueryError,
+    AddressCache, AddressStatus, AddressWatch, BackendPolicies, BalancingWatch, ControlClient,
+    ControlStatus, EndpointLookupError, ExportedDomains, InstanceWatchGuard, PlacementStatus,
+    RegistrationError, ServiceSubscription, VipQueryError,
 };
 pub use cloud_identity::{CloudProvider, METADATA_SERVICE};
 pub use cluster_names::ClusterNames;

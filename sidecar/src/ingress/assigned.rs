@@ -7,7 +7,7 @@ use crate::routing::{OutboundRoute, PortRouteTable};
 use causeway_control::CachedRoute;
 use causeway_identity::{IdentityError, PublicCertificate, PublicCertificateSet};
 use causeway_model::ingress::{
-    BackendEntry, IngressEntries, IngressEntry, IngressProtocol, ListenerEntry,
+    self, BackendEntry, IngressEntries, IngressEntry, IngressProtocol, ListenerEntry,
 };
 use causeway_model::{PortKey, Revision, ServiceName, VipName};
 use causeway_wire::view::ServiceView;
@@ -46,10 +46,13 @@ impl AssignedConfiguration {
     /// Reads the entries that have changed.
     pub(crate) fn update(&mut self, texts: &Arc<IngressEntries>) {
         let old = std::mem::replace(&mut self.texts, Arc::clone(texts));
-        self.entries.retain(|key, _| texts.contains_key(key));
-        self.certificates.retain(|key, _| texts.contains_key(key));
-        self.errors.retain(|key, _| texts.get(key) == old.get(key));
-        for (key, text) in texts.iter().filter(|(key, text)| old.get(*key) != Some(text)) {
+        for (key, text) in ingress::changes(&old, texts) {
+            self.errors.remove(key);
+            let Some(text) = text else {
+                self.entries.remove(key);
+                self.certificates.remove(key);
+                continue;
+            };
             if let Err(error) = self.read(key, text) {
                 tracing::warn!(%key, %error, "invalid ingress entry; keeping its previous version");
                 self.errors.insert(key.clone(), format!("{key} is invalid: {error}"));

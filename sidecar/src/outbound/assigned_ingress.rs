@@ -1,7 +1,7 @@
 //! Keeps the ports of an ingress as a platform's controller has configured them.
 //!
 //! For a backend outside the mesh, the only endpoint is the ingress itself, whose inbound proxy
-//! connects to the servers. Retries, timeouts and mirrors thus work as for any other backend.
+//! connects to the servers. Access policies, retries and mirrors thus work as for other backends.
 
 use super::{ConnectionProxy, IngressListener};
 use crate::config::{IngressProtocol, IngressSettings};
@@ -12,6 +12,7 @@ use crate::socket_ownership::ListenerTasks;
 use arc_swap::ArcSwap;
 use causeway_control::ControlClient;
 use causeway_model::{PortKey, Protocol, ServiceName, ServicePort, SpiffeRole, VipName};
+use causeway_policy::InboundPolicy;
 use causeway_runtime::{BindError, ReadyGuard, all_addresses, bind_tcp};
 use causeway_wire::telemetry::{SidecarProblem, bounded_text};
 use causeway_wire::view::{Offer, ServiceView};
@@ -41,6 +42,8 @@ pub(crate) struct AssignedIngress {
     pub(crate) limits: IngressLimits,
     /// For listeners without certificates.
     pub(crate) tls: TlsAcceptor,
+    /// The policy of the inbound proxy.
+    pub(crate) policy: watch::Receiver<Arc<InboundPolicy>>,
     /// Tells the inbound proxy the backends outside the mesh.
     pub(crate) set_servers: Box<dyn Fn(&ServersByPort) + Send + Sync>,
 }
@@ -67,6 +70,11 @@ impl AssignedIngress {
             let outside = config.backends().filter(|it| !it.addresses.is_empty());
             let outside: ServersByPort =
                 outside.map(|it| ((it.service.clone(), it.port), it.addresses.clone())).collect();
+            // the policies have arrived before the entries, but may not be compiled yet
+            let is_compiled = |policy: &Arc<InboundPolicy>| {
+                outside.keys().all(|(service, _)| policy.knows_service(service))
+            };
+            drop(timeout(CHECK_INTERVAL, self.policy.clone().wait_for(is_compiled)).await);
             servers.extend(outside.clone());
             (self.set_servers)(&servers);
             let has_new_keys =

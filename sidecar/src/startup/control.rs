@@ -10,6 +10,7 @@ use causeway_control::{
 use causeway_model::{ClusterId, ServiceName, SpiffeId, WorkloadId};
 use causeway_policy::{AccessRules, InboundPolicy};
 use causeway_runtime::{ReadyGuard, Tasks};
+use causeway_wire::control::ServiceAccess;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -84,14 +85,14 @@ fn rules<'a>(
     served: impl Iterator<Item = &'a ServiceName>,
     access: &ServedPolicies,
 ) -> BTreeMap<ServiceName, AccessRules> {
-    let known = served.filter_map(|service| {
-        let entry = access.get(service)?;
-        let policies = entry.policies.iter().map(|(name, policy)| (name, policy));
-        let clusters = Arc::new(entry.clusters.iter().cloned().collect());
-        let rules = AccessRules::for_service(service, policies, clusters);
-        Some((service.clone(), rules.with_selections(entry.selections.clone())))
-    });
-    known.collect()
+    served.filter_map(|service| access.get(service)).map(service_rules).collect()
+}
+
+fn service_rules(entry: &ServiceAccess) -> (ServiceName, AccessRules) {
+    let policies = entry.policies.iter().map(|(name, policy)| (name, policy));
+    let clusters = Arc::new(entry.clusters.iter().cloned().collect());
+    let rules = AccessRules::for_service(&entry.service, policies, clusters);
+    (entry.service.clone(), rules.with_selections(entry.selections.clone()))
 }
 
 /// The inbound policy, recompiled when exports, access policies, served or assigned ports change.
@@ -104,7 +105,7 @@ pub(super) fn policy(
 ) -> watch::Receiver<Arc<InboundPolicy>> {
     let own = control.cluster().trust_domain;
     let (mut exported, mut access) = (control.exported(), control.access());
-    let mut assigned = control.assigned();
+    let (mut assigned, mut backends) = (control.assigned(), control.backend_policies());
     let (config, control, ports) = (config.clone(), control.clone(), served.clone());
     let compile = move || {
         let (specs, assigned) = (Arc::clone(&ports.borrow()), control.assigned().borrow().clone());
@@ -114,7 +115,11 @@ pub(super) fn policy(
         let exports = BTreeMap::clone(&control.exported().borrow());
         let assignments = assigned.iter().flat_map(|assigned| &assigned.services);
         let other_ports = assignments.filter(|one| one.marks_complete()).map(|one| &one.name);
-        let rules = rules(served.keys().chain(other_ports), &control.access().borrow());
+        let mut own_rules = rules(served.keys().chain(other_ports), &control.access().borrow());
+        let backends = control.backend_policies();
+        let mut rules: BTreeMap<_, _> =
+            backends.borrow().values().map(|(_, access)| service_rules(access)).collect();
+        rules.append(&mut own_rules);
         let active = specs.iter().filter(|spec| rules.contains_key(&spec.service));
         let application = port_bindings(&config, active, assigned.as_deref());
         Arc::new(
@@ -133,6 +138,7 @@ pub(super) fn policy(
                 changed = access.changed() => if changed.is_err() { return },
                 changed = assigned.changed() => if changed.is_err() { return },
                 changed = served.changed() => if changed.is_err() { return },
+                changed = backends.changed() => if changed.is_err() { return },
             }
             sender.send_replace(compile());
         }

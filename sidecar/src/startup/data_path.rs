@@ -74,7 +74,7 @@ impl DataPathBuilder<'_> {
         let own_calls = assigned.map(|_| self.control.svid().current().id().clone());
         let inbound = self.inbound(&membership, app.clone(), &spare, &outbound, own_calls);
         if let Some(ingress) = assigned {
-            self.follow_controller(ingress, &discovery, &outbound, app.clone(), runtime);
+            self.follow_controller(ingress, &discovery, &outbound, &inbound, runtime);
         }
         self.plaintext.attach(&inbound);
         super::udp_ports::keep_closed(self.udp_ports.take(), inbound.policy.clone(), self.tasks);
@@ -145,9 +145,10 @@ impl DataPathBuilder<'_> {
         ingress: &BoundIngress,
         discovery: &Arc<ControlDiscovery>,
         outbound: &OutboundComponents,
-        app: AppConnector,
+        inbound: &InboundProxy,
         runtime: &ListenerTasks,
     ) {
+        let app = inbound.app.clone();
         let follower = AssignedIngress {
             control: self.control.clone(),
             services: Arc::clone(discovery) as _,
@@ -156,6 +157,7 @@ impl DataPathBuilder<'_> {
             settings: Arc::clone(&ingress.settings),
             limits: ingress.limits.clone(),
             tls: ingress.tls.clone(),
+            policy: inbound.policy.clone(),
             set_servers: Box::new(move |servers| app.set_backends(servers)),
         };
         let run = follower.run(self.readiness.block("the listeners from the controller"));

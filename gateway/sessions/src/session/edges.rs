@@ -2,9 +2,11 @@
 
 use super::SidecarSession;
 use crate::stream::SidecarSessionError;
-use causeway_model::ingress::{IngressEntries, difference};
+use causeway_gateway_state::service_access;
+use causeway_model::ingress::{IngressEntries, backend_services, difference};
 use causeway_model::{Revision, ServiceName, SpiffeRole};
-use causeway_wire::control::{Advice, EgressPolicies, IngressUpdate, MESH_EDGES};
+use causeway_wire::control::{Advice, BackendAccess, EgressPolicies, IngressUpdate, MESH_EDGES};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// What was last sent.
@@ -14,10 +16,15 @@ pub(super) struct SentEdges {
     /// an intermediate state.
     egress: Option<Revision>,
     ingress: Option<Arc<IngressEntries>>,
+    /// The backends whose policies were sent, and the revisions of policies and links then.
+    backends: BTreeSet<ServiceName>,
+    backends_at: Option<(Revision, Revision)>,
 }
 
 impl SidecarSession<'_> {
+    /// Sends an ingress the policies of its backends first.
     pub(super) async fn send_egress_policies(&mut self) -> Result<(), SidecarSessionError> {
+        self.send_backend_policies().await?;
         let catalog = self.state.replica.catalog();
         let changed = catalog.egress_revision();
         if self.sent_edges.egress.replace(changed) == Some(changed) {
@@ -42,6 +49,23 @@ impl SidecarSession<'_> {
         is_supported.then(|| ServiceName::new(account, namespace))
     }
 
+    /// Sends an ingress the policies of new backends, or those of all if any policy has changed.
+    async fn send_backend_policies(&mut self) -> Result<(), SidecarSessionError> {
+        let Some(entries) = &self.sent_edges.ingress else { return Ok(()) };
+        let backends: BTreeSet<_> = backend_services(entries).collect();
+        let (own, catalog) = (self.state.replica.node.cluster(), self.state.replica.catalog());
+        let at = (catalog.access_revision(), catalog.trust_revision());
+        if self.sent_edges.backends_at.replace(at) != Some(at) {
+            self.sent_edges.backends.clear();
+        }
+        for service in backends.difference(&self.sent_edges.backends) {
+            let access = service_access(own, &catalog, service, self.sidecar.protocol);
+            self.out.send(BackendAccess { revision: catalog.revision(), access }).await?;
+        }
+        self.sent_edges.backends = backends;
+        Ok(())
+    }
+
     /// Sends the changes, or only the revision. A removed ingress keeps serving until it stops.
     pub(super) async fn send_ingress(&mut self) -> Result<(), SidecarSessionError> {
         let current = self.ingress_name().and_then(|name| {
@@ -50,6 +74,7 @@ impl SidecarSession<'_> {
         });
         let Some((revision, entries)) = current else { return Ok(()) };
         let sent = self.sent_edges.ingress.replace(Arc::clone(&entries)).unwrap_or_default();
+        self.send_backend_policies().await?;
         let mut batches = difference(&sent, &entries).into_iter().peekable();
         while let Some(changes) = batches.next() {
             let revision = batches.peek().is_none().then_some(revision);

@@ -23,6 +23,7 @@ impl IngressTable {
     /// Applies the changes to an ingress, or removes it.
     pub fn apply(&mut self, name: ServiceName, changes: Option<IngressChanges>) {
         match changes {
+            Some(changes) if changes.is_empty() => _ = self.entries.entry(name).or_default(),
             Some(changes) => {
                 ingress::apply(Arc::make_mut(self.entries.entry(name).or_default()), changes)
             }
@@ -37,7 +38,6 @@ impl IngressTable {
     pub fn check(&self) -> Result<(), RequestError> {
         let mut total = 0;
         for (name, entries) in &self.entries {
-            total += size_of::<(ServiceName, IngressEntries)>();
             for (key, entry) in entries.iter() {
                 let size = ingress::entry_size(key, Some(entry));
                 if size > MAX_ENTRY_BYTES {
@@ -47,6 +47,8 @@ impl IngressTable {
                 total += size;
             }
         }
+        // ingresses without entries count too
+        let total = total.max(self.entries.len() * size_of::<(ServiceName, IngressEntries)>());
         if total > MAX_TOTAL_BYTES {
             return Err(too_large("the configuration of all ingresses", total, MAX_TOTAL_BYTES));
         }

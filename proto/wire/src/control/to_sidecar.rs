@@ -285,6 +285,16 @@ impl std::fmt::Debug for IngressUpdate {
     }
 }
 
+/// The access policies of a backend of an ingress, which enforces them if the backend is outside
+/// the mesh.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackendAccess {
+    /// An older revision never replaces a newer one, whichever gateway sends it.
+    pub revision: Revision,
+    /// The backend and its policies.
+    pub access: ServiceAccess,
+}
+
 messages! {
     /// Messages from a gateway to a sidecar.
     ToSidecar {
@@ -348,5 +358,7 @@ messages! {
         29 = Egress(EgressPolicies),
         /// Configures an ingress.
         30 = Ingress(IngressUpdate),
+        /// The access policies of an ingress's backend. They precede its entry.
+        31 = BackendAccess(BackendAccess),
     }
 }

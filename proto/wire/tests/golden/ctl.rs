@@ -101,6 +101,7 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
         )
         .with("egress", egress())
         .with("ingress", ingress())
+        .with("backend-access", BackendAccess { revision: Revision(7), access: access() })
         .with("instances-gone", InstancesGone { instances: instances() })
         .with("keys", Keys { cid_keys: cid_keys(), probe_key: probe_key() })
         .with("draining", Draining {})

@@ -1,5 +1,6 @@
 //! `causeway ingress` with real clients. Needs OpenSSL 3, curl and h2load.
 
+mod assigned;
 mod browser;
 mod external_auth;
 mod failover;

@@ -146,6 +146,7 @@ impl SessionReader {
                     self.shared.count_invalid_message();
                 }
             }
+            ToSidecar::BackendAccess(received) => self.shared.ingress.update_policies(received),
             ToSidecar::Egress(received) => self.shared.update_egress(received),
             ToSidecar::AccessKnown(received) => {
                 self.shared.update_access(self.pending_policies.commit(&received))

@@ -1,0 +1,63 @@
+//! An ingress that a controller configures, with a backend outside the mesh.
+
+use super::fixture::{Edge, assert_has, reflector};
+use crate::admin::admin_request;
+use crate::kubernetes::{ISSUER, Kubernetes, claims};
+use causeway_test_mesh::{SOON, wait_until};
+use serde_json::json;
+use std::net::TcpListener;
+
+#[test]
+fn the_policies_of_a_backend_without_a_sidecar_apply_also_after_a_gateway_restart() {
+    let Some(mut edge) = Edge::new("ingress-assigned", "curl") else { return };
+    let (app, login) = (reflector(), Kubernetes::new("one"));
+    // It listens on all addresses. The kernel does not assign these ports to other tests.
+    let port = (20_000..30_000).find(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok()).unwrap();
+    let spec = json!({
+        "parentRefs": [{ "name": "ingress.test" }],
+        "rules": [{ "backendRefs": [{ "name": "legacy.shop", "port": 80 }] }],
+    });
+    let route = json!({ "name": "a.shop", "created": 1, "listeners": ["listener"], "spec": spec });
+    let backend = json!({ "service": "legacy.shop", "port": 80, "addresses": [app.addr()] });
+    let entries = json!({
+        "listener": json!({ "listener": { "port": port, "protocol": "http" } }).to_string(),
+        "route": json!({ "route": route }).to_string(),
+        "backend legacy.shop:80": json!({ "backend": backend }).to_string(),
+    });
+    let configure = |edge: &Edge| {
+        let body = json!({ "revision": 1, "ingresses": { "ingress.test": entries } });
+        admin_request(&edge.mesh, "iad", &edge.iad, "PUT", "/v1/ingresses", &body).0 == "200"
+    };
+    assert!(configure(&edge));
+    let _ingress = edge.start(&[], "--from-controller true --instance pod-1");
+    let call = |edge: &Edge, token: &str| {
+        std::fs::write(edge.mesh.path("headers"), token).unwrap();
+        edge.curl(&format!("-H @headers http://a.test:{port}/"))
+    };
+    assert_has(&call(&edge, ""), &[" 200 ", "GET / "]);
+
+    let require_user = |edge: &Edge, name: &str| {
+        let user = json!({ "kubernetes.io[serviceaccount][name]": [name] });
+        let spec = json!({
+            "service": "legacy.shop",
+            "jwt": [{ "issuer": ISSUER, "jwks": login.jwks() }],
+            "rules": [{ "action": "allow", "when": { "claims": user } }],
+        });
+        edge.apply("AccessPolicy", &spec.to_string());
+    };
+    let token = |signer: &Kubernetes| {
+        let claims = claims("shop", "ann", "legacy", crate::attestation::now());
+        format!("authorization: Bearer {}", signer.sign(&claims))
+    };
+    require_user(&edge, "ann");
+    wait_until(SOON, "the policy applies", || call(&edge, "").contains(" 403 "));
+    assert_has(&call(&edge, &token(&login)), &[" 200 "]);
+    assert_has(&call(&edge, &token(&Kubernetes::new("one"))), &[" 401 "]);
+
+    edge.iad.gateways[0].restart();
+    assert_has(&call(&edge, ""), &[" 403 "]);
+    assert_has(&call(&edge, &token(&login)), &[" 200 "]);
+    wait_until(SOON, "the gateway takes the configuration", || configure(&edge));
+    require_user(&edge, "bob");
+    wait_until(SOON, "the change applies", || call(&edge, &token(&login)).contains(" 403 "));
+}
