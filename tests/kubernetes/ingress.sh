@@ -7,7 +7,8 @@ on_node() { "$here/cluster" in iad "$@"; }
 enable_ingress() {
     kubectl config use-context iad >>"$log"
     iad apply --server-side -f "$("$here/gateway-api")" >>"$log"
-    from_docs docs/kubernetes-ingress.md enable 's/enabled=true/&,ingress.service.type=ClusterIP/'
+    from_docs docs/kubernetes-ingress.md enable \
+        's/enabled=true/&,ingress.service.type=ClusterIP,ingress.shutdownDelaySeconds=5/'
     wait_ready iad causeway-system statefulset/causeway-gateway
 }
 

@@ -196,6 +196,8 @@ ingress:
   replicas: 2
   # Settings of `causeway ingress`, as in its configuration file.
   config: ""
+  # How long a stopping pod keeps accepting clients. Load balancers must notice within that time.
+  shutdownDelaySeconds: 30
   # The Service.
   service:
     # LoadBalancer, NodePort or ClusterIP.

@@ -63,6 +63,10 @@ pub(crate) async fn run(
                 // planning takes at most a third of the time
                 earliest = Instant::now() + 2 * began.elapsed();
                 next = began + HEARTBEAT_INTERVAL;
+                if plan.is_too_large {
+                    writes.send_replace(Arc::new(plan.writes));
+                    continue;
+                }
                 match send(&admin, objects.revision, sent.take(), &plan.entries).await {
                     Ok(()) => {
                         (sent, has_warned) = (Some(plan.entries), false);

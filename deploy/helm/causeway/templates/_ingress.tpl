@@ -3,6 +3,7 @@
 {{- $ingress := list . "ingress" }}
 {{- $values := .Values.ingress }}
 {{- $secrets := include "causeway.secrets" $values.config | fromJson }}
+{{- $delay := $values.shutdownDelaySeconds | default 30 | int }}
 replicas: {{ $values.replicas | default 2 }}
 service:
   metadata:
@@ -17,7 +18,7 @@ pod:
     annotations: {{ $values.podAnnotations | default dict | toJson }}
   spec:
     automountServiceAccountToken: false
-    terminationGracePeriodSeconds: 45
+    terminationGracePeriodSeconds: {{ add $delay 40 }}
     {{- with .Values.imagePullSecrets }}
     imagePullSecrets: {{ toJson . }}
     {{- end }}
@@ -36,7 +37,7 @@ pod:
           - { name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
           - { name: CAUSEWAY_PIN }
         resources: {{ $values.resources | default dict | toJson }}
-        {{- include "causeway.standaloneContainer" (list . $secrets) | nindent 8 }}
+        {{- include "causeway.standaloneContainer" (list . $delay $secrets) | nindent 8 }}
     volumes: {{- include "causeway.standaloneVolumes" $secrets | nindent 6 }}
     {{- include "causeway.scheduling" $ingress | trim | nindent 4 }}
 {{- end -}}

@@ -22,14 +22,15 @@
 {{- end }}
 {{- end -}}
 
-{{/* Takes a list of the root context and the result of causeway.secrets. */}}
+{{/* Takes a list of the root context, the preStop seconds and the result of causeway.secrets. */}}
 {{- define "causeway.standaloneContainer" -}}
 image: {{ include "causeway.image" (first .) | quote }}
 imagePullPolicy: {{ (first .).Values.image.pullPolicy }}
 ports: [{ name: metrics, containerPort: 7446 }]
 # Clients without sidecars are routed here until all nodes learn that this pod is stopping.
 lifecycle:
-  preStop: { exec: { command: [/usr/bin/causeway-controller, pause, --seconds=5] } }
+  preStop:
+    exec: { command: [/usr/bin/causeway-controller, pause, --seconds={{ index . 1 }}] }
 readinessProbe:
   httpGet: { path: /ready, port: metrics }
   periodSeconds: 2

@@ -59,7 +59,7 @@ spec:
             - name: CAUSEWAY_PIN
               valueFrom: { configMapKeyRef: { name: {{ $prefix }}-pin, key: pin } }
           resources: {{- toYaml .Values.proxy.resources | nindent 12 }}
-          {{- include "causeway.standaloneContainer" (list . $secrets) | nindent 10 }}
+          {{- include "causeway.standaloneContainer" (list . 5 $secrets) | nindent 10 }}
       volumes: {{- include "causeway.standaloneVolumes" $secrets | nindent 8 }}
       {{- include "causeway.scheduling" $proxy | trim | nindent 6 }}
 ---

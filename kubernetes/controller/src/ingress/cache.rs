@@ -20,7 +20,7 @@ use kube::core::{ApiResource, DynamicObject};
 use kube::runtime::watcher::{Error, Event};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 type ByKey<T> = BTreeMap<ObjectKey, T>;
@@ -46,6 +46,8 @@ pub(super) struct IngressObjects {
     pub(super) declared: DeclaredSnapshot,
     /// The highest resource version seen.
     pub(super) revision: u64,
+    /// The kinds without a CRD.
+    pub(super) undefined: BTreeSet<String>,
     lists: BTreeMap<String, ListTracker>,
 }
 
@@ -102,6 +104,7 @@ impl IngressObjects {
             // Without the CRD there are no objects.
             Err(Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
                 self.lists.entry(kind.to_owned()).or_default().is_complete = true;
+                self.undefined.insert(kind.to_owned());
             }
             Err(error) => {
                 tracing::warn!(%error, kind, "cannot watch objects for ingresses, retrying")
@@ -110,6 +113,9 @@ impl IngressObjects {
     }
 
     fn store(&mut self, kind: &str, event: Event<DynamicObject>) {
+        if matches!(event, Event::InitDone) {
+            self.undefined.remove(kind);
+        }
         let list = self.lists.entry(kind.to_owned()).or_default();
         match kind {
             "GatewayClass" => list.update(&mut self.classes, event, |class| class),

@@ -3,14 +3,16 @@
 use super::backends::{BackendIndex, BackendKey};
 use super::cache::IngressObjects;
 use super::listeners::{PlannedListener, UnmetReason, condition};
-use super::objects::{GatewayObject, KubeGatewayStatus, KubeReference, ListenerStatus};
+use super::objects::{
+    GatewayObject, KubeGatewayStatus, KubeReference, ListenerStatus, ServiceObject,
+};
 use super::routes::RouteInput;
 use super::workload::{IngressWorkload, SERVICE_TYPE, workload_key};
 use crate::kinds::GATEWAY_API;
 use crate::object_key::ObjectKey;
 use crate::resources::conditions::merged;
 use crate::resources::object_status::{ConditionStatus, StatusCondition};
-use causeway_model::ingress::{IngressEntries, IngressEntry};
+use causeway_model::ingress::{IngressEntries, IngressEntry, MAX_TOTAL_BYTES};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -118,24 +120,31 @@ impl<'a> PlannedGateway<'a> {
         })
     }
 
-    pub(super) fn into_entries(mut self, backends: &BackendIndex<'_>) -> IngressEntries {
+    pub(super) fn take_entries(&mut self, backends: &BackendIndex<'_>) -> IngressEntries {
         let listeners = self
             .listeners
-            .into_iter()
-            .filter_map(|it| Some((it.key, IngressEntry::Listener(it.entry?))));
+            .iter()
+            .filter_map(|it| Some((it.key.clone(), IngressEntry::Listener(it.entry.clone()?))));
         let backends = backends.entries(&self.backends).into_iter();
-        let backends = backends.map(|it| {
-            (format!("backend {}:{}", it.service, it.port).into(), IngressEntry::Backend(it))
-        });
+        let backends = backends.map(|it| (it.key().into(), IngressEntry::Backend(it)));
+        let mut entries = std::mem::take(&mut self.routes);
         for (key, entry) in listeners.chain(backends) {
-            self.routes.extend(serde_json::to_string(&entry).map(|text| (key, text.into())));
+            entries.extend(serde_json::to_string(&entry).map(|text| (key, text.into())));
         }
-        self.routes
+        entries
+    }
+
+    /// The port of an accepted listener that `service` lacks.
+    fn missing_port(&self, service: &ServiceObject) -> Option<u16> {
+        let accepted = self.listeners.iter().filter(|listener| listener.rejection.is_none());
+        let mut ports = accepted.map(|listener| listener.spec.port);
+        ports.find(|port| !service.ports.iter().any(|it| it.port == *port))
     }
 
     /// Why clients cannot reach it yet.
     fn pending(&self, objects: &IngressObjects) -> Option<UnmetReason> {
         let (name, service) = (&self.workload.name, objects.services.get(&self.workload));
+        let missing_port = service.and_then(|service| self.missing_port(service));
         Some(match objects.deployments.get(&self.workload) {
             _ if self.rejection().is_some() => ("Invalid", "the Gateway is not accepted".into()),
             _ if !self.listeners.iter().any(PlannedListener::is_valid) => {
@@ -143,6 +152,10 @@ impl<'a> PlannedGateway<'a> {
             }
             None => ("Pending", format!("there is no Deployment {name} yet: see the events")),
             Some(0) => ("Pending", format!("no pod of the Deployment {name} is ready")),
+            _ if missing_port.is_some() => {
+                let port = missing_port?;
+                ("Pending", format!("the Service {name} has no port {port} yet: see the events"))
+            }
             _ if service.is_some_and(|service| !service.addresses.is_empty()) => return None,
             _ => (
                 "AddressNotAssigned",
@@ -154,9 +167,24 @@ impl<'a> PlannedGateway<'a> {
         })
     }
 
-    pub(super) fn status(&self, objects: &IngressObjects, now: &str) -> KubeGatewayStatus {
+    /// `excess` is the size of all ingresses' entries, if that is over the limit.
+    pub(super) fn status(
+        &self,
+        objects: &IngressObjects,
+        excess: Option<usize>,
+        now: &str,
+    ) -> KubeGatewayStatus {
         let (before, generation) = (&self.object.status, self.object.metadata.generation);
-        let (pending, rejection) = (self.pending(objects), self.rejection());
+        let too_large = |size: usize| {
+            let (size, limit) = (size.div_ceil(1 << 20), MAX_TOTAL_BYTES >> 20);
+            let message = format!(
+                "all Gateways together have {size} MiB of configuration, and the limit is {limit} \
+                 MiB: no change takes effect until routes or listeners are deleted"
+            );
+            ("NoResources", message)
+        };
+        let pending = excess.map(too_large).or_else(|| self.pending(objects));
+        let rejection = self.rejection();
         let mut accepted = condition("Accepted", rejection.as_ref());
         if rejection.is_none() && !self.listeners.iter().all(PlannedListener::is_valid) {
             accepted = StatusCondition::met("Accepted", "ListenersNotValid");

@@ -46,7 +46,7 @@ impl<'a> PlannedListener<'a> {
         gateway: &KubeGatewaySpec,
         spec: &'a KubeListener,
     ) -> Self {
-        let entry = validate(gateway, spec);
+        let entry = validate(objects, gateway, spec);
         let mut listener = Self {
             spec,
             key: format!("listener {}", spec.name).into(),
@@ -92,7 +92,9 @@ impl<'a> PlannedListener<'a> {
         let secrets =
             self.spec.tls.certificate_refs.iter().map(|it| secret(objects, namespace, it));
         let all: Result<Vec<_>, _> = secrets.collect::<Result<Vec<_>, _>>()?.into_iter().collect();
-        let checked = all.and_then(|all| match all.iter().map(|pem| pem.len()).sum::<usize>() {
+        // text around the PEM blocks can grow sixfold in JSON
+        let size = |pem: &Arc<str>| serde_json::to_string(pem).map_or(0, |json| json.len());
+        let checked = all.and_then(|all| match all.iter().map(size).sum::<usize>() {
             0 => Err("there is no certificate: set tls.certificateRefs".to_owned()),
             size if size > MAX_ENTRY_BYTES / 2 => {
                 Err(format!("the certificates have {size} bytes: use several listeners"))
@@ -151,8 +153,17 @@ fn protocol(spec: &KubeListener) -> Result<IngressProtocol, UnmetReason> {
     }
 }
 
-fn validate(gateway: &KubeGatewaySpec, spec: &KubeListener) -> Result<ListenerEntry, UnmetReason> {
+fn validate(
+    objects: &IngressObjects,
+    gateway: &KubeGatewaySpec,
+    spec: &KubeListener,
+) -> Result<ListenerEntry, UnmetReason> {
     let (own, port) = (protocol(spec)?, spec.port);
+    if own == IngressProtocol::Passthrough && objects.undefined.contains("TLSRoute") {
+        let message =
+            "the cluster has no TLSRoute v1: install the CRDs of Gateway API 1.5 or later";
+        return Err(("UnsupportedProtocol", message.into()));
+    }
     if port == TELEMETRY_PORT {
         return Err(("PortUnavailable", format!("port {port} serves metrics: use another one")));
     }

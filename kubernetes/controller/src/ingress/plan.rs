@@ -10,7 +10,7 @@ use super::workload::{IngressWorkload, workload_key};
 use crate::kinds::SourceKind;
 use crate::object_key::ObjectKey;
 use crate::resources::conditions::{merged, route_status};
-use causeway_model::ingress::IngressEntries;
+use causeway_model::ingress::{IngressEntries, MAX_TOTAL_BYTES, total_size};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DynamicObject;
 use serde::Serialize;
@@ -55,6 +55,8 @@ pub(crate) struct PendingWrites {
 pub(super) struct IngressPlan {
     /// By `ACCOUNT.NAMESPACE`.
     pub(super) entries: BTreeMap<String, IngressEntries>,
+    /// Whether the entries exceed what gateways accept. The status of each Gateway says so.
+    pub(super) is_too_large: bool,
     pub(super) writes: PendingWrites,
 }
 
@@ -79,15 +81,19 @@ impl IngressPlan {
                 known.extend(added.map(|added| (uid, added)));
             }
         }
+        for gateway in gateways.values_mut() {
+            plan.entries.insert(gateway.ingress.to_string(), gateway.take_entries(backends));
+        }
+        let size = plan.entries.values().map(total_size).sum::<usize>();
+        plan.is_too_large = size > MAX_TOTAL_BYTES;
         for (key, gateway) in gateways {
-            let status = gateway.status(objects, now);
+            let status = gateway.status(objects, plan.is_too_large.then_some(size), now);
             if status != gateway.object.status {
                 plan.patch(&GATEWAY, &gateway.object.metadata, &status);
             }
             plan.writes
                 .workloads
                 .extend(gateway.workload(objects).map(|it| (key.clone(), Some(it))));
-            plan.entries.insert(gateway.ingress.to_string(), gateway.into_entries(backends));
         }
         plan
     }
@@ -97,14 +103,13 @@ impl IngressPlan {
         for (key, gateway) in
             objects.gateways.iter().filter(|(_, it)| it.metadata.deletion_timestamp.is_none())
         {
-            match objects.classes.get(&ObjectKey::new("", &gateway.spec.gateway_class_name)) {
-                Some(class) if is_ours(class) => {
-                    drop(own.insert(key, PlannedGateway::new(objects, key, gateway)))
-                }
-                Some(_) if objects.deployments.contains_key(&workload_key(key)) => {
-                    drop(self.writes.workloads.insert(key.clone(), None))
-                }
-                _ => {}
+            let class = objects.classes.get(&ObjectKey::new("", &gateway.spec.gateway_class_name));
+            let is_deployed = objects.deployments.contains_key(&workload_key(key));
+            // Without its class, a running ingress must still follow its routes and grants.
+            if class.map_or(is_deployed, is_ours) {
+                own.insert(key, PlannedGateway::new(objects, key, gateway));
+            } else if is_deployed {
+                self.writes.workloads.insert(key.clone(), None);
             }
         }
         own
@@ -143,19 +148,21 @@ impl IngressPlan {
             Some(old) => old,
             None => KnownRoute { translation: input.translate()?, reported: None },
         };
-        let RouteTranslation { key, entries, attachments, backends, resolved_refs, .. } =
+        let RouteTranslation { key, entries, error, attachments, backends, resolved_refs, .. } =
             &known.translation;
-        for ((ingress, listeners), entry) in attachments.iter().zip(entries.iter().flatten()) {
+        for ((ingress, listeners), entry) in attachments.iter().zip(entries) {
             let gateway = gateways.get_mut(parents.get(ingress)?)?;
             gateway.routes.insert(key.clone(), entry.clone());
+            if error.is_some() {
+                continue;
+            }
             gateway.backends.extend(backends.iter().map(|(backend, _)| backend.clone()));
             let attached = gateway.listeners.iter_mut().filter(|it| listeners.contains(&it.key));
             attached.for_each(|listener| listener.attached_routes += 1);
         }
         let current = (route.metadata.resource_version.clone(), verdicts);
         if known.reported.as_ref() != Some(&current) && self.writes.statuses.len() < MAX_PATCHES {
-            let invalid =
-                entries.as_ref().err().map(|why| ("UnsupportedValue", format!("{why:.2000}")));
+            let invalid = error.as_ref().map(|why| ("UnsupportedValue", format!("{why:.2000}")));
             let wanted = current.1.iter().map(|(index, verdict)| {
                 let accepted = condition("Accepted", verdict.as_ref().or(invalid.as_ref()));
                 (&route.parents[*index].1, vec![accepted, resolved_refs.clone()])

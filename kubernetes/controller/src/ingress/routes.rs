@@ -16,6 +16,7 @@ use causeway_policy::route::check_route;
 use serde_json::{Map, Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::Arc;
 
 /// The fields that [`RULES`] may set. None of them names a backend, which would need a grant.
@@ -51,8 +52,10 @@ pub(super) struct RouteInput<'a> {
 pub(super) struct RouteTranslation {
     /// The key of its entries.
     pub(super) key: Arc<str>,
-    /// Its entry for each of the `attachments`, or why it is invalid.
-    pub(super) entries: Result<Vec<Arc<str>>, String>,
+    /// Its entry for each of the `attachments`. An invalid route has none, or a [`refusal`].
+    pub(super) entries: Vec<Arc<str>>,
+    /// Why it is invalid.
+    pub(super) error: Option<String>,
     pub(super) resolved_refs: StatusCondition,
     pub(super) attachments: RouteAttachments,
     /// Each with the result of [`BackendIndex::mesh_port`].
@@ -92,9 +95,18 @@ impl RouteInput<'_> {
             spec["rules"] = json!([{}]);
         }
         let resolved = resolver.resolve(&spec).ok()?;
+        let (entries, error) =
+            match self.rules(resolved.spec, &spec).and_then(|it| self.entries(&it)) {
+                Ok(entries) => (entries, None),
+                Err(error) => {
+                    let entries = refusal(&spec).and_then(|it| self.entries(&it).ok());
+                    (entries.unwrap_or_default(), Some(error.to_string()))
+                }
+            };
         Some(RouteTranslation {
             key: format!("{} {namespace}/{name}", source.kind).into(),
-            entries: self.entries(resolved.spec, &spec).map_err(|error| error.to_string()),
+            entries,
+            error,
             resolved_refs: match resolved.unresolved.backend {
                 Some(it) => StatusCondition::unmet("ResolvedRefs", &it.reason, &it.message),
                 None => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
@@ -106,12 +118,9 @@ impl RouteInput<'_> {
         })
     }
 
-    fn entries(
-        &self,
-        mut spec: Value,
-        original: &Value,
-    ) -> Result<Vec<Arc<str>>, Box<dyn std::error::Error>> {
-        let ObjectKey { namespace, name } = self.key;
+    /// Translates the rules of the resolved `spec`, and adds the fields of [`RULES`].
+    fn rules(&self, mut spec: Value, original: &Value) -> Result<Value, Box<dyn Error>> {
+        let namespace = &self.key.namespace;
         let extensions = extensions(&spec).map_err(|why| format!("annotation {RULES}: {why}"))?;
         for (index, rule) in items(spec.get_mut("rules")).enumerate() {
             let own = rule["name"].as_str().and_then(|name| extensions.get(name));
@@ -123,8 +132,16 @@ impl RouteInput<'_> {
             for (field, value) in extensions.get("*").into_iter().chain(own).flatten() {
                 rule[field] = value.clone();
             }
+            if rule["rateLimit"]["per"] == "client" {
+                return Err("rateLimit.per: client needs a mesh identity: use perAddress".into());
+            }
             inject_fault(rule, &original["rules"][index]);
         }
+        Ok(spec)
+    }
+
+    fn entries(&self, spec: &Value) -> Result<Vec<Arc<str>>, Box<dyn Error>> {
+        let ObjectKey { namespace, name } = self.key;
         let protocol = self.kind.kind.trim_end_matches("Route").to_lowercase();
         let created =
             self.route.metadata.creation_timestamp.as_ref().map_or(0, |it| it.0.as_second());
@@ -144,6 +161,31 @@ impl RouteInput<'_> {
         };
         self.attachments.iter().map(entry).collect()
     }
+}
+
+/// What replaces an invalid route that may restrict its requests, so that no other route gets them.
+fn refusal(spec: &Value) -> Option<Value> {
+    let rules = spec["rules"].as_array()?;
+    let mut filters = rules.iter().filter_map(|rule| rule["filters"].as_array()).flatten();
+    if spec[RULES].is_null() && !filters.any(|it| it.get("externalAuth").is_some()) {
+        return None;
+    }
+    let failure = json!([{ FAULT: { "abort": { "statusCode": 500 } } }]);
+    let refuse = |rule: &Value| {
+        let matches = rule["matches"].as_array().into_iter().flatten().map(usable_match);
+        json!({ "matches": Value::from_iter(matches), "filters": failure })
+    };
+    let rules = Value::from_iter(rules.iter().map(refuse));
+    Some(json!({ "hostnames": spec["hostnames"], "rules": rules }))
+}
+
+/// `one`, or a wider match if it is invalid.
+fn usable_match(one: &Value) -> Value {
+    let is_valid = |one: &Value| {
+        let route = json!({ "parentRefs": [{ "name": "a.b" }], "rules": [{ "matches": [one] }] });
+        serde_json::from_value(route).is_ok_and(|route| check_route(&route).is_empty())
+    };
+    [one.clone(), json!({ "path": one["path"] })].into_iter().find(is_valid).unwrap_or(json!({}))
 }
 
 /// Moves a rule's [`FAULT`] to its filters. The failure for an invalid reference takes precedence.

@@ -16,15 +16,31 @@ impl GatewayWorld {
             .into_iter()
             .for_each(|it| world.0.apply("ReferenceGrant", Ok(it)));
         world.set("GatewayClass", "", "", &json!({ "controllerName": CONTROLLER_NAME }));
-        let listener = json!({ "name": "http", "port": 80, "protocol": "HTTP" });
-        world.set(
-            "Gateway",
-            "shop",
-            "",
-            &json!({ "gatewayClassName": "a", "listeners": [listener] }),
-        );
+        world.set_listener("a", &json!({ "name": "http", "port": 80, "protocol": "HTTP" }));
         world.add_service("shop");
         world
+    }
+
+    fn set_listener(&mut self, class: &str, listener: &Value) {
+        let spec = json!({ "gatewayClassName": class, "listeners": [listener] });
+        self.set("Gateway", "shop", "", &spec);
+    }
+
+    fn add(&mut self, kind: &str, name: &str, mut object: Value) {
+        object["metadata"] = json!({ "name": name, "namespace": "shop", "uid": name });
+        self.0.apply(kind, Ok(Event::Apply(serde_json::from_value(object).unwrap())));
+    }
+
+    /// Adds what the leader creates for a listener on port 80.
+    fn deploy(&mut self) {
+        self.add("Deployment", "a-causeway", json!({ "status": { "availableReplicas": 1 } }));
+        let spec = json!({ "clusterIPs": ["10.0.0.2"], "ports": [{ "port": 80 }] });
+        self.add("Service", "a-causeway", json!({ "spec": spec }));
+    }
+
+    fn gateway_status(&mut self) -> String {
+        let plan = IngressPlan::new(&self.0, &mut self.1, "now");
+        plan.writes.statuses.iter().find(|it| it.kind.kind == "Gateway").unwrap().status.to_string()
     }
 
     /// Every object is named `a`.
@@ -78,13 +94,15 @@ impl GatewayWorld {
 fn the_annotation_adds_only_known_fields_to_known_rules() {
     let mut world = GatewayWorld::new();
     let limit = |rate: u32| json!({ "rateLimit": { "requestsPerSecond": rate } });
+    let per_client = json!({ "requestsPerSecond": 1, "per": "client" });
     for (annotation, entry, status) in [
         (json!({ "*": limit(1), "r": limit(777) }), "777", "Accepted"),
-        (json!({ "typo": limit(1) }), "", "no rule has the name"),
-        (json!({ "r": limit(0) }), "", "UnsupportedValue"),
-        (json!({ "r": { "backendRefs": [{ "name": "a.bank" }] } }), "", "unknown field"),
-        (json!({ "r": { "faultInjection": 5 } }), "", "UnsupportedValue"),
-        (json!([]), "", "expected a JSON object"),
+        (json!({ "typo": limit(1) }), ":500", "no rule has the name"),
+        (json!({ "r": limit(0) }), ":500", "UnsupportedValue"),
+        (json!({ "r": { "rateLimit": per_client } }), ":500", "use perAddress"),
+        (json!({ "r": { "backendRefs": [{ "name": "a.bank" }] } }), ":500", "unknown field"),
+        (json!({ "r": { "faultInjection": 5 } }), ":500", "UnsupportedValue"),
+        (json!([]), ":500", "expected a JSON object"),
     ] {
         world.set_route(&annotation, &["shop"]);
         world.expect(entry, status);
@@ -122,4 +140,50 @@ fn an_unchanged_route_follows_grants_and_services() {
     world.expect("a.bank", "Accepted");
     world.set("ReferenceGrant", "bank", "", &grant("other"));
     world.expect(":500", "RefNotPermitted");
+}
+
+#[test]
+fn an_invalid_route_with_authorization_keeps_its_requests_from_other_routes() {
+    let mut world = GatewayWorld::new();
+    let server = json!({ "protocol": "GRPC", "backendRef": { "name": "a", "port": 80 } });
+    let auth = json!([{ "type": "ExternalAuth", "externalAuth": server }]);
+    let header = json!({ "type": "RegularExpression", "name": "x", "value": "(" });
+    let matches = json!([{ "path": { "value": "/admin" }, "headers": [header] }]);
+    for (filters, entry) in [(auth, r#""/admin"}}],"filters":[{"type":"Fault"#), (json!([]), "")] {
+        let parent = json!({ "group": GATEWAY_API, "kind": "Gateway", "name": "a" });
+        let rules = json!([{ "matches": matches, "filters": filters }]);
+        world.add("HTTPRoute", "a", json!({ "spec": { "parentRefs": [parent], "rules": rules } }));
+        world.expect(entry, "UnsupportedValue");
+    }
+}
+
+#[test]
+fn a_running_gateway_follows_its_routes_without_its_class() {
+    let mut world = GatewayWorld::new();
+    world.deploy();
+    world.set_listener("gone", &json!({ "name": "http", "port": 80, "protocol": "HTTP" }));
+    world.set_route(&json!({}), &["shop"]);
+    world.expect("a.shop", "Accepted");
+}
+
+#[test]
+fn a_gateway_is_not_programmed_while_a_change_cannot_take_effect() {
+    let mut world = GatewayWorld::new();
+    world.deploy();
+    assert!(!world.gateway_status().contains("Pending"));
+    world.set_listener("a", &json!({ "name": "http", "port": 81, "protocol": "HTTP" }));
+    assert!(world.gateway_status().contains("has no port 81"));
+
+    let parent = json!({ "group": GATEWAY_API, "kind": "Gateway", "name": "a" });
+    let header = |name| json!({ "name": name, "value": "x".repeat(4000) });
+    let matches = json!([{ "headers": (["a", "b", "c"].map(header)) }]);
+    let spec = json!({ "parentRefs": [parent], "rules": [{ "matches": matches }] });
+    (0..700).for_each(|it| world.add("HTTPRoute", &format!("r{it}"), json!({ "spec": spec })));
+    assert!(world.gateway_status().contains("the limit is 8 MiB"));
+
+    let mut world = GatewayWorld::new();
+    world.0.undefined.insert("TLSRoute".to_owned());
+    let tls = json!({ "mode": "Passthrough" });
+    world.set_listener("a", &json!({ "name": "tls", "port": 80, "protocol": "TLS", "tls": tls }));
+    assert!(world.gateway_status().contains("has no TLSRoute v1"));
 }
