@@ -76,11 +76,12 @@ async fn reconcile(
     let load = move || node.ca_files().map(|files| files.load(Some(&node.cluster().trust_domain)));
     let Ok(Some(loaded)) = tokio::task::spawn_blocking(load).await else { return Ok(()) };
     let given = loaded.map_err(|error| NodeError::CaFile(Box::new(error)))?;
-    refuse_unnamed_signers(replica, &catalog, *named_since).await?;
+    // a full revocation list must not stop renewals
+    let refused = refuse_unnamed_signers(replica, &catalog, *named_since).await;
     if is_replacement(&given, &cluster.ca) {
         replace(replica, &given).await?;
     }
-    Ok(())
+    refused
 }
 
 /// Revokes the CAs that name no trust domain, once no valid SVID can be from one.

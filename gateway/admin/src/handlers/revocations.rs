@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use causeway_api::{EmptyResponse, ReinstateQuery, RevocationInfo, RevokeRequest};
 use causeway_catalog::{OperatorRole, Reinstate, RevocationRecord};
-use causeway_gateway_state::ca_rotation::{RotateCaError, is_trust_domain};
+use causeway_gateway_state::ca_rotation::{RotateCaError, is_trust_domain, requires_named_signers};
 use causeway_gateway_state::{GatewayState, LiveWorkloads};
 use causeway_model::{RevokedSubject, WorkloadId};
 use std::collections::BTreeSet;
@@ -59,8 +59,12 @@ pub(super) async fn revoke(
         let cause = "it names the whole trust domain: name a workload, or use `causeway ca rotate`";
         return Err(ApiError::invalid("identity", cause));
     }
-    let ends_at = causeway_runtime::clock::unix_now()
-        + (state.replica.longest_lifetime() + CLOCK_SKEW_MARGIN).as_secs();
+    // The key may be that of an earlier intermediate, whose expiry is unknown.
+    let lifetime = match request.key.is_some() && requires_named_signers(&state.replica.catalog()) {
+        true => causeway_identity::ROOT_TTL,
+        false => state.replica.longest_lifetime() + CLOCK_SKEW_MARGIN,
+    };
+    let ends_at = causeway_runtime::clock::unix_now() + lifetime.as_secs();
     let body = causeway_catalog::Revoke { subjects: subjects.clone(), ends_at };
     let command = causeway_gateway_state::command(&actor.0, body);
     let (issued_before, by) = (command.at, command.by.clone());

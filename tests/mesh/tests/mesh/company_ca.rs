@@ -108,6 +108,11 @@ fn a_running_cluster_moves_under_the_root_and_no_other_ca_there_can_sign_for_it(
     mesh.run(&["ca", "rotate", "--context", "phx"]).refused(&["phx.crt"]);
     mesh.run(&["reinstate", "spiffe://phx.example.com", "--context", "phx"]).refused(&["phx.crt"]);
     mesh.run(&["revoke", "spiffe://iad.example.com", "--context", "iad"]).refused(&["whole trust"]);
+    // an intermediate can be valid for years
+    let key = format!("key:{}", "ab".repeat(32));
+    let revoked = &mesh.json(&["revoke", "--key", &key, "--context", "phx"])[0];
+    let seconds = |field: &str| revoked[field].as_u64().unwrap();
+    assert!(seconds("ends_at") > seconds("issued_before") + 9 * 365 * 24 * 3600, "{revoked}");
 }
 
 /// The trust bundles that have reached `sidecar`.
