@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use causeway_http::{AppBody, HttpRefusal, is_grpc, sanitize_from_outside};
 use http::header::HOST;
 use http::uri::{Authority, Scheme};
-use http::{Method, Request, Uri};
+use http::{HeaderValue, Method, Request, Uri, Version};
 use hyper::body::Body;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
@@ -113,8 +113,7 @@ impl IngressClient {
             return Err(no_route(host));
         }
         let permit = self.port.limits.requests.acquire(ip)?;
-        // the client of a gRPC stream may be silent for any time
-        if !request.body().is_end_stream() && !is_grpc(request.headers()) {
+        if !request.body().is_end_stream() && !may_pause(request) {
             let limit = self.port.settings.client_timeout.get();
             *request.body_mut() = UploadTimeout::wrap(std::mem::take(request.body_mut()), limit);
         }
@@ -123,11 +122,20 @@ impl IngressClient {
     }
 }
 
+/// The client of a gRPC stream may be silent for any time. gRPC requires HTTP/2.
+fn may_pause(request: &Request<AppBody>) -> bool {
+    request.version() == Version::HTTP_2 && is_grpc(request.headers())
+}
+
 /// Puts the scheme and host into the URI, so that all later steps read the same ones.
 fn make_absolute(request: &mut Request<AppBody>, scheme: Scheme) -> Option<()> {
     let mut parts = request.uri().clone().into_parts();
     if let (None, Some(host)) = (&parts.authority, request.headers().get(HOST)) {
         parts.authority = Some(Authority::try_from(host.as_bytes()).ok()?);
+    }
+    let is_repeated = request.headers().get_all(HOST).iter().nth(1).is_some();
+    if is_repeated || !parts.authority.as_ref().is_none_or(is_host_and_port) {
+        return None;
     }
     // `a.b.` is the same host as `a.b`, and must not escape the routes for that
     if let Some(authority) = parts.authority.take_if(|it| it.host().ends_with('.')) {
@@ -135,11 +143,63 @@ fn make_absolute(request: &mut Request<AppBody>, scheme: Scheme) -> Option<()> {
         parts.authority =
             Some((authority.host().trim_end_matches('.').to_owned() + &port).parse().ok()?);
     }
+    // rules and authorization servers can read the header too (RFC 9112 section 3.2.2)
+    if let (Some(authority), Some(host)) = (&parts.authority, request.headers_mut().get_mut(HOST))
+        && *host != authority.as_str()
+    {
+        *host = HeaderValue::from_str(authority.as_str()).ok()?;
+    }
     parts.scheme = parts.authority.is_some().then_some(scheme);
     *request.uri_mut() = Uri::from_parts(parts).ok()?;
     Some(())
 }
 
+/// Whether only a numeric port accompanies the host. Parsers disagree on the host of anything else,
+/// so it could select one host's listener and another's routes.
+fn is_host_and_port(authority: &Authority) -> bool {
+    match authority.as_str().strip_prefix(authority.host()).map(str::as_bytes) {
+        Some([]) => true,
+        Some([b':', port @ ..]) => port.iter().all(u8::is_ascii_digit),
+        _ => false,
+    }
+}
+
 fn bad_request(text: &str) -> HttpRefusal {
     HttpRefusal { reason: "bad-request", text: text.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The URI and `Host` that later steps see.
+    fn absolute(target: &str, hosts: &[&str]) -> Option<String> {
+        let request = hosts.iter().fold(Request::get(target), |it, host| it.header(HOST, *host));
+        let mut request = request.body(AppBody::default()).unwrap();
+        make_absolute(&mut request, Scheme::HTTP)?;
+        Some(format!("{} {}", request.uri(), request.headers()[HOST].to_str().unwrap()))
+    }
+
+    #[test]
+    fn a_request_has_one_unambiguous_host() {
+        for host in ["a.b", "a.b:", "a.b:80", "[::1]", "[::1]:80"] {
+            assert_eq!(absolute("/", &[host]), Some(format!("http://{host}/ {host}")));
+        }
+        for host in ["a.b:x", "a.b:+80", "a.b.:x", "[::1]x", "x@a.b", "x@a.b.", "a.b:1@a.b"] {
+            assert_eq!(absolute("/", &[host]), None, "{host}");
+            assert_eq!(absolute(&format!("http://{host}/"), &["a.b"]), None, "{host}");
+        }
+        assert_eq!(absolute("/", &["a.b", "c.d"]), None);
+        assert_eq!(absolute("/", &["a.b.:80"]).unwrap(), "http://a.b:80/ a.b:80");
+        assert_eq!(absolute("http://a.b/", &["c.d"]).unwrap(), "http://a.b/ a.b");
+    }
+
+    #[test]
+    fn only_grpc_over_http2_may_pause() {
+        for version in [Version::HTTP_11, Version::HTTP_2] {
+            let request = Request::post("/").header("content-type", "application/grpc");
+            let request = request.version(version).body(AppBody::default()).unwrap();
+            assert_eq!(may_pause(&request), version == Version::HTTP_2);
+        }
+    }
 }
