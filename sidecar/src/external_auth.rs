@@ -21,6 +21,8 @@ pub(crate) struct AuthSubject<'a> {
     /// Its identity, or only its address.
     pub(crate) caller: &'a SpiffeId,
     pub(crate) body: Bytes,
+    /// The number of checks that have led to it; 0 for the request of an application.
+    pub(crate) depth: u64,
 }
 
 impl AuthSubject<'_> {
@@ -82,9 +84,15 @@ impl AuthHeaderEdits {
         }
     }
 
-    fn of_http(spec: &ExternalAuth, headers: &HeaderMap) -> Self {
+    /// For a request that passes without a check: removes the headers that only the server may set.
+    pub(crate) fn unchecked(spec: &ExternalAuth) -> Self {
         let listed = spec.http.iter().flat_map(|http| &http.allowed_response_headers);
-        let mut remove: Vec<_> = listed.map(|name| name.as_str().to_ascii_lowercase()).collect();
+        let remove = listed.map(|name| name.as_str().to_ascii_lowercase()).collect();
+        Self { remove, add: HeaderMap::new() }
+    }
+
+    fn of_http(spec: &ExternalAuth, headers: &HeaderMap) -> Self {
+        let mut remove = Self::unchecked(spec).remove;
         if remove.is_empty() {
             let names = headers.keys().map(ToString::to_string);
             remove.extend(

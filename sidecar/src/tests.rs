@@ -7,6 +7,7 @@ mod close_and_reset;
 mod compression;
 mod deadlines;
 mod descriptions;
+mod external_auth;
 mod first_requests;
 mod gateway_loss;
 mod http1;

@@ -18,11 +18,13 @@
 //! could be allowed. Each request is then checked with [`Operation::Request`].
 
 mod claims;
+mod external;
 mod matching;
 mod request;
 mod tristate;
 
 pub use claims::{Claims, flatten_claims};
+pub use external::ApplicableCheck;
 pub use request::{AccessRequest, Operation};
 
 use causeway_model::{
@@ -298,22 +300,6 @@ impl AccessRules {
     }
 
     /// The names of the policies for which `counts` is true.
-    /// The enforced policies whose servers must consent to `operation` on `service`. A server does
-    /// not check the requests to itself.
-    pub(crate) fn external_checks(
-        &self,
-        service: &ServiceName,
-        operation: &Operation<'_>,
-    ) -> Vec<(PolicyName, Arc<AccessPolicy>)> {
-        let is_needed = |check: &causeway_model::ExternalCheck| {
-            let server = &check.server.backend_ref;
-            (&server.name, server.port.get()) != (service, operation.port().port)
-                && matching::needs_check(check, operation)
-        };
-        let enforced = self.policies.iter().filter(|(_, it)| it.mode() == AccessMode::Enforce);
-        enforced.filter(|(_, it)| it.external_check().is_some_and(is_needed)).cloned().collect()
-    }
-
     fn names(&self, counts: impl Fn(&AccessPolicy) -> bool) -> Vec<PolicyName> {
         let counted = self.policies.iter().filter(|(_, policy)| counts(policy));
         counted.map(|(name, _)| name.clone()).collect()

@@ -12,6 +12,8 @@ pub const HOP: HeaderName = HeaderName::from_static("causeway-hop");
 pub const PINNED_CONNECTION: HeaderName = HeaderName::from_static("causeway-connection");
 /// Between sidecars: the request may be cancelled because another endpoint has responded.
 pub const HEDGED: HeaderName = HeaderName::from_static("causeway-hedged");
+/// Between sidecars: the request is an authorization check, nested this deep in other checks.
+pub const AUTH_DEPTH: HeaderName = HeaderName::from_static("causeway-auth-depth");
 /// The session of a request, by which an ingress chooses among servers outside the mesh.
 pub const SESSION: HeaderName = HeaderName::from_static("causeway-session");
 /// The client's identity for the application, in Envoy's format: `By=SPIFFE-ID;URI=SPIFFE-ID`.

@@ -33,7 +33,7 @@ pub use head::{
     sanitize_from_peer,
 };
 pub use headers::{
-    HEDGED, HOP, IDENTITY, PINNED_CONNECTION, REASON, SESSION, content_length, is_grpc,
+    AUTH_DEPTH, HEDGED, HOP, IDENTITY, PINNED_CONNECTION, REASON, SESSION, content_length, is_grpc,
 };
 pub use http1::{
     HalfCloseHandle, Http1Connection, Http1Requester, Http1Socket, Http1Tunnel, PendingUpgrade,

@@ -14,7 +14,9 @@ use crate::access_log::{AccessLogEntry, DryRunDenial, HttpLogFields};
 use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::PeerConnection;
 use crate::routing::{ClientLimitError, RateLimitExceeded};
-use causeway_http::{HEDGED, IDENTITY, MessageReader, PINNED_CONNECTION, RequestHead, SESSION};
+use causeway_http::{
+    AUTH_DEPTH, HEDGED, IDENTITY, MessageReader, PINNED_CONNECTION, RequestHead, SESSION,
+};
 use causeway_model::{PortKey, ServiceName};
 use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
 use causeway_policy::{AccessRequest, Claims, InboundPolicy, Operation};
@@ -148,6 +150,8 @@ pub(super) struct AdmittedRequest {
     pub(super) pin: Option<u64>,
     /// Its session at an ingress.
     pub(super) session: Option<u64>,
+    /// The number of authorization checks that have led to it. It can only cause a refusal.
+    auth_depth: u64,
 }
 
 /// Why an inbound request is rejected.
@@ -179,6 +183,7 @@ impl AdmittedRequest {
             deadline: None,
             pin: None,
             session: None,
+            auth_depth: 0,
         })
     }
 
@@ -258,6 +263,7 @@ pub(super) async fn authorize_request(
     let caller_timeout = time_left(&head.headers, now);
     let number = |name| head.headers.get(name)?.to_str().ok()?.parse().ok();
     let (pin, session) = (number(PINNED_CONNECTION), number(SESSION));
+    let auth_depth = number(AUTH_DEPTH).unwrap_or(0);
     if let Some(wait) = access.wait() {
         (wait.timeout, wait.is_hedged) = (caller_timeout, head.headers.contains_key(HEDGED));
     }
@@ -268,7 +274,8 @@ pub(super) async fn authorize_request(
         head.headers.insert(IDENTITY, identity);
     }
     let deadline = caller_timeout.and_then(|left| propagate_deadline(&mut head, left, now));
-    let mut admitted = AdmittedRequest { deadline, pin, session, ..AdmittedRequest::new(head)? };
+    let mut admitted =
+        AdmittedRequest { deadline, pin, session, auth_depth, ..AdmittedRequest::new(head)? };
     if inbound.policy.borrow().reads_tokens(service) {
         admitted.user = admitted.authenticate(inbound, service).await?;
     }

@@ -54,14 +54,23 @@ pub(super) async fn serve_request(
     let (half, stream) = (HalfCloseForwarder::default(), VarInt::from(send.id()).into_inner());
     let mut responder = PeerResponder::new(send);
     let mut reader = MessageReader::new(recv);
-    let refused = match authorize_request(inbound, peer, header, &mut reader, access).await {
+    let mut client_gone = pin!(responder.writer.peer_stopped());
+    let authorized = tokio::select! {
+        biased;
+        authorized = authorize_request(inbound, peer, header, &mut reader, access) => authorized,
+        // this also cancels the request to an authorization server
+        () = &mut client_gone => {
+            access.set_reason(CloseCode::TcpReset.reason());
+            return responder.writer.abort(CloseCode::Done);
+        }
+    };
+    let refused = match authorized {
         Ok(admitted) => {
             let may_be_early =
                 admitted.head.method.is_safe() || inbound.early_data == EarlyDataPolicy::All;
             if !may_be_early && !peer.wait_handshake().await {
                 return super::refusal::record_unsent_reply(peer, access);
             }
-            let client_gone = responder.writer.peer_stopped();
             tokio::select! {
                 () = forward_request(
                     inbound, peer, &mut responder, reader, header, &admitted, &half, access

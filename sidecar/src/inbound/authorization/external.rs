@@ -1,16 +1,15 @@
 //! The last step of authorizing a request: the consent of the policies' authorization servers.
 
 use super::{AdmittedRequest, PortPolicies, RequestRejection, violation};
-use crate::external_auth::AuthSubject;
+use crate::external_auth::{AuthHeaderEdits, AuthSubject};
 use crate::inbound::InboundProxy;
 use crate::local_response::ErrorFormat;
 use bytes::Bytes;
-use causeway_model::{AccessMode, AccessPolicy, PolicyName, PortKey, ServiceName};
-use causeway_policy::Caller;
+use causeway_model::{AccessMode, PolicyName, PortKey, ServiceName};
+use causeway_policy::{ApplicableCheck, Caller};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-type NeededChecks = BTreeMap<PolicyName, Arc<AccessPolicy>>;
+type ChecksByPolicy = BTreeMap<PolicyName, ApplicableCheck>;
 
 impl PortPolicies<'_> {
     /// The checks of these policies, and of the service that the caller has `named`.
@@ -18,13 +17,16 @@ impl PortPolicies<'_> {
         &self,
         named: Option<(&ServiceName, PortKey)>,
         request: &AdmittedRequest,
-    ) -> NeededChecks {
-        let (policy, mut checks) = (self.inbound.policy.borrow(), NeededChecks::new());
+    ) -> ChecksByPolicy {
+        let (policy, mut checks) = (self.inbound.policy.borrow(), ChecksByPolicy::new());
         if !policy.has_external_checks() {
             return checks;
         }
         let mut add = |service: &ServiceName, port| {
-            checks.extend(policy.external_checks(service, &request.operation(port, None)));
+            for check in policy.applicable_checks(service, &request.operation(port, None), named) {
+                let is_needed = check.is_needed;
+                checks.entry(check.name.clone()).or_insert(check).is_needed |= is_needed;
+            }
         };
         named.into_iter().for_each(|(service, port)| add(service, port));
         let bindings = policy.bindings(self.scope).filter(|_| self.mode == AccessMode::Enforce);
@@ -34,19 +36,32 @@ impl PortPolicies<'_> {
 }
 
 impl AdmittedRequest {
-    /// Asks each server, and adds the headers that it returns.
+    /// Asks each server whose consent is needed, and adds the headers that it returns. The headers
+    /// of the other servers are removed.
     pub(in crate::inbound) async fn ask_servers(
         &mut self,
         inbound: &InboundProxy,
         caller: &Caller,
-        checks: NeededChecks,
+        checks: ChecksByPolicy,
     ) -> Result<(), RequestRejection> {
         let format = ErrorFormat::for_request(&self.head.headers);
-        for policy in checks.values() {
-            let Some(check) = policy.external_check() else { continue };
+        let select = |is_needed| {
+            let selected = checks.values().filter(move |check| check.is_needed == is_needed);
+            selected.filter_map(|check| check.policy.external_check())
+        };
+        // first, so that no server sees forged values, and none loses its own
+        for check in select(false) {
+            AuthHeaderEdits::unchecked(&check.server).apply(&mut self.head.headers);
+        }
+        for check in select(true).collect::<Vec<_>>() {
             let (parts, ()) =
                 self.head.request(()).map_err(|error| violation(&error))?.into_parts();
-            let subject = AuthSubject { parts: &parts, caller: caller.id(), body: Bytes::new() };
+            let subject = AuthSubject {
+                parts: &parts,
+                caller: caller.id(),
+                body: Bytes::new(),
+                depth: self.auth_depth,
+            };
             let server = inbound.authorizer.route_to(&check.server.backend_ref);
             let edits = inbound.authorizer.check(&check.server, server, subject).await;
             let edits = edits.map_err(|response| RequestRejection::Local { response, format })?;

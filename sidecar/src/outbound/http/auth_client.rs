@@ -11,7 +11,7 @@ use crate::outbound::OutboundAdmission;
 use crate::outbound::open_stream::StreamConnector;
 use crate::routing::{OutboundRoute, OutboundRouting};
 use bytes::Bytes;
-use causeway_http::{AppBody, RequestHead};
+use causeway_http::{AUTH_DEPTH, AppBody, RequestHead};
 use causeway_model::route::{AuthBackend, ExternalAuth};
 use causeway_model::{PortKey, RequestPath, ServiceName};
 use http::{Request, Response};
@@ -26,6 +26,8 @@ use tokio::time::timeout;
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// Maximum number of servers of access policies that stay subscribed.
 const MAX_SERVERS: usize = 64;
+/// Maximum nesting of checks. Policies can protect their servers with each other, in a cycle.
+const MAX_DEPTH: u64 = 3;
 
 /// Asks whether requests may pass.
 pub(crate) struct ExternalAuthorizer {
@@ -59,8 +61,14 @@ impl ExternalAuthorizer {
     ) -> Result<AuthHeaderEdits, LocalResponse> {
         // the server and the application could read an ambiguous path differently
         RequestPath::parse(subject.parts.uri.path())?;
+        if subject.depth >= MAX_DEPTH {
+            let text = "checks are nested too deeply: exempt the authorization servers from each \
+                other's access policies";
+            return Err(unavailable(spec, &text));
+        }
+        let depth = subject.depth + 1;
         let request = subject.into_request(spec).map_err(|error| unavailable(spec, &error))?;
-        match timeout(spec.timeout.get(), Box::pin(self.call(request, server))).await {
+        match timeout(spec.timeout.get(), Box::pin(self.call(request, server, depth))).await {
             Ok(Ok(response)) => AuthHeaderEdits::read(spec, response),
             Ok(Err(error)) => Err(unavailable(spec, &error)),
             Err(_) => Err(unavailable(spec, &format!("no response within {}", spec.timeout))),
@@ -71,11 +79,14 @@ impl ExternalAuthorizer {
         &self,
         request: Request<Bytes>,
         mut server: OutboundRoute,
+        depth: u64,
     ) -> Result<Response<Bytes>, Box<dyn Error + Send + Sync>> {
         let mut request = request.map(whole_body);
         let mut access = request_log_entry(&self.admission, self.streams.identity(), &server);
         access.record_request(HttpLogFields::from_request(&request), request.headers());
-        let head = RequestHead::of(&mut request)?;
+        let mut head = RequestHead::of(&mut request)?;
+        // not `add_mesh_header`, which a client could defeat by sending many headers
+        head.headers.insert(AUTH_DEPTH, depth.into());
         let opener =
             RequestOpener::new(&head, request.into_body(), InterimForwarder::default(), None)?;
         let received = self.sender.exchange(opener, &mut server, &mut access).await;

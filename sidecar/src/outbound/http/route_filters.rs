@@ -19,7 +19,11 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Body;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+
+/// How long a client may take to send a body that an authorization server needs. It has not been
+/// authorized yet, and its route may have no timeout.
+const BUFFER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the filters need to know about the caller.
 pub(super) struct RouteContext<'a> {
@@ -59,7 +63,10 @@ pub(super) async fn route_request(
     if let Some(spec) = &matched.rule.spec().filters.external_auth {
         access.await_step(AwaitedStep::Local("auth-unavailable"));
         let server = table.auth_server(&matched, route).ok_or_else(no_route)?;
-        Box::pin(context.authorize(spec, server, &mut parts, &mut body)).await?;
+        let left = deadline.remaining(Instant::now()).unwrap_or(Duration::MAX);
+        let check = Box::pin(timeout(left, context.authorize(spec, server, &mut parts, &mut body)));
+        let text = "the request's timeout expired during the route's externalAuth";
+        check.await.map_err(|_| LocalResponse::new("request-timeout", &text))??;
     }
     if let Some(redirect) = matched.redirect(&parts)? {
         return Err(LocalResponse::redirected(redirect));
@@ -104,15 +111,22 @@ impl RouteContext<'_> {
         }
         let own = || self.authorizer.streams.identity();
         let caller = &self.client.map_or_else(own, SpiffeId::unauthenticated);
-        let edits =
-            self.authorizer.check(spec, server, AuthSubject { parts, caller, body: copy }).await?;
+        let subject = AuthSubject { parts, caller, body: copy, depth: 0 };
+        let edits = self.authorizer.check(spec, server, subject).await?;
         edits.apply(&mut parts.headers);
         Ok(())
     }
 }
 
-/// Reads `body`, and replaces it with a copy.
+/// Reads `body` within [`BUFFER_TIMEOUT`], and replaces it with a copy.
 async fn buffer(body: &mut AppBody, limit: usize) -> Result<Bytes, LocalResponse> {
+    timeout(BUFFER_TIMEOUT, copy_body(body, limit)).await.map_err(|_| {
+        let text = format!("the route's externalAuth needs the body within {BUFFER_TIMEOUT:?}");
+        LocalResponse::new("request-timeout", &text)
+    })?
+}
+
+async fn copy_body(body: &mut AppBody, limit: usize) -> Result<Bytes, LocalResponse> {
     let (mut data, mut trailers) = (Vec::new(), None);
     while let Some(frame) = body.frame().await {
         match frame.map_err(|error| LocalResponse::new("bad-request", &error))?.into_data() {
@@ -148,4 +162,16 @@ async fn fault(
         }
     }
     fault.abort.map_or(Ok(()), |abort| Err(LocalResponse::aborted(abort)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http_body_util::StreamBody;
+
+    #[tokio::test(start_paused = true)]
+    async fn buffering_ends_if_the_body_never_does() {
+        let mut body = AppBody::new(StreamBody::new(futures_util::stream::pending()));
+        assert!(timeout(2 * BUFFER_TIMEOUT, buffer(&mut body, 1)).await.unwrap().is_err());
+    }
 }
