@@ -276,6 +276,10 @@ fn peer_locality(peer: &PeerConnection, route: &OutboundRoute) -> Option<Arc<Loc
         Some(endpoint) => endpoint.locality.clone(),
         None => Locality { region: offer.cluster.locality.region.clone(), zone: "unknown".into() },
     };
+    // the endpoints of another cluster may arrive after the connection is made
+    if offer.endpoints.is_empty() {
+        return Some(Arc::new(locality));
+    }
     Some(Arc::clone(peer.locality.get_or_init(|| Arc::new(locality))))
 }
 

@@ -1,6 +1,6 @@
 //! Both sidecars count traffic by source and destination.
 
-use causeway_test_mesh::{Mesh, SOON, Service, Sidecar, get};
+use causeway_test_mesh::{Mesh, SOON, Service, Sidecar, get, wait_until};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::thread::sleep;
@@ -103,6 +103,11 @@ fn both_sidecars_count_traffic_between_two_clusters() {
     let pay = pay.flag("--metrics-naming", "istio").start();
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
+    // The zone is only known once a client has caused the endpoints to cross the link.
+    let _first = mesh.sidecar(&iad, "first").listen(HTTP).start();
+    wait_until(SOON, "the endpoint is known", || {
+        mesh.wait_offer("iad", "payments.shop", "phx", 1)["endpoints"][0]["zone"] == "AD-2"
+    });
     let web = mesh.sidecar(&iad, "web").listen(HTTP).listen(TCP).listen("made-up.shop:80");
     let web = web.flag("--metrics-naming", "istio").start();
 
