@@ -4,12 +4,14 @@
 //! configuration to its gateway, which passes it on to the ingresses. Only the leader writes
 //! Deployments and status (`writer`).
 
+mod assignment;
 mod backends;
 mod cache;
 mod gateways;
 mod listeners;
 mod objects;
 mod plan;
+mod route_index;
 mod routes;
 #[cfg(test)]
 mod tests;
@@ -23,13 +25,13 @@ use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::pods::DeclaredSnapshot;
 use cache::IngressObjects;
 use causeway_api::ingresses::IngressesRequest;
-use causeway_model::ingress::{IngressEntries, difference};
 use futures_util::StreamExt;
 use http::Method;
 use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use plan::{IngressPlan, PendingWrites};
-use std::collections::BTreeMap;
+use route_index::RouteIndex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -41,8 +43,6 @@ const DEBOUNCE: Duration = Duration::from_millis(5);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-type EntriesByIngress = BTreeMap<String, IngressEntries>;
-
 /// Keeps the gateway in this pod up to date, and publishes what the leader has to write.
 pub(crate) async fn run(
     client: Client,
@@ -50,7 +50,7 @@ pub(crate) async fn run(
     mut declared: watch::Receiver<DeclaredSnapshot>,
     writes: watch::Sender<Arc<PendingWrites>>,
 ) {
-    let (mut objects, mut translations) = (IngressObjects::new(), Default::default());
+    let (mut objects, mut index) = (IngressObjects::new(), RouteIndex::default());
     let (mut events, mut sent, mut has_warned) = (objects.watch(&client), None, false);
     let (mut next, mut earliest) = (Instant::now(), Instant::now());
     loop {
@@ -59,17 +59,19 @@ pub(crate) async fn run(
             Ok(()) = declared.changed() => objects.declared = declared.borrow().clone(),
             () = sleep_until(next), if objects.is_complete() => {
                 let (began, now) = (Instant::now(), format!("{:.0}", Timestamp::now()));
-                let plan = IngressPlan::new(&objects, &mut translations, &now);
+                let plan = IngressPlan::new(&mut objects, &mut index, &now);
                 // planning takes at most a third of the time
                 earliest = Instant::now() + 2 * began.elapsed();
                 next = began + HEARTBEAT_INTERVAL;
+                let (method, request) = request(&mut index, objects.revision, sent.take());
                 if plan.is_too_large {
                     writes.send_replace(Arc::new(plan.writes));
                     continue;
                 }
-                match send(&admin, objects.revision, sent.take(), &plan.entries).await {
-                    Ok(()) => {
-                        (sent, has_warned) = (Some(plan.entries), false);
+                match admin.call::<serde_json::Value>(method, "/v1/ingresses", &request).await {
+                    Ok(_) => {
+                        sent = Some(index.ingresses.keys().cloned().collect());
+                        has_warned = false;
                         writes.send_replace(Arc::new(plan.writes));
                     }
                     Err(error) => {
@@ -91,20 +93,23 @@ fn warn_once(error: &GatewayAdminError, has_warned: &mut bool) {
     }
 }
 
-/// Sends what differs from the entries that were `sent`, or everything.
-async fn send(
-    admin: &GatewayAdminApi,
+/// Takes the changes, if the gateway has got the last request, with the ingresses in `sent`.
+/// Otherwise the request has all entries.
+fn request(
+    index: &mut RouteIndex,
     revision: u64,
-    sent: Option<EntriesByIngress>,
-    wanted: &EntriesByIngress,
-) -> Result<(), GatewayAdminError> {
+    sent: Option<BTreeSet<Arc<str>>>,
+) -> (Method, IngressesRequest) {
     let method = if sent.is_some() { Method::PATCH } else { Method::PUT };
-    let (mut sent, mut ingresses) = (sent.unwrap_or_default(), BTreeMap::new());
-    for (name, entries) in wanted {
-        let changes = difference(&sent.remove(name).unwrap_or_default(), entries);
-        ingresses.insert(name.clone(), Some(changes.into_iter().flatten().collect()));
+    let mut ingresses: BTreeMap<_, _> =
+        sent.into_iter().flatten().map(|name| (name.to_string(), None)).collect();
+    for (name, ingress) in &mut index.ingresses {
+        let mut changes = std::mem::take(&mut ingress.changes);
+        if method == Method::PUT {
+            changes =
+                ingress.entries.iter().map(|(key, it)| (key.clone(), Some(it.clone()))).collect();
+        }
+        ingresses.insert(name.to_string(), Some(changes));
     }
-    ingresses.extend(sent.into_keys().map(|name| (name, None)));
-    let request = IngressesRequest { revision, ingresses };
-    admin.call::<serde_json::Value>(method, "/v1/ingresses", &request).await.map(drop)
+    (method, IngressesRequest { revision, ingresses })
 }

@@ -72,10 +72,13 @@ impl<'a> BackendIndex<'a> {
     }
 
     /// What an ingress that uses `all` must know about them, beyond what the mesh tells it.
-    pub(super) fn entries(&self, all: &BTreeSet<BackendKey>) -> Vec<BackendEntry> {
+    pub(super) fn entries<'k>(
+        &self,
+        all: impl Iterator<Item = &'k BackendKey> + Clone,
+    ) -> Vec<BackendEntry> {
         // The mesh has one name for a Service and its import.
         let imported: BTreeSet<_> =
-            all.iter().filter(|it| it.is_import).map(|it| &it.service).collect();
+            all.clone().filter(|it| it.is_import).map(|it| &it.service).collect();
         let entry = |key: &BackendKey| {
             let port = self.declared_port(key).ok()?;
             let declared = self.objects.declared.as_ref()?.get(&key.service);
@@ -88,7 +91,7 @@ impl<'a> BackendIndex<'a> {
                 addresses: if is_outside { self.servers(key, port) } else { Vec::new() },
             })
         };
-        all.iter().filter_map(entry).filter(|it| it.http2 || !it.addresses.is_empty()).collect()
+        all.filter_map(entry).filter(|it| it.http2 || !it.addresses.is_empty()).collect()
     }
 
     /// A pod is listed once per address family, so only one of those is used.

@@ -24,6 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 type ByKey<T> = BTreeMap<ObjectKey, T>;
+/// The index of a route's kind in [`ROUTE_KINDS`], and its name.
+pub(super) type RouteId = (usize, ObjectKey);
 type CacheUpdate = Box<dyn FnOnce(&mut IngressObjects) + Send>;
 
 /// Everything that the watches have delivered.
@@ -33,6 +35,10 @@ pub(super) struct IngressObjects {
     pub(super) gateways: ByKey<GatewayObject>,
     /// In the order of [`ROUTE_KINDS`].
     pub(super) routes: [ByKey<RouteObject>; 3],
+    /// The routes with events since the last plan.
+    pub(super) changed_routes: BTreeSet<RouteId>,
+    /// Changes with the grants, the namespaces and the lists, which can affect any route.
+    pub(super) shared_version: u64,
     pub(super) certificates: ByKey<Result<Arc<str>, String>>,
     pub(super) namespaces: ByKey<LabelSet>,
     pub(super) services: ByKey<ServiceObject>,
@@ -54,6 +60,10 @@ pub(super) struct IngressObjects {
 impl IngressObjects {
     pub(super) fn new() -> Self {
         Self { grants: ReferenceGrants::new(GrantPolicy::Require), ..Self::default() }
+    }
+
+    pub(super) fn route(&self, (kind, key): &RouteId) -> Option<&RouteObject> {
+        self.routes.get(*kind)?.get(key)
     }
 
     /// Whether all kinds are listed. A partial configuration would drop traffic.
@@ -94,6 +104,11 @@ impl IngressObjects {
         if let Ok(Event::Apply(it) | Event::InitApply(it) | Event::Delete(it)) = &event {
             let version = it.resource_version().and_then(|version| version.parse().ok());
             self.revision = self.revision.max(version.unwrap_or_default());
+            let route = ROUTE_KINDS.iter().position(|it| it.kind == kind);
+            self.changed_routes.extend(route.map(|kind| (kind, ObjectKey::of(&it.metadata))));
+        }
+        if matches!(kind, "ReferenceGrant" | "Namespace") || matches!(event, Ok(Event::InitDone)) {
+            self.shared_version += 1;
         }
         match event {
             event if kind == "ReferenceGrant" => {
@@ -104,7 +119,7 @@ impl IngressObjects {
             // Without the CRD there are no objects.
             Err(Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
                 self.lists.entry(kind.to_owned()).or_default().is_complete = true;
-                self.undefined.insert(kind.to_owned());
+                self.shared_version += u64::from(self.undefined.insert(kind.to_owned()));
             }
             Err(error) => {
                 tracing::warn!(%error, kind, "cannot watch objects for ingresses, retrying")

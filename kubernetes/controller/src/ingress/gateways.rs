@@ -1,6 +1,7 @@
 //! One Gateway: its attached routes, its entries and its status.
 
-use super::backends::{BackendIndex, BackendKey};
+use super::assignment::IngressAssignment;
+use super::backends::BackendIndex;
 use super::cache::IngressObjects;
 use super::listeners::{PlannedListener, UnmetReason, condition};
 use super::objects::{
@@ -12,11 +13,13 @@ use crate::kinds::GATEWAY_API;
 use crate::object_key::ObjectKey;
 use crate::resources::conditions::merged;
 use crate::resources::object_status::{ConditionStatus, StatusCondition};
-use causeway_model::ingress::{IngressEntries, IngressEntry, MAX_TOTAL_BYTES};
+use causeway_model::ingress::{IngressEntry, MAX_TOTAL_BYTES};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+pub(super) type PlannedGateways<'a> = BTreeMap<&'a ObjectKey, PlannedGateway<'a>>;
 
 pub(super) struct PlannedGateway<'a> {
     pub(super) object: &'a GatewayObject,
@@ -25,8 +28,6 @@ pub(super) struct PlannedGateway<'a> {
     /// The same as `ACCOUNT.NAMESPACE`.
     pub(super) ingress: Arc<str>,
     pub(super) listeners: Vec<PlannedListener<'a>>,
-    pub(super) routes: IngressEntries,
-    pub(super) backends: BTreeSet<BackendKey>,
 }
 
 impl<'a> PlannedGateway<'a> {
@@ -38,15 +39,7 @@ impl<'a> PlannedGateway<'a> {
         let listener = |spec| PlannedListener::new(objects, &key.namespace, &object.spec, spec);
         let (listeners, workload) =
             (object.spec.listeners.iter().map(listener).collect(), workload_key(key));
-        let (routes, backends) = Default::default();
-        Self {
-            object,
-            ingress: workload.service_name().into(),
-            workload,
-            listeners,
-            routes,
-            backends,
-        }
+        Self { object, ingress: workload.service_name().into(), workload, listeners }
     }
 
     fn service_type(&self) -> Option<&str> {
@@ -120,18 +113,23 @@ impl<'a> PlannedGateway<'a> {
         })
     }
 
-    pub(super) fn take_entries(&mut self, backends: &BackendIndex<'_>) -> IngressEntries {
+    /// Adds the listeners and backends to the routes in `ingress`, and counts those.
+    pub(super) fn complete(
+        &mut self,
+        ingress: &mut IngressAssignment,
+        backends: &BackendIndex<'_>,
+    ) {
+        for listener in &mut self.listeners {
+            listener.attached_routes = ingress.attached.get(&listener.key).copied().unwrap_or(0);
+        }
         let listeners = self
             .listeners
             .iter()
             .filter_map(|it| Some((it.key.clone(), IngressEntry::Listener(it.entry.clone()?))));
-        let backends = backends.entries(&self.backends).into_iter();
+        let backends = backends.entries(ingress.backends.keys()).into_iter();
         let backends = backends.map(|it| (it.key().into(), IngressEntry::Backend(it)));
-        let mut entries = std::mem::take(&mut self.routes);
-        for (key, entry) in listeners.chain(backends) {
-            entries.extend(serde_json::to_string(&entry).map(|text| (key, text.into())));
-        }
-        entries
+        let text = |(key, entry)| Some((key, serde_json::to_string(&entry).ok()?.into()));
+        ingress.set_others(listeners.chain(backends).filter_map(text).collect());
     }
 
     /// The port of an accepted listener that `service` lacks.

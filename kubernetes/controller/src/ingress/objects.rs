@@ -32,6 +32,8 @@ pub(super) fn field<T: DeserializeOwned + Default>(object: &DynamicObject, path:
 pub(super) struct GatewayObject {
     pub(super) metadata: ObjectMeta,
     pub(super) spec: KubeGatewaySpec,
+    /// The JSON of `spec`.
+    pub(super) source: Arc<str>,
     pub(super) status: KubeGatewayStatus,
 }
 
@@ -39,6 +41,7 @@ impl GatewayObject {
     pub(super) fn of(object: DynamicObject) -> Self {
         Self {
             spec: field(&object, "/spec"),
+            source: object.data["spec"].to_string().into(),
             status: field(&object, "/status"),
             metadata: object.metadata,
         }

@@ -2,38 +2,23 @@
 
 use super::backends::BackendIndex;
 use super::cache::IngressObjects;
-use super::gateways::PlannedGateway;
-use super::listeners::{UnmetReason, condition};
+use super::gateways::{PlannedGateway, PlannedGateways};
+use super::listeners::condition;
 use super::objects::{CONTROLLER_NAME, GATEWAY, GATEWAY_CLASS, ROUTE_KINDS, field};
-use super::routes::{RouteInput, RouteTranslation};
+use super::route_index::RouteIndex;
 use super::workload::{IngressWorkload, workload_key};
 use crate::kinds::SourceKind;
 use crate::object_key::ObjectKey;
-use crate::resources::conditions::{merged, route_status};
-use causeway_model::ingress::{IngressEntries, MAX_TOTAL_BYTES, total_size};
+use crate::resources::conditions::merged;
+use causeway_model::ingress::MAX_TOTAL_BYTES;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DynamicObject;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 /// The features of the Gateway API whose conformance tests pass, in order.
 const FEATURES: &str = include_str!("features.txt");
-/// Maximum number of status updates in a plan. Writing them causes the next plan.
-const MAX_PATCHES: usize = 256;
-
-/// What the last plan found out about a route.
-pub(super) struct KnownRoute {
-    translation: RouteTranslation,
-    /// A resource version whose status is correct for these verdicts of the parents.
-    reported: Option<(Option<String>, Vec<ParentVerdict>)>,
-}
-
-/// The index of a parent, and why it does not accept the route.
-type ParentVerdict = (usize, Option<UnmetReason>);
-/// By UID.
-pub(super) type KnownRoutes = HashMap<String, KnownRoute>;
-type PlannedGateways<'a> = BTreeMap<&'a ObjectKey, PlannedGateway<'a>>;
 
 /// A status that differs from the object's.
 pub(super) struct StatusPatch {
@@ -53,38 +38,27 @@ pub(crate) struct PendingWrites {
 
 #[derive(Default)]
 pub(super) struct IngressPlan {
-    /// By `ACCOUNT.NAMESPACE`.
-    pub(super) entries: BTreeMap<String, IngressEntries>,
     /// Whether the entries exceed what gateways accept. The status of each Gateway says so.
     pub(super) is_too_large: bool,
     pub(super) writes: PendingWrites,
 }
 
 impl IngressPlan {
-    pub(super) fn new(objects: &IngressObjects, known: &mut KnownRoutes, now: &str) -> Self {
+    /// Also updates the entries in `index`.
+    pub(super) fn new(objects: &mut IngressObjects, index: &mut RouteIndex, now: &str) -> Self {
+        let (changed, objects) = (std::mem::take(&mut objects.changed_routes), &*objects);
         let (mut plan, backends) = (Self::default(), &BackendIndex::new(objects));
         objects.classes.values().filter(|it| is_ours(it)).for_each(|it| plan.accept_class(it, now));
         let mut gateways = plan.own_gateways(objects);
-        let mut before = std::mem::replace(known, KnownRoutes::with_capacity(known.len()));
-        for (kind, routes) in ROUTE_KINDS.iter().zip(&objects.routes) {
-            for (key, route) in routes {
-                let uid = route.metadata.uid.clone().unwrap_or_default();
-                let input = RouteInput {
-                    objects,
-                    backends,
-                    kind,
-                    key,
-                    route,
-                    attachments: Default::default(),
-                };
-                let added = plan.add_route(input, before.remove(&uid), &mut gateways, now);
-                known.extend(added.map(|added| (uid, added)));
-            }
+        index.update(objects, backends, &gateways, changed);
+        for (id, status) in index.outdated(objects, now) {
+            let route = objects.route(&id);
+            route.iter().for_each(|it| plan.patch(&ROUTE_KINDS[id.0], &it.metadata, &status));
         }
         for gateway in gateways.values_mut() {
-            plan.entries.insert(gateway.ingress.to_string(), gateway.take_entries(backends));
+            gateway.complete(index.ingresses.entry(gateway.ingress.clone()).or_default(), backends);
         }
-        let size = plan.entries.values().map(total_size).sum::<usize>();
+        let size = index.ingresses.values().map(|ingress| ingress.bytes).sum::<usize>();
         plan.is_too_large = size > MAX_TOTAL_BYTES;
         for (key, gateway) in gateways {
             let status = gateway.status(objects, plan.is_too_large.then_some(size), now);
@@ -127,58 +101,6 @@ impl IngressPlan {
         if status != class.data["status"] {
             self.patch(&GATEWAY_CLASS, &class.metadata, &status);
         }
-    }
-
-    fn add_route(
-        &mut self,
-        mut input: RouteInput<'_>,
-        old: Option<KnownRoute>,
-        gateways: &mut PlannedGateways<'_>,
-        now: &str,
-    ) -> Option<KnownRoute> {
-        let RouteInput { kind, key, route, .. } = input;
-        let (mut verdicts, mut parents) = (Vec::new(), BTreeMap::new());
-        for (index, (parent, _)) in route.parents.iter().enumerate() {
-            if let Some((&key, gateway)) = gateways.get_key_value(&parent.key(&key.namespace)) {
-                verdicts.push((index, gateway.attach(parent, &mut input).err()));
-                parents.insert(gateway.ingress.clone(), key);
-            }
-        }
-        let mut known = match old.filter(|old| input.is_unchanged(&old.translation)) {
-            Some(old) => old,
-            None => KnownRoute { translation: input.translate()?, reported: None },
-        };
-        let RouteTranslation { key, entries, error, attachments, backends, resolved_refs, .. } =
-            &known.translation;
-        for ((ingress, listeners), entry) in attachments.iter().zip(entries) {
-            let gateway = gateways.get_mut(parents.get(ingress)?)?;
-            gateway.routes.insert(key.clone(), entry.clone());
-            if error.is_some() {
-                continue;
-            }
-            gateway.backends.extend(backends.iter().map(|(backend, _)| backend.clone()));
-            let attached = gateway.listeners.iter_mut().filter(|it| listeners.contains(&it.key));
-            attached.for_each(|listener| listener.attached_routes += 1);
-        }
-        let current = (route.metadata.resource_version.clone(), verdicts);
-        if known.reported.as_ref() != Some(&current) && self.writes.statuses.len() < MAX_PATCHES {
-            let invalid = error.as_ref().map(|why| ("UnsupportedValue", format!("{why:.2000}")));
-            let wanted = current.1.iter().map(|(index, verdict)| {
-                let accepted = condition("Accepted", verdict.as_ref().or(invalid.as_ref()));
-                (&route.parents[*index].1, vec![accepted, resolved_refs.clone()])
-            });
-            match route_status(
-                CONTROLLER_NAME,
-                &route.status,
-                wanted,
-                route.metadata.generation,
-                now,
-            ) {
-                Some(status) => self.patch(kind, &route.metadata, &status),
-                None => known.reported = Some(current),
-            }
-        }
-        Some(known)
     }
 
     fn patch(&mut self, kind: &'static SourceKind, object: &ObjectMeta, status: &impl Serialize) {

@@ -60,6 +60,7 @@ pub(super) struct RouteTranslation {
     pub(super) attachments: RouteAttachments,
     /// Each with the result of [`BackendIndex::mesh_port`].
     pub(super) backends: Vec<(BackendKey, Result<u16, String>)>,
+    uid: Option<String>,
     source: Arc<str>,
     grants_version: u64,
 }
@@ -67,6 +68,7 @@ pub(super) struct RouteTranslation {
 impl RouteInput<'_> {
     pub(super) fn is_unchanged(&self, old: &RouteTranslation) -> bool {
         (&old.source, &old.attachments) == (&self.route.source, &self.attachments)
+            && old.uid == self.route.metadata.uid
             && old.grants_version == self.objects.grants_version
             && old.backends.iter().all(|(key, port)| self.backends.mesh_port(key) == *port)
     }
@@ -112,6 +114,7 @@ impl RouteInput<'_> {
                 None => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
             },
             backends: backends.take(),
+            uid: self.route.metadata.uid.clone(),
             source: self.route.source.clone(),
             grants_version: self.objects.grants_version,
             attachments: self.attachments,

@@ -1,17 +1,20 @@
 //! What the conformance suite does not cover: the annotation, and updates of a plan.
 
+mod updates;
+
 use super::cache::IngressObjects;
 use super::objects::{CONTROLLER_NAME, RULES};
-use super::plan::{IngressPlan, KnownRoutes};
+use super::plan::IngressPlan;
+use super::route_index::RouteIndex;
 use crate::kinds::GATEWAY_API;
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
 
-struct GatewayWorld(IngressObjects, KnownRoutes);
+struct GatewayWorld(IngressObjects, RouteIndex);
 
 impl GatewayWorld {
     fn new() -> Self {
-        let mut world = Self(IngressObjects::new(), KnownRoutes::new());
+        let mut world = Self(IngressObjects::new(), RouteIndex::default());
         [Event::Init, Event::InitDone]
             .into_iter()
             .for_each(|it| world.0.apply("ReferenceGrant", Ok(it)));
@@ -39,7 +42,7 @@ impl GatewayWorld {
     }
 
     fn gateway_status(&mut self) -> String {
-        let plan = IngressPlan::new(&self.0, &mut self.1, "now");
+        let plan = IngressPlan::new(&mut self.0, &mut self.1, "now");
         plan.writes.statuses.iter().find(|it| it.kind.kind == "Gateway").unwrap().status.to_string()
     }
 
@@ -77,8 +80,8 @@ impl GatewayWorld {
     /// Checks the route's entry, which an empty text requires to be absent, and its status.
     #[track_caller]
     fn expect(&mut self, in_entry: &str, in_status: &str) {
-        let plan = IngressPlan::new(&self.0, &mut self.1, "now");
-        let entry = plan.entries["a-causeway.shop"].get("HTTPRoute shop/a");
+        let plan = IngressPlan::new(&mut self.0, &mut self.1, "now");
+        let entry = self.1.ingresses["a-causeway.shop"].entries.get("HTTPRoute shop/a");
         assert_eq!(
             entry.map(|it| it.contains(in_entry)),
             (!in_entry.is_empty()).then_some(true),
