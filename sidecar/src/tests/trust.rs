@@ -82,18 +82,6 @@ async fn another_cluster_needs_an_export() {
     two.server.ended(Inbound, "not-exported", 2).await;
 }
 
-#[tokio::test]
-async fn a_connection_dialed_by_service_gets_its_zone_once_the_endpoints_arrive() {
-    let two = two(echo(b"").await).await;
-    two.server.exports_to(&[&two.iad]);
-    ask(two.listen, b"one").await.unwrap();
-    let mut offer = two.phx.offer("pay");
-    offer.endpoints.push(two.phx.endpoint(9));
-    two.client.learns(vec![offer]);
-    ask(two.listen, b"two").await.unwrap();
-    until("the zone is counted", || two.client.metric(r#"to_region="phx",to_zone="1""#) > 0).await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_dialed_by_service_is_reused_for_its_endpoint() {
     let two = two(echo(b"").await).await;
@@ -104,6 +92,8 @@ async fn a_connection_dialed_by_service_is_reused_for_its_endpoint() {
     two.client.learns(vec![offer]);
     assert_eq!(ask(two.listen, b"two").await.unwrap(), b"two");
     assert_eq!(two.client.endpoint.open_connections(), 1);
+    // The zone was unknown for the first call.
+    assert_eq!(two.client.pool.peers()[0].locality.get().unwrap().zone, "1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
