@@ -38,7 +38,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// How long changes are batched.
-const DEBOUNCE: Duration = Duration::from_millis(5);
+const DEBOUNCE: Duration = Duration::from_millis(1);
 /// Maximum time between updates. A gateway that has restarted gets everything at the next one.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ pub(crate) async fn run(
 ) {
     let (mut objects, mut index) = (IngressObjects::new(), RouteIndex::default());
     let (mut events, mut sent, mut has_warned) = (objects.watch(&client), None, false);
-    let (mut next, mut earliest) = (Instant::now(), Instant::now());
+    let [mut next, mut earliest, mut heartbeat] = [Instant::now(); 3];
     loop {
         tokio::select! {
             Some(update) = events.next() => update(&mut objects),
@@ -62,7 +62,13 @@ pub(crate) async fn run(
                 let plan = IngressPlan::new(&mut objects, &mut index, &now);
                 // planning takes at most a third of the time
                 earliest = Instant::now() + 2 * began.elapsed();
-                next = began + HEARTBEAT_INTERVAL;
+                if began < heartbeat && sent.as_ref().is_some_and(|sent| is_sent(&index, sent)) {
+                    writes.send_replace(Arc::new(plan.writes));
+                    next = heartbeat;
+                    continue;
+                }
+                heartbeat = began + HEARTBEAT_INTERVAL;
+                next = heartbeat;
                 let (method, request) = request(&mut index, objects.revision, sent.take());
                 if plan.is_too_large {
                     writes.send_replace(Arc::new(plan.writes));
@@ -91,6 +97,11 @@ fn warn_once(error: &GatewayAdminError, has_warned: &mut bool) {
     if error.reason() != "assignments-unknown" && !std::mem::replace(has_warned, true) {
         tracing::warn!(%error, "cannot send the ingress configuration to the gateway, retrying");
     }
+}
+
+/// Whether nothing has changed since the request with the ingresses in `sent`.
+fn is_sent(index: &RouteIndex, sent: &BTreeSet<Arc<str>>) -> bool {
+    index.ingresses.keys().eq(sent) && index.ingresses.values().all(|it| it.changes.is_empty())
 }
 
 /// Takes the changes, if the gateway has got the last request, with the ingresses in `sent`.

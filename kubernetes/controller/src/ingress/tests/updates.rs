@@ -1,6 +1,7 @@
 //! After any events, the updates have the same result as a controller that has just started.
 
 use super::*;
+use crate::ingress::{is_sent, request};
 use causeway_model::ingress::{self, IngressEntries};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -68,7 +69,9 @@ proptest! {
                 Vec::from_iter(plan.writes.statuses.into_iter().map(|it| (it.key, it.status)))
             };
             let updated = statuses(IngressPlan::new(&mut world.0, &mut world.1, "now"));
-            for (name, changes) in super::super::request(&mut world.1, 0, sent).1.ingresses {
+            let is_needed = !sent.as_ref().is_some_and(|sent| is_sent(&world.1, sent));
+            let all = request(&mut world.1, 0, sent).1.ingresses;
+            for (name, changes) in all.into_iter().filter(|_| is_needed) {
                 match changes {
                     Some(changes) => ingress::apply(stored.entry(name).or_default(), changes),
                     None => drop(stored.remove(&name)),
