@@ -80,7 +80,8 @@ proptest! {
             sent = Some(world.1.ingresses.keys().cloned().collect());
             let mut new = RouteIndex::default();
             prop_assert_eq!(updated, statuses(IngressPlan::new(&mut world.0, &mut new, "now")));
-            let entries = new.ingresses.into_iter().map(|(name, it)| (name.to_string(), it.entries));
+            let entries =
+                new.ingresses.into_iter().map(|(name, it)| (name.to_string(), it.entries));
             prop_assert_eq!(&stored, &entries.collect());
             for ingress in world.1.ingresses.values() {
                 prop_assert_eq!(ingress.bytes, ingress::total_size(&ingress.entries));
