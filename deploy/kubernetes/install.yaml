@@ -3306,7 +3306,8 @@ spec:
           ports: [{ name: metrics, containerPort: 7446 }]
           # Clients without sidecars are routed here until all nodes learn that this pod is stopping.
           lifecycle:
-            preStop: { exec: { command: [/usr/bin/causeway-controller, pause, --seconds=5] } }
+            preStop:
+              exec: { command: [/usr/bin/causeway-controller, pause, --seconds=5] }
           readinessProbe:
             httpGet: { path: /ready, port: metrics }
             periodSeconds: 2
