@@ -321,7 +321,8 @@ async fn start_signing(state: &GatewayState, peers: &ClusterPeers) {
         stop.run_until_cancelled(async { tokio::join!(renewal, rotation) }).await;
     });
     let deadline = Instant::now() + FIRST_SIGNATURE_TIMEOUT;
-    let has_siblings = || replica.gateways().iter().any(|it| it.node != replica.node.id());
+    let has_siblings =
+        || replica.gateways().iter().any(|gateway| gateway.node != replica.node.id());
     while replica.ca().is_err() && has_siblings() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

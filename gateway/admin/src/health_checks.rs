@@ -207,7 +207,7 @@ fn check_trust(
     }
     let summary = ca.and_then(ca_rotation::summary);
     let own = summary.as_ref().map(|summary| (None, summary.expires));
-    let intermediate = summary.filter(|_| ca.is_some_and(|ca| !ca.chain.is_empty()));
+    let intermediate = if ca.is_some_and(|ca| !ca.chain.is_empty()) { summary } else { None };
     // If a linked cluster has several roots, only the newest matters.
     let theirs = catalog.links().filter_map(|link| {
         let ends = link
@@ -353,7 +353,10 @@ fn check_services(state: &GatewayState, found: &mut CheckFindings) {
                 workload: row.workload,
                 identity: row.identity.clone(),
                 health,
-                host: state.telemetry.status(row.workload).map(|it| it.status.host.clone()),
+                host: state
+                    .telemetry
+                    .status(row.workload)
+                    .map(|reported| reported.status.host.clone()),
             });
             service_health::DownService { name: name.clone(), total, endpoints: listed.collect() }
         });

@@ -41,7 +41,10 @@ pub(crate) fn to_api(
     };
     // the gateways of earlier releases report no arrivals, so nothing is known about their paths
     let is_measured = report.candidates.iter().any(|path| path.quality.is_some());
-    report.candidates.iter().filter(|_| is_measured).map(convert).collect()
+    if !is_measured {
+        return Vec::new();
+    }
+    report.candidates.iter().map(convert).collect()
 }
 
 fn name(
@@ -52,7 +55,7 @@ fn name(
     match route {
         LinkPathRoute::Udp { addr, listener, port } => {
             let listen = &forwarder.sockets().listen;
-            let from = listen.get(listener).filter(|_| listen.len() > 1);
+            let from = if listen.len() > 1 { listen.get(listener) } else { None };
             let from = from.map(|from| format!(" of {}", from.ip())).unwrap_or_default();
             format!("UDP to {node} at {addr}, socket {}{from}", port + 1)
         }

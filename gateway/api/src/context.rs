@@ -209,7 +209,10 @@ pub fn context_names(dir: &Path) -> Result<Vec<String>, ContextError> {
     for entry in entries {
         let path = entry.map_err(failed)?.path();
         let named = path.extension().is_some_and(|extension| extension == EXTENSION);
-        let name = path.file_stem().and_then(|stem| stem.to_str()).filter(|_| named);
+        if !named {
+            continue;
+        }
+        let name = path.file_stem().and_then(|stem| stem.to_str());
         // Skips editor backups and temporary files.
         names.extend(name.filter(|name| context_path(dir, name).is_ok()).map(str::to_owned));
     }

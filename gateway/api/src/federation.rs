@@ -191,9 +191,12 @@ pub struct FederationSummary {
 impl FederationInfo {
     /// `None` if the cluster has never joined a federation, or has left it.
     pub fn summary(&self) -> Option<FederationSummary> {
+        if self.state == "left" {
+            return None;
+        }
         let own = self.members.iter().find(|member| member.state == "self");
         Some(FederationSummary {
-            name: self.name.clone().filter(|_| self.state != "left")?,
+            name: self.name.clone()?,
             state: self.state.clone(),
             members: self.members.len(),
             connected: self.members.iter().filter(|member| member.state == "up").count(),

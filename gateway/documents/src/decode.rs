@@ -110,7 +110,7 @@ pub(crate) fn decode<T: DeserializeOwned>(
     errors: &mut FieldErrors,
 ) -> Option<T> {
     let (decoded, error_count) = decode_with_recovery(value, root, errors);
-    decoded.filter(|_| error_count == 0)
+    if error_count == 0 { decoded } else { None }
 }
 
 /// Decodes what remains of `value` after removing invalid parts, and returns the number of errors.

@@ -135,8 +135,11 @@ impl SourceTable {
         match class {
             SourceClass::Workload(workload) => {
                 // a sidecar opens a tunnel because UDP has failed; its next UDP probe clears this
-                let udp = self.workloads.get(&workload).filter(|_| is_tunnel_addr(addr));
-                udp.inspect(|udp| udp.suspect.store(true, Relaxed));
+                if is_tunnel_addr(addr)
+                    && let Some(udp) = self.workloads.get(&workload)
+                {
+                    udp.suspect.store(true, Relaxed);
+                }
                 self.workloads_like(addr).insert(workload, source.clone());
             }
             _ => _ = self.ports.entry(class).or_default().insert(addr),

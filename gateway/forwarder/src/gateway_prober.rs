@@ -41,7 +41,9 @@ impl GatewayProber {
     /// Updates the probed targets after a table change.
     pub(super) fn sync_targets(&mut self, tables: &ForwardingTables) {
         let kept: FxHashSet<_> = tables.targets.iter().map(Arc::as_ptr).collect();
-        for (_, path) in self.states.extract_if(|_, it| !kept.contains(&Arc::as_ptr(&it.target))) {
+        for (_, path) in
+            self.states.extract_if(|_, path| !kept.contains(&Arc::as_ptr(&path.target)))
+        {
             // a tunnel that closes is removed before it can miss a probe
             if is_tunnel_addr(path.target.addr) && path.state.is_alive() {
                 self.shared.record_failover();
@@ -115,7 +117,10 @@ impl GatewayProber {
     ) -> Option<()> {
         let tunnels = || self.states.values().filter(|path| is_tunnel_addr(path.target.addr));
         let dialed = &tunnels().find(|path| path.target.addr == addr)?.target;
-        let cluster = dialed.cluster().filter(|_| probe::verify(reply, &dialed.key))?;
+        let cluster = dialed.cluster()?;
+        if !probe::verify(reply, &dialed.key) {
+            return None;
+        }
         let (class, arrival) = (SourceClass::Link(cluster, responder), ProbeArrival::default());
         if !tunnels().any(|path| path.target.class == class && path.state.is_alive()) {
             // if the queue is full, the next reply retries

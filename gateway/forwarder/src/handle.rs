@@ -177,7 +177,8 @@ impl Forwarder {
     pub fn has_only_optional_tunnels(&self, cluster: ClusterId) -> bool {
         let tables = self.shared.tables.load();
         let all = tables.links.get(&cluster).into_iter().flatten();
-        let mut tunnels = all.filter(|it| is_tunnel_addr(it.addr) && it.responds()).peekable();
+        let mut tunnels =
+            all.filter(|target| is_tunnel_addr(target.addr) && target.responds()).peekable();
         tunnels.peek().is_some() && tunnels.all(|tunnel| tables.is_optional_tunnel(tunnel))
     }
 
@@ -200,7 +201,7 @@ impl Forwarder {
     pub fn link_rtt_us(&self, cluster: ClusterId) -> Option<u32> {
         let tables = self.shared.tables.load();
         let paths = tables.links.get(&cluster)?.iter().map(|to| PathStatus::from_target(to));
-        paths.filter_map(|path| path.srtt_us.filter(|_| path.ports_alive > 0)).min()
+        paths.filter(|path| path.ports_alive > 0).filter_map(|path| path.srtt_us).min()
     }
 
     /// The gateways of `cluster` from which packets arrived in the last `within`.

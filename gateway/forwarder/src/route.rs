@@ -181,7 +181,7 @@ fn to_cluster<'a>(
     let direct = select_path(targets, dcid.flow_hash(), tables.ports);
     if direct.is_none_or(|path| path.state().avoided.load(Relaxed))
         && let Some(detour) =
-            tables.detours_to(cluster).iter().find(|it| it.path.chosen.load(Relaxed))
+            tables.detours_to(cluster).iter().find(|detour| detour.path.chosen.load(Relaxed))
         && let Some(path) = through_neighbor(tables, &detour.hop, dcid)
             .or_else(|| overdue_neighbor(tables, &detour.hop, dcid))
     {
@@ -290,7 +290,9 @@ pub(super) fn next_hop<'a>(
 ) -> Option<GatewayPath<'a>> {
     let hop = tables.transit.get(&cluster)?;
     // a sidecar's packet for a neighbor gets to a sibling without an envelope
-    let sibling = || sibling_towards(tables, hop.next, dcid).filter(|_| hop.next != cluster);
+    let sibling = || {
+        if hop.next == cluster { None } else { sibling_towards(tables, hop.next, dcid) }
+    };
     through_neighbor(tables, hop, dcid)
         .or_else(sibling)
         .or_else(|| overdue_neighbor(tables, hop, dcid))

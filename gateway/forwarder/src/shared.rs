@@ -128,7 +128,12 @@ impl ForwarderShared {
     pub(super) fn record_path_change(&self, cluster: Option<ClusterId>) {
         let now_ms = self.millis(Instant::now());
         if let Some(cluster) = cluster
-            && self.tables.load().activity.get(&cluster).is_some_and(|it| it.any.record(now_ms))
+            && self
+                .tables
+                .load()
+                .activity
+                .get(&cluster)
+                .is_some_and(|activity| activity.any.record(now_ms))
         {
             self.wake_link(cluster);
         }

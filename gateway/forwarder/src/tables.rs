@@ -136,7 +136,10 @@ impl ForwardingTables {
         let detours = self.links.keys().filter_map(|&to| {
             let detours = self.routes.detours.get(&to)?.iter().filter_map(hop).map(|hop| {
                 let known = old.and_then(|old| old.detour(to, hop.next));
-                TransitDetour { hop, path: known.map(|it| it.path.clone()).unwrap_or_default() }
+                TransitDetour {
+                    hop,
+                    path: known.map(|detour| detour.path.clone()).unwrap_or_default(),
+                }
             });
             Some((to, detours.collect()))
         });

@@ -96,7 +96,10 @@ pub(super) fn route_envelope<'a>(
     envelope: &Envelope,
     header: &PacketHeader,
 ) -> EnvelopeAction<'a> {
-    let Some(cluster) = header.dcid.cluster().filter(|_| header.dcid.kind().is_some()) else {
+    if header.dcid.kind().is_none() {
+        return EnvelopeAction::drop(DropReason::Malformed);
+    }
+    let Some(cluster) = header.dcid.cluster() else {
         return EnvelopeAction::drop(DropReason::Malformed);
     };
     let own = cluster == tables.cluster;

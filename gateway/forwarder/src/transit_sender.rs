@@ -61,10 +61,11 @@ impl TransitExit for TransitSender {
         // by connection ID, because a linked cluster could advertise any address as its own
         let exit = || {
             let dcid = Cid(*dcid(datagrams)?);
-            let (cluster, node) = dcid
-                .cluster()
-                .zip(dcid.node())
-                .filter(|_| dcid.kind() == Some(CidKind::Gateway))?;
+            if dcid.kind() != Some(CidKind::Gateway) {
+                return None;
+            }
+            let cluster = dcid.cluster()?;
+            let node = dcid.node()?;
             let is_own = cluster == self.shared.params.cluster;
             let class =
                 if is_own { SourceClass::Sibling(node) } else { SourceClass::Link(cluster, node) };

@@ -197,9 +197,13 @@ impl LinkDialer {
 
     /// Dials the gateways that were lost in one direction. Only a connection shows the repair.
     fn redial_one_way(&mut self, now: Instant, link: &LinkRecord, candidates: &[DialCandidate]) {
-        for &DialCandidate { node, .. } in candidates.iter().filter(|it| it.may_dial(now)) {
-            let verdict =
-                self.state.links.with_peer(link.peer.id, |it| it.health.pair(now, node)?.verdict);
+        for &DialCandidate { node, .. } in
+            candidates.iter().filter(|candidate| candidate.may_dial(now))
+        {
+            let verdict = self
+                .state
+                .links
+                .with_peer(link.peer.id, |peer| peer.health.pair(now, node)?.verdict);
             if matches!(verdict.flatten(), Some(PairConnectivity::OneWay { .. }))
                 && let Some(gateway) = link.gateways.get(&node)
             {
@@ -380,11 +384,11 @@ async fn addresses(
         .last_remote_addr((Some(cluster), gateway.node))
         .filter(|addr| !addrs.contains(addr));
     addrs.extend(observed);
-    let transit = state
-        .transit
-        .path_to(cluster)
-        .filter(|_| mode == DialMode::Any)
-        .map(|_| transit_addr(cluster));
+    let transit = if mode == DialMode::Any {
+        state.transit.path_to(cluster).map(|_| transit_addr(cluster))
+    } else {
+        None
+    };
     if mode == DialMode::Any
         && let Some(index) = relay_position(state, cluster, gateway, addrs.len())
     {

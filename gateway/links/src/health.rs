@@ -21,8 +21,10 @@ pub(crate) fn is_link_gateway(
 ) -> bool {
     let facts = if gateway.cluster == own {
         catalog.gateway(gateway.node)
+    } else if gateway.cluster == link.peer.id {
+        link.gateways.get(&gateway.node)
     } else {
-        link.gateways.get(&gateway.node).filter(|_| gateway.cluster == link.peer.id)
+        None
     };
     facts.is_some_and(|facts| facts.role == GatewayRole::Gateway)
 }

@@ -25,8 +25,8 @@ struct LastingFault {
 
 impl LastingFault {
     fn new(now: Instant, found: Degradation, before: Option<Self>, min_pause: Duration) -> Self {
-        let (since, pause) =
-            before.map_or((now, min_pause), |it| (it.since, (it.pause * 2).min(MAX_PAUSE)));
+        let (since, pause) = before
+            .map_or((now, min_pause), |before| (before.since, (before.pause * 2).min(MAX_PAUSE)));
         Self { found, since, seen_at: now, pause }
     }
 
@@ -55,7 +55,8 @@ impl SearchBackoff {
             self.congestion = Some(LastingFault::new(now, found, before, MIN_CONGESTION_PAUSE));
             self.recovers_at = has_sent_padding.then_some(now + RECOVERY);
         } else {
-            let is_same = |it: &LastingFault| it.found.has_rate_fallen() >= found.has_rate_fallen();
+            let is_same =
+                |lasting: &LastingFault| lasting.found.has_rate_fallen() >= found.has_rate_fallen();
             let before = self.fault.take().filter(is_same);
             self.fault = Some(LastingFault::new(now, found, before, MIN_PAUSE));
         }
@@ -63,7 +64,7 @@ impl SearchBackoff {
 
     /// Forgets what has ended. `traffic` is the link's current rate.
     pub(crate) fn expire(&mut self, now: Instant, traffic: u64) {
-        self.congestion.take_if(|it| now >= it.seen_at + MAX_PAUSE);
+        self.congestion.take_if(|congestion| now >= congestion.seen_at + MAX_PAUSE);
         self.fault.take_if(|LastingFault { found, seen_at, .. }| {
             now >= *seen_at + FAULT_TTL
                 || found.has_recovered_at(traffic)
@@ -83,13 +84,13 @@ impl SearchBackoff {
 
     /// The cost up to which congestion is nothing new.
     pub(crate) fn known_cost(&self, now: Instant) -> Duration {
-        let paused = self.congestion.as_ref().filter(|it| it.is_paused(now));
-        paused.map_or(Duration::ZERO, |it| it.found.cost * 2)
+        let paused = self.congestion.as_ref().filter(|congestion| congestion.is_paused(now));
+        paused.map_or(Duration::ZERO, |congestion| congestion.found.cost * 2)
     }
 
     /// The fault to report, and its start. At a higher rate, loss and delay may be our own.
     pub(crate) fn throttling(&self) -> Option<(PathFault, Instant)> {
-        let collapsed = self.fault.as_ref().filter(|it| it.found.has_rate_collapsed());
-        collapsed.map(|it| (PathFault::Throttled(it.found.rate), it.since))
+        let collapsed = self.fault.as_ref().filter(|fault| fault.found.has_rate_collapsed());
+        collapsed.map(|fault| (PathFault::Throttled(fault.found.rate), fault.since))
     }
 }

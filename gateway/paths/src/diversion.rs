@@ -111,8 +111,10 @@ impl PathDiversion {
             .is_some_and(|chosen| !chosen.is_clean() && !idle.is_more_impaired_than(&chosen));
         self.is_clean_when_idle = (idle.is_clean() || is_shared) && !paths.is_too_long(&idle);
         let has_just_left = paths.now < self.since + MIN_RETURN_INTERVAL;
-        let fault = paths.fault(&idle).filter(|_| !self.is_clean_when_idle);
-        if let Some(fault) = fault.filter(|_| has_just_left || self.limit().is_none()) {
+        if let Some(fault) = paths.fault(&idle)
+            && !self.is_clean_when_idle
+            && (has_just_left || self.limit().is_none())
+        {
             (self.cause.fault, self.is_confirmed) = (fault, true);
         } else if has_just_left && self.is_clean_when_idle && self.cause.peak >= MIN_TRIAL_RATE / 8
         {

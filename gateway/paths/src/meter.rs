@@ -130,7 +130,7 @@ impl PathMeter {
     /// The least extra delay of the latest replies. One stall of a gateway does not raise it.
     pub(crate) fn lasting_delay(&self) -> Option<Duration> {
         let end = self.samples.back()?.answered_at;
-        let start = self.samples.partition_point(|it| it.answered_at + LASTING_DELAY < end);
+        let start = self.samples.partition_point(|sample| sample.answered_at + LASTING_DELAY < end);
         self.samples.range(start.saturating_sub(1)..).map(|sample| sample.extra_delay).min()
     }
 

@@ -90,7 +90,8 @@ impl PathQuality {
 
     /// Whether it has clearly more loss and extra delay than `other`, whatever their lengths.
     pub(crate) fn is_more_impaired_than(&self, other: &Self) -> bool {
-        let impairment = |it: &Self| it.extra_delay + Duration::from_millis(it.loss());
+        let impairment =
+            |quality: &Self| quality.extra_delay + Duration::from_millis(quality.loss());
         is_much_lower(impairment(other), impairment(self))
     }
 

@@ -137,8 +137,9 @@ impl PathSearch {
             SearchStage::Load(found) => {
                 let trial = self.trial.filter(|trial| trial.age(paths.now) >= FAIL_AFTER)?;
                 let loaded = paths.measure(found.path, trial.midpoint(paths.now));
-                let is_full = |it: PathQuality| {
-                    it.has_severe_loss() || it.is_delayed() && it.delivered < found.rate * 2
+                let is_full = |quality: PathQuality| {
+                    quality.has_severe_loss()
+                        || quality.is_delayed() && quality.delivered < found.rate * 2
                 };
                 if !loaded.is_some_and(is_full) {
                     return (trial.age(paths.now) >= PASS_AFTER)
@@ -170,7 +171,7 @@ impl PathSearch {
             }
             self.failed.push(trial.path);
         }
-        let rate = found.required_rate().filter(|_| self.failed.len() < MAX_TRIALS);
+        let rate = if self.failed.len() < MAX_TRIALS { found.required_rate() } else { None };
         let next = self.next_candidate(paths, &found).zip(rate);
         self.trial = next.map(|(path, rate)| PathTrial::start(paths, path, rate));
         let tunnel_due = found.at + TUNNEL_TIMEOUT + paths.base_rtt(found.path) * 6;
@@ -186,7 +187,8 @@ impl PathSearch {
         let kind = |id: &LinkPathId| (discriminant(&id.route), paths.default.contains(id));
         let untried = paths.working.iter().filter(|id| !self.failed.contains(id));
         let ranked = untried.filter(|id| **id != found.path).filter_map(|id| {
-            let quality = paths.measure(*id, since).filter(|it| it.sent >= MIN_PACKETS)?;
+            let quality =
+                paths.measure(*id, since).filter(|quality| quality.sent >= MIN_PACKETS)?;
             let is_promising = quality.looks_better_than(&current)
                 || is_limited(found, &current) && quality.is_clean();
             let failures = self.failed.iter().filter(|other| kind(other) == kind(id)).count();
@@ -228,7 +230,8 @@ fn needs_load(found: &Degradation) -> bool {
 
 /// The default path that has taken over the traffic. Connections change their path now and then.
 fn successor(paths: &CandidateSet, found: &Degradation) -> Option<LinkPathId> {
-    let traffic = |id| paths.measure(id, paths.ago(FAIL_AFTER)).map_or(0, |it| it.traffic);
+    let traffic =
+        |id| paths.measure(id, paths.ago(FAIL_AFTER)).map_or(0, |quality| quality.traffic);
     let busiest =
         paths.default.difference(&found.healthy).copied().max_by_key(|id| traffic(*id))?;
     let has_left = traffic(found.path) < found.rate / 8 && traffic(busiest) > found.rate / 4;

@@ -103,7 +103,9 @@ impl PathSelector {
             if let Some(outcome) = search.poll(paths) {
                 self.finish_search(outcome);
             }
-        } else if is_settled && self.diversion.as_ref().is_none_or(|it| it.trial.is_none()) {
+        } else if is_settled
+            && self.diversion.as_ref().is_none_or(|diversion| diversion.trial.is_none())
+        {
             self.search = self.start_search(traffic);
         }
         self.plan()
@@ -160,7 +162,7 @@ impl PathSelector {
         let (paths, now) = (&self.paths, self.paths.now);
         // if a default path is fine, the idle ones probably are too
         let looks_fine = |id: &LinkPathId| {
-            let is_fine = |it: PathQuality| it.is_clean() && !paths.is_too_long(&it);
+            let is_fine = |quality: PathQuality| quality.is_clean() && !paths.is_too_long(&quality);
             paths.default.contains(&to) && paths.recent(*id).is_some_and(is_fine)
         };
         let others = paths.default.iter().copied().filter(|id| ![to, found.path].contains(id));
@@ -213,18 +215,23 @@ impl PathSelector {
     /// The state as of the last poll.
     pub fn report(&self) -> PathChoiceReport {
         let candidate = |&LinkPathCandidate { id, is_preferred, .. }| {
-            let quality = self.paths.recent(id).filter(|_| self.paths.working.contains(&id));
+            let quality =
+                if self.paths.working.contains(&id) { self.paths.recent(id) } else { None };
             CandidateReport { id, role: self.role(id), is_preferred, quality }
         };
         let lasting = self.backoff.throttling();
-        let fault = self.diversion.as_ref().map(|it| (it.cause.fault, it.since)).or(lasting);
+        let fault = self
+            .diversion
+            .as_ref()
+            .map(|diversion| (diversion.cause.fault, diversion.since))
+            .or(lasting);
         PathChoiceReport {
             candidates: self.paths.all.iter().map(candidate).collect(),
             fault: fault.map(|(fault, at)| (fault, self.paths.now.saturating_duration_since(at))),
             is_fault_confirmed: self
                 .diversion
                 .as_ref()
-                .map_or(fault.is_some(), |it| it.is_confirmed),
+                .map_or(fault.is_some(), |diversion| diversion.is_confirmed),
             moves: self.moves,
             direct_lost_for: self
                 .direct_at

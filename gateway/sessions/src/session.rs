@@ -453,7 +453,8 @@ impl<'h> SidecarSession<'h> {
         if self.sidecar.protocol < SIDECAR_EVACUATIONS {
             adapt_for_older_sidecar(&mut merged.view, self.sidecar.workload);
         }
-        if let Some(rules) = balancing.filter(|_| requester.instance.is_some())
+        if let Some(rules) = balancing
+            && requester.instance.is_some()
             && self.sidecar.protocol >= ADDRESSES
             && self.sent_balancing.insert(name.clone(), rules) != Some(rules)
         {

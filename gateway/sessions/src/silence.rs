@@ -21,10 +21,12 @@ pub(crate) async fn wait(state: &GatewayState, connection: &Connection, workload
     loop {
         checks.tick().await;
         // A sidecar that has reconnected still probes, but has abandoned this connection.
-        let probed_at = state
-            .forwarder
-            .last_seen(workload)
-            .filter(|_| !state.workloads.is_superseded(workload, connection.stable_id()));
+        let probed_at = match state.forwarder.last_seen(workload) {
+            Some(at) if !state.workloads.is_superseded(workload, connection.stable_id()) => {
+                Some(at)
+            }
+            _ => None,
+        };
         if watchdog.is_expired(Instant::now(), &connection.stats(), probed_at) {
             return;
         }

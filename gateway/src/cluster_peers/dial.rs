@@ -133,7 +133,7 @@ async fn run_connection(
 ) {
     let (sender, queue) = mpsc::channel(PRESENCE_QUEUE);
     let _admitted = state.forwarder.admit_control(connection.remote_address());
-    state.workloads.update_presence(|it| it.handle_peer_up(Instant::now(), node));
+    state.workloads.update_presence(|presence| presence.handle_peer_up(Instant::now(), node));
     let suspect = peers.insert(node, connection.clone(), sender);
     state.workloads.wake();
     tracing::info!(gateway = %node, "connected to a gateway of this cluster");
@@ -163,7 +163,7 @@ async fn run_connection(
     }
     writer.abort();
     peers.remove(node, &connection);
-    state.workloads.update_presence(|it| it.handle_peer_down(Instant::now(), node));
+    state.workloads.update_presence(|presence| presence.handle_peer_down(Instant::now(), node));
 }
 
 /// Streams presence, status, reachability and link reports to a sibling until the queue or

@@ -434,7 +434,7 @@ async fn read_presence(
     let mut meter = state.metrics.meter("raft");
     let known = state.replica.gateways().iter().any(|gateway| gateway.node == node);
     if known {
-        state.workloads.update_presence(|it| it.handle_peer_up(Instant::now(), node));
+        state.workloads.update_presence(|presence| presence.handle_peer_up(Instant::now(), node));
     }
     while let Ok(Some(message)) = reader.next::<PeerMessage>().await {
         meter.skipped(reader.skipped());
@@ -446,7 +446,9 @@ async fn read_presence(
             }
             PeerMessage::Status(mut status) => {
                 // Forwarders serve no admin API.
-                status.admin = status.admin.filter(|_| role == GatewayRole::Gateway);
+                if role != GatewayRole::Gateway {
+                    status.admin = None;
+                }
                 state.siblings.handle_status(Instant::now(), node, status);
                 continue;
             }

@@ -136,7 +136,8 @@ impl<'a> HandshakeAdmission<'a> {
             None => HandshakeClass::Unknown,
         };
         let is_busy = open > RETRY_THRESHOLD || self.queue.len() >= RETRY_QUEUE_LENGTH;
-        match self.queue.place(from, class).filter(|_| open <= MAX_CONNECTIONS) {
+        let place = if open <= MAX_CONNECTIONS { self.queue.place(from, class) } else { None };
+        match place {
             None => self.shed(incoming),
             // A real client returns with the retry token. A spoofed address cannot. Sidecars need
             // none, because the forwarder has checked their connection ID against their address.

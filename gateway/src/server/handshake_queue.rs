@@ -79,7 +79,8 @@ impl<T> HandshakeQueue<T> {
     /// Removes an attempt that has waited too long.
     pub(super) fn pop_expired(&mut self, now: Instant) -> Option<T> {
         let mut oldest = self.classes.iter().map(VecDeque::front);
-        let class = oldest.position(|it| it.is_some_and(|it| it.since + MAX_WAIT <= now))?;
+        let class =
+            oldest.position(|front| front.is_some_and(|queued| queued.since + MAX_WAIT <= now))?;
         self.pop_class(class)
     }
 
@@ -105,7 +106,12 @@ mod tests {
     #[test]
     fn a_flood_from_one_sidecar_does_not_displace_other_known_clients() {
         let (mut queue, now) = (HandshakeQueue::new(), Instant::now());
-        let queued = (0..10_000).filter(|_| offer(&mut queue, now, 1, Sidecar)).count();
+        let mut queued = 0;
+        for _ in 0..10_000 {
+            if offer(&mut queue, now, 1, Sidecar) {
+                queued += 1;
+            }
+        }
         assert_eq!(queued, 1 + Unknown.capacity());
         assert!(offer(&mut queue, now, 2, Sidecar) && offer(&mut queue, now, 3, Gateway));
         assert_eq!(std::iter::from_fn(|| queue.pop(Sidecar)).collect::<Vec<_>>(), [3, 1, 2]);

@@ -46,7 +46,7 @@ async fn follow(replica: &ClusterReplica, files: &CaFiles) {
         let result = reconcile(replica, &mut named_since).await;
         // The key and the certificate may be written one after the other.
         let is_repeated = std::mem::replace(&mut has_failed, result.is_err());
-        let error = result.err().filter(|_| is_repeated);
+        let error = if is_repeated { result.err() } else { None };
         let problem = error.as_ref().map(ToString::to_string);
         match (files.set_problem(problem.clone()), problem) {
             (None, Some(cause)) => {
@@ -92,9 +92,9 @@ async fn refuse_unnamed_signers(
 ) -> Result<(), RotateCaError> {
     let have_expired = named_since.elapsed() > default_keep(replica);
     let is_due = |catalog: &Catalog| {
-        let cluster = catalog.cluster().filter(|it| is_named(&it.ca));
+        let cluster = catalog.cluster().filter(|cluster| is_named(&cluster.ca));
         !requires_named_signers(catalog)
-            && cluster.is_some_and(|it| have_expired || has_no_unnamed_signers(it))
+            && cluster.is_some_and(|cluster| have_expired || has_no_unnamed_signers(cluster))
     };
     // A replica that is catching up may not have the rotation to such a CA yet.
     if is_due(local) && is_due(&*replica.registry.current().await?) {
@@ -107,7 +107,7 @@ async fn refuse_unnamed_signers(
 }
 
 fn is_named(ca: &CaState) -> bool {
-    summary(ca).is_some_and(|it| it.trust_domain.is_some())
+    summary(ca).is_some_and(|summary| summary.trust_domain.is_some())
 }
 
 /// Whether a cluster whose CA names the trust domain cannot have SVIDs from one that does not.
@@ -134,10 +134,11 @@ fn is_replacement(given: &ClusterCa, ca: &CaState) -> bool {
         None => (&ca.chain, ca.active_root_der().unwrap_or_default()),
     };
     let rank = |summary: Option<CaSummary>, intermediates: usize| {
-        let usable =
-            summary.filter(|it| it.trust_domain.is_some() && SystemTime::now() < it.expires);
+        let usable = summary.filter(|summary| {
+            summary.trust_domain.is_some() && SystemTime::now() < summary.expires
+        });
         // a root that the gateways have generated may be younger than the intermediate
-        usable.map(|it| (intermediates > 0, it.not_before, it.expires))
+        usable.map(|summary| (intermediates > 0, summary.not_before, summary.expires))
     };
     rank(given.summary(), given.intermediates().len())
         > rank(CaSummary::of(chain, root), chain.len())

@@ -197,8 +197,10 @@ pub async fn run(state: GatewayState) {
             () = stop.cancelled() => return,
         }
         let catalog = state.replica.catalog();
-        let is_leader = state.replica.is_leader();
-        let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca).filter(|_| is_leader) else {
+        if !state.replica.is_leader() {
+            continue;
+        }
+        let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca) else {
             continue;
         };
         let blockers = rotation_blockers(&state.status, &catalog, Instant::now());

@@ -68,8 +68,10 @@ pub fn check_text(text: &str) -> Result<(), ConfigErrors> {
 
 fn read(top: &ConfigSection) -> Option<GatewayConfig> {
     let mut settings = GatewaySettings::read(top);
-    let data_dir = settings.data_dir.as_ref().filter(|_| top.may_read_files());
-    let has_joined = data_dir.is_some_and(|dir| dir.join("node.json").exists());
+    let has_joined = settings
+        .data_dir
+        .as_ref()
+        .is_some_and(|dir| top.may_read_files() && dir.join("node.json").exists());
     let join = join_token(top, &settings, has_joined);
     // An ignored token is not part of the effective configuration.
     settings.join.take_if(|_| join.is_none());

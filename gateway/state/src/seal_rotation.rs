@@ -51,7 +51,8 @@ async fn distribute(
 ) -> Result<Vec<NodeId>, RequestError> {
     let (copy, others) = (SealKeyCopy { key: key.to_hex().to_string() }, other_signers(replica));
     store(replica, &copy).await?;
-    let requests = others.iter().map(|it| peers.request(*it, copy.clone().into(), REQUEST_TIMEOUT));
+    let requests =
+        others.iter().map(|node| peers.request(*node, copy.clone().into(), REQUEST_TIMEOUT));
     let replies = join_all(requests).await;
     let failed = others.iter().zip(replies).filter(|(_, reply)| reply.is_err());
     let missing: Vec<NodeId> = failed.map(|(node, _)| *node).collect();
@@ -94,7 +95,7 @@ pub async fn run(replica: Arc<ClusterReplica>, peers: ClusterPeers) {
     while registry.wait_for(|catalog| rotation(catalog) != done.as_ref()).await.is_ok() {
         let catalog = replica.catalog();
         let Ok((_, ring)) = replica.open_seal(&catalog) else {
-            join_all(other_signers(&replica).into_iter().map(|it| fetch(&replica, &peers, it)))
+            join_all(other_signers(&replica).into_iter().map(|node| fetch(&replica, &peers, node)))
                 .await;
             tokio::time::sleep(RETRY_INTERVAL).await;
             continue;
@@ -135,6 +136,7 @@ async fn write(
 }
 
 fn other_signers(replica: &ClusterReplica) -> Vec<NodeId> {
-    let signers = replica.gateways().into_iter().filter(|it| it.role == GatewayRole::Gateway);
+    let signers =
+        replica.gateways().into_iter().filter(|gateway| gateway.role == GatewayRole::Gateway);
     signers.map(|gateway| gateway.node).filter(|node| *node != replica.node.id()).collect()
 }

@@ -251,7 +251,8 @@ impl TrafficStore {
             let counts = TrafficCounts { waiting: peer.waiting, ..TrafficCounts::default() };
             let row = TrafficRow { key: peer.key.clone(), counts };
             self.add(now, reporter, &row);
-            if let Some(key) = self.keys(reporter, &row).1.filter(|_| !peer.host.is_empty())
+            if let Some(key) = self.keys(reporter, &row).1
+                && !peer.host.is_empty()
                 && let Some(endpoint) = self.endpoints.get_mut(&key)
             {
                 endpoint.host = Some(bounded_text(&peer.host));

@@ -30,11 +30,10 @@ macro_rules! credential_id {
             fn from_str(s: &str) -> Result<Self, ParseError> {
                 let digit = |b: u8| b.is_ascii_digit() || matches!(b, b'a'..=b'f');
                 let exact = s.len() == 16 && s.bytes().all(digit);
-                u64::from_str_radix(s, 16)
-                    .ok()
-                    .filter(|_| exact)
-                    .map(|id| Self(id.to_be_bytes()))
-                    .ok_or_else(|| ParseError::new($what, s, RULE))
+                match u64::from_str_radix(s, 16) {
+                    Ok(id) if exact => Ok(Self(id.to_be_bytes())),
+                    _ => Err(ParseError::new($what, s, RULE)),
+                }
             }
         }
 

@@ -70,13 +70,14 @@ impl StatementGossip {
         }
         let new: Vec<_> = log.after(&announced).take(MAX_STATEMENTS).collect();
         self.announced = Some(*new.last()?.0);
-        Some(HaveStatements { ids: new.iter().map(|(_, it)| it.id).collect() }.into())
+        Some(HaveStatements { ids: new.iter().map(|(_, statement)| statement.id).collect() }.into())
     }
 
     /// The newest statements, for a connection that is about to close. They tell the peer why.
     pub fn final_message(roster: &Roster) -> LinkMessage {
         let start = roster.log().end().saturating_sub(FINAL_STATEMENTS);
-        let mut recent: Vec<_> = roster.log().after(&start).map(|(_, it)| it.clone()).collect();
+        let mut recent: Vec<_> =
+            roster.log().after(&start).map(|(_, statement)| statement.clone()).collect();
         let skipped = recent.len() - batch_len(recent.iter().rev());
         StatementBatch { statements: recent.split_off(skipped) }.into()
     }
@@ -142,15 +143,18 @@ mod tests {
     /// Delivers messages until both sides are quiet, and returns their number.
     fn settle(sides: &mut [(Roster, StatementGossip); 2]) -> usize {
         let mut count = 0;
-        while let Some((from, message)) =
-            sides.iter_mut().enumerate().find_map(|(n, it)| Some((n, it.1.poll_message(&it.0)?)))
+        while let Some((from, message)) = sides
+            .iter_mut()
+            .enumerate()
+            .find_map(|(n, side)| Some((n, side.1.poll_message(&side.0)?)))
         {
             count += 1;
             assert!(count < 100, "the exchange does not end");
             let (roster, gossip) = &mut sides[1 - from];
             gossip.handle_message(&message);
             if let LinkMessage::Statements(StatementBatch { statements }) = message {
-                let bytes: usize = statements.iter().map(|it| statement_len(it)).sum();
+                let bytes: usize =
+                    statements.iter().map(|statement| statement_len(statement)).sum();
                 assert!(bytes <= MAX_STATEMENT_BYTES);
                 statements.iter().for_each(|statement| roster.accept(statement).unwrap());
             }

@@ -184,15 +184,17 @@ impl PeerImports {
 
     /// When to call [`Self::handle_timeout`].
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let active_nodes = self.active_sources().filter(|_| !self.frozen);
-        let withdraw = self.withdraw_at().filter(|_| self.stale);
+        let active_nodes = if self.frozen { None } else { Some(self.active_sources()) };
+        let active_until =
+            active_nodes.into_iter().flatten().filter_map(ImportSource::active_until);
+        let withdraw = if self.stale { self.withdraw_at() } else { None };
         let passing = self
             .activity
             .next_change(self.stale)
             .into_iter()
             .chain(withdraw)
             .chain(self.eject_at());
-        let passing = passing.chain(active_nodes.filter_map(ImportSource::active_until));
+        let passing = passing.chain(active_until);
         let nodes =
             self.nodes.iter().filter_map(|(id, n)| n.poll_timeout(self.active_nodes.contains(id)));
         passing
@@ -227,7 +229,8 @@ impl PeerImports {
 
     /// The imports in name order, starting after `name` if given. Used for pagination.
     pub fn after(&self, name: Option<&ServiceName>) -> impl Iterator<Item = ImportedOffer<'_>> {
-        self.retained(name).filter(|_| !self.withheld)
+        let imports = if self.withheld { None } else { Some(self.retained(name)) };
+        imports.into_iter().flatten()
     }
 
     /// Like [`Self::after`], but includes withheld imports.
@@ -246,7 +249,10 @@ impl PeerImports {
 
     /// The import with this name.
     pub fn by_name(&self, name: &ServiceName) -> Option<ImportedOffer<'_>> {
-        let offers = self.merged.named(name).filter(|_| !self.withheld);
+        if self.withheld {
+            return None;
+        }
+        let offers = self.merged.named(name);
         offers
             .max_by_key(|offer| (offer.changed(), Reverse(*offer.handle())))
             .map(|offer| self.import(offer))
@@ -254,7 +260,10 @@ impl PeerImports {
 
     /// The import with this handle.
     pub fn by_handle(&self, handle: ServiceHandle) -> Option<ImportedOffer<'_>> {
-        self.merged.get(handle).filter(|_| !self.withheld).map(|offer| self.import(offer))
+        if self.withheld {
+            return None;
+        }
+        self.merged.get(handle).map(|offer| self.import(offer))
     }
 
     /// The number of imported names.
@@ -314,7 +323,10 @@ impl PeerImports {
     /// When the imports are withdrawn if the peer stays unresponsive.
     fn withdraw_at(&self) -> Option<Instant> {
         let holding = self.nodes.values().any(|node| node.importer.have().is_some());
-        self.activity.last_seen().filter(|_| holding)?.checked_add(self.rules.withdraw_after)
+        if !holding {
+            return None;
+        }
+        self.activity.last_seen()?.checked_add(self.rules.withdraw_after)
     }
 
     fn withdraw(&mut self, change: &mut ImportChange) {
@@ -352,8 +364,10 @@ impl PeerImports {
             (new, old) => {
                 let old =
                     old.is_some().then(|| Arc::make_mut(&mut self.merged).remove(handle)).flatten();
-                for gone in old.iter().chain(&new).filter(|_| !self.withheld) {
-                    change.changed.insert(gone.name());
+                if !self.withheld {
+                    for gone in old.iter().chain(&new) {
+                        change.changed.insert(gone.name());
+                    }
                 }
                 if let Some(new) = new {
                     self.share_offer(&new);
@@ -365,8 +379,10 @@ impl PeerImports {
 
     /// Makes equal offers of all active gateways share this one's memory.
     fn share_offer(&mut self, offer: &Arc<PackedOffer>) {
-        let others = self.active_nodes.iter().filter(|_| self.active_nodes.len() > 1);
-        for id in others {
+        if self.active_nodes.len() <= 1 {
+            return;
+        }
+        for id in &self.active_nodes {
             if let Some(node) = self.nodes.get_mut(id) {
                 node.importer.share_offer(offer);
             }

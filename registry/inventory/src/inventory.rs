@@ -348,7 +348,7 @@ impl Inventory {
     /// The addresses that lead to `instance`: its own, and with a host port those of its node.
     pub fn addresses_of<'a>(&'a self, instance: &'a NamedInstance) -> impl Iterator<Item = IpAddr> {
         let own = &instance.platform;
-        let node = self.nodes.get(&own.node).filter(|_| !own.host_ports.is_empty());
+        let node = if own.host_ports.is_empty() { None } else { self.nodes.get(&own.node) };
         own.addresses.iter().chain(node.into_iter().flat_map(|node| &node.addresses)).copied()
     }
 

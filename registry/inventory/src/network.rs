@@ -55,7 +55,10 @@ impl<'a> NetworkAccess<'a> {
     pub fn inbound_mode(self) -> Option<AccessMode> {
         let is_restricted = self.rules(RuleDirection::Ingress).next().is_some()
             || !self.inventory.restricting_egress.is_empty();
-        self.inventory.network.as_ref().filter(|_| is_restricted).map(|network| network.mode)
+        if !is_restricted {
+            return None;
+        }
+        self.inventory.network.as_ref().map(|network| network.mode)
     }
 
     /// Whether an enforced policy restricts what it may call.

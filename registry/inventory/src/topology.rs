@@ -30,7 +30,10 @@ pub fn select_endpoints<T>(
         }
     }
     // Proxies for a service without sidecars are not where its instances are.
-    let Some(client) = client.filter(|_| service.meshed) else { return };
+    if !service.meshed {
+        return;
+    }
+    let Some(client) = client else { return };
     let node = &client.platform.node;
     if service.node_local {
         return candidates.retain(|one| one.instance.is_some_and(|at| at.platform.node == *node));

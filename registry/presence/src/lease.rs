@@ -64,7 +64,9 @@ impl LeaseTable {
     pub(crate) fn expiring(&self, now: Instant) -> Vec<WorkloadId> {
         let due = self.schedule.iter().take_while(|(slot, _)| self.time(*slot) <= now);
         due.map(|&(_, workload)| workload)
-            .filter(|id| self.leases.get(id).is_some_and(|it| it.last_seen + self.lease <= now))
+            .filter(|id| {
+                self.leases.get(id).is_some_and(|lease| lease.last_seen + self.lease <= now)
+            })
             .collect()
     }
 

@@ -177,7 +177,10 @@ impl Registry {
         // returns only after the engine has started and published its state
         inner.raft.with_raft_state(|_| ()).await.map_err(|fatal| stopped(&inner.disk, &fatal))?;
         let last = self.metrics().last_log_index;
-        let Some(last) = last.filter(|_| self.is_sole_voter()) else { return Ok(()) };
+        let Some(last) = last else { return Ok(()) };
+        if !self.is_sole_voter() {
+            return Ok(());
+        }
         // it is elected again, which appends an entry
         let elected = self.wait_for(|metrics| metrics.state.is_leader());
         let _ = timeout(STARTUP_TIMEOUT, elected).await;

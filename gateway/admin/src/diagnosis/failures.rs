@@ -111,8 +111,9 @@ pub(super) fn causes(service: &ServiceTraffic<'_>) -> Vec<DiagnosedCause> {
 fn outliers(endpoints: &[EndpointTraffic]) -> impl Iterator<Item = &EndpointTraffic> {
     let share =
         |endpoint: &EndpointTraffic| percent(failed(&endpoint.traffic), calls(&endpoint.traffic));
-    let calls_per_failure =
-        |it: &EndpointTraffic| calls(&it.traffic) as f64 / failed(&it.traffic).max(1) as f64;
+    let calls_per_failure = |endpoint: &EndpointTraffic| {
+        calls(&endpoint.traffic) as f64 / failed(&endpoint.traffic).max(1) as f64
+    };
     let best =
         endpoints.iter().max_by(|a, b| calls_per_failure(a).total_cmp(&calls_per_failure(b)));
     endpoints.iter().filter(move |endpoint| {
@@ -138,7 +139,8 @@ fn failing_endpoint(service: &ServiceTraffic<'_>, endpoint: &EndpointTraffic) ->
     );
     let at = service.endpoint_location(endpoint);
     let mut cause = cause(Reason::FailingEndpoint, at, detail, remedy);
-    let is_own = |it: &&FailureInfo| ResponsibleParty::of(&it.reason) != ResponsibleParty::Client;
+    let is_own =
+        |failure: &&FailureInfo| ResponsibleParty::of(&failure.reason) != ResponsibleParty::Client;
     describe_by(&mut cause, traffic.failures.iter().filter(is_own));
     if failed(&service.stats.traffic) > 0 {
         cause.severity = CRITICAL.to_owned();
@@ -150,7 +152,8 @@ fn failing_service(service: &ServiceTraffic<'_>, reason: Reason) -> DiagnosedCau
     let total = &service.stats.traffic;
     let failures = total.failures.iter().filter(|failure| classify(failure) == reason);
     let detail = describe_failures(total, count(total, reason), failures.clone());
-    let remedy = remedy(service, reason, failures.clone().next().map_or("", |it| &it.reason));
+    let remedy =
+        remedy(service, reason, failures.clone().next().map_or("", |failure| &failure.reason));
     let mut cause = cause(reason, service.location(), detail, remedy);
     describe_by(&mut cause, failures);
     cause.affected = service.affected(|traffic| count(traffic, reason) > 0);

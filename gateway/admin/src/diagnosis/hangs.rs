@@ -24,7 +24,8 @@ fn is_stalled(traffic: &TrafficSummary) -> bool {
 
 /// The endpoints that hang while another one works, and the service if requests pile up.
 pub(super) fn causes(service: &ServiceTraffic<'_>) -> Vec<DiagnosedCause> {
-    let working = || service.latest_endpoints.iter().filter(|it| succeeded(&it.traffic) > 0);
+    let working =
+        || service.latest_endpoints.iter().filter(|endpoint| succeeded(&endpoint.traffic) > 0);
     let is_any_busy = working().any(|other| succeeded(&other.traffic) >= MIN_SUCCESSES);
     let working: HashSet<_> = working().map(|endpoint| &endpoint.id).collect();
     let hung = service.tried_endpoints.iter().filter(|endpoint| {

@@ -47,7 +47,7 @@ struct SlowOutlier<'a> {
 }
 
 fn median(traffic: &TrafficSummary) -> Option<f64> {
-    traffic.p50_ms.filter(|_| traffic.requests >= MIN_SLOW)
+    if traffic.requests >= MIN_SLOW { traffic.p50_ms } else { None }
 }
 
 /// An endpoint that fails at once is no standard for the others.

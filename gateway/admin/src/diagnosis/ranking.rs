@@ -74,7 +74,7 @@ impl<'a> UndeliveredCalls<'a> {
             "link" | "gateway" | "certificate" => [Some(&self.by_caller), None],
             _ => [Some(&*at.name), at.service.as_deref()].map(|name| self.by_service.get(name?)),
         };
-        let stopped = lists.into_iter().flatten().flatten().filter(|it| depends_on(it.1, at));
+        let stopped = lists.into_iter().flatten().flatten().filter(|call| depends_on(call.1, at));
         stopped.map(|(caller, _)| caller.as_str()).collect()
     }
 }

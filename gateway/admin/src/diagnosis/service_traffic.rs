@@ -42,7 +42,8 @@ impl ServiceTraffic<'_> {
     /// The host of all endpoints with traffic, if they share one.
     pub(super) fn only_host(&self) -> Option<String> {
         let host = &self.endpoints.first()?.host;
-        host.clone().filter(|_| self.endpoints.iter().all(|endpoint| endpoint.host == *host))
+        let is_shared = self.endpoints.iter().all(|endpoint| endpoint.host == *host);
+        if is_shared { host.clone() } else { None }
     }
 
     /// Whether a call has succeeded in the last [`LATEST_SECS`].

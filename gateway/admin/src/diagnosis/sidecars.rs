@@ -48,8 +48,11 @@ pub(super) fn causes(sidecar: &SidecarInfo, cluster: &str, now: u64) -> Vec<Diag
 /// The sidecars that have an egress policy, but a release that does not know any.
 pub(super) fn without_egress_support(state: &GatewayState) -> Vec<DiagnosedCause> {
     let live = state.workloads.read();
-    let old =
-        live.presence.workloads().map(|it| it.row).filter(|it| it.release.starts_with("0.1."));
+    let old = live
+        .presence
+        .workloads()
+        .map(|workload| workload.row)
+        .filter(|row| row.release.starts_with("0.1."));
     let old: BTreeMap<_, _> = old.map(|row| (row.identity.clone(), row.workload)).collect();
     drop(live);
     let (catalog, reason) = (state.replica.catalog(), Reason::EgressUnenforced);

@@ -31,10 +31,11 @@ pub(super) fn examine(state: &GatewayState, totals: &ServiceTotals) -> TrafficFi
             || latency::is_suspect(stats)
             || hanging.contains(&stats.service)
     };
-    let relevant = services.iter().filter(|it| is_suspect(it) || failed(&it.traffic) > 0);
-    let relevant: HashSet<ServiceName> = relevant.flat_map(|it| it.service.parse()).collect();
-    let mut edges =
-        traffic::edges_where(&names, totals.edges(), &offers, |it| relevant.contains(&it.service));
+    let relevant = services.iter().filter(|stats| is_suspect(stats) || failed(&stats.traffic) > 0);
+    let relevant: HashSet<ServiceName> = relevant.flat_map(|stats| stats.service.parse()).collect();
+    let mut edges = traffic::edges_where(&names, totals.edges(), &offers, |edge| {
+        relevant.contains(&edge.service)
+    });
     let suspects: Vec<_> = services.iter().filter(is_suspect).collect();
     let mut examiner = SuspectExaminer::new(state, &names, &edges);
     let causes = examiner.examine_all(&suspects);
@@ -112,7 +113,8 @@ impl<'a> SuspectExaminer<'a> {
         endpoints: &mut [Vec<EndpointTraffic>; 3],
     ) -> ServiceTraffic<'a> {
         let own = self.state.replica.node.cluster().name.as_str();
-        let is_here = |it: &mut EndpointTraffic| Some(&it.cluster) == stats.cluster.as_ref();
+        let is_here =
+            |endpoint: &mut EndpointTraffic| Some(&endpoint.cluster) == stats.cluster.as_ref();
         let [endpoints, latest_endpoints, mut tried_endpoints]: [Vec<_>; 3] =
             endpoints.each_mut().map(|all| all.extract_if(.., is_here).collect());
         // a local endpoint without a zone is gone

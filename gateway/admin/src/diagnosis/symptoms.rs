@@ -95,7 +95,8 @@ impl<'a> DependencyIndex<'a> {
             calls.push(edge);
         }
         for (position, cause) in causes.iter().enumerate() {
-            let at = once(&cause.location).chain(cause.symptoms.iter().map(|it| &it.location));
+            let at =
+                once(&cause.location).chain(cause.symptoms.iter().map(|symptom| &symptom.location));
             for service in at.filter_map(|at| at.service.clone()) {
                 index.causes.entry(service).or_default().push(position);
             }
@@ -108,14 +109,17 @@ impl<'a> DependencyIndex<'a> {
     fn failing_calls(&self, cause: &DiagnosedCause) -> Option<impl Iterator<Item = &'a EdgeStats>> {
         let (name, cluster) = (&*cause.location.name, &cause.location.cluster);
         let count: fn(&EdgeStats) -> u64 = match reason_of(cause) {
-            Reason::FailingService => |it| failed(&it.traffic).max(it.traffic.overdue_requests),
-            Reason::SlowService => |it| it.traffic.requests_over_500ms,
+            Reason::FailingService => {
+                |edge| failed(&edge.traffic).max(edge.traffic.overdue_requests)
+            }
+            Reason::SlowService => |edge| edge.traffic.requests_over_500ms,
             _ => return None,
         };
         let incoming = self.incoming.get(name).into_iter().flatten().copied();
         let incoming = incoming.filter(|edge| edge.cluster.as_ref() == Some(cluster));
         let needed = incoming.map(count).fold(0, u64::saturating_add).div_ceil(2).max(1);
-        let outgoing = self.identities.get(name)?.iter().filter_map(|it| self.outgoing.get(it));
+        let outgoing =
+            self.identities.get(name)?.iter().filter_map(|identity| self.outgoing.get(identity));
         let outgoing = outgoing.flatten().copied().take(MAX_COMPARED);
         Some(outgoing.filter(move |edge| edge.caller_cluster == *cluster && count(edge) >= needed))
     }
@@ -124,7 +128,8 @@ impl<'a> DependencyIndex<'a> {
 /// Turns the services that pass on the failures or the delay of another into its symptoms.
 fn fold_dependencies(causes: Vec<DiagnosedCause>, edges: &[EdgeStats]) -> Vec<DiagnosedCause> {
     let index = DependencyIndex::new(&causes, edges);
-    let affected: Vec<HashSet<_>> = causes.iter().map(|it| it.affected.iter().collect()).collect();
+    let affected: Vec<HashSet<_>> =
+        causes.iter().map(|cause| cause.affected.iter().collect()).collect();
     let (mut parents, mut moves): (Vec<_>, _) = ((0..causes.len()).collect(), Vec::new());
     for (position, cause) in causes.iter().enumerate().rev() {
         let root = index.failing_calls(cause).into_iter().flatten().find_map(|edge| {

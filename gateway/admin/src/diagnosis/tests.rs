@@ -179,7 +179,8 @@ fn a_throttled_link_replaces_its_own_loss_and_delay() {
     ];
     let causes = causes.map(|(reason, peer)| cause(reason, location("link", peer, "iad"), "", ""));
     let ranked = ranking::rank(causes.into(), &[]).into_iter();
-    let named: Vec<_> = ranked.map(|it| format!("{} {}", it.reason, it.location.name)).collect();
+    let named: Vec<_> =
+        ranked.map(|cause| format!("{} {}", cause.reason, cause.location.name)).collect();
     assert_eq!(named, ["packet-loss fra", "throttled-path phx"]);
 }
 
@@ -231,7 +232,7 @@ fn udp_is_not_blocked_on_a_link_that_passes_small_packets() {
     let causes = [Reason::UdpBlocked, Reason::MtuTooSmall];
     let causes = causes.map(|reason| cause(reason, location("link", "phx", "iad"), "", ""));
     let ranked: Vec<_> =
-        ranking::rank(causes.into(), &[]).into_iter().map(|it| it.reason).collect();
+        ranking::rank(causes.into(), &[]).into_iter().map(|cause| cause.reason).collect();
     assert_eq!(ranked, ["mtu-too-small"]);
 }
 

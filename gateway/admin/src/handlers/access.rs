@@ -45,11 +45,15 @@ pub(super) async fn test_access(
         }
     };
     let names = NameChecker::new(&state);
-    let caller_unknown = names.check_caller(
-        "from",
-        &query.from,
-        "the result applies to any future workload with that identity",
-    );
+    let caller_unknown = if caller.is_authenticated() {
+        names.check_caller(
+            "from",
+            &query.from,
+            "the result applies to any future workload with that identity",
+        )
+    } else {
+        None
+    };
     let service_unknown = names.check(
         NameKind::LocalService,
         "to",
@@ -62,11 +66,7 @@ pub(super) async fn test_access(
         to: format!("{service}:{port}"),
         ruling: decision_to_api(&decision, message),
         dry_run: decision.access.and_then(|verdict| verdict.dry_run).as_ref().map(ruling),
-        warnings: caller_unknown
-            .into_iter()
-            .filter(|_| caller.is_authenticated())
-            .chain(service_unknown)
-            .collect(),
+        warnings: caller_unknown.into_iter().chain(service_unknown).collect(),
     }))
 }
 

@@ -55,7 +55,7 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Result<Json<CaInf
             Err(error) => Some(error.to_string()),
         },
         expires_at: ca_rotation::summary(ca)
-            .map(|it| causeway_runtime::clock::unix_secs(it.expires)),
+            .map(|summary| causeway_runtime::clock::unix_secs(summary.expires)),
         file: files.map(|files| files.path().display().to_string()),
         file_problem: files.and_then(|files| ca_renewal::why_unused(files, ca)),
         seal_key_rotated_at: ca.seal_rotation.as_ref().map(|rotation| rotation.at),
@@ -144,7 +144,8 @@ pub(super) async fn rotate_seal_key(
     let missing = rotated.map_err(|error| ApiError::from_reason(error.reason, error))?;
     tracing::warn!(by = actor.0, "seal key rotated");
     let store = state.replica.node.seal_store();
-    let is_updated = state.replica.seal_keys().is_ok_and(|it| store.is_in_key_file(it.current()));
+    let is_updated =
+        state.replica.seal_keys().is_ok_and(|keys| store.is_in_key_file(keys.current()));
     let file = if is_updated { store.key_file() } else { store.rotated_file() };
     Ok(Json(SealKeyRotated {
         gateway: state

@@ -50,7 +50,7 @@ fn collect(
 ) -> Vec<EvacuationInfo> {
     let catalog = state.replica.catalog();
     let mut all: Vec<_> =
-        catalog.evacuations().filter(wanted).map(|it| to_api(state, it)).collect();
+        catalog.evacuations().filter(wanted).map(|evacuation| to_api(state, evacuation)).collect();
     for peer in state.links.read().values() {
         let name = &peer.imports.peer().name;
         all.extend(peer.evacuated.iter().map(|share| EvacuationInfo {
@@ -125,7 +125,8 @@ pub(super) async fn start(
         baseline: error_baseline(&windows).into(),
     };
     propose_change(&state.replica, &actor, evacuate).await?;
-    preview.evacuation = state.replica.catalog().evacuation(&scope).map(|it| to_api(&state, it));
+    preview.evacuation =
+        state.replica.catalog().evacuation(&scope).map(|evacuation| to_api(&state, evacuation));
     Ok(Json(preview))
 }
 
@@ -137,7 +138,8 @@ pub(super) async fn undo(
     let scope = parse_scope(&state, query.cluster.as_deref(), query.zone)?;
     let ramp_seconds = query.ramp_seconds.map(parse_ramp).transpose()?;
     let find = || {
-        let found = state.replica.catalog().evacuation(&scope).map(|it| to_api(&state, it));
+        let found =
+            state.replica.catalog().evacuation(&scope).map(|evacuation| to_api(&state, evacuation));
         found.ok_or_else(|| {
             let message = format!(
                 "this cluster has not evacuated {scope}: `causeway evacuations` lists each \
@@ -217,7 +219,7 @@ fn zones(state: &GatewayState, cluster: &ClusterName) -> BTreeSet<String> {
     } else {
         zones.extend(catalog.gateways().map(|gateway| gateway.locality.zone.clone()));
         let live = state.workloads.read();
-        zones.extend(live.presence.workloads().map(|it| it.row.locality.zone.clone()));
+        zones.extend(live.presence.workloads().map(|workload| workload.row.locality.zone.clone()));
     }
     zones
 }

@@ -136,10 +136,11 @@ pub(super) async fn delete(
         .map_err(|error| {
             // If the service is exported, the wrong name is the cluster's.
             let known = state.replica.catalog().export_of(&service).is_some();
-            match query.from.as_deref().filter(|_| known && error.problem.reason == "not-exported")
-            {
-                Some(cluster) => error.with_unknown_name(NameKind::Cluster, cluster),
-                None => error,
+            match query.from.as_deref() {
+                Some(cluster) if known && error.problem.reason == "not-exported" => {
+                    error.with_unknown_name(NameKind::Cluster, cluster)
+                }
+                _ => error,
             }
         })?;
     tracing::info!(

@@ -156,10 +156,15 @@ impl<'h> GatewayInfoBuilder<'h> {
             alive: (!own).then(|| path.is_some_and(|path| path.ports_alive > 0)),
             rtt_us: path.and_then(|path| path.srtt_us),
             lag: reported.as_ref().map(|(status, _)| newest.saturating_sub(status.revision.0)),
-            attached: reported.as_ref().filter(|_| alive).map(|(status, _)| status.attached),
+            attached: if alive {
+                reported.as_ref().map(|(status, _)| status.attached)
+            } else {
+                None
+            },
             packets_per_second: match own {
                 true => self.state.telemetry.own_load().packets_per_second,
-                false => self.state.siblings.read().packets_per_second(node).filter(|_| alive),
+                false if alive => self.state.siblings.read().packets_per_second(node),
+                false => None,
             },
             release: reported.as_ref().map(|(status, _)| status.release.clone()),
             up_seconds: reported.as_ref().map(|(status, _)| status.up_secs),

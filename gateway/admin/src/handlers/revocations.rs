@@ -160,7 +160,9 @@ mod tests {
         for row in [row(7, [2, 1]), row(8, [3, 1])] {
             let workload = row.workload;
             state.workloads.attach(row).unwrap();
-            state.workloads.update_presence(|it| it.handle_detach(Instant::now(), workload));
+            state
+                .workloads
+                .update_presence(|presence| presence.handle_detach(Instant::now(), workload));
         }
         let request =
             RevokeRequest { workload: Some(WorkloadId(7).to_string()), ..RevokeRequest::default() };

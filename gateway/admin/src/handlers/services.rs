@@ -66,7 +66,8 @@ pub(super) async fn list(
     if let Some(position) = resume {
         catch_up(&state.replica, position).await?;
     }
-    Ok(watch::stream(state, filter, resume.filter(|_| !query.anew)))
+    let resume = if query.anew { None } else { resume };
+    Ok(watch::stream(state, filter, resume))
 }
 
 /// Returns warnings for unknown names in a query that matched no service.

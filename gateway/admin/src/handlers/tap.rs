@@ -117,7 +117,10 @@ fn to_api(logged: &LoggedEvent, own: ClusterId, names: &ClusterDirectory) -> Tap
         bytes_to_server: event.bytes_to_server,
         bytes_to_client: event.bytes_to_client,
         failure: event.failure.clone(),
-        party: event.failure.as_deref().map(|it| ResponsibleParty::of(it).as_str().to_owned()),
+        party: event
+            .failure
+            .as_deref()
+            .map(|reason| ResponsibleParty::of(reason).as_str().to_owned()),
         trace_id: event.trace_id.map(|id| HEXLOWER.encode(&id)),
     }
 }

@@ -34,7 +34,8 @@ pub(super) async fn create(
         causeway_identity::fingerprint(root)
     };
     let gateways = addresses(state.replica.node.id(), &state.replica.gateways());
-    let seal = state.replica.seal_keys().map_err(|it| ApiError::from_reason("not-ready", it))?;
+    let seal =
+        state.replica.seal_keys().map_err(|error| ApiError::from_reason("not-ready", error))?;
     let fresh = TokenSeed { id: seal.new_token_id(), secret: rand::random(), now: unix_now() };
     let (token, mut command) = mint(&plan, &cluster, fingerprint, gateways, &fresh)?;
     if matches!(command.kind, TokenKind::Gateway { .. }) {

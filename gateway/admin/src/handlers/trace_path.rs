@@ -90,9 +90,11 @@ fn find_port(
     ports.sort_by_key(|port| port.key());
     ports.dedup();
     let known: Vec<_> = ports.iter().map(|port| port.key().to_string()).collect();
-    let cause = match wanted.filter(|_| !known.is_empty()) {
-        Some(port) => format!("{service} has no port {}: use {}", port.0, known.join(" or ")),
-        None => format!("no cluster offers a port of {service}: start one of its workloads"),
+    let cause = match wanted {
+        Some(port) if !known.is_empty() => {
+            format!("{service} has no port {}: use {}", port.0, known.join(" or "))
+        }
+        _ => format!("no cluster offers a port of {service}: start one of its workloads"),
     };
     Err(ApiError::invalid("to", cause))
 }

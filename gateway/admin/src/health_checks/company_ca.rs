@@ -41,8 +41,9 @@ pub(super) fn files(files: &CaFiles) -> CheckResult {
 pub(super) fn shared_root(catalog: &Catalog) -> Option<CheckResult> {
     const NAME: &str = "shared root";
     let cluster = catalog.cluster()?;
-    let link =
-        catalog.links().find(|it| it.roots.iter().any(|it| cluster.ca.roots.contains(it)))?;
+    let link = catalog
+        .links()
+        .find(|link| link.roots.iter().any(|root| cluster.ca.roots.contains(root)))?;
     let seen = format!("cluster {} has the same root", link.peer.name);
     if requires_named_signers(catalog) {
         return Some(ok(NAME, seen));

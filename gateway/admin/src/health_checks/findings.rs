@@ -90,7 +90,9 @@ pub(crate) fn cause(
 /// Formats `location` as the subject of a sentence.
 pub(crate) fn describe(location: &CauseLocation) -> String {
     let CauseLocation { kind, name, cluster, service, host } = location;
-    if let Some(host) = host.as_ref().filter(|_| kind == "endpoint" || kind == "sidecar") {
+    if let Some(host) = host
+        && (kind == "endpoint" || kind == "sidecar")
+    {
         let of_service = service.as_ref().map(|service| format!(" of {service}"));
         return format!("the {kind}{} on {host} in {cluster}", of_service.unwrap_or_default());
     }

@@ -167,7 +167,9 @@ fn classify(observed: &LinkObservation<'_>, own: ClusterId) -> (Reason, CheckRes
     if observed.paused != (false, false) {
         return (Reason::LinkPaused, paused(name, description, observed));
     }
-    if let Some(check) = heavy_loss(observed).filter(|_| observed.is_only_lossy()) {
+    if let Some(check) = heavy_loss(observed)
+        && observed.is_only_lossy()
+    {
         return (Reason::PacketLoss, check);
     }
     // a degraded path looks dead, blocked or one-way for moments
@@ -277,7 +279,10 @@ fn addresses(observed: &LinkObservation<'_>) -> String {
 /// Reports imports that the peer no longer updates, if there are any.
 pub(super) fn stale_imports(observed: &LinkObservation<'_>) -> Option<CheckResult> {
     let is_in_use = observed.services > 0 && observed.paused == (false, false);
-    let (cluster, stale_for) = (observed.cluster, observed.stale_for.filter(|_| is_in_use)?);
+    if !is_in_use {
+        return None;
+    }
+    let (cluster, stale_for) = (observed.cluster, observed.stale_for?);
     let seen = format!("no update for {}", format_rough_duration(stale_for));
     let cause = format!("{cluster} is unresponsive: {}", observed.describe_staleness(stale_for));
     let fix = format!(

@@ -112,7 +112,10 @@ fn add_path_fault(
     choice: &PathChoiceReport,
     found: &mut CheckFindings,
 ) {
-    let Some((fault, age)) = choice.fault.filter(|_| choice.is_fault_confirmed) else { return };
+    if !choice.is_fault_confirmed {
+        return;
+    }
+    let Some((fault, age)) = choice.fault else { return };
     let cluster = observed.cluster;
     let (reason, advice) = match fault {
         PathFault::Loss(_) => {

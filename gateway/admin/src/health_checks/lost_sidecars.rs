@@ -69,8 +69,10 @@ pub(crate) fn causes(state: &GatewayState) -> Vec<DiagnosedCause> {
             "it went silent without shutting down: it is frozen or was killed, its host failed, or \
              the network to it is down (workload {workload} of {identity})"
         );
-        for service in catalog.services_of(identity).filter(|_| !state.workloads.is_alive(workload))
-        {
+        if state.workloads.is_alive(workload) {
+            continue;
+        }
+        for service in catalog.services_of(identity) {
             let mut at = local(&state.replica, "sidecar", workload);
             (at.service, at.host) = (Some(service.name.to_string()), Some(host.clone()));
             causes.push(cause(Reason::LostSidecar, at, &detail, REMEDY));

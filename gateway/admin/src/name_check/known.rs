@@ -67,7 +67,8 @@ impl KnownNames {
                 let exact = name.parse().ok().map(SpiffeId::with_account_label);
                 let Some(above) = name.strip_suffix("/*").map(|above| format!("{above}/")) else {
                     return exact.is_some_and(|id| self.identities().contains(&id))
-                        || short.is_some_and(|it| self.is_indexed(name_kind, &it, |_| false));
+                        || short
+                            .is_some_and(|short| self.is_indexed(name_kind, &short, |_| false));
                 };
                 let texts = || self.identities().iter().map(ToString::to_string).collect();
                 let mut later = self.identity_texts.get_or_init(texts).range(above.clone()..);

@@ -49,7 +49,9 @@ impl OfferIndex {
         let mut names: BTreeSet<_> = names.into_iter().collect();
         names.retain(|name| !self.by_service.contains_key(*name));
         if names.len() > MAX_LOOKUPS {
-            services.scan(usize::MAX, &|name| names.contains(name), &mut |it| self.add(it.view));
+            services.scan(usize::MAX, &|name| names.contains(name), &mut |merged| {
+                self.add(merged.view)
+            });
             return;
         }
         for name in names {

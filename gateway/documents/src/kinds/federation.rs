@@ -206,7 +206,11 @@ spec:
         FederationSpec {
             create: to.create,
             labels: to.labels.clone(),
-            existing_exports: stored.existing_exports.filter(|_| shares).or(to.existing_exports),
+            existing_exports: if shares {
+                stored.existing_exports.or(to.existing_exports)
+            } else {
+                to.existing_exports
+            },
             ..stored
         }
     }

@@ -184,8 +184,11 @@ impl ProbedPath {
             (self.accepts_idle && self.state.is_alive() || !self.responds())
                 && all.is_some_and(|all| all.iter().any(|target| target.is_alive()))
         };
-        let pause = self.idle_pause.filter(|_| is_idle && may_pause());
-        self.state.set_slow(pause.unwrap_or(ProbeTiming::default().slow));
+        let pause = match self.idle_pause {
+            Some(pause) if is_idle && may_pause() => pause,
+            _ => ProbeTiming::default().slow,
+        };
+        self.state.set_slow(pause);
     }
 
     fn idle_secs(&self) -> u8 {
@@ -216,11 +219,13 @@ impl ProbedPath {
     /// Shares the path's state with other threads. Returns whether an interruption has begun.
     fn publish(&self, shared: &ForwarderShared, now: Instant) -> bool {
         let path = self.path();
-        let liveness = || [&path.alive, &path.draining, &path.too_small].map(|it| it.load(Relaxed));
+        let liveness =
+            || [&path.alive, &path.draining, &path.too_small].map(|flag| flag.load(Relaxed));
         let before = liveness();
         let since = self.state.last_answer().max(self.resumed_at);
         let silence = since.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
-        let now = now.checked_sub(IDLE_GRACE).filter(|_| self.tolerates_delay).unwrap_or(now);
+        let now =
+            if self.tolerates_delay { now.checked_sub(IDLE_GRACE).unwrap_or(now) } else { now };
         let is_interrupted = self.target.update(self.port, &self.state, &self.size, silence, now);
         path.missed.store(self.state.missed(), Relaxed);
         if is_interrupted || liveness() != before {
@@ -255,7 +260,7 @@ impl ProbedPath {
         let micros = |srtt: Duration| u32::try_from(srtt.as_micros()).unwrap_or(u32::MAX);
         self.path().srtt_us.store(self.state.srtt().map_or(0, micros), Relaxed);
         let is_late = self.path().interrupted.load(Relaxed) && !self.state.is_lossy();
-        if let Some(cluster) = self.target.cluster().filter(|_| is_late) {
+        if is_late && let Some(cluster) = self.target.cluster() {
             shared.overload.record_late_reply(shared.millis(now), cluster);
         }
         self.publish(shared, now);

@@ -254,9 +254,11 @@ impl ForwarderInputs {
 
     /// The oldest tunnel to a gateway that has too many.
     pub(crate) fn excess_tunnel(&self, class: SourceClass) -> Option<SocketAddr> {
-        self.tunnels_to(class)
-            .next()
-            .filter(|_| self.tunnels_to(class).count() > MAX_GATEWAY_TUNNELS)
+        if self.tunnels_to(class).count() > MAX_GATEWAY_TUNNELS {
+            self.tunnels_to(class).next()
+        } else {
+            None
+        }
     }
 
     /// Removes a tunnel's path and admission. Returns whether it had either.

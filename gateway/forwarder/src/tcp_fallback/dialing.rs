@@ -102,7 +102,11 @@ impl FallbackState {
         works: bool,
         tunnel: Option<&Arc<ForwardTarget>>,
     ) {
-        self.worked_at = works.then_some(now).or(self.worked_at).filter(|_| self.tunnel.is_some());
+        if self.tunnel.is_none() {
+            self.worked_at = None;
+        } else if works {
+            self.worked_at = Some(now);
+        }
         if let Some(tunnel) = tunnel {
             // a lossy path looks dead for moments
             tunnel.has_udp.store(self.worked_at.is_some_and(|at| now < at + REPORT_AFTER), Relaxed);
@@ -192,7 +196,8 @@ impl TcpFallback {
         let works = self.udp_works(&targets[0], responding.is_some(), now);
         // a load balancer may have passed the tunnel to another gateway
         let own_addr = gateway.tunnel.as_ref().map(|own| own.addr());
-        let own = own_addr.and_then(|addr| tables.targets.iter().find(|it| it.addr == addr));
+        let own =
+            own_addr.and_then(|addr| tables.targets.iter().find(|target| target.addr == addr));
         gateway.record_udp_beside_tunnel(now, works, own);
         let is_wanted = own.into_iter().chain([&targets[0]]).any(|to| self.wants_tunnel(to, now));
         let has_tunnel = gateway.tunnel.is_some() || tunnels.iter().any(|target| responds(&target));
@@ -214,12 +219,15 @@ impl TcpFallback {
             .max_by_key(|addr| (Some(*addr) == gateway.responded_at, *addr == targets[0].addr));
         aliases.sources.extend(tunnels.iter().filter_map(|tunnel| Some((tunnel.addr, alias?))));
         let working = tunnels.iter().find(responds);
-        let is_needed = working.is_some_and(|it| !tables.is_optional_tunnel(it));
+        let is_needed = working.is_some_and(|tunnel| !tables.is_optional_tunnel(tunnel));
         gateway.report(now, is_needed && responding.is_none(), udp);
         // A gateway that is joining answers no probes until Raft has brought it the keys. Its
         // control connection shows which transport works.
-        let untested = || tunnels.last().filter(|_| !self.has_udp_control(udp, now));
-        let exit = working.or_else(untested).filter(|_| responding.is_none());
+        let untested = || {
+            let tunnel = tunnels.last()?;
+            if self.has_udp_control(udp, now) { None } else { Some(tunnel) }
+        };
+        let exit = if responding.is_none() { working.or_else(untested) } else { None };
         aliases.exits.extend(exit.map(|tunnel| (class, tunnel.addr)));
     }
 

@@ -401,7 +401,10 @@ fn a_siblings_direct_path_comes_before_transit() {
         inputs.direct_siblings.insert(cluster(BEHIND), vec![SIBLING]);
     });
     let kill = |targets: &[Arc<ForwardTarget>]| {
-        targets.iter().flat_map(|it| &it.ports).for_each(|port| port.alive.store(false, Relaxed));
+        targets
+            .iter()
+            .flat_map(|target| &target.ports)
+            .for_each(|port| port.alive.store(false, Relaxed));
     };
     let header = short(workload(BEHIND, ATTACHED));
     let from = |class| describe(EnvelopeAction::Open(route(&tables, Some(class), &header)));

@@ -22,8 +22,10 @@ const MAX_IDLE_INTERVAL_S: u8 = 10;
 impl BatchProcessor<'_, '_, '_> {
     pub(super) fn handle_probe(&mut self, datagram: &[u8], message: &ReceivedMessage<'_>) {
         let length = datagram.len();
-        let bytes =
-            datagram.first_chunk().filter(|_| matches!(length, PROBE_LEN | PADDED_PROBE_LEN));
+        let bytes = match length {
+            PROBE_LEN | PADDED_PROBE_LEN => datagram.first_chunk(),
+            _ => None,
+        };
         let outcome =
             bytes.ok_or(DropReason::BadProbe).and_then(|bytes| match Probe::decode(bytes) {
                 Some(probe) => {

@@ -105,14 +105,16 @@ async fn verify(
 /// Admits the sender, unless it only wants a preview or was admitted in an earlier attempt.
 async fn admit(replica: &ClusterReplica, request: &JoinFederation) -> Result<Roster, LinkError> {
     let (invite, content) = (InviteId(request.token), &request.profile.content);
-    let joining = content.profile().filter(|_| is_authentic(&request.profile));
-    let cluster = &joining.ok_or_else(|| CommandRefusal::from(StatementError::Invalid))?.cluster;
+    let cluster = match content.profile() {
+        Some(joining) if is_authentic(&request.profile) => &joining.cluster,
+        _ => return Err(CommandRefusal::from(StatementError::Invalid).into()),
+    };
     profile::publish(replica).await?;
     let catalog = replica.registry.current().await?;
     let FederationRecord { roster, own, .. } = catalog.require_federation()?;
     let known = roster.member(&content.signer);
     if known.is_some_and(|member| member.is_current() && member.invite == Some(invite.0))
-        && catalog.invite(invite).is_some_and(|it| it.state != InviteState::Revoked)
+        && catalog.invite(invite).is_some_and(|record| record.state != InviteState::Revoked)
     {
         return Ok(roster.clone());
     }
@@ -171,7 +173,8 @@ mod tests {
             ("env=prod", None),
             ("pci=true", None),
         ] {
-            let granted = labels(&terms, &asked.parse().unwrap()).ok().map(|it| it.to_string());
+            let granted =
+                labels(&terms, &asked.parse().unwrap()).ok().map(|labels| labels.to_string());
             assert_eq!(granted.as_deref(), expected, "{asked}");
         }
     }

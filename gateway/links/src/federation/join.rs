@@ -101,13 +101,16 @@ async fn fetch(
         body: StatementBody::Profile(profile::current(replica, &catalog, &signer)),
     })?;
     let connection = connect_to_inviter(state, core).await?;
-    let key = exporter(&connection, EXPORTER_LABEL, &[]).map_err(|it| incomplete(token, it))?;
+    let key =
+        exporter(&connection, EXPORTER_LABEL, &[]).map_err(|error| incomplete(token, error))?;
     let proof = join_proof(&core.verifier(), &key, &profile.id.0);
     let request = JoinFederation { token: core.id, proof, profile, labels, preview };
     let reply = timeout(REPLY_TIMEOUT, exchange(&connection, token, request)).await;
     close(&connection, CloseCode::Done, "");
     let received = reply.map_err(|_| incomplete(token, "its reply did not arrive in time"))??;
-    let founding = received.first().filter(|it| it.id == token.federation && is_authentic(it));
+    let founding = received
+        .first()
+        .filter(|statement| statement.id == token.federation && is_authentic(statement));
     let (founding, mut roster) = founding
         .and_then(|founding| Some((founding.clone(), Roster::found(founding)?)))
         .ok_or_else(|| incomplete(token, "its reply is not about the token's federation"))?;
@@ -130,7 +133,11 @@ async fn exchange(
                 return Ok(received);
             }
             Some(LinkMessage::Statements(batch)) => {
-                bytes += batch.statements.iter().map(|it| statement_len(it)).sum::<usize>();
+                bytes += batch
+                    .statements
+                    .iter()
+                    .map(|statement| statement_len(statement))
+                    .sum::<usize>();
                 received.extend(batch.statements);
             }
             Some(LinkMessage::Refused(refusal)) => {

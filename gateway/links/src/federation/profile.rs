@@ -65,7 +65,8 @@ pub(super) fn current(
         RevokedSubject::Identity(id) => !matches!(id.role(), SpiffeRole::Workload { .. }),
         RevokedSubject::Key(_) => true,
     });
-    let members = catalog.federation().into_iter().flat_map(|it| it.roster.members());
+    let members =
+        catalog.federation().into_iter().flat_map(|federation| federation.roster.members());
     let refused = members.filter(|member| match catalog.member_standing(member) {
         MemberStanding::Refused | MemberStanding::KeyChanged => true,
         MemberStanding::Conflict(_) => catalog.link_by_id(member.cluster.id).is_none(),

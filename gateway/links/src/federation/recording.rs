@@ -31,7 +31,8 @@ pub(super) async fn record_received(
     mut pending: &[VerifiedStatement],
 ) -> Result<(), LinkError> {
     while !pending.is_empty() {
-        let (batch, rest) = pending.split_at(batch_len(pending.iter().map(|it| &it.statement)));
+        let (batch, rest) =
+            pending.split_at(batch_len(pending.iter().map(|prepared| &prepared.statement)));
         let (statements, cause) = (batch.to_vec(), StatementCause::Received);
         commit(replica, by, RecordStatements { statements, cause }).await?;
         pending = rest;
@@ -50,6 +51,7 @@ pub(super) async fn record_own(
         return Ok(());
     }
     let signer = MemberSigner::of(replica)?;
-    let statements: Vec<_> = statements.into_iter().map(|it| signer.prepare(it)).collect();
+    let statements: Vec<_> =
+        statements.into_iter().map(|statement| signer.prepare(statement)).collect();
     commit(replica, by, RecordStatements { statements, cause }).await
 }

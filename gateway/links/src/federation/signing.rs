@@ -32,8 +32,8 @@ impl MemberSigner {
     pub(super) fn prepare(&self, statement: Arc<SignedStatement>) -> VerifiedStatement {
         let content = &statement.content;
         let secret = content.profile().and_then(|profile| self.key.agree(&profile.exchange_key));
-        let link_key =
-            secret.map(|it| LinkKey(derive_key(&it, "causeway link key", &content.federation.0)));
+        let link_key = secret
+            .map(|secret| LinkKey(derive_key(&secret, "causeway link key", &content.federation.0)));
         VerifiedStatement { statement, link_key }
     }
 }

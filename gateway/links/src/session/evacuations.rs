@@ -32,7 +32,8 @@ impl EvacuationUpdates {
     }
 
     pub(super) fn next(&mut self) -> Option<PeerEvacuations> {
-        self.pending.take().filter(|_| self.protocol >= LINK_EVACUATIONS)
+        let pending = self.pending.take();
+        if self.protocol >= LINK_EVACUATIONS { pending } else { None }
     }
 
     /// The evacuations that the peer can only learn from the endpoints.

@@ -132,7 +132,8 @@ impl<'h> IncomingHandler<'h> {
 
     /// Makes the confirmation of facts due now if it would be before the next idle heartbeat.
     pub(super) fn confirm_early(&mut self, now: Instant) {
-        if let Some((_, due)) = self.unapplied.as_mut().filter(|it| it.1 < now + LOSS_TIMEOUT) {
+        if let Some((_, due)) = self.unapplied.as_mut().filter(|(_, due)| *due < now + LOSS_TIMEOUT)
+        {
             *due = now;
         }
     }

@@ -209,7 +209,9 @@ impl<'h> ServiceUpdates<'h> {
         let result = self.links.update_imports(self.peer.cluster.id, |linked| {
             let result = linked.endpoints.handle_endpoints(received);
             let mut change = ImportChange::default();
-            if let Some(import) = linked.imports.by_handle(handle).filter(|_| result.changed) {
+            if result.changed
+                && let Some(import) = linked.imports.by_handle(handle)
+            {
                 change.changed.insert(import.name());
             }
             (result, change)

@@ -117,13 +117,17 @@ impl SimulatedLink {
     /// The index of the path that has the traffic.
     pub(super) fn current(&self) -> usize {
         let is_kept = self.plan.kept.contains(&self.paths[self.usual].candidate.id);
-        self.plan.chosen.filter(|_| !is_kept).map_or(self.usual, |id| self.index(id))
+        match self.plan.chosen {
+            Some(id) if !is_kept => self.index(id),
+            _ => self.usual,
+        }
     }
 
     pub(super) fn padding_share(&self) -> u64 {
-        let sum =
-            |of: fn(&SentCounts) -> u64| self.paths.iter().map(|it| of(&it.counts)).sum::<u64>();
-        sum(|it| it.padding) * 100 / sum(|it| it.traffic)
+        let sum = |of: fn(&SentCounts) -> u64| {
+            self.paths.iter().map(|path| of(&path.counts)).sum::<u64>()
+        };
+        sum(|counts| counts.padding) * 100 / sum(|counts| counts.traffic)
     }
 
     fn index(&self, id: LinkPathId) -> usize {
@@ -148,7 +152,9 @@ impl SimulatedLink {
     }
 
     fn probe(&mut self, now: Instant) {
-        while let Some(due) = self.replies.first_entry().filter(|it| it.key().0 <= self.millis) {
+        while let Some(due) =
+            self.replies.first_entry().filter(|reply| reply.key().0 <= self.millis)
+        {
             let ((_, path, seq), report) = due.remove_entry();
             self.selector.meter(self.paths[path].candidate.id).on_reply(now, seq, report);
         }

@@ -57,12 +57,10 @@ impl SidecarSession<'_> {
             return Ok(());
         }
         let mut services = Vec::with_capacity(assigned.services.len());
-        let delay = self
-            .assignment
-            .retry
-            .take()
-            .filter(|_| same)
-            .map_or(MIN_RETRY_DELAY, |(_, delay)| MAX_RETRY_DELAY.min(delay * 2));
+        let delay = match self.assignment.retry.take() {
+            Some((_, delay)) if same => MAX_RETRY_DELAY.min(delay * 2),
+            _ => MIN_RETRY_DELAY,
+        };
         let mut denied = BTreeMap::new();
         let (complete, named): (Vec<_>, Vec<_>) =
             assigned.services.iter().partition(|service| service.marks_complete());

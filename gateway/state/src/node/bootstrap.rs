@@ -33,7 +33,9 @@ pub(super) fn create_cluster(
     let ca = match (CaFiles::new(&config.ca), &config.trust_domain) {
         (Some(given), domain) => Ok(given.load(domain.as_ref()).map_err(Box::new)?),
         (None, Some(domain)) => ClusterCa::create(domain, now),
-        (None, None) => ClusterCa::create_with_default_domain(&config.cluster, now).map(|it| it.0),
+        (None, None) => {
+            ClusterCa::create_with_default_domain(&config.cluster, now).map(|(ca, _)| ca)
+        }
     }
     .map_err(NodeError::identity("creating the certificate authority"))?;
     let trust_domain = ca.trust_domain().clone();

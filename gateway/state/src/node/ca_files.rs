@@ -87,14 +87,15 @@ impl CaFiles {
         };
         let texts = [read(&self.certificate)?, read(&self.root)?, read(&self.key)?];
         let (hashes, now) =
-            (texts.each_ref().map(|it| fingerprint(it.as_bytes())), SystemTime::now());
+            (texts.each_ref().map(|text| fingerprint(text.as_bytes())), SystemTime::now());
         let known = self.loaded.lock().clone();
         if let Some((_, ca)) = known.filter(|(of, ca)| *of == hashes && now < ca.expires()) {
             return Ok(ca);
         }
         let invalid = |cause| CaFileError::Invalid { files: self.describe(), cause };
         let own = OperatorCa::from_pem(&texts[..2].join("\n"), &texts[2]).map_err(invalid)?;
-        let Some(named) = CaSummary::of(&own.chain, &own.root).and_then(|it| it.trust_domain)
+        let Some(named) =
+            CaSummary::of(&own.chain, &own.root).and_then(|summary| summary.trust_domain)
         else {
             let expected = expected.map_or("TRUST-DOMAIN", TrustDomain::as_str).to_owned();
             return Err(CaFileError::Unnamed { file: self.certificate.clone(), expected });
@@ -105,7 +106,7 @@ impl CaFiles {
     }
 
     fn describe(&self) -> String {
-        let others = [&self.key, &self.root].into_iter().filter(|it| **it != self.certificate);
+        let others = [&self.key, &self.root].into_iter().filter(|path| **path != self.certificate);
         let paths = [&self.certificate].into_iter().chain(others);
         paths.map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
     }

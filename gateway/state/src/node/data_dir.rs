@@ -206,7 +206,7 @@ impl GatewayDataDir {
         };
         let read = |path: &Path| {
             let keys =
-                self.read(path)?.map(|it| SealKey::from_lines(&String::from_utf8_lossy(&it)));
+                self.read(path)?.map(|bytes| SealKey::from_lines(&String::from_utf8_lossy(&bytes)));
             keys.transpose().map_err(|error| damaged(path, error.to_string()))
         };
         let path = self.seal_key_file(named);

@@ -124,7 +124,8 @@ impl SealKeyRing {
                 .map(|purpose| derive_key(key.expose(), purpose, domain));
             MemberKey::from_seeds(&signing, &exchange).ok()
         };
-        let joined = federation.filter(|it| it.is_member() || it.own_member().is_none());
+        let joined = federation
+            .filter(|federation| federation.is_member() || federation.own_member().is_none());
         let mut keys = self.keys.iter().filter_map(derive);
         keys.find(|key| joined.is_none_or(|joined| joined.own.key == key.public))
     }

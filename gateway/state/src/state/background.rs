@@ -105,7 +105,9 @@ async fn follow_catalog(state: GatewayState) {
         state.links.sync(&catalog, at_startup);
         at_startup = catalog.gateways().len() == 0;
         for node in state.siblings.sync(&catalog) {
-            state.workloads.update_presence(|it| it.handle_peer_removed(Instant::now(), node));
+            state
+                .workloads
+                .update_presence(|presence| presence.handle_peer_removed(Instant::now(), node));
             state.telemetry.dry_runs().handle_gateway_removed(Instant::now());
             state.addresses.forget_address(node);
         }

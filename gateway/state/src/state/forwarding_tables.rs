@@ -272,7 +272,8 @@ impl PublishedExports {
             None => EventReplay::Snapshot,
         };
         let before = std::mem::replace(&mut self.avoided, evacuated_zones(catalog));
-        let Some(changed) = changed_services(events).filter(|_| before == self.avoided) else {
+        let changed = if before == self.avoided { changed_services(events) } else { None };
+        let Some(changed) = changed else {
             self.handles =
                 catalog.exports().map(|export| (export.service.clone(), export.handle)).collect();
             return inputs.replace_services(services(catalog, presence, &self.avoided));

@@ -166,7 +166,7 @@ impl LinkTable {
     ) -> usize {
         let peers = self.peers.lock();
         let connected =
-            |node| peers.get(&cluster).is_some_and(|it| it.sessions.contains_key(&node));
+            |node| peers.get(&cluster).is_some_and(|peer| peer.sessions.contains_key(&node));
         self.descriptions.lock().handle_update(cluster, node, new, connected)
     }
 

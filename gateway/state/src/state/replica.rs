@@ -105,8 +105,9 @@ impl ClusterReplica {
         let (catalog, now) = (self.catalog(), SystemTime::now());
         let (cluster, ring) = self.open_seal(&catalog)?;
         let mut unsealed = self.unsealed.lock();
-        let is_current =
-            |it: &&(Revision, ClusterCa)| it.0 == cluster.ca.activated && now < it.1.expires();
+        let is_current = |cached: &&(Revision, ClusterCa)| {
+            cached.0 == cluster.ca.activated && now < cached.1.expires()
+        };
         if let Some((_, ca)) = unsealed.as_ref().filter(is_current) {
             return Ok(ca.clone());
         }
@@ -122,7 +123,8 @@ impl ClusterReplica {
 
     /// No SVID of this cluster is valid for longer.
     pub fn longest_lifetime(&self) -> Duration {
-        let allowed = self.catalog().cluster().map_or(0, |it| it.ca.longest_lifetime_secs);
+        let allowed =
+            self.catalog().cluster().map_or(0, |cluster| cluster.ca.longest_lifetime_secs);
         SVID_TTL.max(Duration::from_secs(allowed))
     }
 

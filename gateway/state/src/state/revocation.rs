@@ -96,12 +96,14 @@ mod tests {
                 attached: true,
             };
             state.workloads.attach(row).unwrap();
-            state.workloads.update_presence(|it| it.handle_detach(Instant::now(), workload));
+            state
+                .workloads
+                .update_presence(|presence| presence.handle_detach(Instant::now(), workload));
             workload
         };
         let mut seen = SeenRevocations::default();
         let mut dismiss = |catalog: &Catalog, asked: WorkloadId| {
-            state.workloads.update_presence(|it| it.handle_seen(Instant::now(), asked));
+            state.workloads.update_presence(|presence| presence.handle_seen(Instant::now(), asked));
             seen.evict(catalog, &state.workloads);
             state.workloads.is_alive(asked)
         };

@@ -131,7 +131,10 @@ impl FromStr for WatchCursor {
         let mut parts = text.split('.').map(|part| {
             let digits =
                 (1..=16).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-            u64::from_str_radix(part, 16).ok().filter(|_| digits).ok_or(ParseCursorError)
+            if !digits {
+                return Err(ParseCursorError);
+            }
+            u64::from_str_radix(part, 16).map_err(|_| ParseCursorError)
         });
         let mut next = || parts.next().ok_or(ParseCursorError)?;
         let cursor = Self {

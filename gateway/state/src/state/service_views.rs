@@ -175,7 +175,11 @@ impl ServiceViews {
         let stays = rules.as_deref().is_some_and(PlatformRules::is_node_local);
         let evacuated = if stays { EvacuatedShares::default() } else { self.evacuated(catalog) };
         let shared = self.local_candidates(catalog, presence, service, requester.locality, rules);
-        let candidates = shared.endpoints.iter().map(|(it, row)| (*it, (it.health, row))).collect();
+        let candidates = shared
+            .endpoints
+            .iter()
+            .map(|(attributes, row)| (*attributes, (attributes.health, row)))
+            .collect();
         let selected =
             evacuated_subset(candidates, requester.workload.0, MAX_ENDPOINTS, &evacuated, zone_of);
         Some(Offer {
@@ -198,7 +202,8 @@ impl ServiceViews {
 
     /// Whether the platform keeps the calls to `name` on the caller's node.
     pub(super) fn is_node_local(&self, name: &ServiceName) -> bool {
-        PlatformRules::new(&self.platform.read(), name, None).is_some_and(|it| it.is_node_local())
+        PlatformRules::new(&self.platform.read(), name, None)
+            .is_some_and(|rules| rules.is_node_local())
     }
 
     /// What a requester in `locality` may use. Requesters of a large service share the result.
@@ -227,7 +232,10 @@ impl ServiceViews {
             all.sort_unstable_by_key(|(attributes, _)| attributes.rank());
             Arc::new(ServiceCandidates {
                 ports: offered_ports::offered_ports(presence, service),
-                endpoints: all.into_iter().map(|(it, (_, row))| (it, row.clone())).collect(),
+                endpoints: all
+                    .into_iter()
+                    .map(|(attributes, (_, row))| (attributes, row.clone()))
+                    .collect(),
             })
         };
         if !is_shared {
@@ -337,7 +345,10 @@ fn peer_offer(
     requester: ViewRequester<'_>,
 ) -> Option<PeerOffer> {
     let peer = peers.get(&link.peer.id)?;
-    let import = peer.imports.by_name(name).filter(|_| !catalog.is_refused_by(link))?;
+    let import = peer.imports.by_name(name)?;
+    if catalog.is_refused_by(link) {
+        return None;
+    }
     let stale = peer.imports.stale_for(Instant::now());
     let endpoints = peer.endpoints.get(import.handle()).unwrap_or_default();
     let evacuated =
@@ -365,7 +376,8 @@ fn select_endpoints(
     };
     let all: Vec<_> = endpoints.iter().map(|endpoint| (attributes(endpoint), endpoint)).collect();
     let seed = requester.workload.0;
-    let kept = evacuated_subset(all, seed, MAX_ENDPOINTS, evacuated, |it| &it.locality.zone);
+    let kept =
+        evacuated_subset(all, seed, MAX_ENDPOINTS, evacuated, |endpoint| &endpoint.locality.zone);
     kept.into_iter().cloned().collect()
 }
 
@@ -458,7 +470,9 @@ impl EndpointAttributes {
 /// spillover to farther localities.
 fn subset<T: Copy>(mut all: Vec<(EndpointAttributes, T)>, seed: u64, limit: usize) -> Vec<T> {
     all.sort_unstable_by_key(|(attributes, _)| attributes.rank());
-    let score = |(it, _): &(EndpointAttributes, T)| Reverse(rendezvous(seed, it.instance.0));
+    let score = |(attributes, _): &(EndpointAttributes, T)| {
+        Reverse(rendezvous(seed, attributes.instance.0))
+    };
     for equals in all.chunk_by_mut(|(one, _), (next, _)| one.rank() == next.rank()) {
         // Only the first `limit` of a rank can be selected.
         let best = match equals.len() > limit {

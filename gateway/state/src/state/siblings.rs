@@ -62,8 +62,10 @@ impl SiblingGateways {
     /// removed: a replica that is catching up does not know every gateway yet.
     pub(super) fn sync(&self, catalog: &Catalog) -> BTreeSet<NodeId> {
         let mut members = self.members.lock();
-        let before =
-            std::mem::replace(&mut *members, catalog.gateways().map(|it| it.node).collect());
+        let before = std::mem::replace(
+            &mut *members,
+            catalog.gateways().map(|gateway| gateway.node).collect(),
+        );
         self.statuses.lock().retain(&members);
         &before - &*members
     }
@@ -85,12 +87,15 @@ impl SiblingGateways {
     /// The names of all gateways of the cluster that have one.
     pub fn names(&self) -> BTreeMap<NodeId, GatewayName> {
         let catalog = self.replica.catalog();
-        catalog.gateways().filter_map(|it| Some((it.node, self.gateway_name(it.node)?))).collect()
+        catalog
+            .gateways()
+            .filter_map(|gateway| Some((gateway.node, self.gateway_name(gateway.node)?)))
+            .collect()
     }
 
     /// The name of `node`: the one that it reported last, or else one that the registry has.
     pub fn gateway_name(&self, node: NodeId) -> Option<GatewayName> {
-        let own = self.replica.node.name().filter(|_| node == self.replica.node.id());
+        let own = if node == self.replica.node.id() { self.replica.node.name() } else { None };
         own.cloned()
             .or_else(|| self.names.lock().get(&node).cloned())
             .or_else(|| self.replica.catalog().gateway_name(node).cloned())

@@ -188,7 +188,7 @@ impl TelemetryState {
     /// Adds those that a sibling has passed on.
     pub fn handle_relayed_outside(&self, RelayedOutside(relayed): &RelayedOutside) {
         for AttributedReport { identity, report, .. } in
-            relayed.reports.iter().flat_map(|it| from_slice(it))
+            relayed.reports.iter().flat_map(|bytes| from_slice(bytes))
         {
             self.outside().add(self.now(), &identity, &report);
         }

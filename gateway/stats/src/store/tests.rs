@@ -56,11 +56,13 @@ fn a_call_that_both_sides_report_counts_once_in_either_order() {
 fn every_window_gives_the_true_rate() {
     let mut store = TrafficStore::new(cluster(1), START + 7);
     for now in START + 7..START + 4000 {
-        for seconds in [2, 15, 60, 61, 600, 3600].into_iter().filter(|_| now % 37 == 0) {
-            let covered = store.span(seconds, now).seconds();
-            assert_eq!(requests(&store, seconds, now), [10 * u64::from(covered)], "{now}");
-            let is_complete = now > START + 8 + u64::from(seconds);
-            assert!(!is_complete || (seconds..seconds + 60).contains(&covered), "{now}");
+        if now % 37 == 0 {
+            for seconds in [2, 15, 60, 61, 600, 3600].into_iter() {
+                let covered = store.span(seconds, now).seconds();
+                assert_eq!(requests(&store, seconds, now), [10 * u64::from(covered)], "{now}");
+                let is_complete = now > START + 8 + u64::from(seconds);
+                assert!(!is_complete || (seconds..seconds + 60).contains(&covered), "{now}");
+            }
         }
         add(&mut store, now, "web", &client_row("pay.shop", 10));
     }

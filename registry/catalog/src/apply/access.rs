@@ -13,7 +13,9 @@ impl Catalog {
     ) -> Result<(), CommandRefusal> {
         let before = self.access.get(name).map(|policy| policy.service());
         let target = policy.map(AccessPolicy::service);
-        if let Some(target) = target.filter(|_| target != before) {
+        if target != before
+            && let Some(target) = target
+        {
             self.check_policy_limit(target, before)?;
         }
         self.by_target.reindex(name, before, target);

@@ -30,7 +30,9 @@ impl Catalog {
     ) -> Result<(), CommandRefusal> {
         let others = self.egress.after(None).filter(|(other, _)| *other != name);
         let mut counts = BTreeMap::<Option<&Label>, usize>::new();
-        for (name, policy) in others.map(|(name, it)| (name, &**it)).chain(Some(name).zip(policy)) {
+        for (name, policy) in
+            others.map(|(name, policy)| (name, &**policy)).chain(Some(name).zip(policy))
+        {
             *counts.entry((!policy.all_namespaces).then(|| name.namespace())).or_default() += 1;
         }
         let wide = counts.remove(&None).unwrap_or(0);

@@ -47,7 +47,11 @@ impl Catalog {
         let mut record = EvacuationRecord {
             settings: c.clone(),
             generation: context.revision,
-            percent: if c.ramp_seconds == 0 { 100 } else { before.map_or(0, |it| it.percent) },
+            percent: if c.ramp_seconds == 0 {
+                100
+            } else {
+                before.map_or(0, |before| before.percent)
+            },
             by: context.by.to_owned(),
             started_at: context.at,
             undone: None,
@@ -68,12 +72,15 @@ impl Catalog {
             );
             CommandRefusal::invalid("evacuation", &scope.to_string(), &rule)
         };
-        if self.evacuated(&scope.cluster).filter(|it| it.zone != scope.zone).count() >= limit {
+        if self.evacuated(&scope.cluster).filter(|share| share.zone != scope.zone).count() >= limit
+        {
             return Err(too_many());
         }
         if self.evacuations.len() >= MAX_EVACUATIONS && !self.evacuations.contains_key(scope) {
-            let oldest =
-                self.evacuations().filter(|it| it.is_over()).min_by_key(|it| it.generation);
+            let oldest = self
+                .evacuations()
+                .filter(|evacuation| evacuation.is_over())
+                .min_by_key(|evacuation| evacuation.generation);
             let oldest = oldest.ok_or_else(too_many)?.settings.scope.clone();
             self.evacuations.remove(&oldest);
         }

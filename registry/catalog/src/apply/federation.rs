@@ -80,7 +80,9 @@ impl Catalog {
         }
         // Leaving and joining again must not restore what an admitter has taken away.
         let mut users = roster.all_members().filter(|member| member.invite == Some(id.0));
-        if users.any(|it| it.cluster.name == cluster.name && it.has_changed_terms(roster.log())) {
+        if users.any(|member| {
+            member.cluster.name == cluster.name && member.has_changed_terms(roster.log())
+        }) {
             let cause = format!(
                 "{} was relabeled or demoted after it used this invitation; ask for a new one",
                 cluster.name
@@ -187,7 +189,8 @@ impl Catalog {
         } else {
             federation.refused.remove(&c.cluster);
             let named = federation.roster.named(&c.cluster);
-            let replaced: Vec<_> = named.flat_map(|it| federation.predecessors(it)).collect();
+            let replaced: Vec<_> =
+                named.flat_map(|member| federation.predecessors(member)).collect();
             for id in replaced {
                 if federation.roster.member(&id).is_some_and(|member| !member.is_current()) {
                     federation.pinned.remove(&id);

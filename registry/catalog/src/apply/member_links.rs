@@ -36,7 +36,10 @@ impl Catalog {
 
     /// Whether this cluster has a link with `member`, or why not.
     pub fn member_standing(&self, member: &FederationMember) -> MemberStanding {
-        let Some(federation) = self.federation().filter(|_| member.is_current()) else {
+        if !member.is_current() {
+            return MemberStanding::Departed;
+        }
+        let Some(federation) = self.federation() else {
             return MemberStanding::Departed;
         };
         match self.link_of(member) {
@@ -98,7 +101,7 @@ impl Catalog {
             }
             let Some(old_link) = self.link_of(member) else { continue };
             let mut link = old_link.clone();
-            if let Some(profile) = federation.roster.profile(member).filter(|_| moved) {
+            if moved && let Some(profile) = federation.roster.profile(member) {
                 apply_profile(&mut link, profile);
             }
             let retrusted = link.roots != old_link.roots
@@ -124,7 +127,7 @@ impl Catalog {
         }
         let roster = federation.roster.clone();
         let mut unlinked: Vec<_> =
-            roster.members().filter(|it| self.link_of(it).is_none()).collect();
+            roster.members().filter(|member| self.link_of(member).is_none()).collect();
         unlinked.sort_by_key(|member| member.position);
         for member in unlinked {
             if self.link_obstacle(&federation, member).is_some() {

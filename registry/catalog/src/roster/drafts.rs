@@ -70,8 +70,12 @@ impl Roster {
     }
 
     fn decisions_of(&self, member: MemberId) -> DecisionIds {
-        let signed = self.log.iter().filter(|it| it.content.signer == member);
-        bounded(signed.filter(|it| it.content.decision().is_some()).map(|it| it.id))
+        let signed = self.log.iter().filter(|statement| statement.content.signer == member);
+        bounded(
+            signed
+                .filter(|statement| statement.content.decision().is_some())
+                .map(|statement| statement.id),
+        )
     }
 }
 

@@ -62,9 +62,10 @@ impl FederationMember {
 
     /// Whether an admitter has relabeled or demoted it.
     pub(crate) fn has_changed_terms(&self, log: &StatementLog) -> bool {
-        let mut decisions = self.history(log).filter_map(|it| it.content.decision());
-        decisions
-            .any(|it| matches!(it, MemberDecision::Relabel { .. } | MemberDecision::Demote { .. }))
+        let mut decisions = self.history(log).filter_map(|statement| statement.content.decision());
+        decisions.any(|decision| {
+            matches!(decision, MemberDecision::Relabel { .. } | MemberDecision::Demote { .. })
+        })
     }
 
     /// The member that `statement` adds, if any.
@@ -122,20 +123,26 @@ impl FederationMember {
     pub(super) fn refresh(&mut self, log: &StatementLog) {
         let history: Vec<_> = self.history(log).collect();
         self.history = history.iter().map(|statement| statement.id).collect();
-        let grants = history.iter().filter(|it| it.content.is_grant()).map(|it| it.id);
+        let grants = history
+            .iter()
+            .filter(|statement| statement.content.is_grant())
+            .map(|statement| statement.id);
         self.grants = grants.collect();
-        for withdrawal in history.iter().filter(|it| it.content.keeps().is_some()) {
+        for withdrawal in history.iter().filter(|statement| statement.content.keeps().is_some()) {
             self.grants.retain(|grant| !withdrawal.content.withdraws(*grant));
         }
-        let labels =
-            history.iter().filter_map(|it| match (&it.content.body, it.content.decision()) {
+        let labels = history.iter().filter_map(|statement| {
+            match (&statement.content.body, statement.content.decision()) {
                 (StatementBody::Found { labels, .. }, _)
-                | (_, Some(MemberDecision::Admit { labels, .. })) => Some((0, it.id, labels)),
+                | (_, Some(MemberDecision::Admit { labels, .. })) => {
+                    Some((0, statement.id, labels))
+                }
                 (_, Some(MemberDecision::Relabel { version, labels })) => {
-                    Some((*version, it.id, labels))
+                    Some((*version, statement.id, labels))
                 }
                 _ => None,
-            });
+            }
+        });
         if let Some((version, _, labels)) = labels.max() {
             (self.labels_version, self.labels) = (version, labels.clone());
         }

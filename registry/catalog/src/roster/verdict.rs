@@ -63,7 +63,8 @@ pub(super) fn judge(
         }
         StatementBody::Decide { authority, .. } => {
             let grant = roster.log.get(authority).map(|grant| &grant.content);
-            let is_granted = grant.is_some_and(|it| it.is_grant() && it.subject() == signer.id);
+            let is_granted =
+                grant.is_some_and(|grant| grant.is_grant() && grant.subject() == signer.id);
             require(is_granted, StatementError::NotAdmitter)?;
             check_subject(roster, content)?;
             judge_decision(roster, signer, statement)?
@@ -95,7 +96,7 @@ fn judge_leave(
     signer: &FederationMember,
 ) -> Result<StatementVerdict, StatementError> {
     let mut history = signer.history(&roster.log);
-    if history.any(|it| matches!(it.content.body, StatementBody::Leave { .. })) {
+    if history.any(|statement| matches!(statement.content.body, StatementBody::Leave { .. })) {
         return Err(StatementError::Known);
     }
     Ok(if signer.is_admitter() { StatementVerdict::Valid } else { StatementVerdict::ValidFromNow })
@@ -114,7 +115,8 @@ fn check_subject(roster: &Roster, content: &Statement) -> Result<(), StatementEr
         let step = version.saturating_sub(subject.map_or(0, |member| member.labels_version));
         require(step <= MAX_DECISIONS as u64, StatementError::Invalid)?;
     }
-    let was_admitted = subject.is_some_and(|it| it.departure != Some(MemberDeparture::Annulled));
+    let was_admitted =
+        subject.is_some_and(|subject| subject.departure != Some(MemberDeparture::Annulled));
     require(was_admitted, StatementError::NotMember)
 }
 
@@ -123,7 +125,7 @@ fn judge_decision(
     signer: &FederationMember,
     statement: &SignedStatement,
 ) -> Result<StatementVerdict, StatementError> {
-    if !signer.history(&roster.log).any(|it| it.content.excludes(statement)) {
+    if !signer.history(&roster.log).any(|earlier| earlier.content.excludes(statement)) {
         return Ok(StatementVerdict::Valid);
     }
     // A concurrent decision cannot be told from a backdated one, so neither has an effect.
@@ -155,7 +157,8 @@ fn has_room(roster: &Roster, content: &Statement) -> bool {
     if cost == 0 || roster.spent + cost <= MAX_DECISIONS {
         return true;
     }
-    let signed = || roster.log.iter().filter(|it| it.content.signer == subject).count();
+    let signed =
+        || roster.log.iter().filter(|statement| statement.content.signer == subject).count();
     content.ends_membership()
         && roster.member(&subject).is_some_and(FederationMember::is_current)
         && cost <= 2 + signed() / IDS_PER_DECISION

@@ -67,7 +67,8 @@ pub(super) fn refusals() -> Vec<CommandRefusal> {
 #[test]
 fn a_link_follows_its_member() {
     let (mut r, name) = (pair(), parsed("c2"));
-    let roots = |r: &Replica| r.catalog.link_by_id(facts("c2", 2).id).map(|it| it.roots.concat());
+    let roots =
+        |r: &Replica| r.catalog.link_by_id(facts("c2", 2).id).map(|link| link.roots.concat());
     for (revision, root) in [(4, 5), (7, 7), (6, 7)] {
         let statement = roster(&r).draft(id(2), NOW, profile(2, revision));
         r.ok(record(StatementCause::Received, vec![statement]));
@@ -110,7 +111,7 @@ fn a_pairwise_link_stays_and_has_labels_only_with_the_roots_of_the_member() {
         assert_eq!(r.catalog.cluster_labels(&name).is_some(), root == 5);
         r.ok(record(StatementCause::Local, vec![roster(&r).draft_leave(id(1), NOW)]));
         let links =
-            r.catalog.links().map(|it| LinkRecord { changed: before.changed, ..it.clone() });
+            r.catalog.links().map(|link| LinkRecord { changed: before.changed, ..link.clone() });
         assert_eq!(links.collect::<Vec<_>>(), [before]);
     }
 }

@@ -185,13 +185,16 @@ proptest! {
                 }
             };
             let draft = rosters[index].draft_change(id(by), NOW, id(about), change);
-            if draft.and_then(|it| rosters[index].accept(&signed(it))).is_ok() && action == 5 {
+            let accepted = draft.and_then(|draft| rosters[index].accept(&signed(draft)));
+            if accepted.is_ok() && action == 5 {
                 removed.push(about);
             }
         }
         [[1, 2], [0, 1], [0, 2]].into_iter().for_each(|pair| sync(&mut rosters, pair));
         let views = rosters.map(|roster| {
-            let view = |it: &FederationMember| (it.id.key[0], it.is_admitter(), it.labels.clone());
+            let view = |member: &FederationMember| {
+                (member.id.key[0], member.is_admitter(), member.labels.clone())
+            };
             (roster.members().map(view).collect::<Vec<_>>(), roster.log().digest())
         });
         prop_assert!(views.iter().all(|view| *view == views[0]), "{:?}", views);

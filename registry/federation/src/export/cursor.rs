@@ -42,7 +42,10 @@ impl ExportCursor {
 
     /// When to poll again even if nothing changes.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        self.snapshot_at.filter(|_| self.snapshot_requested).map(|at| at + SNAPSHOT_INTERVAL)
+        if !self.snapshot_requested {
+            return None;
+        }
+        self.snapshot_at.map(|at| at + SNAPSHOT_INTERVAL)
     }
 
     /// The position sent so far.

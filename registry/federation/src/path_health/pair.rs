@@ -204,8 +204,9 @@ impl PairHealth {
 
     /// The loss of the worse direction in percent, unless an outage or two account for it.
     pub fn recurring_loss(&self, now: Instant) -> Option<u8> {
-        let inbound = self.loss_in(now).filter(|_| self.inbound.is_recurring(now));
-        inbound.max(self.loss_out(now).filter(|_| self.outbound.is_recurring(now)))
+        let inbound = if self.inbound.is_recurring(now) { self.loss_in(now) } else { None };
+        let outbound = if self.outbound.is_recurring(now) { self.loss_out(now) } else { None };
+        inbound.max(outbound)
     }
 }
 

@@ -41,7 +41,9 @@ impl PeerActivity {
         if self.connections == 0 {
             return;
         }
-        if let Some(stale_since) = self.last_seen.filter(|_| self.is_unresponsive(now)) {
+        if let Some(stale_since) = self.last_seen
+            && self.is_unresponsive(now)
+        {
             self.record_flap(now, stale_since);
         }
         self.last_seen = Some(now);

@@ -53,8 +53,11 @@ impl PeerImports {
         let mut others = self.nodes.iter().filter(|(id, n)| **id != node && n.is_open());
         let busy = !may_adopt || others.any(|(_, n)| n.importer.is_fetching(now));
         let fetch = if busy { SnapshotFetch::Deferred } else { fetch };
-        let all = self.nodes.values().filter(|_| behind && may_adopt && !own);
-        let equal = all.filter_map(|n| n.importer.matching_table(digest)).next().cloned();
+        let equal = if behind && may_adopt && !own {
+            self.nodes.values().find_map(|n| n.importer.matching_table(digest)).cloned()
+        } else {
+            None
+        };
         match (self.nodes.get_mut(&node), equal) {
             (Some(open), _) if own => {
                 self.adopted += 1;

@@ -23,7 +23,10 @@ impl PeerImports {
     /// are, or the policy has no time limit.
     pub(super) fn eject_at(&self) -> Option<Instant> {
         let StalePolicy::EjectAfter { seconds } = self.rules.stale else { return None };
-        let last_seen = self.activity.last_seen().filter(|_| self.stale && !self.withheld)?;
+        if !self.stale || self.withheld {
+            return None;
+        }
+        let last_seen = self.activity.last_seen()?;
         last_seen.checked_add(Duration::from_secs(seconds.into()))
     }
 

@@ -29,11 +29,13 @@ pub struct MemberReach {
 impl TransitPlan {
     /// Adds the paths between members. `up` lists the neighbors with a reachable gateway.
     pub fn add_members(&mut self, rib: &TransitRib, reach: &MemberReach, up: &BTreeSet<ClusterId>) {
-        let usable = reach.transit.intersection(up).filter(|it| rib.neighbors.contains_key(it));
+        let usable = reach.transit.intersection(up).filter(|via| rib.neighbors.contains_key(via));
         let usable: BTreeSet<ClusterId> = usable.copied().collect();
         let mut ranked = Vec::from_iter(usable.iter().copied());
         // The oldest connections come first, so a member that joins or flaps moves no traffic.
-        ranked.sort_by_cached_key(|via| rib.neighbors.get(via)?.keys().map(|it| it.1).min());
+        ranked.sort_by_cached_key(|via| {
+            rib.neighbors.get(via)?.keys().map(|session| session.1).min()
+        });
         self.request_paths(reach, &ranked);
         self.use_offers(rib, reach, &ranked);
         self.offer_paths(rib, &usable);
@@ -64,7 +66,9 @@ impl TransitPlan {
             for (to, nodes) in offers.remove(&via).unwrap_or_default() {
                 let route = BestPath { path: vec![via, to], nodes };
                 let detours = self.detours.entry(to).or_default();
-                if detours.len() < MAX_DETOURS && detours.iter().all(|it| it.next() != Some(via)) {
+                if detours.len() < MAX_DETOURS
+                    && detours.iter().all(|detour| detour.next() != Some(via))
+                {
                     detours.push(route.clone());
                 }
                 self.routes.entry(to).or_insert(route);

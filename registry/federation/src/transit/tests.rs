@@ -120,7 +120,8 @@ fn the_three_shortest_detours_are_kept_next_to_a_direct_link() {
     }
     let on = set(&[2, 3, 4, 5, 6]);
     let plan = routing.plan(&on, &on);
-    let through: Vec<_> = plan.detours[&cluster(2)].iter().map(|it| it.path[0].get()).collect();
+    let through: Vec<_> =
+        plan.detours[&cluster(2)].iter().map(|detour| detour.path[0].get()).collect();
     assert_eq!((through, plan.routes[&cluster(2)].path.len()), (vec![5, 6, 4], 1));
 }
 

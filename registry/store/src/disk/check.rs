@@ -167,11 +167,11 @@ impl<F: FnMut(&mut DatabaseContents, LogEntry) -> Option<DatabaseError>> Databas
         if gone && readable {
             self.add(DatabaseError::damaged("log", "purged entries are not covered by a snapshot"));
         }
-        if let Some(committed) = beyond.filter(|_| readable) {
+        if readable && let Some(committed) = beyond {
             let cause = format!("its end is missing: {} was committed", committed.index);
             self.add(DatabaseError::damaged("log", cause));
         }
-        if let Some(last) = ahead_of_vote.filter(|_| readable) {
+        if readable && let Some(last) = ahead_of_vote {
             let cause =
                 format!("it has term {term}, but log entry {} has term {}", last.index, last.term);
             self.add(DatabaseError::damaged(RecordKind::Vote.name(), cause));

@@ -45,7 +45,11 @@ impl Registry {
         // a new or restarted leader does not know yet how much of its log is committed
         let last = {
             let metrics = self.metrics();
-            metrics.last_log_index.filter(|_| metrics.vote == vote && metrics.state.is_leader())
+            if metrics.vote == vote && metrics.state.is_leader() {
+                metrics.last_log_index
+            } else {
+                None
+            }
         };
         let last = last.ok_or(LeaderError::NotLeader)?;
         self.poll_voters(vote.into(), &members).await?;

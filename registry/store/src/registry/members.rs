@@ -62,11 +62,11 @@ impl Registry {
             node,
             votes: voters.contains(&node),
             behind: replication_lag.get(&node).copied().flatten(),
-            silent: self
-                .inner
-                .tracker
-                .since_last_response(node, metrics.current_term)
-                .filter(|_| leads && node != self.inner.node),
+            silent: if leads && node != self.inner.node {
+                self.inner.tracker.since_last_response(node, metrics.current_term)
+            } else {
+                None
+            },
         });
         status.collect()
     }
@@ -88,7 +88,11 @@ impl Registry {
                 zone: facts
                     .map(|facts| format!("{}/{}", facts.locality.region, facts.locality.zone))
                     .unwrap_or_default(),
-                dead_for: self.inner.tracker.unresponsive_for(node, term).filter(|_| !alive),
+                dead_for: if alive {
+                    None
+                } else {
+                    self.inner.tracker.unresponsive_for(node, term)
+                },
             }
         };
         self.replication_lag().into_iter().map(candidate).collect()

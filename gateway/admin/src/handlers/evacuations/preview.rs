@@ -44,8 +44,9 @@ fn service_names(state: &GatewayState, scope: &EvacuationScope) -> Vec<ServiceNa
     let Some(peer) = state.replica.catalog().link(&scope.cluster).map(|link| link.peer.id) else {
         return state.workloads.read().presence.services().cloned().collect();
     };
-    let names =
-        state.links.with_peer(peer, |it| it.imports.imports().map(|it| it.name()).collect());
+    let names = state
+        .links
+        .with_peer(peer, |linked| linked.imports.imports().map(|import| import.name()).collect());
     names.unwrap_or_default()
 }
 
@@ -130,7 +131,8 @@ fn warnings(
         warn(reason, &name, message);
     }
     let live = state.workloads.read();
-    let older = live.presence.workloads().filter(|it| it.row.release == OLDER_RELEASE).count();
+    let older =
+        live.presence.workloads().filter(|workload| workload.row.release == OLDER_RELEASE).count();
     if older > 0 && VersionInfo::current().release != OLDER_RELEASE {
         let sidecars = pluralize(older, "sidecar");
         let message = format!(

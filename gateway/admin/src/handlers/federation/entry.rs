@@ -70,7 +70,8 @@ pub(crate) async fn preview(
     let (mut roster, mut warnings) = (None, Vec::new());
     if let Some(token) = &entry.token {
         let found = Box::pin(membership::preview(&state, token, entry.labels.clone())).await?;
-        warnings.extend(request.refuse.iter().filter_map(|it| check_refused(&found, "refuse", it)));
+        warnings
+            .extend(request.refuse.iter().filter_map(|name| check_refused(&found, "refuse", name)));
         roster = Some(found);
     }
     let members = roster.iter().flat_map(Roster::members);

@@ -18,8 +18,11 @@ pub(crate) fn describe(state: &GatewayState) -> FederationInfo {
         Some(MemberDeparture::Left) => "left",
         Some(_) => "removed",
     };
-    let members = federation.roster.members().filter(|_| own.is_current());
-    let mut members: Vec<_> = members.map(|it| member_to_api(state, &catalog, it)).collect();
+    let mut members: Vec<_> = if own.is_current() {
+        federation.roster.members().map(|member| member_to_api(state, &catalog, member)).collect()
+    } else {
+        Vec::new()
+    };
     members.sort_by(|a, b| a.cluster.cmp(&b.cluster));
     FederationInfo {
         name: Some(federation.roster.name().to_string()),
@@ -28,7 +31,10 @@ pub(crate) fn describe(state: &GatewayState) -> FederationInfo {
         refused: federation.refused.iter().map(ToString::to_string).collect(),
         merge_namespaces: merge_rule_to_api(&federation.merge_namespaces),
         held_exports: catalog.held_exports().count(),
-        problems: problems(&catalog).iter().map(|it| format!("{}: {}", it.cause, it.fix)).collect(),
+        problems: problems(&catalog)
+            .iter()
+            .map(|problem| format!("{}: {}", problem.cause, problem.fix))
+            .collect(),
         warnings: Vec::new(),
     }
 }

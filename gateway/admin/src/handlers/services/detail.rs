@@ -47,7 +47,9 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
     let vips = vips(&state.replica, &catalog, name);
     let offers = service.offers.into_iter().map(|mut offer| {
         let link = catalog.links().find(|link| link.peer.name.as_str() == offer.cluster);
-        if let Some(link) = link.filter(|_| offer.origin != "local") {
+        if let Some(link) = link
+            && offer.origin != "local"
+        {
             let across = |facts: &GatewayFacts| {
                 gateway(facts, &facts.link_addrs, Some(link.peer.id), None, &paths)
             };

@@ -47,8 +47,13 @@ fn describe(operation: &Value) -> String {
             };
         }
     }
-    let parameters = items(&operation["parameters"]).map(|it| {
-        field_row(text(&it["name"]), &it["schema"], it["required"] == true, &it["description"])
+    let parameters = items(&operation["parameters"]).map(|parameter| {
+        field_row(
+            text(&parameter["name"]),
+            &parameter["schema"],
+            parameter["required"] == true,
+            &parameter["description"],
+        )
     });
     list + &table(["Parameter", "Type", "Meaning"], parameters)
 }

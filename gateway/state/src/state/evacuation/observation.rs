@@ -82,7 +82,7 @@ pub async fn observe_fleet(
 ) -> FleetObservation {
     let (catalog, own) = (state.replica.catalog(), state.replica.node.cluster());
     let leaves_asker = scope.cluster == own.name;
-    let zone = scope.zone.clone().filter(|_| leaves_asker);
+    let zone = if leaves_asker { scope.zone.clone() } else { None };
     let question = AskEvacuationReport { leaves_asker, zone, seconds };
     let peers: Vec<ClusterId> = catalog
         .links()
@@ -134,7 +134,7 @@ fn add_report(
     report: EvacuationReport,
 ) {
     for (name, outcomes) in report.services {
-        let offers = state.links.with_peer(peer, |it| it.imports.by_name(&name).is_some());
+        let offers = state.links.with_peer(peer, |linked| linked.imports.by_name(&name).is_some());
         if offers == Some(true) || is_exported(state, &name, peer) {
             fleet.services.entry(name).or_default().insert(peer, outcomes);
         }
@@ -172,7 +172,8 @@ pub async fn report_to_peer(
             services.push((name, outcomes));
         }
     }
-    services.sort_by_key(|(_, it)| Reverse(it.callers.failed.max(it.servers.failed)));
+    services
+        .sort_by_key(|(_, outcomes)| Reverse(outcomes.callers.failed.max(outcomes.servers.failed)));
     services.truncate(MAX_REPORTED_SERVICES);
     EvacuationReport { services }
 }
@@ -196,7 +197,7 @@ async fn observe(
     let mut all: BTreeMap<ServiceName, ObservedService> = BTreeMap::new();
     for (key, _, counts) in &sums.edges {
         let service = all.entry(key.service.clone()).or_default();
-        service.crosses_links |= key.cluster.is_some_and(|it| it != key.caller_cluster);
+        service.crosses_links |= key.cluster.is_some_and(|cluster| cluster != key.caller_cluster);
         if key.caller_cluster == own && places.contains_key(&key.service) {
             let is_elsewhere = key.cluster.is_some() && key.cluster != evacuated;
             add_calls(&mut service.outcomes.callers, counts, is_elsewhere);
@@ -229,7 +230,8 @@ impl ObservedService {
         let store = state.telemetry.store();
         for (key, counts) in store.endpoints(name, &store.span(seconds, state.telemetry.now())) {
             let in_cluster = Some(key.cluster) == evacuated;
-            let in_other_zone = place.is_some_and(|it| it.other_zones.contains(&key.workload));
+            let in_other_zone =
+                place.is_some_and(|place| place.other_zones.contains(&key.workload));
             let is_inside = in_cluster && !in_other_zone;
             if is_inside {
                 let bytes = counts.bytes_to_client.saturating_add(counts.bytes_to_server);
@@ -261,7 +263,8 @@ fn failures(counts: &TrafficCounts) -> u64 {
     let all = counts.failed_requests.saturating_add(counts.failed_connections);
     let all = all.saturating_add(counts.waiting.overdue.into());
     let by_reason = counts.failures.iter();
-    let own = by_reason.filter(|it| ResponsibleParty::of(&it.reason) == ResponsibleParty::Client);
+    let own = by_reason
+        .filter(|failure| ResponsibleParty::of(&failure.reason) == ResponsibleParty::Client);
     own.fold(all, |left, failure| left.saturating_sub(failure.count))
 }
 

@@ -57,7 +57,8 @@ pub async fn locate_services(
             views.map_views(batch, views.operator_requester(), |_, sources, merged| {
                 locate(scope, sources, &merged)
             });
-        for (name, mut place) in batch.iter().zip(placements).filter(|(_, it)| it.inside > 0) {
+        for (name, mut place) in batch.iter().zip(placements).filter(|(_, place)| place.inside > 0)
+        {
             let pinned_name =
                 VipName { service: name.clone(), cluster: Some(scope.cluster.clone()) };
             place.is_pinned = !place.destinations.contains(&scope.cluster)
@@ -81,7 +82,10 @@ pub(super) fn cluster_id(views: &ServiceViews, scope: &EvacuationScope) -> Optio
 fn pinned_by_routes(catalog: &Catalog, cluster: &ClusterName) -> BTreeSet<ServiceName> {
     let rules = catalog.routes_after(None).flat_map(|(_, record)| record.route.rules.iter());
     let backends = rules.flat_map(|rule| rule.backend_refs.iter());
-    backends.filter(|it| it.cluster.as_ref() == Some(cluster)).map(|it| it.name.clone()).collect()
+    backends
+        .filter(|backend| backend.cluster.as_ref() == Some(cluster))
+        .map(|backend| backend.name.clone())
+        .collect()
 }
 
 fn locate(
@@ -100,7 +104,9 @@ fn locate(
                 place.inside = place.inside.saturating_add(group.total);
                 continue;
             }
-            place.other_zones.extend(group.instance.filter(|_| is_evacuated));
+            if is_evacuated {
+                place.other_zones.extend(group.instance);
+            }
             let healthy = if offer.stale_for.is_some() { 0 } else { group.healthy };
             has_others = true;
             has_healthy |= healthy > 0;
@@ -149,12 +155,15 @@ fn endpoint_groups(
     };
     let Some(peer) = sources.peers.get(&offer.cluster.id) else { return Vec::new() };
     let known = peer.endpoints.get(handle).unwrap_or_default();
-    let mut groups: Vec<_> =
-        known.iter().map(|it| one(&it.locality.zone, it.instance, it.health)).collect();
-    let mut healthy_left = offer.healthy.saturating_sub(groups.iter().map(|it| it.healthy).sum());
+    let mut groups: Vec<_> = known
+        .iter()
+        .map(|endpoint| one(&endpoint.locality.zone, endpoint.instance, endpoint.health))
+        .collect();
+    let mut healthy_left =
+        offer.healthy.saturating_sub(groups.iter().map(|group| group.healthy).sum());
     let localities = peer.imports.by_handle(handle).map(|import| import.localities());
     for (locality, count) in localities.unwrap_or_default() {
-        let listed = known.iter().map(|it| u32::from(it.locality == locality)).sum();
+        let listed = known.iter().map(|endpoint| u32::from(endpoint.locality == locality)).sum();
         let total = count.saturating_sub(listed);
         let healthy = total.min(healthy_left);
         healthy_left -= healthy;

@@ -50,7 +50,7 @@ pub fn error_baseline(windows: &[FleetObservation]) -> ErrorBaseline {
         services.push(ServiceBaseline { service: name.clone(), highest, callers });
     }
     ErrorBaseline {
-        others: keep_highest(&mut services, ErrorBaseline::MAX_SERVICES, |it| it.highest),
+        others: keep_highest(&mut services, ErrorBaseline::MAX_SERVICES, |service| service.highest),
         services: services.try_into().unwrap_or_default(),
         unknown: windows.iter().flat_map(|window| window.missing.keys().copied()).collect(),
     }
@@ -142,8 +142,8 @@ impl<'a> RollbackCheck<'a> {
     ) -> bool {
         let Some(load) = observed.load.get(name) else { return false };
         let earlier_rate = || {
-            let before = self.baseline.services.iter().find(|it| it.service == *name);
-            before.map_or(self.baseline.others, |it| it.highest)
+            let before = self.baseline.services.iter().find(|baseline| baseline.service == *name);
+            before.map_or(self.baseline.others, |baseline| baseline.highest)
         };
         observed.seconds >= WINDOW
             && outcomes.other_copy == OtherCopy::Available
@@ -165,9 +165,10 @@ impl<'a> RollbackCheck<'a> {
         if percent == 0 || !has_failures || self.baseline.unknown.contains(&cluster) {
             return None;
         }
-        let before = self.baseline.services.iter().find(|it| it.service == *name);
-        let highest = before.map_or(self.baseline.others, |it| it.highest);
-        let own_rate = before.and_then(|it| it.callers.iter().find(|(of, _)| *of == cluster));
+        let before = self.baseline.services.iter().find(|baseline| baseline.service == *name);
+        let highest = before.map_or(self.baseline.others, |baseline| baseline.highest);
+        let own_rate =
+            before.and_then(|baseline| baseline.callers.iter().find(|(of, _)| *of == cluster));
         // These totals include the calls that have not moved yet, except at a destination.
         let scaled = self.increase * f64::from(percent) / 100.0;
         if has_risen(callers, own_rate.map_or(highest, |(_, rate)| *rate), scaled) {

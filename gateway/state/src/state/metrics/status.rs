@@ -145,7 +145,7 @@ fn certificates(state: &GatewayState, gauges: &mut GaugeSet) {
         let help = "When the replacement of the CA certificate is overdue";
         gauges.set("ca_overdue_timestamp_seconds", help, unix_seconds(summary.overdue_at));
     }
-    let is_rejected = state.replica.node.ca_files().is_some_and(|it| it.problem().is_some());
+    let is_rejected = state.replica.node.ca_files().is_some_and(|files| files.problem().is_some());
     gauges.set("ca_files_rejected", "Whether the CA files cannot be used", f64::from(is_rejected));
     let help = "When this gateway's certificate is due for renewal";
     gauges.set("certificate_renewal_timestamp_seconds", help, unix_seconds(svid.renew_at()));
@@ -159,7 +159,7 @@ fn paths(state: &GatewayState, gauges: &mut GaugeSet) {
         labels.push(("transport", if path.over_tcp { "tcp" } else { "udp" }.to_owned()));
         let up = path.ports_alive + path.ports_draining > 0;
         gauges.set_for(&labels, "gateway_path_up", "Whether a gateway answers probes", up.into());
-        if let Some(micros) = path.srtt_us.filter(|_| up) {
+        if up && let Some(micros) = path.srtt_us {
             let help = "Smoothed round-trip time of probes to a gateway";
             gauges.set_for(&labels, "gateway_path_rtt_seconds", help, f64::from(micros) / 1e6);
         }

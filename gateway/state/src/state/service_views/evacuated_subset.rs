@@ -16,11 +16,11 @@ pub(super) fn evacuated_subset<'a, T: Copy>(
         return subset(all, seed, limit);
     }
     let percent = |endpoint: T| {
-        let shares = evacuated.iter().filter(|it| it.zone.as_ref() == Some(zone(endpoint)));
+        let shares = evacuated.iter().filter(|share| share.zone.as_ref() == Some(zone(endpoint)));
         shares.map(|share| usize::from(share.percent.min(100))).max().unwrap_or(0)
     };
     let (inside, outside): (Vec<_>, Vec<_>) =
-        all.iter().copied().partition(|(_, it)| percent(*it) > 0);
+        all.iter().copied().partition(|(_, endpoint)| percent(*endpoint) > 0);
     let usual = subset(all, seed, limit);
     if inside.is_empty() || count_healthy(&outside) == 0 {
         return usual;

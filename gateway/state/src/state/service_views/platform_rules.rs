@@ -38,7 +38,7 @@ impl<'a> PlatformRules<'a> {
         let inventory = &table.platform.as_ref()?.inventory;
         let client = client.and_then(|client| inventory.instance(client));
         let egress = client.map(|instance| NetworkAccess { inventory, instance });
-        let service = inventory.service(name).filter(|_| client.is_some());
+        let service = if client.is_some() { inventory.service(name) } else { None };
         let balancing = BalancingRules {
             ignores_zones: service.is_some(),
             affinity_seconds: service.map_or(0, |service| service.affinity_seconds),
@@ -51,12 +51,15 @@ impl<'a> PlatformRules<'a> {
     /// Whether [`Self::restrict_local`] depends on the client's node or network policies.
     pub(super) fn is_client_specific(&self) -> bool {
         let service = self.inventory.service(self.name);
-        self.egress.is_some() || service.is_some_and(|it| it.node_local || !it.hints.is_empty())
+        self.egress.is_some()
+            || service.is_some_and(|service| service.node_local || !service.hints.is_empty())
     }
 
     /// Whether calls may not leave the client's node.
     pub(super) fn is_node_local(&self) -> bool {
-        self.inventory.service(self.name).is_some_and(|it| it.meshed && it.node_local)
+        self.inventory
+            .service(self.name)
+            .is_some_and(|service| service.meshed && service.node_local)
     }
 
     /// Like [`Self::restrict_local`]. If topology hints lead only to evacuated zones, the sidecar
@@ -66,7 +69,8 @@ impl<'a> PlatformRules<'a> {
         all: LocalEndpoints<'e>,
         evacuated: &EvacuatedShares,
     ) -> LocalEndpoints<'e> {
-        let has_hints = self.inventory.service(self.name).is_some_and(|it| !it.hints.is_empty());
+        let has_hints =
+            self.inventory.service(self.name).is_some_and(|service| !service.hints.is_empty());
         if evacuated.is_empty() || !has_hints || self.is_node_local() {
             return self.restrict_local(all);
         }

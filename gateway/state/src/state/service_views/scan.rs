@@ -44,7 +44,8 @@ impl ServiceViews {
         select: &dyn Fn(&ServiceName) -> bool,
     ) -> BTreeMap<ServiceName, Vec<&'a LinkRecord>> {
         let local = catalog.services().filter(|service| select(&service.name)).take(limit);
-        let mut names: BTreeMap<_, _> = local.map(|it| (it.name.clone(), Vec::new())).collect();
+        let mut names: BTreeMap<_, _> =
+            local.map(|service| (service.name.clone(), Vec::new())).collect();
         for link in catalog.links().filter(|link| !link.paused && !link.peer_paused) {
             for name in self.imported_names(link).filter(select) {
                 if names.len() == limit && names.keys().next_back() < Some(&name) {
@@ -63,7 +64,11 @@ impl ServiceViews {
         let mut after = None;
         let pages = std::iter::from_fn(move || {
             let page: Vec<_> = self.links.with_peer(link.peer.id, |peer| {
-                peer.imports.after(after.as_ref()).take(BATCH_SIZE).map(|it| it.name()).collect()
+                peer.imports
+                    .after(after.as_ref())
+                    .take(BATCH_SIZE)
+                    .map(|import| import.name())
+                    .collect()
             })?;
             after = Some(page.last()?.clone());
             Some(page)

@@ -28,7 +28,8 @@ impl QueuedStatistics {
             Self::Rows(it) => it.report.rows.iter().map(|row| row_bytes(&row.counts)).sum(),
             Self::Details(AttributedReport { report, .. }) => {
                 let peers = report.peers.iter().map(|peer| ENTRY_BYTES + peer.host.len());
-                let groups = report.groups.iter().map(|it| it.name.len() + row_bytes(&it.counts));
+                let groups =
+                    report.groups.iter().map(|group| group.name.len() + row_bytes(&group.counts));
                 peers.chain(groups).sum::<usize>()
             }
             Self::RelayedRows(it) | Self::RelayedDetails(it) => {
@@ -40,8 +41,10 @@ impl QueuedStatistics {
 }
 
 fn row_bytes(counts: &TrafficCounts) -> usize {
-    let failures =
-        counts.failures.iter().map(|it| size_of_val(it) + it.reason.len() + it.example.len());
+    let failures = counts
+        .failures
+        .iter()
+        .map(|failure| size_of_val(failure) + failure.reason.len() + failure.example.len());
     ENTRY_BYTES + size_of_val(counts.latency.indexed()) + failures.sum::<usize>()
 }
 
@@ -68,7 +71,7 @@ impl StatisticsBacklog {
 
     fn pop(&self) -> Option<QueuedStatistics> {
         let (queue, total) = &mut *self.waiting.lock();
-        queue.pop_front().inspect(|it| *total -= it.bytes())
+        queue.pop_front().inspect(|queued| *total -= queued.bytes())
     }
 
     /// Passes each entry to `add`, until the future is dropped.

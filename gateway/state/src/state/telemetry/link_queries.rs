@@ -69,7 +69,8 @@ pub struct LinkedStats {
 
 impl LinkedStats {
     pub(super) fn join(pages: Vec<ExportStats>) -> Self {
-        let (seconds, last) = pages.last().map_or((0, 0), |it| (it.seconds, it.services.len()));
+        let (seconds, last) =
+            pages.last().map_or((0, 0), |page| (page.seconds, page.services.len()));
         let is_partial = last == MAX_EXPORT_STATS || (last > 0 && pages.len() > 1);
         let services = pages.into_iter().flat_map(|page| page.services).collect();
         Self { seconds, services, is_partial }

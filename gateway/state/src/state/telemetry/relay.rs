@@ -110,8 +110,8 @@ impl RelayQueue {
 
 /// The other gateways that keep statistics, but are not `connected`.
 fn absent(replica: &ClusterReplica, connected: &[NodeId]) -> BTreeSet<NodeId> {
-    let all = replica.gateways().into_iter().filter(|it| it.role == GatewayRole::Gateway);
-    let others = all.map(|it| it.node).filter(|node| *node != replica.node.id());
+    let all = replica.gateways().into_iter().filter(|gateway| gateway.role == GatewayRole::Gateway);
+    let others = all.map(|gateway| gateway.node).filter(|node| *node != replica.node.id());
     others.filter(|node| !connected.contains(node)).collect()
 }
 
@@ -132,8 +132,12 @@ pub(crate) async fn run(
         () = stop.cancelled() => {}
         () = expire => {}
         () = telemetry.relay.send(replica, &peers, Into::into) => {}
-        () = telemetry.details_relay.send(replica, &peers, |it| RelayedDetails(it).into()) => {}
-        () = telemetry.outside_relay.send(replica, &peers, |it| RelayedOutside(it).into()) => {}
+        () = telemetry.details_relay.send(replica, &peers, |batch| {
+            RelayedDetails(batch).into()
+        }) => {}
+        () = telemetry.outside_relay.send(replica, &peers, |batch| {
+            RelayedOutside(batch).into()
+        }) => {}
     }
 }
 

@@ -21,10 +21,13 @@ fn count_heartbeats(world: &mut World, sender: GatewayId, busy: Option<GatewayId
             world.gateways.get_mut(&busy).unwrap().keep_active(world.now);
         }
         world.step();
-        let new = world.queue.iter().filter(|it| it.0 == world.now + LATENCY && it.1 == sender);
-        count += new.filter(|it| matches!(it.3, Message::Heartbeat(_))).count();
+        let new = world
+            .queue
+            .iter()
+            .filter(|queued| queued.0 == world.now + LATENCY && queued.1 == sender);
+        count += new.filter(|queued| matches!(queued.3, Message::Heartbeat(_))).count();
         let statuses = world.gateways[&sender].pair_statuses(world.now);
-        assert!(statuses.iter().all(|it| it.2 == PairConnectivity::Up), "{statuses:?}");
+        assert!(statuses.iter().all(|status| status.2 == PairConnectivity::Up), "{statuses:?}");
     }
     count
 }
@@ -80,8 +83,8 @@ fn a_lost_heartbeat_ends_idleness_for_a_while_and_the_pair_stays_up() {
     let (a1, _, b1, _) = four();
     for from in [a1, b1] {
         let mut world = idle_world(0);
-        let is_lost = |it: &mut (Instant, GatewayId, GatewayId, Message)| {
-            it.1 == from && matches!(it.3, Message::Heartbeat(_))
+        let is_lost = |queued: &mut (Instant, GatewayId, GatewayId, Message)| {
+            queued.1 == from && matches!(queued.3, Message::Heartbeat(_))
         };
         while world.queue.extract_if(.., is_lost).count() == 0 {
             world.step();
