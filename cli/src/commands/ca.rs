@@ -77,8 +77,9 @@ fn details(ca: &CaInfo) -> String {
     if !ca.intermediates.is_empty() {
         summary.field("signer, SHA-256", ca.intermediates.join(", "));
     }
+    let signer_ends = if ca.intermediates.is_empty() { None } else { ca.expires_at };
     let optional = [
-        ("signer ends", ca.expires_at.filter(|_| !ca.intermediates.is_empty()).map(instant)),
+        ("signer ends", signer_ends.map(instant)),
         ("renewed from", ca.file.clone()),
         ("file not used", ca.file_problem.clone()),
         ("seal key since", ca.seal_key_rotated_at.map(instant)),

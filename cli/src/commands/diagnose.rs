@@ -39,7 +39,9 @@ impl Args {
             LiveClient::for_target(&self.query.target)?.get(&AdminRequest::get("/v1/diagnose"))
         })?;
         let described = if self.all { usize::MAX } else { MAX_DESCRIBED };
-        self.query.output.show(&diagnosis, |it| report(it, described, Palette::for_stdout()))?;
+        self.query
+            .output
+            .show(&diagnosis, |diagnosis| report(diagnosis, described, Palette::for_stdout()))?;
         diagnosis.gaps.iter().for_each(|gap| output::warn(gap));
         let has_critical = diagnosis.causes.iter().any(is_critical);
         Ok(if has_critical { ExitCode::FAILURE } else { ExitCode::SUCCESS })

@@ -65,7 +65,7 @@ impl Args {
                 output::print_yaml_document
             };
             let existing = super::get::fetch_all(&api.current(), "egresspolicies")?;
-            let taken = existing.into_iter().map(|it| it.metadata.name).collect();
+            let taken = existing.into_iter().map(|policy| policy.metadata.name).collect();
             proposals(&found.destinations, taken, kubernetes).iter().try_for_each(print)?;
         } else {
             out.show(&found, |found| table(&found.destinations).paint(Palette::for_stdout()))?;
@@ -81,7 +81,7 @@ impl EgressSelection {
     fn fetch(&self, api: &LiveClient) -> Result<EgressResponse> {
         let mut found: EgressResponse = api.get(&AdminRequest::get("/v1/egress"))?;
         if let Some(namespace) = &self.namespace {
-            found.destinations.retain(|it| it.namespace == namespace.as_str());
+            found.destinations.retain(|destination| destination.namespace == namespace.as_str());
             if found.destinations.is_empty() {
                 super::traffic::warn_of_unknown_namespace(api, namespace.as_str());
             }
@@ -133,7 +133,8 @@ fn proposals(
     let mut documents = Vec::new();
     for own in all.chunk_by(|a, b| (&a.namespace, &a.account) == (&b.namespace, &b.account)) {
         let EgressDestination { namespace, account, .. } = &own[0];
-        let longest = own.iter().map(|it| it.host.len()).max().unwrap_or_default();
+        let longest =
+            own.iter().map(|destination| destination.host.len()).max().unwrap_or_default();
         let per_policy = (EgressPolicy::MAX_SIZE - 1024) / (longest + RULE_BYTES);
         let numbered = (1..u16::MAX).map(|index| format!("{account:.55}--{index}"));
         let names = std::iter::once(account.clone()).chain(numbered);

@@ -105,13 +105,14 @@ impl EvacuateArgs {
         }
         let (ramping, end) = if self.undo { ("restoring", 0) } else { ("evacuating", 100) };
         let patience = MAX_STALL + Duration::from_secs(latest.ramp_seconds.unwrap_or(0) / 10);
-        let key = |it: &EvacuationInfo| (it.origin.clone(), it.cluster.clone(), it.zone.clone());
+        let key =
+            |info: &EvacuationInfo| (info.origin.clone(), info.cluster.clone(), info.zone.clone());
         let mut changed_at = Instant::now();
         with_progress(ramping, || {
             while latest.state == ramping && changed_at.elapsed() < patience {
                 std::thread::sleep(POLL_INTERVAL);
                 let mut all = api.get::<Vec<EvacuationInfo>>(PATH).into_iter().flatten();
-                if let Some(new) = all.find(|it| key(it) == key(&latest) && *it != latest) {
+                if let Some(new) = all.find(|info| key(info) == key(&latest) && *info != latest) {
                     (latest, changed_at) = (new, Instant::now());
                 }
             }
@@ -137,7 +138,9 @@ pub(super) fn summary(info: &EvacuationInfo) -> String {
     if info.by.is_none() {
         text += &format!(", started in {}", info.origin);
     }
-    if let Some(at) = info.expires_at.filter(|_| info.ended_at.is_none()) {
+    if let Some(at) = info.expires_at
+        && info.ended_at.is_none()
+    {
         text += &format!(", until {}", instant(at));
     }
     if let Some(reason) = &info.reason {

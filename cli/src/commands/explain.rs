@@ -65,7 +65,8 @@ const MAX_INLINE_TYPE_LEN: usize = 90;
 /// Appends each of `properties` at `indent` columns, followed by its description and default.
 fn fields(properties: Option<&Value>, indent: usize, text: &mut String) {
     for (name, schema) in properties.and_then(Value::as_object).into_iter().flatten() {
-        let inner = inner(schema).filter(|_| type_summary(schema).len() > MAX_INLINE_TYPE_LEN);
+        let inner =
+            if type_summary(schema).len() > MAX_INLINE_TYPE_LEN { inner(schema) } else { None };
         let form = if inner.is_some() { outline(schema) } else { type_summary(schema) };
         let below = indent + 4;
         let mut lines = wrap(&form, 100).into_iter();

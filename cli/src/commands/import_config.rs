@@ -225,7 +225,9 @@ mod tests {
             let before = args.convert(&found);
             let original: Value = found.iter().map(SourceDocument::value).collect();
             // a whole document that is no object causes a warning
-            for pointer in pointers(&original).into_iter().filter(|it| it.rfind('/') > Some(0)) {
+            for pointer in
+                pointers(&original).into_iter().filter(|pointer| pointer.rfind('/') > Some(0))
+            {
                 let mut changed = original.clone();
                 let field = changed.pointer_mut(&pointer).unwrap();
                 *field = if field.is_string() { true.into() } else { field.to_string().into() };

@@ -68,7 +68,10 @@ pub(crate) struct Args {
 impl ProcessSettings for SidecarConfig {
     fn complete_flag(flag: Arg, setting: &SettingInfo) -> Arg {
         let flag = flag.long(&setting.key).hide_short_help(!setting.is_basic);
-        let Some(check) = setting.check_syntax.filter(|_| !flag_replaces_key(setting)) else {
+        if flag_replaces_key(setting) {
+            return flag;
+        }
+        let Some(check) = setting.check_syntax else {
             return flag;
         };
         // The errors of standard types do not describe the format.

@@ -82,8 +82,10 @@ impl Args {
         let is_shown = self.query.output.format == OutputFormat::Table && self.filter.is_empty();
         let found = is_shown.then(|| api.get(&AdminRequest::get("/v1/egress")));
         let Some(Ok(EgressResponse { mut destinations, .. })) = found else { return Ok(()) };
-        destinations.retain(|it| it.idle_seconds <= self.window.into());
-        destinations.sort_by_key(|it| std::cmp::Reverse((it.refused + it.failed, it.connections)));
+        destinations.retain(|destination| destination.idle_seconds <= self.window.into());
+        destinations.sort_by_key(|destination| {
+            std::cmp::Reverse((destination.refused + destination.failed, destination.connections))
+        });
         destinations.truncate(OUTSIDE_ROWS);
         if destinations.is_empty() {
             return Ok(());

@@ -16,8 +16,9 @@ use std::sync::Arc;
 pub(super) fn client(context: &str) -> Result<Client, KubeError> {
     let mut config = load(context).map_err(KubeError::unreachable)?;
     let is_direct = config.proxy_url.is_none() && !config.accept_invalid_certs;
-    let Some(roots) = config.root_cert.as_ref().filter(|_| is_direct) else {
-        return Ok(Client::try_from(config)?);
+    let roots = match &config.root_cert {
+        Some(roots) if is_direct => roots,
+        _ => return Ok(Client::try_from(config)?),
     };
     // `kube` has no setting for the verifier, so assemble its layers here.
     let auth = config.auth_layer()?;
@@ -59,7 +60,7 @@ fn load(context: &str) -> Result<Config, KubeconfigError> {
     // `NO_PROXY` does not apply to `proxy-url`, nor `HTTPS_PROXY` to this machine.
     let host = config.cluster_url.host().unwrap_or_default().trim_matches(['[', ']']);
     let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    config.proxy_url = proxy.or(config.proxy_url.filter(|_| !is_local));
+    config.proxy_url = if is_local { proxy } else { proxy.or(config.proxy_url) };
     // Retries would delay the report of an unavailable server by minutes.
     config.default_retry = false;
     if config.cluster_url.scheme_str() != Some("https") {

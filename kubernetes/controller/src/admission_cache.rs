@@ -85,9 +85,9 @@ impl AdmissionCache {
     /// Whether an enforced egress policy applies to `namespace`. Causeway is installed in `own`.
     pub(crate) fn restricts_egress(&self, namespace: &str, own: &str) -> bool {
         let all = self.egress.borrow();
-        ObjectKey::in_namespace(&all, namespace).any(|(_, it)| it.is_enforced)
+        ObjectKey::in_namespace(&all, namespace).any(|(_, policy)| policy.is_enforced)
             || ObjectKey::in_namespace(&all, own)
-                .any(|(_, it)| it.is_enforced && it.is_cluster_wide)
+                .any(|(_, policy)| policy.is_enforced && policy.is_cluster_wide)
     }
 
     /// The settings of a namespace. `None` if it is new and the API server is too slow to tell.
@@ -178,8 +178,11 @@ mod tests {
     /// An API server that answers lists and a request for the namespace `new`, and nothing else.
     async fn answer(uri: Uri) -> Json<Value> {
         let is_watch = uri.query().is_some_and(|query| query.contains("watch=true"));
+        if is_watch {
+            return std::future::pending().await;
+        }
         let name = json!({ "name": "hook", "namespace": "shop" });
-        let item = match uri.path().rsplit('/').next().filter(|_| !is_watch) {
+        let item = match uri.path().rsplit('/').next() {
             Some("new") => return Json(namespace("new")),
             Some("namespaces") => namespace("shop"),
             Some("services") => json!({ "metadata": name, "spec": {

@@ -89,10 +89,9 @@ async fn authenticate(client: &Client, bearer: &str) -> Result<String, (StatusCo
             return Err((StatusCode::SERVICE_UNAVAILABLE, message));
         }
     };
-    match status.user.and_then(|user| user.username).filter(|_| status.authenticated == Some(true))
-    {
-        Some(user) => Ok(user),
-        None => {
+    match status.user.and_then(|user| user.username) {
+        Some(user) if status.authenticated == Some(true) => Ok(user),
+        _ => {
             let cause = status
                 .error
                 .unwrap_or_else(|| format!("it was not issued for the audience {AUDIENCE}"));

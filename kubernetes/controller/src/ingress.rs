@@ -101,7 +101,8 @@ fn warn_once(error: &GatewayAdminError, has_warned: &mut bool) {
 
 /// Whether nothing has changed since the request with the ingresses in `sent`.
 fn is_sent(index: &RouteIndex, sent: &BTreeSet<Arc<str>>) -> bool {
-    index.ingresses.keys().eq(sent) && index.ingresses.values().all(|it| it.changes.is_empty())
+    index.ingresses.keys().eq(sent)
+        && index.ingresses.values().all(|ingress| ingress.changes.is_empty())
 }
 
 /// Takes the changes, if the gateway has got the last request, with the ingresses in `sent`.
@@ -117,8 +118,11 @@ fn request(
     for (name, ingress) in &mut index.ingresses {
         let mut changes = std::mem::take(&mut ingress.changes);
         if method == Method::PUT {
-            changes =
-                ingress.entries.iter().map(|(key, it)| (key.clone(), Some(it.clone()))).collect();
+            changes = ingress
+                .entries
+                .iter()
+                .map(|(key, entry)| (key.clone(), Some(entry.clone())))
+                .collect();
         }
         ingresses.insert(name.to_string(), Some(changes));
     }

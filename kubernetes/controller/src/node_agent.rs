@@ -156,8 +156,11 @@ fn find_network_namespace(proc: &Path, ip: IpAddr) -> Result<PathBuf, NodeAgentE
             .file_name()
             .to_str()
             .is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_digit()));
+        if !is_process {
+            continue;
+        }
         // A process may exit during the scan.
-        let Some(name) = std::fs::read_link(path.join("ns/net")).ok().filter(|_| is_process) else {
+        let Ok(name) = std::fs::read_link(path.join("ns/net")) else {
             continue;
         };
         if Some(&name) != own.as_ref()

@@ -351,8 +351,11 @@ impl PodServices {
                 }
                 () if self.sidecars.contains(&pod) => {
                     let mut services = self.served(&pod);
+                    let completion = self.completion(&pod);
                     // A full list may have left out a Service with a policy.
-                    services.extend(self.completion(&pod).filter(|_| services.len() < MAX_SERVED));
+                    if services.len() < MAX_SERVED {
+                        services.extend(completion);
+                    }
                     PodAssignment { services, ..PodAssignment::default() }
                 }
                 () => PodAssignment::default(),

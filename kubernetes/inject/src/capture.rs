@@ -23,7 +23,11 @@ pub(crate) fn capture_flags(
     // The served ports are not known yet, so capture all ports.
     let open = settings.open_ports.iter().copied().chain([TELEMETRY_PORT]);
     let tcp = Some(captured_ports(options, open)).filter(|ports| !ports.is_empty());
-    let udp = config.serve().filter(|_| config.refuses_plaintext()).filter_map(served_udp_port);
+    let udp = if config.refuses_plaintext() {
+        config.serve().filter_map(served_udp_port).collect()
+    } else {
+        Vec::new()
+    };
     let served = [tcp.unwrap_or_else(|| INBOUND_PORT.to_owned())].into_iter().chain(udp);
     let inbound: &[&str] = match settings.platform {
         GatewayPlatform::EarlierChart if !config.refuses_plaintext() => {

@@ -152,7 +152,9 @@ fn read<'a>(
 
 /// Turns "deny everything except X" into "allow X" where no other policy allows anything.
 fn invert(policies: &mut [IstioPolicy<'_>], findings: &mut [ObjectFindings<'_>]) {
-    let left = |policy: &IstioPolicy<'_>| invert_negation(&policy.rules).filter(|_| policy.denies);
+    let left = |policy: &IstioPolicy<'_>| {
+        if policy.denies { invert_negation(&policy.rules) } else { None }
+    };
     let inverted: Vec<Option<(Value, bool)>> = (0..policies.len())
         .map(|index| {
             let rule = left(&policies[index])?;
@@ -360,7 +362,7 @@ impl IstioPolicy<'_> {
             issuers.iter().filter(|issuer| issuer.applies_to(target)).collect();
         let names: Vec<&str> = issuers.iter().map(|issuer| issuer.name.as_str()).collect();
         let namespace = self.object.namespace;
-        let cluster = context.settings.cluster.clone().filter(|_| !self.denies);
+        let cluster = if self.denies { None } else { context.settings.cluster.clone() };
         let settings = IstioSettings { cluster, ..context.settings.clone() };
         let scope = RuleContext {
             denies: self.denies,
@@ -388,8 +390,11 @@ impl IstioPolicy<'_> {
             rules.push(json!({ "action": "allow" }));
             findings.note("spec.action", &"DENY", ALLOW_OTHERS_NOTE);
         }
-        let jwt: Vec<Value> =
-            issuers.iter().filter(|_| needs_claims).map(|issuer| issuer.value.clone()).collect();
+        let jwt: Vec<Value> = if needs_claims {
+            issuers.iter().map(|issuer| issuer.value.clone()).collect()
+        } else {
+            Vec::new()
+        };
         self.wrap(name, &jwt, rules.into())
     }
 

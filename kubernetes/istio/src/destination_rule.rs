@@ -93,7 +93,11 @@ impl DestinationRules {
 
     /// The labels of each subset of `service`.
     pub(crate) fn subsets(&self, service: &ServiceName) -> impl Iterator<Item = &LabelMap> {
-        self.0.get(service).into_iter().flat_map(|it| it.subsets.values()).map(|(labels, _)| labels)
+        self.0
+            .get(service)
+            .into_iter()
+            .flat_map(|rule| rule.subsets.values())
+            .map(|(labels, _)| labels)
     }
 
     /// Builds routes for the services that have a traffic policy but are not in `routed`.
@@ -147,8 +151,11 @@ fn destination(
         let advice = "routes apply to individual mesh services: write a DestinationRule for each";
         findings.refuse("spec.host", &host, advice);
     }
+    if findings.is_refused() {
+        return None;
+    }
     let destination = DestinationRule { name: object.name.to_owned(), policy, subsets };
-    service.filter(|_| !findings.is_refused()).map(|service| (service, destination))
+    service.map(|service| (service, destination))
 }
 
 fn traffic_policy(
@@ -167,7 +174,8 @@ fn traffic_policy(
     }
     if let Some(outliers) = fields.fields("outlierDetection", findings) {
         policy.extend(
-            outliers::convert(outliers, findings).map(|it| ("outlierDetection".to_owned(), it)),
+            outliers::convert(outliers, findings)
+                .map(|detection| ("outlierDetection".to_owned(), detection)),
         );
     }
     if let Some(mut tls) = fields.fields("tls", findings) {
@@ -232,9 +240,11 @@ fn limits(
     if let Some(connections) = connections {
         breaker.insert("maxConnections".to_owned(), connections.into());
     }
-    match (connections.filter(|_| !http2), requests) {
+    match (connections, requests) {
         // Further requests wait for a free connection, up to the pending limit.
-        (Some(connections), requests) if requests.is_none_or(|requests| connections < requests) => {
+        (Some(connections), requests)
+            if !http2 && requests.is_none_or(|requests| connections < requests) =>
+        {
             breaker.insert("maxRequests".to_owned(), connections.into());
             breaker.insert("maxPendingRequests".to_owned(), pending.unwrap_or(MAX_LIMIT).into());
         }

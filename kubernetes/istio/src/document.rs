@@ -95,7 +95,9 @@ pub(crate) fn label(name: &str) -> String {
 /// Appends a number to documents with the same kind, namespace and name. Drops repeated grants.
 pub(crate) fn rename_duplicates(documents: &mut Vec<ConvertedDocument>) {
     let mut grants = BTreeSet::new();
-    documents.retain(|it| it.kind != "ReferenceGrant" || grants.insert(it.to_object().to_string()));
+    documents.retain(|document| {
+        document.kind != "ReferenceGrant" || grants.insert(document.to_object().to_string())
+    });
     let mut taken = BTreeSet::new();
     for document in documents {
         let (base, mut number) = (document.name.clone(), 1);

@@ -39,17 +39,19 @@ pub(crate) fn convert(
     let (root, fallback) = (&context.settings.root_namespace, IstioSidecar::fallback(context));
     let mut conversion =
         EgressConversion { entries: &entries, context, findings, documents: Vec::new() };
-    let of_namespace =
-        |name: &str| sidecars.iter().find(|it| it.namespace == name && it.accounts.is_none());
+    let of_namespace = |name: &str| {
+        sidecars.iter().find(|sidecar| sidecar.namespace == name && sidecar.accounts.is_none())
+    };
     let default = of_namespace(root).unwrap_or(&fallback);
     let everywhere = conversion.add(default, None, None);
-    let mut namespaces: BTreeSet<&str> = sidecars.iter().map(|it| it.namespace).collect();
+    let mut namespaces: BTreeSet<&str> = sidecars.iter().map(|sidecar| sidecar.namespace).collect();
     namespaces.extend(entries.iter().flat_map(IstioServiceEntry::namespaces));
     for namespace in namespaces {
         let own = of_namespace(namespace).unwrap_or(default);
         let inherited = conversion.add(own, Some(namespace), everywhere.as_deref());
-        for sidecar in
-            sidecars.iter().filter(|it| it.namespace == namespace && it.accounts.is_some())
+        for sidecar in sidecars
+            .iter()
+            .filter(|sidecar| sidecar.namespace == namespace && sidecar.accounts.is_some())
         {
             conversion.add(sidecar, Some(namespace), inherited.as_deref());
         }
@@ -79,7 +81,9 @@ impl EgressConversion<'_> {
         let own: BTreeSet<String> = rules.iter().map(Value::to_string).collect();
         let inherited = inherited.unwrap_or_default();
         let extra = inherited.iter().find(|rule| !own.contains(&rule.to_string()));
-        if let Some((extra, object)) = extra.zip(sidecar.object).filter(|_| sidecar.is_restricted) {
+        if let Some((extra, object)) = extra.zip(sidecar.object)
+            && sidecar.is_restricted
+        {
             let mut found = ObjectFindings::of(object);
             let advice = "a wider egress policy also allows this here, because they add up: \
                 replace it with one for each namespace or service account";
@@ -116,7 +120,10 @@ impl EgressConversion<'_> {
 
     /// If nothing is restricted, the ServiceEntries become a dry run.
     fn finish(mut self) -> Vec<ConvertedDocument> {
-        let Some(first) = self.entries.first().filter(|_| self.documents.is_empty()) else {
+        if !self.documents.is_empty() {
+            return self.documents;
+        }
+        let Some(first) = self.entries.first() else {
             return self.documents;
         };
         let rules = self.entries.iter().flat_map(|entry| entry.rules(|_| true));

@@ -87,8 +87,9 @@ impl<'a> UnreadFields<'a> {
         findings: &mut ObjectFindings<'_>,
     ) -> Option<&'a LabelMap> {
         let labels =
-            |value: &'a Value| value.as_object().filter(|it| it.values().all(Value::is_string));
-        self.read(name, "a mapping of strings", labels, findings).filter(|it| !it.is_empty())
+            |value: &'a Value| value.as_object().filter(|map| map.values().all(Value::is_string));
+        self.read(name, "a mapping of strings", labels, findings)
+            .filter(|labels| !labels.is_empty())
     }
 
     /// Reads the mapping `name`, whose only field is `key`, with `read`.
@@ -106,8 +107,9 @@ impl<'a> UnreadFields<'a> {
 
     pub(crate) fn port(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<u16> {
         // protobuf also accepts numbers in quotes
-        let port =
-            |value: &Value| value.to_string().trim_matches('"').parse().ok().filter(|it| *it > 0);
+        let port = |value: &Value| {
+            value.to_string().trim_matches('"').parse().ok().filter(|port| *port > 0)
+        };
         self.read(name, "a port from 1 to 65535", port, findings)
     }
 

@@ -96,7 +96,9 @@ impl<'a> ObjectFindings<'a> {
 
     /// Refuses the object unless `spec`, which it was converted to, is a valid `T`.
     pub(crate) fn validate<T: DeserializeOwned>(&mut self, what: &str, spec: &Value) {
-        if let Some(mistake) = validation_error::<T>(spec).filter(|_| !self.is_refused()) {
+        if let Some(mistake) = validation_error::<T>(spec)
+            && !self.is_refused()
+        {
             self.refuse(
                 "spec",
                 &Value::Null,

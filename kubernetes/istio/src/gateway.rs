@@ -64,11 +64,14 @@ pub(crate) fn identity_changes<'a>(
     let change = |gateway: &ManifestObject<'a>| {
         let selector = gateway.labels("/selector");
         let pods = context.inventory.pods.iter();
-        let pods = pods.filter(|pods| selector.is_some_and(|it| has_labels(pods.labels, it)));
+        let pods =
+            pods.filter(|pods| selector.is_some_and(|selector| has_labels(pods.labels, selector)));
         IdentityChange { gateway: *gateway, old_pods: pods.collect() }
     };
     let all = objects.iter().filter(|object| object.is(NETWORKING, "Gateway"));
-    all.filter(|it| gateways.contains_key(&(it.namespace, it.name))).map(change).collect()
+    all.filter(|object| gateways.contains_key(&(object.namespace, object.name)))
+        .map(change)
+        .collect()
 }
 
 fn listeners<'a>(
@@ -107,7 +110,8 @@ fn documents(
     annotations: LabelMap,
 ) -> Vec<ConvertedDocument> {
     let &ManifestObject { name, namespace, .. } = object;
-    let list: Vec<Value> = listeners.iter().map(|it| it.to_json(pods.namespace)).collect();
+    let list: Vec<Value> =
+        listeners.iter().map(|listener| listener.to_json(pods.namespace)).collect();
     let spec = json!({ "gatewayClassName": "causeway", "listeners": list });
     let mut gateway = ConvertedDocument::new("Gateway", name, namespace, spec);
     // routes refer to it by this name
@@ -117,14 +121,16 @@ fn documents(
         gateway.spec["infrastructure"]["annotations"] = annotations.into();
     }
 
-    let secrets =
-        listeners.iter().flat_map(|it| &it.secrets).filter(|_| pods.namespace != namespace);
-    let grants = secrets.map(|secret| {
-        ConvertedDocument::grant(("Gateway", namespace), ("Secret", secret), pods.namespace)
-    });
-    let redirecting = listeners.iter().filter(|it| it.usage == ListenerUse::Redirect);
+    let mut grants = Vec::new();
+    if pods.namespace != namespace {
+        let secrets = listeners.iter().flat_map(|listener| &listener.secrets);
+        grants.extend(secrets.map(|secret| {
+            ConvertedDocument::grant(("Gateway", namespace), ("Secret", secret), pods.namespace)
+        }));
+    }
+    let redirecting = listeners.iter().filter(|listener| listener.usage == ListenerUse::Redirect);
     let parents: Vec<_> =
-        redirecting.map(|it| json!({ "name": name, "sectionName": it.name })).collect();
+        redirecting.map(|listener| json!({ "name": name, "sectionName": listener.name })).collect();
     let redirects = parents.chunks(MAX_PARENTS).map(|parents| {
         let redirect = json!({ "scheme": "https", "statusCode": 301 });
         let filter = json!({ "type": "RequestRedirect", "requestRedirect": redirect });

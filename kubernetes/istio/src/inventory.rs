@@ -210,7 +210,9 @@ fn service(spec: &Value) -> InventoryService<'_> {
         let number = port.get("port")?;
         let is_set = |target: &&Value| !target.is_null() && **target != 0 && **target != "";
         let target = port.get("targetPort").filter(is_set).unwrap_or(number);
-        Some((u16::try_from(number.as_u64()?).ok().filter(|_| !headless), target))
+        let number = number.as_u64()?;
+        let number = if headless { None } else { u16::try_from(number).ok() };
+        Some((number, target))
     });
     let selector =
         spec.get("selector").and_then(Value::as_object).filter(|selector| !selector.is_empty());

@@ -173,7 +173,7 @@ fn unsupported_kind(
 fn is_telemetry_filter(object: &ManifestObject<'_>) -> bool {
     let name = object.name.strip_prefix("tcp-").unwrap_or(object.name);
     object.is(NETWORKING, "EnvoyFilter")
-        && ["stats-filter-1.", "metadata-exchange-1."].iter().any(|it| name.starts_with(it))
+        && ["stats-filter-1.", "metadata-exchange-1."].iter().any(|prefix| name.starts_with(prefix))
 }
 
 #[cfg(test)]

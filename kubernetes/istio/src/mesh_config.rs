@@ -39,7 +39,7 @@ pub(crate) fn read(
         };
         let differs = |config: &Value| {
             let used = ["outboundTrafficPolicy", "extensionProviders"];
-            used.iter().chain(&EXPORTS).any(|it| config[it] != first[it])
+            used.iter().chain(&EXPORTS).any(|key| config[key] != first[key])
         };
         if let Ok(config) = &config {
             let path = if object.kind == "ConfigMap" { "data.mesh" } else { "spec.meshConfig" };
@@ -63,13 +63,15 @@ pub(crate) fn read(
 fn check(config: &Value, path: &str, settings: &IstioSettings, findings: &mut ObjectFindings<'_>) {
     let mut fields = UnreadFields::new(config, path, findings);
     let root = fields.text("rootNamespace", findings);
-    if let Some(root) = root.filter(|it| !it.is_empty() && *it != settings.root_namespace) {
+    if let Some(root) = root.filter(|root| !root.is_empty() && *root != settings.root_namespace) {
         let advice = format!("its policies apply to the whole mesh: pass --root-namespace {root}");
         findings.refuse(&fields.path_of("rootNamespace"), &root, advice);
     }
     for name in EXPORTS {
         let visible = fields.texts(name, findings).filter(|all| !all.contains(&"*"));
-        if let Some(visible) = visible.filter(|_| name == SERVICE_EXPORT) {
+        if let Some(visible) = visible
+            && name == SERVICE_EXPORT
+        {
             let policy = &config["outboundTrafficPolicy"];
             let is_open = policy.is_null() || policy["mode"] == "ALLOW_ANY";
             let report = if is_open { ObjectFindings::note } else { ObjectFindings::leave_out };

@@ -30,9 +30,9 @@ pub(crate) fn convert(
     }
     let root = &*context.settings.root_namespace;
     let default_in =
-        |name: &str| modes.iter().find(|it| it.namespace == name && it.labels.is_none());
+        |name: &str| modes.iter().find(|mode| mode.namespace == name && mode.labels.is_none());
     let is_strict =
-        |name: &str| default_in(name).or(default_in(root)).is_some_and(|it| it.is_strict);
+        |name: &str| default_in(name).or(default_in(root)).is_some_and(|mode| mode.is_strict);
     let mut namespaces = context.inventory.namespaces();
     namespaces.extend(modes.iter().map(|mode| mode.namespace));
     namespaces.extend(context.inventory.pods.iter().map(|pods| pods.owner.namespace));

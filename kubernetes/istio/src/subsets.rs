@@ -26,7 +26,8 @@ pub(crate) fn subset_service(
         return Ok((service.clone(), false));
     }
     let (known, namespace) = (context.inventory.services.get(service), service.namespace());
-    let Some((selector, original)) = known.and_then(|it| Some((it.selector?, it.spec))) else {
+    let Some((selector, original)) = known.and_then(|known| Some((known.selector?, known.spec)))
+    else {
         return Err(format!(
             "each subset needs its own Service: add the Services to the files (kubectl -n \
              {namespace} get services -o yaml)"
@@ -129,7 +130,10 @@ mod tests {
         });
         assert_eq!(service.to_object(), expected);
         assert_eq!(route.spec["rules"][0]["backendRefs"], json!([{ "name": "web-v1.default" }]));
-        assert_eq!(findings.iter().map(|it| it.effect).collect::<Vec<_>>(), [FindingEffect::Note]);
+        assert_eq!(
+            findings.iter().map(|finding| finding.effect).collect::<Vec<_>>(),
+            [FindingEffect::Note]
+        );
     }
 
     #[test]
@@ -157,7 +161,7 @@ mod tests {
             ];
             let documents = converted(&json!({ "v": "1" }), &others).documents;
             let mut protected: Vec<_> =
-                documents.iter().filter_map(|it| it.spec["service"].as_str()).collect();
+                documents.iter().filter_map(|document| document.spec["service"].as_str()).collect();
             protected.sort_unstable();
             assert_eq!(protected, ["web-v1.default", "web-v2.default", "web.default"], "{target}");
         }

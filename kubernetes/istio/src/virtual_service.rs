@@ -139,7 +139,10 @@ fn parents(
             let note = format!("no such Service is in the files: it was read as {meaning}");
             findings.note(&path, &value, note);
         }
-        match service.filter(|_| !(has_gateway && may_be_domain)) {
+        if has_gateway && may_be_domain {
+            continue;
+        }
+        match service {
             None if has_gateway => {}
             Some(service) if routed.contains(&service) => {
                 let advice = "another VirtualService in the files has this host, and Istio uses \

@@ -73,7 +73,8 @@ impl Injector {
             });
         }
         wait_until(SOON, "the export has reached the client", || {
-            causeway_test_mesh::get(client.addr(&port), "/").is_ok_and(|it| it.status == 200)
+            causeway_test_mesh::get(client.addr(&port), "/")
+                .is_ok_and(|response| response.status == 200)
         });
         let requests = Requests::start(client.addr(&port), 2);
         let what = "requests are answered";

@@ -205,7 +205,7 @@ impl Process {
         let records: Vec<String> = self
             .access()
             .iter()
-            .filter(|it| it["reason"] != "done")
+            .filter(|entry| entry["reason"] != "done")
             .map(Value::to_string)
             .collect();
         records[records.len().saturating_sub(TAIL)..].join("\n")

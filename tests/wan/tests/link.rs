@@ -89,7 +89,7 @@ fn namespace() -> Option<File> {
         .stdout(std::process::Stdio::piped());
     let mut child = command.spawn().ok()?;
     let ready = child.stdout.take()?.read_exact(&mut [0]).is_ok();
-    let file = File::open(format!("/proc/{}/ns/net", child.id())).ok().filter(|_| ready);
+    let file = if ready { File::open(format!("/proc/{}/ns/net", child.id())).ok() } else { None };
     child.wait().ok()?;
     file
 }

@@ -81,7 +81,7 @@ fn describe(command: &Command, shared: &[&Arg]) -> Vec<String> {
 
 fn argument_table(arguments: &[&Arg]) -> Option<String> {
     let row = |arg: &&Arg| {
-        let short = arg.get_short().filter(|_| arg.get_long().is_some());
+        let short = if arg.get_long().is_some() { arg.get_short() } else { None };
         let short = short.map(|short| format!("-{short}, ")).unwrap_or_default();
         let cells = [format!("`{short}{arg}`"), argument_help(arg)];
         cells.map(|cell| cell.replace('|', "\\|").replace('\n', " ")).join(" | ")
@@ -92,15 +92,19 @@ fn argument_table(arguments: &[&Arg]) -> Option<String> {
 fn argument_help(arg: &Arg) -> String {
     let mut text = arg.get_long_help().or(arg.get_help()).unwrap().to_string();
     let has_default = arg.get_action().takes_values() && !arg.is_hide_default_value_set();
-    for value in arg.get_default_values().iter().filter(|_| has_default) {
-        text += &format!(" [default: `{}`]", value.display());
+    if has_default {
+        for value in arg.get_default_values() {
+            text += &format!(" [default: `{}`]", value.display());
+        }
     }
     text.extend(arg.get_env().map(|name| format!(" [env: `{}`]", name.display())));
     let mut lines = vec![markdown(&text)];
-    let values = arg.get_possible_values().into_iter().filter(|value| !value.is_hide_set());
-    for value in values.filter(|_| !arg.is_hide_possible_values_set()) {
-        let help = value.get_help().map(|help| format!(": {help}")).unwrap_or_default();
-        lines.push(markdown(&format!("`{}`{help}", value.get_name())));
+    if !arg.is_hide_possible_values_set() {
+        let values = arg.get_possible_values().into_iter().filter(|value| !value.is_hide_set());
+        for value in values {
+            let help = value.get_help().map(|help| format!(": {help}")).unwrap_or_default();
+            lines.push(markdown(&format!("`{}`{help}", value.get_name())));
+        }
     }
     lines.join("<br>")
 }

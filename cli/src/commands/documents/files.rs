@@ -4,7 +4,7 @@ use super::yaml_tree::{YamlNode, YamlSyntaxError, read};
 use super::{SourceDocument, limit, manifests, resource_label};
 use crate::error::CliError;
 use crate::output;
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use serde_json::Value;
 use std::fs;
 use std::io::Read;
@@ -177,7 +177,10 @@ fn decode(bytes: Vec<u8>) -> Result<String> {
     };
     let (pairs, rest) = bytes.as_chunks();
     let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    text.ok().filter(|_| rest.is_empty()).context("invalid UTF-16: save the file as UTF-8")
+    match text {
+        Ok(text) if rest.is_empty() => Ok(text),
+        _ => bail!("invalid UTF-16: save the file as UTF-8"),
+    }
 }
 
 /// Returns `path` if it is a file, or else the document files below it, sorted by name. Skips
@@ -219,7 +222,9 @@ fn search(dir: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()> {
                 .into());
             }
             search(&path, depth + 1, files)?;
-        } else if path.extension().is_some_and(|it| EXTENSIONS.iter().any(|known| it == *known))
+        } else if path
+            .extension()
+            .is_some_and(|extension| EXTENSIONS.iter().any(|known| extension == *known))
             && path.is_file()
         {
             files.push(path);

@@ -64,7 +64,7 @@ impl TapPrinter {
 fn cells(event: &TapEventInfo) -> [String; 12] {
     let time = instant(event.at_ms / 1000);
     let time = time.split(['T', 'Z']).nth(1).unwrap_or_default();
-    let outside_host = event.path.as_ref().filter(|_| event.method.is_none());
+    let outside_host = if event.method.is_none() { event.path.as_ref() } else { None };
     let request = match (&event.method, &event.path) {
         (Some(method), Some(path)) => format!("{method} {path}"),
         _ => event.protocol.clone(),

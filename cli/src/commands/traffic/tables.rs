@@ -109,7 +109,9 @@ pub(in crate::commands) fn warnings(stats: &StatsResponse) -> impl Iterator<Item
 /// The number of services in each state, worst first.
 pub(in crate::commands) fn states(services: &[ServiceStats]) -> String {
     let mut counts: BTreeMap<_, usize> = BTreeMap::new();
-    services.iter().for_each(|it| *counts.entry(TrafficState::of_service(it)).or_default() += 1);
+    services
+        .iter()
+        .for_each(|service| *counts.entry(TrafficState::of_service(service)).or_default() += 1);
     let counts: Vec<_> = counts.iter().map(|(state, count)| format!("{count} {state}")).collect();
     counts.join(", ")
 }

@@ -31,7 +31,9 @@ pub(crate) async fn run(
             return;
         }
         let written = match join_request::request_token(&token_file, &install, &secrets).await {
-            Ok(token) => write_private(&join_file, token.as_bytes()).map_err(|it| with_causes(&it)),
+            Ok(token) => {
+                write_private(&join_file, token.as_bytes()).map_err(|error| with_causes(&error))
+            }
             Err(error) => Err(with_causes(&error)),
         };
         match written {

@@ -60,12 +60,13 @@ impl IngressAssignment {
     /// Replaces the entries that are not routes.
     pub(super) fn set_others(&mut self, others: IngressEntries) {
         let before = std::mem::take(&mut self.others);
-        causeway_model::ingress::changes(&before, &others).for_each(|(key, it)| self.set(key, it));
+        causeway_model::ingress::changes(&before, &others)
+            .for_each(|(key, entry)| self.set(key, entry));
         self.others = others;
     }
 
     fn set(&mut self, key: &Arc<str>, entry: Option<&Arc<str>>) {
-        let size = |entry: Option<&Arc<str>>| entry.map_or(0, |it| entry_size(key, Some(it)));
+        let size = |entry: Option<&Arc<str>>| entry.map_or(0, |entry| entry_size(key, Some(entry)));
         let old = match entry {
             Some(entry) => self.entries.insert(key.clone(), entry.clone()),
             None => self.entries.remove(key),

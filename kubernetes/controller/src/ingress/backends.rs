@@ -45,8 +45,9 @@ impl<'a> BackendIndex<'a> {
             service => ("Service", service.map(|service| &service.ports)),
         };
         let ports = ports.ok_or_else(|| format!("there is no {kind} {namespace}/{name}"))?;
-        let port =
-            ports.iter().find(|it| it.port == key.port && matches!(&*it.protocol, "TCP" | ""));
+        let port = ports
+            .iter()
+            .find(|port| port.port == key.port && matches!(&*port.protocol, "TCP" | ""));
         port.ok_or_else(|| format!("{kind} {namespace}/{name} has no TCP port {}", key.port))
     }
 
@@ -58,15 +59,25 @@ impl<'a> BackendIndex<'a> {
     ) -> impl Iterator<Item = (&'k SliceObject, u16)> {
         let slices = self.slices.get(&(&*key.service.namespace, &*key.service.name));
         slices.into_iter().flatten().filter_map(|slice| {
-            Some((*slice, slice.ports.iter().find(|it| it.name == port.name && it.port != 0)?.port))
+            Some((
+                *slice,
+                slice
+                    .ports
+                    .iter()
+                    .find(|target| target.name == port.name && target.port != 0)?
+                    .port,
+            ))
         })
     }
 
     /// The port by which the mesh knows the backend. A headless Service has those of its pods.
     pub(super) fn mesh_port(&self, key: &BackendKey) -> Result<u16, String> {
         let port = self.declared_port(key)?;
-        let is_headless =
-            self.objects.services.get(&key.service).is_some_and(|it| it.cluster_ip == "None");
+        let is_headless = self
+            .objects
+            .services
+            .get(&key.service)
+            .is_some_and(|service| service.cluster_ip == "None");
         let target = is_headless.then(|| self.targets(key, port).next()).flatten();
         Ok(target.map_or(key.port, |(_, target)| target))
     }
@@ -78,12 +89,12 @@ impl<'a> BackendIndex<'a> {
     ) -> Vec<BackendEntry> {
         // The mesh has one name for a Service and its import.
         let imported: BTreeSet<_> =
-            all.clone().filter(|it| it.is_import).map(|it| &it.service).collect();
+            all.clone().filter(|key| key.is_import).map(|key| &key.service).collect();
         let entry = |key: &BackendKey| {
             let port = self.declared_port(key).ok()?;
             let declared = self.objects.declared.as_ref()?.get(&key.service);
-            let is_outside =
-                declared.is_some_and(|it| it.is_outside_mesh()) && !imported.contains(&key.service);
+            let is_outside = declared.is_some_and(|service| service.is_outside_mesh())
+                && !imported.contains(&key.service);
             Some(BackendEntry {
                 service: key.service.service_name().parse().ok()?,
                 port: self.mesh_port(key).ok()?,
@@ -91,7 +102,9 @@ impl<'a> BackendIndex<'a> {
                 addresses: if is_outside { self.servers(key, port) } else { Vec::new() },
             })
         };
-        all.filter_map(entry).filter(|it| it.http2 || !it.addresses.is_empty()).collect()
+        all.filter_map(entry)
+            .filter(|backend| backend.http2 || !backend.addresses.is_empty())
+            .collect()
     }
 
     /// A pod is listed once per address family, so only one of those is used.

@@ -70,7 +70,7 @@ impl IngressObjects {
     pub(super) fn is_complete(&self) -> bool {
         self.declared.is_some()
             && self.grants.is_listed()
-            && self.lists.values().all(|it| it.is_complete)
+            && self.lists.values().all(|list| list.is_complete)
     }
 
     pub(super) fn watch(&mut self, client: &Client) -> SelectAll<BoxStream<'static, CacheUpdate>> {
@@ -101,11 +101,12 @@ impl IngressObjects {
     }
 
     pub(super) fn apply(&mut self, kind: &str, event: WatchResult<DynamicObject>) {
-        if let Ok(Event::Apply(it) | Event::InitApply(it) | Event::Delete(it)) = &event {
-            let version = it.resource_version().and_then(|version| version.parse().ok());
+        if let Ok(Event::Apply(object) | Event::InitApply(object) | Event::Delete(object)) = &event
+        {
+            let version = object.resource_version().and_then(|version| version.parse().ok());
             self.revision = self.revision.max(version.unwrap_or_default());
-            let route = ROUTE_KINDS.iter().position(|it| it.kind == kind);
-            self.changed_routes.extend(route.map(|kind| (kind, ObjectKey::of(&it.metadata))));
+            let route = ROUTE_KINDS.iter().position(|known| known.kind == kind);
+            self.changed_routes.extend(route.map(|kind| (kind, ObjectKey::of(&object.metadata))));
         }
         if matches!(kind, "ReferenceGrant" | "Namespace") || matches!(event, Ok(Event::InitDone)) {
             self.shared_version += 1;
@@ -135,19 +136,23 @@ impl IngressObjects {
         match kind {
             "GatewayClass" => list.update(&mut self.classes, event, |class| class),
             "Gateway" => list.update(&mut self.gateways, event, GatewayObject::of),
-            "Secret" => list.update(&mut self.certificates, event, |it| certificate(&it)),
-            "Namespace" => {
-                list.update(&mut self.namespaces, event, |it| it.labels().clone().into())
+            "Secret" => list.update(&mut self.certificates, event, |secret| certificate(&secret)),
+            "Namespace" => list
+                .update(&mut self.namespaces, event, |namespace| namespace.labels().clone().into()),
+            "Service" => {
+                list.update(&mut self.services, event, |service| ServiceObject::of(&service))
             }
-            "Service" => list.update(&mut self.services, event, |it| ServiceObject::of(&it)),
-            "EndpointSlice" => list.update(&mut self.slices, event, |it| SliceObject::of(&it)),
+            "EndpointSlice" => {
+                list.update(&mut self.slices, event, |slice| SliceObject::of(&slice))
+            }
             "ServiceImport" => {
-                list.update(&mut self.imports, event, |it| field(&it, "/spec/ports"))
+                list.update(&mut self.imports, event, |import| field(&import, "/spec/ports"))
             }
-            "Deployment" => list
-                .update(&mut self.deployments, event, |it| field(&it, "/status/availableReplicas")),
+            "Deployment" => list.update(&mut self.deployments, event, |deployment| {
+                field(&deployment, "/status/availableReplicas")
+            }),
             route => {
-                if let Some(at) = ROUTE_KINDS.iter().position(|it| it.kind == route) {
+                if let Some(at) = ROUTE_KINDS.iter().position(|known| known.kind == route) {
                     list.update(&mut self.routes[at], event, RouteObject::of);
                 }
             }

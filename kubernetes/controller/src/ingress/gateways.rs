@@ -48,7 +48,8 @@ impl<'a> PlannedGateway<'a> {
 
     fn rejection(&self) -> Option<UnmetReason> {
         let spec = &self.object.spec;
-        let is_chosen = |it: &Value| it.get("value").is_some() || it["type"] != "IPAddress";
+        let is_chosen =
+            |address: &Value| address.get("value").is_some() || address["type"] != "IPAddress";
         Some(if !spec.infrastructure["parametersRef"].is_null() {
             ("InvalidParameters", "parametersRef is not supported: use the chart's values".into())
         } else if spec.addresses.iter().any(is_chosen) {
@@ -58,7 +59,7 @@ impl<'a> PlannedGateway<'a> {
         } else {
             let other = self
                 .service_type()
-                .filter(|it| !["ClusterIP", "NodePort", "LoadBalancer"].contains(it))?;
+                .filter(|kind| !["ClusterIP", "NodePort", "LoadBalancer"].contains(kind))?;
             (
                 "Invalid",
                 format!("{SERVICE_TYPE} is {other:.64}: use ClusterIP, NodePort or LoadBalancer"),
@@ -72,14 +73,15 @@ impl<'a> PlannedGateway<'a> {
         parent: &KubeReference,
         input: &mut RouteInput<'_>,
     ) -> Result<(), UnmetReason> {
-        let mut found: Vec<_> = self.listeners.iter().filter(|it| it.is_named_by(parent)).collect();
+        let mut found: Vec<_> =
+            self.listeners.iter().filter(|listener| listener.is_named_by(parent)).collect();
         if found.is_empty() {
             return Err(("NoMatchingParent", "no listener has this sectionName and port".into()));
         }
         let (kind, namespace) = (input.kind.kind, &input.key.namespace);
-        found.retain(|it| {
-            it.kinds.contains(&kind)
-                && it.allows(input.objects, &self.workload.namespace, namespace)
+        found.retain(|listener| {
+            listener.kinds.contains(&kind)
+                && listener.allows(input.objects, &self.workload.namespace, namespace)
         });
         if found.is_empty() {
             let message =
@@ -122,12 +124,12 @@ impl<'a> PlannedGateway<'a> {
         for listener in &mut self.listeners {
             listener.attached_routes = ingress.attached.get(&listener.key).copied().unwrap_or(0);
         }
-        let listeners = self
-            .listeners
-            .iter()
-            .filter_map(|it| Some((it.key.clone(), IngressEntry::Listener(it.entry.clone()?))));
+        let listeners = self.listeners.iter().filter_map(|listener| {
+            Some((listener.key.clone(), IngressEntry::Listener(listener.entry.clone()?)))
+        });
         let backends = backends.entries(ingress.backends.keys()).into_iter();
-        let backends = backends.map(|it| (it.key().into(), IngressEntry::Backend(it)));
+        let backends =
+            backends.map(|backend| (backend.key().into(), IngressEntry::Backend(backend)));
         let text = |(key, entry)| Some((key, serde_json::to_string(&entry).ok()?.into()));
         ingress.set_others(listeners.chain(backends).filter_map(text).collect());
     }
@@ -136,7 +138,7 @@ impl<'a> PlannedGateway<'a> {
     fn missing_port(&self, service: &ServiceObject) -> Option<u16> {
         let accepted = self.listeners.iter().filter(|listener| listener.rejection.is_none());
         let mut ports = accepted.map(|listener| listener.spec.port);
-        ports.find(|port| !service.ports.iter().any(|it| it.port == *port))
+        ports.find(|port| !service.ports.iter().any(|exposed| exposed.port == *port))
     }
 
     /// Why clients cannot reach it yet.
@@ -190,8 +192,11 @@ impl<'a> PlannedGateway<'a> {
         let wanted = vec![accepted, condition("Programmed", pending.as_ref())];
         let listener = |listener: &PlannedListener<'_>| {
             let name = listener.spec.name.clone();
-            let known =
-                before.listeners.iter().find(|it| it.name == name).map(|it| it.conditions.clone());
+            let known = before
+                .listeners
+                .iter()
+                .find(|status| status.name == name)
+                .map(|status| status.conditions.clone());
             let kinds =
                 listener.kinds.iter().map(|kind| json!({ "group": GATEWAY_API, "kind": kind }));
             ListenerStatus {
@@ -214,7 +219,12 @@ impl<'a> PlannedGateway<'a> {
         };
         KubeGatewayStatus {
             // the API allows 16
-            addresses: service.iter().flat_map(|it| &it.addresses).take(16).map(address).collect(),
+            addresses: service
+                .iter()
+                .flat_map(|service| &service.addresses)
+                .take(16)
+                .map(address)
+                .collect(),
             conditions: merged(Some(before.conditions.clone()), wanted, generation, now),
             listeners: self.listeners.iter().map(listener).collect(),
         }
@@ -229,10 +239,13 @@ fn listener_conditions(
         true => pending.map(|(_, message)| ("Pending", message.clone())),
         false => Some(("Invalid", "see the other conditions".to_owned())),
     };
-    let conflicted = match listener.rejection.as_ref().filter(|it| it.0.ends_with("Conflict")) {
-        None => StatusCondition::unmet("Conflicted", "NoConflicts", ""),
-        some => StatusCondition { status: ConditionStatus::True, ..condition("Conflicted", some) },
-    };
+    let conflicted =
+        match listener.rejection.as_ref().filter(|rejection| rejection.0.ends_with("Conflict")) {
+            None => StatusCondition::unmet("Conflicted", "NoConflicts", ""),
+            some => {
+                StatusCondition { status: ConditionStatus::True, ..condition("Conflicted", some) }
+            }
+        };
     vec![
         condition("Accepted", listener.rejection.as_ref()),
         condition("Programmed", programmed.as_ref()),

@@ -70,13 +70,22 @@ impl<'a> PlannedListener<'a> {
 
     fn restrict_kinds(&mut self) {
         let wanted = &self.spec.allowed_routes.kinds;
-        let is = |it: &KubeReference, kind: &str| it.group == GATEWAY_API && it.kind == kind;
-        let unknown = wanted.iter().find(|it| !self.kinds.iter().any(|kind| is(it, kind)));
-        self.unresolved = unknown.filter(|_| self.rejection.is_none()).map(|it| {
+        let is = |reference: &KubeReference, kind: &str| {
+            reference.group == GATEWAY_API && reference.kind == kind
+        };
+        let unknown =
+            wanted.iter().find(|reference| !self.kinds.iter().any(|kind| is(reference, kind)));
+        self.unresolved = if let Some(reference) = unknown
+            && self.rejection.is_none()
+        {
             let known = self.kinds.join(" or ");
-            ("InvalidRouteKinds", format!("{} is not supported here: use {known}", it.kind))
-        });
-        self.kinds.retain(|kind| wanted.is_empty() || wanted.iter().any(|it| is(it, kind)));
+            let message = format!("{} is not supported here: use {known}", reference.kind);
+            Some(("InvalidRouteKinds", message))
+        } else {
+            None
+        };
+        self.kinds
+            .retain(|kind| wanted.is_empty() || wanted.iter().any(|reference| is(reference, kind)));
     }
 
     /// With a malformed Secret, the entry has no certificates, so that running pods keep theirs.
@@ -85,12 +94,17 @@ impl<'a> PlannedListener<'a> {
         objects: &IngressObjects,
         namespace: &str,
     ) -> Result<(), UnmetReason> {
-        let Some(entry) = self.entry.as_mut().filter(|it| it.protocol == IngressProtocol::Https)
+        let Some(entry) =
+            self.entry.as_mut().filter(|entry| entry.protocol == IngressProtocol::Https)
         else {
             return Ok(());
         };
-        let secrets =
-            self.spec.tls.certificate_refs.iter().map(|it| secret(objects, namespace, it));
+        let secrets = self
+            .spec
+            .tls
+            .certificate_refs
+            .iter()
+            .map(|reference| secret(objects, namespace, reference));
         let all: Result<Vec<_>, _> = secrets.collect::<Result<Vec<_>, _>>()?.into_iter().collect();
         // text around the PEM blocks can grow sixfold in JSON
         let size = |pem: &Arc<str>| serde_json::to_string(pem).map_or(0, |json| json.len());
@@ -110,9 +124,9 @@ impl<'a> PlannedListener<'a> {
 
     /// Whether a new pod can serve it.
     pub(super) fn is_valid(&self) -> bool {
-        self.entry
-            .as_ref()
-            .is_some_and(|it| it.protocol != IngressProtocol::Https || !it.certificates.is_empty())
+        self.entry.as_ref().is_some_and(|entry| {
+            entry.protocol != IngressProtocol::Https || !entry.certificates.is_empty()
+        })
     }
 
     pub(super) fn is_named_by(&self, parent: &KubeReference) -> bool {
@@ -128,14 +142,19 @@ impl<'a> PlannedListener<'a> {
             "Selector" => {
                 let labels = objects.namespaces.get(&ObjectKey::new("", namespace));
                 let both = allowed.selector.as_ref().map(requirements).zip(labels);
-                both.is_some_and(|(all, labels)| all.iter().all(|it| it.is_met_by(labels)))
+                both.is_some_and(|(all, labels)| {
+                    all.iter().all(|requirement| requirement.is_met_by(labels))
+                })
             }
             _ => namespace == own,
         }
     }
 
     pub(super) fn shares_a_host(&self, hosts: &[HostPattern]) -> bool {
-        let Some(own) = self.host.as_ref().filter(|_| !hosts.is_empty()) else { return true };
+        if hosts.is_empty() {
+            return true;
+        }
+        let Some(own) = self.host.as_ref() else { return true };
         hosts.iter().any(|host| host.covers(own.as_str()) || own.covers(host.as_str()))
     }
 }
@@ -173,7 +192,9 @@ fn validate(
             "client certificates are not checked: remove tls.frontend".into(),
         ));
     }
-    for other in gateway.listeners.iter().filter(|it| it.port == port && it.name != spec.name) {
+    for other in
+        gateway.listeners.iter().filter(|other| other.port == port && other.name != spec.name)
+    {
         let (Ok(theirs), name) = (protocol(other), &other.name) else { continue };
         if (own == IngressProtocol::Http) != (theirs == IngressProtocol::Http) {
             return Err((
@@ -205,9 +226,11 @@ fn secret(
         let remedy = format!("create one in {namespace}, from kind Gateway in {own}");
         return Err(("RefNotPermitted", format!("no ReferenceGrant allows {what}: {remedy}")));
     }
-    match objects.certificates.get(&key).filter(|_| group.is_empty() && kind == "Secret") {
-        Some(pem) => Ok(pem.clone().map_err(|why| format!("{what}: {why}"))),
-        None => Err((
+    match objects.certificates.get(&key) {
+        Some(pem) if group.is_empty() && kind == "Secret" => {
+            Ok(pem.clone().map_err(|why| format!("{what}: {why}")))
+        }
+        _ => Err((
             "InvalidCertificateRef",
             format!("{what} must be a Secret of type kubernetes.io/tls"),
         )),

@@ -193,8 +193,9 @@ pub(super) struct ServiceObject {
 impl ServiceObject {
     pub(super) fn of(object: &DynamicObject) -> Self {
         let balancers: Vec<Value> = field(object, "/status/loadBalancer/ingress");
-        let balancers =
-            balancers.iter().filter_map(|it| it["ip"].as_str().or(it["hostname"].as_str()));
+        let balancers = balancers
+            .iter()
+            .filter_map(|balancer| balancer["ip"].as_str().or(balancer["hostname"].as_str()));
         let addresses = match object.data["spec"]["type"] == "LoadBalancer" {
             true => balancers.map(String::from).collect(),
             false => field(object, "/spec/clusterIPs"),
@@ -216,11 +217,13 @@ pub(super) struct SliceObject {
 impl SliceObject {
     pub(super) fn of(object: &DynamicObject) -> Self {
         let endpoints = object.data["endpoints"].as_array().into_iter().flatten();
-        let ready = endpoints.filter(|it| it["conditions"]["ready"] != false);
+        let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
         Self {
             service: object.labels().get(crate::labels::SERVICE_NAME).cloned().unwrap_or_default(),
             ports: field(object, "/ports"),
-            ready: ready.filter_map(|it| it["addresses"][0].as_str()?.parse().ok()).collect(),
+            ready: ready
+                .filter_map(|endpoint| endpoint["addresses"][0].as_str()?.parse().ok())
+                .collect(),
         }
     }
 }

@@ -48,12 +48,16 @@ impl IngressPlan {
     pub(super) fn new(objects: &mut IngressObjects, index: &mut RouteIndex, now: &str) -> Self {
         let (changed, objects) = (std::mem::take(&mut objects.changed_routes), &*objects);
         let (mut plan, backends) = (Self::default(), &BackendIndex::new(objects));
-        objects.classes.values().filter(|it| is_ours(it)).for_each(|it| plan.accept_class(it, now));
+        objects
+            .classes
+            .values()
+            .filter(|class| is_ours(class))
+            .for_each(|class| plan.accept_class(class, now));
         let mut gateways = plan.own_gateways(objects);
         index.update(objects, backends, &gateways, changed);
         for (id, status) in index.outdated(objects, now) {
             let route = objects.route(&id);
-            route.iter().for_each(|it| plan.patch(&ROUTE_KINDS[id.0], &it.metadata, &status));
+            route.iter().for_each(|route| plan.patch(&ROUTE_KINDS[id.0], &route.metadata, &status));
         }
         for gateway in gateways.values_mut() {
             gateway.complete(index.ingresses.entry(gateway.ingress.clone()).or_default(), backends);
@@ -67,15 +71,17 @@ impl IngressPlan {
             }
             plan.writes
                 .workloads
-                .extend(gateway.workload(objects).map(|it| (key.clone(), Some(it))));
+                .extend(gateway.workload(objects).map(|workload| (key.clone(), Some(workload))));
         }
         plan
     }
 
     fn own_gateways<'a>(&mut self, objects: &'a IngressObjects) -> PlannedGateways<'a> {
         let mut own = PlannedGateways::new();
-        for (key, gateway) in
-            objects.gateways.iter().filter(|(_, it)| it.metadata.deletion_timestamp.is_none())
+        for (key, gateway) in objects
+            .gateways
+            .iter()
+            .filter(|(_, gateway)| gateway.metadata.deletion_timestamp.is_none())
         {
             let class = objects.classes.get(&ObjectKey::new("", &gateway.spec.gateway_class_name));
             let is_deployed = objects.deployments.contains_key(&workload_key(key));

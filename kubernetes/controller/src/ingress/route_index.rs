@@ -53,11 +53,12 @@ impl RouteIndex {
         mut changed: BTreeSet<RouteId>,
     ) {
         self.unreported.extend(changed.iter().cloned());
-        let specs = gateways.iter().map(|(&key, it)| (key.clone(), it.object.source.clone()));
+        let specs =
+            gateways.iter().map(|(&key, gateway)| (key.clone(), gateway.object.source.clone()));
         let inputs =
             Some(SharedInputs { version: objects.shared_version, gateways: specs.collect() });
         if inputs != self.inputs
-            || self.ports.keys().any(|(key, it)| backends.mesh_port(key) != *it)
+            || self.ports.keys().any(|(key, port)| backends.mesh_port(key) != *port)
         {
             self.inputs = inputs;
             changed.extend(self.known.keys().cloned());

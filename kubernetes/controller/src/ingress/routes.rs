@@ -98,10 +98,10 @@ impl RouteInput<'_> {
         }
         let resolved = resolver.resolve(&spec).ok()?;
         let (entries, error) =
-            match self.rules(resolved.spec, &spec).and_then(|it| self.entries(&it)) {
+            match self.rules(resolved.spec, &spec).and_then(|rules| self.entries(&rules)) {
                 Ok(entries) => (entries, None),
                 Err(error) => {
-                    let entries = refusal(&spec).and_then(|it| self.entries(&it).ok());
+                    let entries = refusal(&spec).and_then(|rules| self.entries(&rules).ok());
                     (entries.unwrap_or_default(), Some(error.to_string()))
                 }
             };
@@ -147,7 +147,7 @@ impl RouteInput<'_> {
         let ObjectKey { namespace, name } = self.key;
         let protocol = self.kind.kind.trim_end_matches("Route").to_lowercase();
         let created =
-            self.route.metadata.creation_timestamp.as_ref().map_or(0, |it| it.0.as_second());
+            self.route.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
         let hostnames = spec["hostnames"].as_array().cloned().unwrap_or_default();
         let entry = |(ingress, listeners): (&Arc<str>, &Vec<Arc<str>>)| {
             let route: Route = serde_json::from_value(json!({
@@ -170,7 +170,7 @@ impl RouteInput<'_> {
 fn refusal(spec: &Value) -> Option<Value> {
     let rules = spec["rules"].as_array()?;
     let mut filters = rules.iter().filter_map(|rule| rule["filters"].as_array()).flatten();
-    if spec[RULES].is_null() && !filters.any(|it| it.get("externalAuth").is_some()) {
+    if spec[RULES].is_null() && !filters.any(|filter| filter.get("externalAuth").is_some()) {
         return None;
     }
     let failure = json!([{ FAULT: { "abort": { "statusCode": 500 } } }]);
@@ -196,7 +196,9 @@ fn inject_fault(rule: &mut Value, original: &Value) {
     let Some(fault) = rule.as_object_mut().and_then(|rule| rule.remove(FAULT)) else { return };
     let mut filters = rule["filters"].as_array().cloned().unwrap_or_default();
     let aborts_all = fault.get("headers").is_none()
-        && fault.get("abort").is_some_and(|it| it["percent"].as_f64().is_none_or(|it| it >= 100.0));
+        && fault
+            .get("abort")
+            .is_some_and(|abort| abort["percent"].as_f64().is_none_or(|percent| percent >= 100.0));
     match filters.iter_mut().find_map(|filter| filter.get_mut(FAULT)) {
         None => filters.push(json!({ FAULT: fault })),
         Some(failure) if aborts_all && original["backendRefs"][0].is_null() => *failure = fault,

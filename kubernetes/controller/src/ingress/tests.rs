@@ -17,7 +17,7 @@ impl GatewayWorld {
         let mut world = Self(IngressObjects::new(), RouteIndex::default());
         [Event::Init, Event::InitDone]
             .into_iter()
-            .for_each(|it| world.0.apply("ReferenceGrant", Ok(it)));
+            .for_each(|event| world.0.apply("ReferenceGrant", Ok(event)));
         world.set("GatewayClass", "", "", &json!({ "controllerName": CONTROLLER_NAME }));
         world.set_listener("a", &json!({ "name": "http", "port": 80, "protocol": "HTTP" }));
         world.add_service("shop");
@@ -43,7 +43,13 @@ impl GatewayWorld {
 
     fn gateway_status(&mut self) -> String {
         let plan = IngressPlan::new(&mut self.0, &mut self.1, "now");
-        plan.writes.statuses.iter().find(|it| it.kind.kind == "Gateway").unwrap().status.to_string()
+        plan.writes
+            .statuses
+            .iter()
+            .find(|write| write.kind.kind == "Gateway")
+            .unwrap()
+            .status
+            .to_string()
     }
 
     /// Every object is named `a`.
@@ -83,12 +89,17 @@ impl GatewayWorld {
         let plan = IngressPlan::new(&mut self.0, &mut self.1, "now");
         let entry = self.1.ingresses["a-causeway.shop"].entries.get("HTTPRoute shop/a");
         assert_eq!(
-            entry.map(|it| it.contains(in_entry)),
+            entry.map(|entry| entry.contains(in_entry)),
             (!in_entry.is_empty()).then_some(true),
             "{entry:?}"
         );
-        let status =
-            &plan.writes.statuses.iter().find(|it| it.kind.kind == "HTTPRoute").unwrap().status;
+        let status = &plan
+            .writes
+            .statuses
+            .iter()
+            .find(|write| write.kind.kind == "HTTPRoute")
+            .unwrap()
+            .status;
         assert!(status.to_string().contains(in_status), "{status}");
     }
 }
@@ -181,7 +192,8 @@ fn a_gateway_is_not_programmed_while_a_change_cannot_take_effect() {
     let header = |name| json!({ "name": name, "value": "x".repeat(4000) });
     let matches = json!([{ "headers": (["a", "b", "c"].map(header)) }]);
     let spec = json!({ "parentRefs": [parent], "rules": [{ "matches": matches }] });
-    (0..700).for_each(|it| world.add("HTTPRoute", &format!("r{it}"), json!({ "spec": spec })));
+    (0..700)
+        .for_each(|index| world.add("HTTPRoute", &format!("r{index}"), json!({ "spec": spec })));
     assert!(world.gateway_status().contains("the limit is 8 MiB"));
 
     let mut world = GatewayWorld::new();

@@ -78,7 +78,7 @@ impl IngressWorkload {
         pod["metadata"]["labels"][causeway_inject::INJECT] = "disabled".into();
         pod["spec"]["serviceAccountName"] = json!(name);
         for variable in items(pod.pointer_mut("/spec/containers/0/env"))
-            .filter(|it| it["name"] == "CAUSEWAY_PIN")
+            .filter(|variable| variable["name"] == "CAUSEWAY_PIN")
         {
             variable["value"] = pin.into();
         }
@@ -109,7 +109,7 @@ impl IngressWorkload {
         self.service_type.iter().for_each(|own| service["spec"]["type"] = json!(own));
         if let Some(spec) = service["spec"]
             .as_object_mut()
-            .filter(|it| it.get("type").is_some_and(|it| it == "ClusterIP"))
+            .filter(|spec| spec.get("type").is_some_and(|kind| kind == "ClusterIP"))
         {
             spec.remove("externalTrafficPolicy");
         }

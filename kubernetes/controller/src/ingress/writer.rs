@@ -102,8 +102,10 @@ impl IngressWriter {
     ) -> Result<(), ReconcileError> {
         let (key, pin) =
             (workload_key(gateway), self.pin.borrow().clone().ok_or(ReconcileError::NoPin)?);
-        let mut objects =
-            workload.map(|it| it.objects(gateway, &self.template, &pin)).into_iter().flatten();
+        let mut objects = workload
+            .map(|workload| workload.objects(gateway, &self.template, &pin))
+            .into_iter()
+            .flatten();
         for kind in kinds() {
             let api = api(client, &kind, &key);
             let existing = api.get_opt(&key.name).await?;
@@ -119,7 +121,7 @@ impl IngressWriter {
                     (kind.api_version.into(), kind.kind.into());
                 // They belong to the user or an autoscaler.
                 if let Some(replicas) =
-                    existing.as_ref().and_then(|it| it.data.pointer("/spec/replicas"))
+                    existing.as_ref().and_then(|object| object.data.pointer("/spec/replicas"))
                 {
                     object["spec"]["replicas"] = replicas.clone();
                 }
@@ -138,7 +140,10 @@ impl IngressWriter {
 }
 
 fn belongs_to(object: &DynamicObject, gateway: &ObjectKey) -> bool {
-    object.owner_references().iter().any(|it| it.kind == GATEWAY.kind && it.name == *gateway.name)
+    object
+        .owner_references()
+        .iter()
+        .any(|owner| owner.kind == GATEWAY.kind && owner.name == *gateway.name)
 }
 
 fn api(client: &Client, kind: &ApiResource, key: &ObjectKey) -> Api<DynamicObject> {

@@ -47,7 +47,9 @@ fn structural(schema: &Value) -> Value {
             fields.get(kept).filter(|value| new.contains_key("type") && **value != json!([]));
         new.extend(value.map(|value| (kept.to_owned(), value.clone())));
     }
-    if let Some(value) = fields.get("const").filter(|_| new.contains_key("type")) {
+    if let Some(value) = fields.get("const")
+        && new.contains_key("type")
+    {
         new.insert("enum".to_owned(), json!([value]));
     }
     match new.get("type").and_then(Value::as_str) {

@@ -42,7 +42,10 @@ impl Reconcile for GatewaySpreadReconciler {
         // Evicting this pod would lose the record of the attempt.
         let movable = sharing.iter().rfind(|pod| pod.name_any() != leader.install.pod);
         let is_due = self.last.as_ref().is_none_or(|last| last.at.elapsed() >= last.delay);
-        let Some(pod) = movable.filter(|_| is_due) else { return Ok(()) };
+        if !is_due {
+            return Ok(());
+        }
+        let Some(pod) = movable else { return Ok(()) };
         let nodes = Api::<Node>::all(leader.client.clone());
         let nodes = nodes.list(&ListParams::default().match_any()).await?;
         let Some(free) = nodes.iter().find(|node| is_free_for(node, pod, &pods)) else {

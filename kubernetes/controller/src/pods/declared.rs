@@ -50,16 +50,21 @@ impl PodServices {
     fn declare(&self, key: &ObjectKey) -> Option<DeclaredService> {
         let service = self.services.get(key)?;
         let ports = service.ports.iter().flat_map(|port| {
-            let targets: BTreeSet<u16> =
-                self.slices_of(key).filter_map(|slice| slice.target(port)).collect();
             // A headless Service uses the target ports from its EndpointSlices.
-            let own = (!service.is_headless).then_some(port.number);
-            let all = own.into_iter().chain(targets.into_iter().filter(|_| service.is_headless));
-            all.map(|target| service.mesh_port(port, target)).collect::<Vec<_>>()
+            let targets: BTreeSet<u16> = if service.is_headless {
+                self.slices_of(key).filter_map(|slice| slice.target(port)).collect()
+            } else {
+                BTreeSet::from([port.number])
+            };
+            targets.into_iter().map(|target| service.mesh_port(port, target)).collect::<Vec<_>>()
         });
         let named = service.ports.iter().filter(|port| !port.name.is_empty()).map(|port| {
             let target = self.slices_of(key).find_map(|slice| slice.target(port));
-            (port.name.clone(), target.filter(|_| service.is_headless).unwrap_or(port.number))
+            let number = match target {
+                Some(target) if service.is_headless => target,
+                _ => port.number,
+            };
+            (port.name.clone(), number)
         });
         Some(DeclaredService {
             port_names: named.collect(),

@@ -61,7 +61,10 @@ impl ManualSlices {
             false => self.addresses.insert(uid.clone(), now.clone()),
         };
         let before = before.unwrap_or_default();
-        let Some((namespace, _)) = now.first().or(before.first()).filter(|_| now != before) else {
+        if now == before {
+            return Vec::new();
+        }
+        let Some((namespace, _)) = now.first().or(before.first()) else {
             return Vec::new();
         };
         for address in &before {

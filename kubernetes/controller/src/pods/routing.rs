@@ -16,7 +16,12 @@ pub(super) fn platform_service(service: &Service, spec: &ServiceSpec) -> Platfor
     let own = spec.cluster_ips.as_deref().unwrap_or(spec.cluster_ip.as_slice());
     let addresses: Vec<IpAddr> = own.iter().filter_map(|ip| ip.parse().ok()).collect();
     let shared = spec.external_ips.iter().flatten().chain(load_balancer_ips(service, spec));
-    let shared = shared.filter_map(|ip| ip.parse().ok()).filter(|_| !addresses.is_empty());
+    let shared_addresses = if addresses.is_empty() {
+        Vec::new()
+    } else {
+        let room = MAX_ADDRESSES.saturating_sub(addresses.len());
+        shared.filter_map(|ip| ip.parse().ok()).take(room).collect()
+    };
     let tcp = |port: &ServicePort| {
         let node_port = port.node_port.and_then(|port| port.try_into().ok());
         let is_tcp = port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP");
@@ -29,7 +34,7 @@ pub(super) fn platform_service(service: &Service, spec: &ServiceSpec) -> Platfor
         _ => 0,
     };
     PlatformService {
-        shared_addresses: shared.take(MAX_ADDRESSES.saturating_sub(addresses.len())).collect(),
+        shared_addresses,
         addresses,
         ports: spec.ports.iter().flatten().take(PortSet::MAX).filter_map(tcp).collect(),
         affinity_seconds,
@@ -42,7 +47,10 @@ pub(super) fn platform_service(service: &Service, spec: &ServiceSpec) -> Platfor
 /// The addresses of the load balancer that kube-proxy serves itself, to every client.
 fn load_balancer_ips<'a>(service: &'a Service, spec: &ServiceSpec) -> Vec<&'a String> {
     let is_open = spec.load_balancer_source_ranges.as_ref().is_none_or(Vec::is_empty);
-    let status = service.status.as_ref().filter(|_| is_open);
+    if !is_open {
+        return Vec::new();
+    }
+    let status = service.status.as_ref();
     let ingress = status.and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
     let direct =
         ingress.into_iter().flatten().filter(|one| one.ip_mode.as_deref() != Some("Proxy"));

@@ -51,7 +51,8 @@ pub(super) fn status(
         return (conditions != before.conditions)
             .then_some(ObjectStatus { conditions, parents: None });
     }
-    let refs = spec["parentRefs"].as_array().into_iter().flatten().filter(|it| is_parent(it));
+    let refs =
+        spec["parentRefs"].as_array().into_iter().flatten().filter(|parent| is_parent(parent));
     let wanted = refs.enumerate().map(|(at, parent)| (parent, conditions_at_parent(outcome, at)));
     route_status(CONTROLLER_NAME, before, wanted, generation, now)
 }
@@ -72,7 +73,8 @@ pub(crate) fn route_status<'a>(
     now: &str,
 ) -> Option<ObjectStatus> {
     let known = before.parents.iter().flatten().cloned();
-    let (own, others): (Vec<_>, Vec<_>) = known.partition(|it| it.controller_name == controller);
+    let (own, others): (Vec<_>, Vec<_>) =
+        known.partition(|parent| parent.controller_name == controller);
     let entry = |(parent, wanted): (&Value, _)| {
         let known = own.iter().find(|known| known.parent_ref == *parent);
         let known = known.cloned().unwrap_or_default();

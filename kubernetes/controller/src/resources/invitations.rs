@@ -47,7 +47,11 @@ pub(super) async fn pending(
 /// all others.
 fn isolation(federation: &FederationInfo) -> Option<String> {
     let missing = federation.members.iter().filter(|member| member.is_disconnected());
-    let missing = join_limited(missing.map(|it| format!("{} ({})", it.cluster, it.state)), 5, ", ");
+    let missing = join_limited(
+        missing.map(|member| format!("{} ({})", member.cluster, member.state)),
+        5,
+        ", ",
+    );
     let is_connected = federation.members.iter().any(|member| member.state == "up");
     (!is_connected && !missing.is_empty()).then(|| format!("no member is connected: {missing}"))
 }

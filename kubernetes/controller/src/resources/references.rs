@@ -146,7 +146,8 @@ impl RouteResolver<'_> {
                 }
             }
         }
-        let redirects = items(rule.get_mut("filters")).any(|it| it["type"] == "RequestRedirect");
+        let redirects =
+            items(rule.get_mut("filters")).any(|filter| filter["type"] == "RequestRedirect");
         if self.find_port.is_some() && !redirects && rule["backendRefs"][0].is_null() {
             failing = 100.0;
         }
@@ -175,7 +176,10 @@ impl RouteResolver<'_> {
             let is_optional = filter.get("externalAuth").is_none();
             let path =
                 if is_optional { "/requestMirror/backendRef" } else { "/externalAuth/backendRef" };
-            match filter.pointer_mut(path).map_or(Ok(true), |it| self.is_usable(it, problem))? {
+            match filter
+                .pointer_mut(path)
+                .map_or(Ok(true), |backend| self.is_usable(backend, problem))?
+            {
                 true => filters.push(filter),
                 false => may_pass &= is_optional,
             }
@@ -206,7 +210,10 @@ impl RouteResolver<'_> {
             );
             problem.get_or_insert(ObjectRejection::new("ref-not-permitted", message));
         }
-        let Some(find) = self.find_port.filter(|_| allowed) else { return Ok(allowed) };
+        if !allowed {
+            return Ok(false);
+        }
+        let Some(find) = self.find_port else { return Ok(true) };
         let found = find(&target, serde_json::from_value(backend["port"].clone()).unwrap_or(0));
         match found.clone() {
             Ok(port) => backend["port"] = port.into(),

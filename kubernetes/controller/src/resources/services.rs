@@ -44,8 +44,11 @@ impl ResourceReconciler {
 
     /// Whether a document belongs to an existing Service, in the mesh or not.
     pub(super) fn is_known_service(&self, id: &DocumentId) -> bool {
+        if id.kind != SERVICE.kind {
+            return false;
+        }
         let key = ObjectKey::from_service_name(&id.name);
-        let services = self.services.as_ref().filter(|_| id.kind == SERVICE.kind);
+        let services = self.services.as_ref();
         services.zip(key).is_some_and(|(services, key)| services.contains_key(&key))
     }
 

@@ -133,11 +133,11 @@ fn causeway_spec(
 ) -> Result<Map<String, Value>, ObjectRejection> {
     match kind {
         "AccessPolicy" => {
-            if let Some(service) = spec.get_mut("service").filter(|it| **it != "*.*") {
+            if let Some(service) = spec.get_mut("service").filter(|service| **service != "*.*") {
                 qualify_name(service, namespace, AllowedNamespaces::Own)?;
             }
             if let Some(server) =
-                spec.get_mut("externalAuth").and_then(|it| it.pointer_mut("/server/backendRef"))
+                spec.get_mut("externalAuth").and_then(|auth| auth.pointer_mut("/server/backendRef"))
             {
                 qualify_reference(server, namespace, AllowedNamespaces::Any)?;
             }
@@ -204,7 +204,10 @@ fn qualify_filters(part: &mut Value, namespace: &str) -> Result<(), ObjectReject
 fn restrict_to_own_callers(parent: &mut Value, namespace: &str) -> Result<(), ObjectRejection> {
     let service = parent.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
     let is_own = service.split_once('.').is_none_or(|(_, its)| its == namespace);
-    let Some(fields) = parent.as_object_mut().filter(|_| !is_own) else { return Ok(()) };
+    if is_own {
+        return Ok(());
+    }
+    let Some(fields) = parent.as_object_mut() else { return Ok(()) };
     let from = fields.entry("from").or_insert_with(|| callers(namespace));
     let foreign =
         from.as_array().into_iter().flatten().filter_map(|from| from.get("namespace")?.as_str());

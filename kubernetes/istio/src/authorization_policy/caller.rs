@@ -46,7 +46,7 @@ pub(super) fn principal(principal: &str, settings: &IstioSettings) -> Result<Cal
             settings.trust_domain
         ));
     }
-    let cluster = settings.cluster.clone().filter(|_| domain.is_some());
+    let cluster = if domain.is_some() { settings.cluster.clone() } else { None };
     let fields = [("cluster", cluster), ("namespace", namespace), ("serviceAccount", account)];
     let caller: CallerFields =
         fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();

@@ -25,7 +25,7 @@ pub(super) fn convert(
         IstioPolicyTarget::Mesh => vec![(None, "*")],
         IstioPolicyTarget::Namespace(namespace) => vec![(None, &**namespace)],
         IstioPolicyTarget::Services(all) => {
-            all.iter().map(|it| (Some(it), it.namespace().as_str())).collect()
+            all.iter().map(|service| (Some(service), service.namespace().as_str())).collect()
         }
         IstioPolicyTarget::Unclear(_) => Vec::new(),
     };
@@ -65,13 +65,14 @@ fn requests(
         let mut rule = UnreadFields::new(rule, path, findings);
         let own = rule.items("to", findings);
         has_all |= own.is_empty();
-        operations.extend(own.into_iter().map(|(path, it)| (path, it.clone())));
+        operations.extend(own.into_iter().map(|(path, value)| (path, value.clone())));
         rule.refuse_rest("only operations select the requests: let the server decide", findings);
     }
     let mut check = json!({});
     // With several operations, the exception of one would also apply to the others.
     if let [(path, only)] = &mut operations[..]
-        && let Some(Value::Object(fields)) = only.get_mut("operation").filter(|_| !has_all)
+        && let Some(Value::Object(fields)) = only.get_mut("operation")
+        && !has_all
     {
         let allowing = RuleContext { denies: false, settings: scope.settings.clone(), ..*scope };
         let negations = [("notPaths", "paths"), ("notMethods", "methods"), ("notPorts", "ports")];
@@ -88,7 +89,7 @@ fn requests(
     if !has_all {
         let to = operations
             .iter()
-            .filter_map(|(path, it)| operation(it, path, scope, findings)?.to_json());
+            .filter_map(|(path, value)| operation(value, path, scope, findings)?.to_json());
         check["to"] = to.collect();
     }
     (check["to"] != json!([])).then_some(check)
@@ -101,23 +102,24 @@ fn server(
     findings: &mut ObjectFindings<'_>,
 ) -> Option<Value> {
     let mut providers = context.mesh["extensionProviders"].as_array().into_iter().flatten();
-    let provider = providers.find(|it| it["name"] == *name).unwrap_or(&Value::Null);
+    let provider = providers.find(|provider| provider["name"] == *name).unwrap_or(&Value::Null);
     let kinds = [("HTTP", "envoyExtAuthzHttp"), ("GRPC", "envoyExtAuthzGrpc")];
     let Some((protocol, given)) =
-        kinds.iter().find_map(|(it, key)| Some((*it, provider.get(key)?)))
+        kinds.iter().find_map(|(protocol, key)| Some((*protocol, provider.get(key)?)))
     else {
         findings.refuse("spec.provider.name", name, format!("it is unknown: {ADD_MESH_CONFIG}"));
         return None;
     };
     let mut given = UnreadFields::new(given, "spec.provider", findings);
-    let host = given.text("service", findings).and_then(|it| it.rsplit('/').next());
+    let host = given.text("service", findings).and_then(|service| service.rsplit('/').next());
     let root = &context.settings.root_namespace;
     let Some(service) = host.and_then(|host| context.inventory.resolve_host(host, root)) else {
         findings.refuse("spec.provider.service", &host, "the server must be a mesh service");
         return None;
     };
     let backend = json!({ "name": service, "port": given.port("port", findings) });
-    let timeout = span(&mut given, "timeout", findings).map_or(json!("10m"), |it| json!(it));
+    let timeout =
+        span(&mut given, "timeout", findings).map_or(json!("10m"), |timeout| json!(timeout));
     let mut server = json!({ "protocol": protocol, "backendRef": backend, "timeout": timeout });
     if protocol == "HTTP" {
         server["http"] = http_settings(&mut given, findings);

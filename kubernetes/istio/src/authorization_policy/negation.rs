@@ -25,7 +25,11 @@ pub(super) fn invert_negation(rules: &[(String, Value)]) -> Option<Value> {
 /// The name and the value of the only field.
 fn single_field(value: &Value) -> Option<(&str, &Value)> {
     let mut fields = value.as_object()?.iter();
-    fields.next().filter(|_| fields.next().is_none()).map(|(name, value)| (name.as_str(), value))
+    let (name, value) = fields.next()?;
+    if fields.next().is_some() {
+        return None;
+    }
+    Some((name.as_str(), value))
 }
 
 #[cfg(test)]

@@ -79,10 +79,10 @@ pub(super) fn target(
     }) {
         let list = targets.as_array().map_or_else(|| vec![targets], |list| list.iter().collect());
         let service = |target: &&Value| {
-            let name = target
-                .get("name")?
-                .as_str()
-                .filter(|_| target.get("kind").is_some_and(|kind| kind == "Service"))?;
+            if target.get("kind")? != "Service" {
+                return None;
+            }
+            let name = target.get("name")?.as_str()?;
             format!("{name}.{}", object.namespace).parse().ok()
         };
         return match list.iter().map(service).collect::<Option<Vec<ServiceName>>>() {

@@ -14,7 +14,9 @@ pub(super) fn convert(
     let mut errors = fields.number("consecutive5xxErrors", findings);
     for name in ["consecutiveGatewayErrors", "consecutiveErrors"] {
         let count = fields.number(name, findings).filter(|count| *count > 0);
-        if let Some(count) = count.filter(|count| errors.is_none_or(|it| it == 0 || *count < it)) {
+        if let Some(count) =
+            count.filter(|count| errors.is_none_or(|errors| errors == 0 || *count < errors))
+        {
             findings.note(
                 &fields.path_of(name),
                 &count,
@@ -23,8 +25,10 @@ pub(super) fn convert(
             errors = Some(count);
         }
     }
-    let time = span(&mut fields, "baseEjectionTime", findings).map_or(json!("30s"), |it| json!(it));
-    let percent = fields.number("maxEjectionPercent", findings).filter(|it| *it > 0).unwrap_or(10);
+    let time =
+        span(&mut fields, "baseEjectionTime", findings).map_or(json!("30s"), |time| json!(time));
+    let percent =
+        fields.number("maxEjectionPercent", findings).filter(|percent| *percent > 0).unwrap_or(10);
     for (name, path, value) in fields.rest() {
         match name {
             // it only delays the end of an ejection

@@ -35,7 +35,8 @@ impl<'a> IstioServiceEntry<'a> {
         let export_to =
             export_to(&mut spec, &mesh[SERVICE_EXPORT], findings).unwrap_or_else(|| vec!["*"]);
         let export_to = export_to.into_iter().filter(|name| *name != "~").map(own).collect();
-        if let Some(location) = spec.text("location", findings).filter(|it| *it != "MESH_EXTERNAL")
+        if let Some(location) =
+            spec.text("location", findings).filter(|location| *location != "MESH_EXTERNAL")
         {
             findings.refuse(
                 "spec.location",
@@ -43,7 +44,7 @@ impl<'a> IstioServiceEntry<'a> {
                 "give its hosts sidecars, which register them",
             );
         }
-        if spec.text("resolution", findings).is_some_and(|it| it.contains("DNS"))
+        if spec.text("resolution", findings).is_some_and(|resolution| resolution.contains("DNS"))
             && !addresses.is_empty()
         {
             findings.leave_out("spec.addresses", &addresses, NO_REDIRECT);
@@ -81,7 +82,7 @@ impl<'a> IstioServiceEntry<'a> {
     pub(super) fn rules(&self, is_visible: impl Fn(&str) -> bool) -> Vec<Value> {
         let hosts = self.hosts.iter().filter(|host| is_visible(host));
         let mut rules: Vec<_> =
-            hosts.map(|it| json!({ "hosts": [it], "ports": self.ports })).collect();
+            hosts.map(|host| json!({ "hosts": [host], "ports": self.ports })).collect();
         if !rules.is_empty() && !self.networks.is_empty() {
             rules.push(json!({ "cidrs": self.networks, "ports": self.ports }));
         }

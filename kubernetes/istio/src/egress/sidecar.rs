@@ -70,8 +70,10 @@ impl<'a> IstioSidecar<'a> {
         context: &'a ConversionContext<'_>,
         findings: &mut ObjectFindings<'_>,
     ) -> BTreeSet<&'a str> {
-        let pods = context.inventory.pods.iter().filter(|it| it.owner.namespace == self.namespace);
-        let (own, others): (Vec<_>, Vec<_>) = pods.partition(|it| has_labels(it.labels, labels));
+        let pods =
+            context.inventory.pods.iter().filter(|pods| pods.owner.namespace == self.namespace);
+        let (own, others): (Vec<_>, Vec<_>) =
+            pods.partition(|pods| has_labels(pods.labels, labels));
         let accounts: BTreeSet<&str> = own.iter().map(|pods| pods.account()).collect();
         if accounts.is_empty() || others.iter().any(|pods| accounts.contains(pods.account())) {
             let advice = "egress policies apply to service accounts: give these pods their own, \
@@ -106,7 +108,8 @@ impl<'a> IstioSidecar<'a> {
             (from == "*" || from == namespace || from == "." && own == Some(namespace))
                 && covers(pattern, host)
         };
-        self.hosts.is_empty() || self.hosts.iter().filter_map(|it| it.split_once('/')).any(matches)
+        self.hosts.is_empty()
+            || self.hosts.iter().filter_map(|listed| listed.split_once('/')).any(matches)
     }
 
     /// What it allows in one or all namespaces.
@@ -116,8 +119,9 @@ impl<'a> IstioSidecar<'a> {
         namespace: Option<&str>,
     ) -> Vec<Value> {
         let visible = entries.iter().filter(|entry| entry.is_exported_to(namespace));
-        let rules = visible
-            .flat_map(|it| it.rules(|host| self.imports(namespace, it.object.namespace, host)));
+        let rules = visible.flat_map(|entry| {
+            entry.rules(|host| self.imports(namespace, entry.object.namespace, host))
+        });
         [cluster_rule()].into_iter().chain(rules).collect()
     }
 }

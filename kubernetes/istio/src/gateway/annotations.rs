@@ -36,7 +36,7 @@ const CLAIMS: &[&str] = &[
 /// unknown ones are kept.
 pub(super) fn copied(service: &Value, findings: &mut ObjectFindings<'_>) -> LabelMap {
     let mut all = service["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
-    all.retain(|key, _| !OWNERS.iter().any(|it| key.contains(it)));
+    all.retain(|key, _| !OWNERS.iter().any(|owner| key.contains(owner)));
     all.retain(|key, value| {
         let Some(advice) = conflict(key, value.as_str().unwrap_or_default()) else { return true };
         findings.leave_out(
@@ -65,7 +65,7 @@ pub(super) fn copied(service: &Value, findings: &mut ObjectFindings<'_>) -> Labe
 fn conflict(key: &str, value: &str) -> Option<&'static str> {
     let (key, value) = (key.to_ascii_lowercase(), value.to_ascii_lowercase());
     let is_on = !["false", "none", ""].contains(&&*value);
-    if CLAIMS.iter().any(|it| key.ends_with(it)) {
+    if CLAIMS.iter().any(|claim| key.ends_with(claim)) {
         Some("claims the old address or load balancer: set a new one in infrastructure.annotations")
     } else if key.replace('-', "").contains("proxyprotocol") && is_on
         || value.contains("proxy_protocol_v2.enabled=true")

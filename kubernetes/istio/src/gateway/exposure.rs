@@ -26,7 +26,7 @@ impl<'a> GatewayPods<'a> {
         let selector = gateway.labels("/selector");
         let selects = |labels| selector.is_some_and(|selector| has_labels(labels, selector));
         let pods = context.inventory.pods.iter().find(|pods| selects(pods.labels));
-        let services = objects.iter().filter(|it| it.is("", "Service")).filter(|service| {
+        let services = objects.iter().filter(|object| object.is("", "Service")).filter(|service| {
             service.labels("/selector").is_some_and(|own| match pods {
                 Some(pods) => {
                     pods.owner.namespace == service.namespace && has_labels(pods.labels, own)
@@ -52,7 +52,7 @@ impl<'a> GatewayPods<'a> {
         findings: &mut ObjectFindings<'_>,
     ) {
         let mut refuse = |advice: &str| findings.refuse("spec.selector", &self.labels, advice);
-        if self.labels.values().filter_map(Value::as_str).any(|it| it.contains("egress")) {
+        if self.labels.values().filter_map(Value::as_str).any(|value| value.contains("egress")) {
             refuse("this is an egress gateway: use exit proxies, and `via` in an EgressPolicy");
         }
         for field in ["loadBalancerSourceRanges", "loadBalancerClass"] {
@@ -68,10 +68,10 @@ impl<'a> GatewayPods<'a> {
         let may_select = |labels: &LabelMap| {
             labels
                 .iter()
-                .all(|(key, value)| self.labels.get(key).map_or(!self.is_known, |it| it == value))
+                .all(|(key, value)| self.labels.get(key).map_or(!self.is_known, |own| own == value))
         };
-        let policies = objects.iter().filter(|it| it.is(SECURITY, "AuthorizationPolicy"));
-        for policy in policies.filter(|it| [root, self.namespace].contains(&it.namespace)) {
+        let policies = objects.iter().filter(|object| object.is(SECURITY, "AuthorizationPolicy"));
+        for policy in policies.filter(|policy| [root, self.namespace].contains(&policy.namespace)) {
             // Backends cannot stand in for a mesh-wide policy: they see the identity of the ingress
             // and rewritten requests, and may have no sidecar.
             if policy.labels("/selector/matchLabels").is_none_or(may_select)
@@ -90,8 +90,8 @@ impl<'a> GatewayPods<'a> {
     pub(super) fn service_port(&self, port: u16) -> u16 {
         let ports = || self.service["spec"]["ports"].as_array().into_iter().flatten();
         let found =
-            ["port", "targetPort"].iter().find_map(|key| ports().find(|it| it[key] == port));
-        found.and_then(|it| it["port"].as_u64()?.try_into().ok()).unwrap_or(port)
+            ["port", "targetPort"].iter().find_map(|key| ports().find(|entry| entry[key] == port));
+        found.and_then(|entry| entry["port"].as_u64()?.try_into().ok()).unwrap_or(port)
     }
 
     /// A gateway without a load balancer must not get one.

@@ -20,8 +20,9 @@ impl IdentityChange<'_> {
         for rule in spec["rules"].as_array().into_iter().flatten() {
             let Some(callers) = rule["from"].as_array() else { continue };
             let is_listed = |namespace: &str, account: &str| {
-                callers.iter().any(|it| {
-                    matches(&it["namespace"], namespace) && matches(&it["serviceAccount"], account)
+                callers.iter().any(|caller| {
+                    matches(&caller["namespace"], namespace)
+                        && matches(&caller["serviceAccount"], account)
                 })
             };
             let allows = rule["action"] == "allow";

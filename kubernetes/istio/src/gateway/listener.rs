@@ -77,7 +77,9 @@ pub(super) fn read<'a>(
     server.refuse_rest("an ingress has no such setting: remove it", findings);
     let listener = |host: &'a str| {
         let (namespace, host) = host.split_once('/').unwrap_or(("*", host));
-        if let Some(error) = host.parse::<HostPattern>().err().filter(|_| host != "*") {
+        if host != "*"
+            && let Err(error) = host.parse::<HostPattern>()
+        {
             findings.refuse(&path, &host, error.to_string());
         }
         let namespace = if namespace == "." { own } else { namespace };

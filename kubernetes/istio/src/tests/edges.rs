@@ -31,8 +31,8 @@ fn converted_with(objects: &[&str], change: impl FnOnce(&mut Value)) -> Conversi
 
 /// The kind and path of each finding that is not a note.
 fn losses(conversion: &Conversion) -> Vec<String> {
-    let all = conversion.findings.iter().filter(|it| it.effect != FindingEffect::Note);
-    all.map(|it| format!("{} {}", it.kind, it.path)).collect()
+    let all = conversion.findings.iter().filter(|finding| finding.effect != FindingEffect::Note);
+    all.map(|finding| format!("{} {}", finding.kind, finding.path)).collect()
 }
 
 fn yaml(text: &str) -> Value {
@@ -43,7 +43,7 @@ fn yaml(text: &str) -> Value {
 #[track_caller]
 fn complete(objects: &[&str]) -> Vec<Value> {
     let Conversion { documents, findings, .. } = converted(objects);
-    assert!(findings.iter().all(|it| it.effect == FindingEffect::Note), "{findings:#?}");
+    assert!(findings.iter().all(|finding| finding.effect == FindingEffect::Note), "{findings:#?}");
     documents.iter().map(crate::ConvertedDocument::to_object).collect()
 }
 
@@ -59,8 +59,9 @@ fn a_gateway_keeps_the_port_type_and_secrets_of_its_pods() {
     let service =
         "Service gw { selector: { istio: ingress }, ports: [{ port: 443, targetPort: 8443 }] }";
     let all = complete(&[GATEWAY, ROUTE, service]);
-    let places =
-        Value::from_iter(all.iter().map(|it| json!([it["kind"], it["metadata"]["namespace"]])));
+    let places = Value::from_iter(
+        all.iter().map(|object| json!([object["kind"], object["metadata"]["namespace"]])),
+    );
     assert_eq!(
         places,
         yaml("[[Gateway, edge], [ReferenceGrant, gw], [ReferenceGrant, bank], [HTTPRoute, shop]]")
@@ -72,7 +73,7 @@ fn a_gateway_keeps_the_port_type_and_secrets_of_its_pods() {
         converted(&[GATEWAY, &ROUTE.replace("shop", "x")])
             .documents
             .iter()
-            .all(|it| it.kind != "HTTPRoute")
+            .all(|document| document.kind != "HTTPRoute")
     );
 }
 
@@ -129,7 +130,11 @@ fn a_mesh_wide_policy_that_may_refuse_outside_clients_stops_a_gateway() {
         ("rules: [{}]", true),
     ] {
         let all = converted(&[GATEWAY, &format!("AuthorizationPolicy istio-system {{ {spec} }}")]);
-        assert_eq!(all.documents.iter().any(|it| it.kind == "Gateway"), is_converted, "{spec}");
+        assert_eq!(
+            all.documents.iter().any(|document| document.kind == "Gateway"),
+            is_converted,
+            "{spec}"
+        );
     }
 }
 
@@ -148,8 +153,11 @@ fn rules_match_the_port_of_the_server() {
 fn a_domain_of_a_gateway_is_not_a_service() {
     let route = ROUTE.replace("a.example.test", "books.com, reviews, a.bank");
     let all = complete(&[GATEWAY, &route.replace("edge/a", "edge/a, mesh"), "Service bank {}"]);
-    let routes = all.iter().filter(|it| it["kind"] == "Route");
-    assert_eq!(Vec::from_iter(routes.map(|it| &it["metadata"]["namespace"])), ["bank", "shop"]);
+    let routes = all.iter().filter(|object| object["kind"] == "Route");
+    assert_eq!(
+        Vec::from_iter(routes.map(|route| &route["metadata"]["namespace"])),
+        ["bank", "shop"]
+    );
 }
 
 #[test]
@@ -187,8 +195,8 @@ fn the_mesh_configuration_has_the_defaults_for_export() {
         "Sidecar istio-system { outboundTrafficPolicy: { mode: REGISTRY_ONLY } }",
         "ServiceEntry shop { hosts: [own.test], ports: [{ number: 443 }] }",
     ]);
-    let allowing = all.iter().filter(|it| it.to_string().contains("own.test"));
-    assert_eq!(Vec::from_iter(allowing.map(|it| &it["metadata"]["namespace"])), ["shop"]);
+    let allowing = all.iter().filter(|object| object.to_string().contains("own.test"));
+    assert_eq!(Vec::from_iter(allowing.map(|object| &object["metadata"]["namespace"])), ["shop"]);
 
     let routes = mesh("defaultVirtualServiceExportTo: ['.']");
     let for_sidecars = ROUTE.replace("a.example.test", "a").replace("edge/a", "mesh");
@@ -222,7 +230,7 @@ fn many_rules_become_several_routes() {
         |n| format!("{{ match: [{{ uri: {{ exact: /{n} }} }}], redirect: {{ uri: /x }} }}, ");
     let rules = format!("http: [{}", String::from_iter((0..20).map(rule)));
     let all = complete(&[GATEWAY, &ROUTE.replace("http: [", &rules)]);
-    let sizes = all.iter().filter_map(|it| Some(it["spec"]["rules"].as_array()?.len()));
+    let sizes = all.iter().filter_map(|object| Some(object["spec"]["rules"].as_array()?.len()));
     assert_eq!(Vec::from_iter(sizes), [16, 5]);
 }
 

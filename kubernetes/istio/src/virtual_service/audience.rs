@@ -26,13 +26,13 @@ impl<'a> RouteAudience<'a> {
     pub(super) fn uses_match(self, condition: &Value) -> bool {
         let is_own = |name: &Value| {
             name.as_str()
-                .is_none_or(|it| RouteAudience::new(it, self.namespace).gateway == self.gateway)
+                .is_none_or(|name| RouteAudience::new(name, self.namespace).gateway == self.gateway)
         };
         condition["gateways"].as_array().is_none_or(|all| all.is_empty() || all.iter().any(is_own))
     }
 
     pub(super) fn uses_rule(self, rule: &Value) -> bool {
         let matches = rule["match"].as_array().filter(|all| !all.is_empty());
-        matches.is_none_or(|all| all.iter().any(|it| self.uses_match(it)))
+        matches.is_none_or(|all| all.iter().any(|condition| self.uses_match(condition)))
     }
 }

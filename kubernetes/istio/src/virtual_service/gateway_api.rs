@@ -81,7 +81,7 @@ impl<'a> GatewayRuleWriter<'a> {
 
     fn filters(&mut self, part: &mut Value) -> Result<(), String> {
         for filter in items(part, "filters") {
-            let field = filter.as_object().and_then(|it| it.keys().next().cloned());
+            let field = filter.as_object().and_then(|fields| fields.keys().next().cloned());
             filter["type"] = match field.as_deref().unwrap_or_default() {
                 "cors" => "CORS".into(),
                 "urlRewrite" => "URLRewrite".into(),
@@ -89,7 +89,8 @@ impl<'a> GatewayRuleWriter<'a> {
             };
             let Some(mirror) = filter.get_mut("requestMirror") else { continue };
             self.backend(&mut mirror["backendRef"])?;
-            let percent = mirror.as_object_mut().and_then(|it| it.remove("percent")?.as_f64());
+            let percent =
+                mirror.as_object_mut().and_then(|fields| fields.remove("percent")?.as_f64());
             let parts = format!("{:.0}", percent.unwrap_or(100.0) * 1e4).parse::<u32>();
             mirror["fraction"] = json!({ "numerator": parts.ok(), "denominator": 1_000_000 });
         }
@@ -108,9 +109,10 @@ impl<'a> GatewayRuleWriter<'a> {
         }
         if backend.get("port").is_none() {
             let generated = self.context.generated.borrow();
-            let known = self.context.inventory.services.get(&service).map(|it| it.spec);
-            let spec = known.or(generated.get(&service).map(|it| &it.spec));
-            let Some([only]) = spec.and_then(|it| it["ports"].as_array()).map(Vec::as_slice) else {
+            let known = self.context.inventory.services.get(&service).map(|known| known.spec);
+            let spec = known.or(generated.get(&service).map(|document| &document.spec));
+            let Some([only]) = spec.and_then(|spec| spec["ports"].as_array()).map(Vec::as_slice)
+            else {
                 return Err(format!(
                     "the port of {service} is unknown: set destination.port, or add the Service to \
                      the files"
@@ -129,7 +131,7 @@ fn items<'a>(object: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut
 /// Repeats a rule that has too many matches. One that replaces a prefix can only have one.
 fn split(mut rule: Value) -> Vec<Value> {
     let rewrites = items(&mut rule, "filters")
-        .any(|it| it.pointer("/urlRewrite/path/replacePrefixMatch").is_some());
+        .any(|filter| filter.pointer("/urlRewrite/path/replacePrefixMatch").is_some());
     let Some(Value::Array(matches)) = rule.get_mut("matches").map(Value::take) else {
         return vec![rule];
     };

@@ -28,7 +28,7 @@ pub(super) fn http_rules(
     context: &ConversionContext<'_>,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<IstioHttpRule> {
-    let own = spec.items("http", findings).into_iter().filter(|(_, it)| audience.uses_rule(it));
+    let own = spec.items("http", findings).into_iter().filter(|(_, rule)| audience.uses_rule(rule));
     own.map(|(path, value)| rule(value, &path, audience, context, findings)).collect()
 }
 

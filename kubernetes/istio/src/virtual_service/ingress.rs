@@ -57,10 +57,10 @@ impl IngressRoute<'_> {
     }
 
     fn accepting(&self, usage: ListenerUse, hosts: &[&str]) -> Vec<&IstioListener<'_>> {
-        let accepts = |it: &&IstioListener<'_>| {
-            it.usage == usage
-                && ["*", self.audience.namespace].contains(&it.namespace)
-                && hosts.iter().any(|host| overlap(host, it.host))
+        let accepts = |listener: &&IstioListener<'_>| {
+            listener.usage == usage
+                && ["*", self.audience.namespace].contains(&listener.namespace)
+                && hosts.iter().any(|host| overlap(host, listener.host))
         };
         self.listeners.iter().filter(accepts).collect()
     }
@@ -73,7 +73,7 @@ impl IngressRoute<'_> {
         findings: &mut ObjectFindings<'_>,
     ) -> Vec<ConvertedDocument> {
         let conditions = http.iter().flat_map(|rule| &rule.conditions);
-        let named: BTreeSet<u16> = conditions.filter_map(|it| it.port).collect();
+        let named: BTreeSet<u16> = conditions.filter_map(|condition| condition.port).collect();
         let (mut by_port, mut documents) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for listener in self.accepting(ListenerUse::Http, hosts) {
             by_port.entry(named.get(&listener.server_port).copied()).or_default().push(listener);
@@ -94,7 +94,9 @@ impl IngressRoute<'_> {
         let (mut action, mut documents) = (Value::from(backends.policy), Vec::new());
         action["backendRefs"] = backends.refs.into();
         let matches = rule.items("match", findings).into_iter();
-        for (path, condition) in matches.filter(|(_, it)| self.audience.uses_match(it)) {
+        for (path, condition) in
+            matches.filter(|(_, condition)| self.audience.uses_match(condition))
+        {
             let mut condition = UnreadFields::new(condition, &path, findings);
             let hosts = condition.texts("sniHosts", findings).unwrap_or_default();
             let port = condition.port("port", findings);
@@ -126,15 +128,19 @@ impl IngressRoute<'_> {
         rules: Vec<Value>,
         findings: &mut ObjectFindings<'_>,
     ) -> Vec<ConvertedDocument> {
-        let Some((namespace, name)) = self.audience.gateway.filter(|_| !rules.is_empty()) else {
+        if rules.is_empty() {
+            return Vec::new();
+        }
+        let Some((namespace, name)) = self.audience.gateway else {
             return Vec::new();
         };
         findings.validate::<Route>(
             "route",
             &json!({ "parentRefs": [{ "name": "a.b" }], "rules": rules }),
         );
-        let parent = |it| json!({ "name": name, "namespace": namespace, "sectionName": it });
-        let parents: Vec<Value> = listeners.iter().map(|it| parent(&it.name)).collect();
+        let parent =
+            |section| json!({ "name": name, "namespace": namespace, "sectionName": section });
+        let parents: Vec<Value> = listeners.iter().map(|listener| parent(&listener.name)).collect();
         let mut writer = GatewayRuleWriter::new(kind, self.audience.namespace, self.context);
         let routes = writer.routes(self.name, rules).unwrap_or_else(|advice| {
             findings.refuse("spec", &Value::Null, advice);

@@ -42,10 +42,12 @@ fn one(args: &Args, count: usize, figures: &mut Figures) {
     let application = Service::http("real");
     let real = |name| mesh.sidecar(&cluster, name).flag("--log", "warn");
     let served = format!("{REAL_SERVICE}/http");
-    let _servers = ["one", "two"].map(|it| real(it).serve(&served, application.addr()).start());
+    let _servers = ["one", "two"].map(|name| real(name).serve(&served, application.addr()).start());
     let client = real("web").listen(REAL_SERVICE).start();
     let addr = client.addr(REAL_SERVICE);
-    wait_until(SOON, "the first response", || get(addr, "/").is_ok_and(|it| it.status == 200));
+    wait_until(SOON, "the first response", || {
+        get(addr, "/").is_ok_and(|response| response.status == 200)
+    });
     let admin = Admin::of("iad", &mesh.path("contexts/iad.toml")).within(SOON);
     // With one thread, the simulation cannot take more than a core from the gateways.
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -99,7 +101,7 @@ impl SidecarScenario<'_> {
         });
         self.record("cold start: until all have two sessions", begun.elapsed().as_secs_f64(), "s");
         let shed = self.cluster.gateways.iter().map(|gateway| gateway.scrape());
-        let shed = shed.map(|it| it.sum("causeway_handshakes_shed_total", "")).sum();
+        let shed = shed.map(|metrics| metrics.sum("causeway_handshakes_shed_total", "")).sum();
         self.record("cold start: handshakes shed", shed, "");
     }
 

@@ -106,7 +106,8 @@ impl SimulatedSidecar {
     pub(crate) async fn wait_attached(&self, dead: Option<usize>) {
         let mut sessions = self.sessions.subscribe();
         let attached = sessions.wait_for(|sessions| {
-            sessions.keys().filter(|it| Some(**it) != dead).count() == self.wanted_sessions()
+            sessions.keys().filter(|gateway| Some(**gateway) != dead).count()
+                == self.wanted_sessions()
         });
         self.stop.run_until_cancelled(async { attached.await.is_ok() }).await;
     }
@@ -122,7 +123,7 @@ impl SimulatedSidecar {
         let seen = sessions.wait_for(|sessions| {
             let mut views = sessions.values().map(|views| views.get(service));
             !sessions.is_empty()
-                && views.all(|it| it.is_some_and(|(_, offer)| is_wanted(offer.as_ref())))
+                && views.all(|view| view.is_some_and(|(_, offer)| is_wanted(offer.as_ref())))
         });
         let seen = self.stop.run_until_cancelled(seen).await?.ok()?;
         seen.values().map(|views| views[service].0).max()
@@ -145,8 +146,9 @@ impl SimulatedSidecar {
                 _ = self.run_session(gateway, reports_status) => false,
                 () = self.network.wait_dead(gateway) => true,
             };
-            let was_registered = self.sessions.send_if_modified(|it| it.remove(&gateway).is_some());
-            self.chosen.lock().unwrap().retain(|it| *it != gateway);
+            let was_registered =
+                self.sessions.send_if_modified(|sessions| sessions.remove(&gateway).is_some());
+            self.chosen.lock().unwrap().retain(|chosen| *chosen != gateway);
             if was_registered && !is_dead && !self.stop.is_cancelled() {
                 self.network.lost_sessions.fetch_add(1, Relaxed);
             }
@@ -211,7 +213,11 @@ impl SimulatedSidecar {
                 let views = all.get_mut(&gateway).expect("views follow the registration");
                 let offer = view.offers.first().map(|offer| ReceivedOfferSummary {
                     healthy: offer.healthy,
-                    endpoints: offer.endpoints.iter().map(|it| (it.instance, it.health)).collect(),
+                    endpoints: offer
+                        .endpoints
+                        .iter()
+                        .map(|endpoint| (endpoint.instance, endpoint.health))
+                        .collect(),
                 });
                 views.insert(view.name, (Instant::now(), offer));
             }),

@@ -136,7 +136,8 @@ fn twenty_costly_requests_stay_under_256_mib_while_probes_pass() {
         is_done
     });
     let [before, peak, after] =
-        [before, gateway.process.peak_resident(), gateway.process.resident()].map(|it| it >> 20);
+        [before, gateway.process.peak_resident(), gateway.process.resident()]
+            .map(|bytes| bytes >> 20);
     println!("MiB: {before} before, {peak} at most, {after} after; {rounds} probes in {took:.0?}");
     for ((role, request), curl) in requests.into_iter().zip(running) {
         let CostlyRequest { name, status, expected: (text, count), .. } = *request;

@@ -91,8 +91,9 @@ fn a_running_cluster_moves_under_the_root_and_no_other_ca_there_can_sign_for_it(
             saved.is_some_and(|bundle| bundle.roots.len() == 2)
         });
         let (bundles, now) = (stored_bundles(sidecar), SystemTime::now());
-        let verdicts =
-            svids.each_ref().map(|it| verify_chain(&bundles, it.chain(), CertUsage::Client, now));
+        let verdicts = svids
+            .each_ref()
+            .map(|svid| verify_chain(&bundles, svid.chain(), CertUsage::Client, now));
         let errors = verdicts.map(|verdict| verdict.err().map(|error| error.to_string()));
         assert_eq!(errors[0], None);
         for error in &errors[1..] {

@@ -21,7 +21,8 @@ fn query(mesh: &Mesh, context: &str, line: &str) -> Value {
 #[track_caller]
 fn preview(mesh: &Mesh, context: &str, flags: &str, service: &str) -> Value {
     let all = query(mesh, context, &format!("evacuate {flags} --dry-run"));
-    let found = all["services"].as_array().unwrap().iter().find(|it| it["service"] == service);
+    let found =
+        all["services"].as_array().unwrap().iter().find(|entry| entry["service"] == service);
     found.unwrap_or_else(|| panic!("{all}")).clone()
 }
 
@@ -95,7 +96,8 @@ fn a_zone_leaves_gradually_and_returns_without_a_failed_call() {
 fn calls_leave_a_cluster_only_if_they_can() {
     let mesh = Mesh::new("evacuate-cluster");
     let (iad, phx) = mesh.pair(1);
-    let [east, west] = [&iad, &phx].map(|it| RecordingServer::start(&mesh, it, PAY, "AD-1"));
+    let [east, west] =
+        [&iad, &phx].map(|cluster| RecordingServer::start(&mesh, cluster, PAY, "AD-1"));
     mesh.wait_offer("iad", PAY, "phx", 1);
     let [client, other] = [&iad, &phx].map(|cluster| RecordingClient::start(&mesh, cluster, PAY));
     let assert_note = |part: &str| {
@@ -138,7 +140,8 @@ fn callers_avoid_a_cluster_that_does_not_answer_also_after_restarts() {
     let (mut iad, mut phx) = mesh.pair(1);
     let fra = mesh.cluster("fra").start();
     mesh.link(&iad, &fra);
-    let [avoided, other] = [&phx, &fra].map(|it| RecordingServer::start(&mesh, it, PAY, "AD-1"));
+    let [avoided, other] =
+        [&phx, &fra].map(|cluster| RecordingServer::start(&mesh, cluster, PAY, "AD-1"));
     mesh.wait_offer("iad", PAY, "phx", 1);
     mesh.wait_offer("iad", PAY, "fra", 1);
     phx.gateways[0].process.kill();

@@ -161,7 +161,7 @@ fn wait_all_calls(clusters: &[&ServingCluster]) {
 /// Federates `clusters`, exports their services, and waits until each calls all others.
 #[track_caller]
 fn federate(clusters: &[&ServingCluster]) {
-    clusters[0].mesh.federate(&clusters.iter().map(|it| &it.cluster).collect::<Vec<_>>());
+    clusters[0].mesh.federate(&clusters.iter().map(|serving| &serving.cluster).collect::<Vec<_>>());
     clusters.iter().for_each(|cluster| cluster.export());
     wait_all_calls(clusters);
 }

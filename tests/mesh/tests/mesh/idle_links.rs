@@ -54,7 +54,7 @@ fn the_first_request_on_an_idle_link_avoids_a_gateway_that_has_just_died() {
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
     let forwarded =
-        |it: &Gateway| it.scrape().sum("causeway_forwarder_packets_forwarded_total", "");
+        |gateway: &Gateway| gateway.scrape().sum("causeway_forwarder_packets_forwarded_total", "");
     let traffic = Traffic::start(web.addr("payments.shop:80"));
     traffic.wait_progress(50);
     assert!(traffic.end().is_empty());

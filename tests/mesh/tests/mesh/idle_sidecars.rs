@@ -84,7 +84,10 @@ fn the_first_call_after_idleness_avoids_gateways_that_have_just_died() {
     iad.gateways[1].process.kill();
     phx.gateways[1].process.kill();
     let times = std::thread::scope(|scope| {
-        clients.each_ref().map(|client| scope.spawn(|| call(client))).map(|it| it.join().unwrap())
+        clients
+            .each_ref()
+            .map(|client| scope.spawn(|| call(client)))
+            .map(|thread| thread.join().unwrap())
     });
     println!("the first calls took {times:?}");
     assert!(times.iter().all(|time| *time < within(Duration::from_millis(600))), "{times:?}");

@@ -214,7 +214,8 @@ fn converted_objects_behave_as_in_istio() {
     wait_until(SOON, "the new version gets requests", || {
         shop.ask("web", "orders", "GET /", &[]).tag() == "v2"
     });
-    let new = (0..50).filter(|_| shop.ask("web", "orders", "GET /", &[]).tag() == "v2").count();
+    let responses = (0..50).map(|_| shop.ask("web", "orders", "GET /", &[]));
+    let new = responses.filter(|response| response.tag() == "v2").count();
     assert!((8..=12).contains(&new), "{new} of 50");
     shop.delete(&weights);
 

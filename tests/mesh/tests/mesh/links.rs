@@ -208,7 +208,7 @@ fn unexport_closes_open_streams() {
 fn silent_addresses_in_an_invitation_are_tried_together() {
     let (mesh, ip) = (Mesh::new("link-silent-addresses"), loopback());
     let silent = [(); 7].map(|()| std::net::UdpSocket::bind((ip, 0)).unwrap());
-    let addrs = silent.iter().map(|it| it.local_addr().unwrap()).chain([(ip, 7443).into()]);
+    let addrs = silent.iter().map(|socket| socket.local_addr().unwrap()).chain([(ip, 7443).into()]);
     let iad = mesh.cluster("iad").at(&[ip]).flag("--advertise", &format!("cluster={ip}:7443"));
     let iad = addrs.fold(iad, |iad, addr| iad.flag("--advertise", &format!("link={addr}")));
     let _clusters = (iad.start(), mesh.cluster("phx").start());

@@ -48,7 +48,8 @@ fn start_sidecars(
         let sidecar = ReportingSidecar::start(ip, gateway.overlay(), &tokens[team], served);
         let called = (1..=CALLERS).flat_map(|next| services_of((team + next) % teams));
         let called: Vec<_> = called.skip(number % REPLICAS).step_by(REPLICAS).collect();
-        let frames = calls::report(&cluster, all, team, &called).map(|it| it.to_frame().unwrap());
+        let frames =
+            calls::report(&cluster, all, team, &called).map(|report| report.to_frame().unwrap());
         sidecars.push((runtime.block_on(sidecar), frames.concat()));
     }
     sidecars
@@ -128,7 +129,8 @@ fn service_causes(diagnosis: &str) -> Vec<Value> {
 fn every_service_is_counted_and_its_faults_are_found_within_two_seconds() {
     // At full size, the default window of a minute fills first.
     let (services, warm_up) = if is_measured() { (10_000, 60) } else { (200, 4) };
-    let services = std::env::var("CAUSEWAY_SERVICES").map_or(services, |it| it.parse().unwrap());
+    let services =
+        std::env::var("CAUSEWAY_SERVICES").map_or(services, |count| count.parse().unwrap());
     let all: Vec<_> = (0..services).map(calls::counts).collect();
     let mesh = Mesh::new("many-services");
     let ((iad, _phx), fra) = (mesh.pair(1), mesh.cluster("fra").start());

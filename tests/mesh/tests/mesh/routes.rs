@@ -160,7 +160,10 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
                 "/split",
                 json!({ "backendRefs": [{ "name": "orders.shop" }, { "name": "orders-v2.shop" }] }),
             ),
-            |shop| (0..20).filter(|_| shop.ask("GET /split", &[]).tag() == "v2").count() == 10,
+            |shop| {
+                let responses = (0..20).map(|_| shop.ask("GET /split", &[]));
+                responses.filter(|response| response.tag() == "v2").count() == 10
+            },
             |shop| (0..20).all(|_| shop.ask("GET /", &[]).tag() != "v2"),
         ),
         (

@@ -73,7 +73,8 @@ fn the_old_key_opens_nothing_new_and_everything_old_keeps_working() {
         mesh.sidecar(&iad, name).token(token).listen("db.shop:80").start();
     }
     assert_eq!(keys(iad.add_at(loopback(), &[])), new_key);
-    let files = fs::read_dir(&iad.gateways[3].data_dir).unwrap().map(|it| it.unwrap().file_name());
+    let files =
+        fs::read_dir(&iad.gateways[3].data_dir).unwrap().map(|entry| entry.unwrap().file_name());
     assert_eq!(files.filter(|name| name.to_string_lossy().contains("seal")).count(), 0);
 }
 

@@ -27,7 +27,10 @@ fn resolve(name: &str, kind: u8) -> Option<IpAddr> {
     let (count, end) = (answer[7], &answer[..length]);
     // With one answer and no additional records, the address is at the end of the message.
     let size = if kind == A { 4 } else { 16 };
-    let at = length.checked_sub(size).filter(|_| count == 1 && answer[11] == 0)?;
+    if count != 1 || answer[11] != 0 {
+        return None;
+    }
+    let at = length.checked_sub(size)?;
     Some(match kind {
         A => Ipv4Addr::from(<[u8; 4]>::try_from(&end[at..]).unwrap()).into(),
         _ => Ipv6Addr::from(<[u8; 16]>::try_from(&end[at..]).unwrap()).into(),

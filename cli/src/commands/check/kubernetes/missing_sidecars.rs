@@ -52,7 +52,9 @@ pub(super) async fn check(
     });
     let mut checks = join_all(results).await;
     let more = all.len().saturating_sub(MAX_RESULTS);
-    if let Some(last) = checks.last_mut().filter(|_| more > 0) {
+    if let Some(last) = checks.last_mut()
+        && more > 0
+    {
         last.seen += &format!("; and in {more} more namespaces");
     }
     checks
@@ -110,7 +112,10 @@ fn injecting_since(webhook: &WebhookSet) -> Option<Timestamp> {
 impl UninjectedPods<'_> {
     /// Tests whether a replacement for one of these pods would get a sidecar.
     async fn dry_run(&self, client: &KubeClient<'_>) -> Option<InjectionDryRun> {
-        let pod = self.pods.first().filter(|_| !self.is_annotated)?;
+        if self.is_annotated {
+            return None;
+        }
+        let pod = self.pods.first()?;
         Some(dry_run::run(client, self.namespace, pod).await)
     }
 

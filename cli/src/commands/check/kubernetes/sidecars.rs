@@ -60,7 +60,9 @@ pub(super) async fn check(
     });
     let mut checks = join_all(results).await;
     let more: usize = groups.iter().skip(MAX_RESULTS).map(|group| group.names.len()).sum();
-    if let Some(last) = checks.last_mut().filter(|_| more > 0) {
+    if let Some(last) = checks.last_mut()
+        && more > 0
+    {
         last.seen += &format!("; and {more} more are failing");
     }
     checks
@@ -105,7 +107,10 @@ impl<'a> FailingSidecar<'a> {
 /// When a running container last became unready. Node clocks may be wrong, so future times are
 /// ignored and the pod's creation time is the lower bound.
 fn unready_since(pod: &Pod, status: &ContainerStatus, now: Timestamp) -> Option<Timestamp> {
-    let running = status.state.as_ref()?.running.as_ref().filter(|_| !status.ready)?;
+    if status.ready {
+        return None;
+    }
+    let running = status.state.as_ref()?.running.as_ref()?;
     let ready = conditions(pod).find(|one| one.type_ == "ContainersReady");
     let changed = ready.and_then(|one| timestamp(&one.last_transition_time));
     let created = timestamp(&pod.metadata.creation_timestamp);

@@ -68,14 +68,21 @@ fn integer(text: &str) -> Option<Value> {
     }
     let value = i128::from_str_radix(digits, radix).ok()?;
     let value = if text.starts_with('-') { -value } else { value };
-    let large = || u64::try_from(value).ok().filter(|_| !text.starts_with('+')).map(Value::from);
-    i64::try_from(value).ok().map(Value::from).or_else(large)
+    if let Ok(value) = i64::try_from(value) {
+        return Some(Value::from(value));
+    }
+    if text.starts_with('+') {
+        return None;
+    }
+    u64::try_from(value).ok().map(Value::from)
 }
 
 /// Turns a whole number such as `80.0` into an integer, as kubectl's conversion to JSON does.
 pub(super) fn drop_zero_fraction(value: &mut Value) {
-    let float = value.as_f64().filter(|_| value.is_f64());
-    if let Some(whole) = float.and_then(|float| float.to_string().parse::<i64>().ok()) {
+    if value.is_f64()
+        && let Some(float) = value.as_f64()
+        && let Ok(whole) = float.to_string().parse::<i64>()
+    {
         *value = whole.into();
     }
 }

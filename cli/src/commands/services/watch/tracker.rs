@@ -223,11 +223,11 @@ mod tests {
             most: usize,
             cut: bool,
         ) -> Result<(), TestCaseError> {
-            let cursor = self
-                .known
-                .cursor()
-                .filter(|_| self.known.is_complete())
-                .map(|cursor| cursor.parse().unwrap());
+            let cursor = if self.known.is_complete() {
+                self.known.cursor().map(|cursor| cursor.parse().unwrap())
+            } else {
+                None
+            };
             let mut events = match self.waiting.take() {
                 None => server.connect(cursor),
                 Some(mut waiting) => {

@@ -66,22 +66,24 @@ proptest! {
                 continue;
             }
             let statuses = |plan: IngressPlan| {
-                Vec::from_iter(plan.writes.statuses.into_iter().map(|it| (it.key, it.status)))
+                let writes = plan.writes.statuses.into_iter();
+                Vec::from_iter(writes.map(|write| (write.key, write.status)))
             };
             let updated = statuses(IngressPlan::new(&mut world.0, &mut world.1, "now"));
             let is_needed = !sent.as_ref().is_some_and(|sent| is_sent(&world.1, sent));
             let all = request(&mut world.1, 0, sent).1.ingresses;
-            for (name, changes) in all.into_iter().filter(|_| is_needed) {
+            if is_needed { for (name, changes) in all {
                 match changes {
                     Some(changes) => ingress::apply(stored.entry(name).or_default(), changes),
                     None => drop(stored.remove(&name)),
                 }
             }
-            sent = Some(world.1.ingresses.keys().cloned().collect());
+            }
+sent = Some(world.1.ingresses.keys().cloned().collect());
             let mut new = RouteIndex::default();
             prop_assert_eq!(updated, statuses(IngressPlan::new(&mut world.0, &mut new, "now")));
-            let entries =
-                new.ingresses.into_iter().map(|(name, it)| (name.to_string(), it.entries));
+            let ingresses = new.ingresses.into_iter();
+            let entries = ingresses.map(|(name, ingress)| (name.to_string(), ingress.entries));
             prop_assert_eq!(&stored, &entries.collect());
             for ingress in world.1.ingresses.values() {
                 prop_assert_eq!(ingress.bytes, ingress::total_size(&ingress.entries));

@@ -37,7 +37,7 @@ impl From<ObjectMeta> for InjectionMetadata {
             owner,
             labels,
             created: metadata.creation_timestamp.map_or(Timestamp::MIN, |time| time.0),
-            enabled: written.max().filter(|_| is_enabled),
+            enabled: if is_enabled { written.max() } else { None },
         }
     }
 }
@@ -92,7 +92,10 @@ pub(super) fn has_ended(pod: &Pod) -> bool {
 
 /// Whether `pod` would be replaced by one with a sidecar.
 pub(super) fn gets_sidecar(pod: &Pod, sidecar: &InjectionSettings) -> bool {
+    if has_ended(pod) {
+        return false;
+    }
     let namespace = pod.namespace().unwrap_or_default();
-    let manifest = serde_json::to_value(pod).ok().filter(|_| !has_ended(pod));
+    let manifest = serde_json::to_value(pod).ok();
     manifest.is_some_and(|mut pod| matches!(inject_pod(&mut pod, &namespace, sidecar), Ok(Ok(()))))
 }

@@ -73,8 +73,11 @@ pub(super) fn next_evictions<'a>(
 ) -> Vec<&'a Pod> {
     missed.retain(|pod| pod.metadata.deletion_timestamp.is_none());
     let pending: Vec<_> = missed.extract_if(.., |pod| phase(pod) == Some("Pending")).collect();
+    if !pending.is_empty() {
+        return pending;
+    }
     let next = missed.iter().copied().min_by_key(|pod| is_available(pod));
-    let Some(next) = next.filter(|_| pending.is_empty()) else { return pending };
+    let Some(next) = next else { return pending };
     let is_in_progress = |pod: &Pod| match &pod.metadata.deletion_timestamp {
         Some(deadline) => now.duration_since(deadline.0) < TERMINATION_MARGIN,
         None => {

@@ -38,14 +38,16 @@ impl SidecarPopulation {
     pub(super) fn new(admin: &Admin, count: usize, network: Arc<SimulatedNetwork>) -> Arc<Self> {
         let name = |number: usize| format!("app{number}.shop").parse::<ServiceName>().unwrap();
         let services = count.div_ceil(REPLICAS);
-        let tokens: Vec<_> =
-            (0..services).map(|it| token(admin, &[name(it)], &format!("app{it}"))).collect();
+        let tokens: Vec<_> = (0..services)
+            .map(|index| token(admin, &[name(index)], &format!("app{index}")))
+            .collect();
         let (mut workloads, mut subscribers) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for number in 0..count {
             let own = number / REPLICAS;
             let others = (own..own + USED).map(|next| 1 + next % (services - 1));
             let uses: Vec<_> = others.chain([0]).map(name).collect();
-            uses.iter().for_each(|it| subscribers.entry(it.clone()).or_default().push(number));
+            uses.iter()
+                .for_each(|service| subscribers.entry(service.clone()).or_default().push(number));
             let (token, serves) = (tokens[own].clone(), vec![name(own)]);
             workloads.push(SimulatedWorkload { token, serves, uses });
         }
@@ -130,7 +132,7 @@ impl SidecarPopulation {
         let service = &self.workloads[of].serves[0];
         let is_current = |offer: Option<&ReceivedOfferSummary>| {
             let mut endpoints = offer.iter().flat_map(|offer| &offer.endpoints);
-            endpoints.find(|it| it.0 == instance).map(|it| it.1) == health
+            endpoints.find(|endpoint| endpoint.0 == instance).map(|endpoint| endpoint.1) == health
         };
         time(async {
             for subscriber in self.sidecars(self.subscribers[service].iter().copied()) {

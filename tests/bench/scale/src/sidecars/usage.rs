@@ -15,7 +15,7 @@ pub(super) struct GatewayUsage {
 
 impl GatewayUsage {
     pub(super) fn start(cluster: &Cluster) -> Self {
-        let pids: Vec<u32> = cluster.gateways.iter().map(|it| it.process.pid()).collect();
+        let pids: Vec<u32> = cluster.gateways.iter().map(|gateway| gateway.process.pid()).collect();
         Self {
             begun: Instant::now(),
             worked: pids.iter().copied().map(process::worked).sum(),
@@ -43,5 +43,7 @@ impl GatewayUsage {
 fn loopback_bytes() -> f64 {
     let devices = std::fs::read_to_string("/proc/net/dev").expect("network statistics");
     let counters = devices.lines().find_map(|line| line.trim_start().strip_prefix("lo:"));
-    counters.and_then(|it| it.split_whitespace().next()?.parse().ok()).expect("a loopback device")
+    counters
+        .and_then(|line| line.split_whitespace().next()?.parse().ok())
+        .expect("a loopback device")
 }

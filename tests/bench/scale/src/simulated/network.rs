@@ -111,8 +111,10 @@ impl SimulatedNetwork {
 
     /// A random gateway that is not `excluded`, and if possible not dead.
     pub(super) fn choose_gateway(&self, excluded: &[usize]) -> usize {
-        let allowed = (0..self.gateways()).filter(|it| !excluded.contains(it));
-        allowed.min_by_key(|it| (self.dead[*it].is_cancelled(), rand::random::<u32>())).unwrap()
+        let allowed = (0..self.gateways()).filter(|gateway| !excluded.contains(gateway));
+        allowed
+            .min_by_key(|gateway| (self.dead[*gateway].is_cancelled(), rand::random::<u32>()))
+            .unwrap()
     }
 
     pub(super) async fn wait_dead(&self, gateway: usize) {

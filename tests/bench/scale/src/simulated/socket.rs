@@ -95,7 +95,10 @@ impl MultiAddressSocket {
     }
 
     fn path_of(&self, meta: &RecvMeta) -> Option<SimulatedPath> {
-        SimulatedPath::new(meta.dst_ip?, self.gateways.iter().position(|it| *it == meta.addr)?)
+        SimulatedPath::new(
+            meta.dst_ip?,
+            self.gateways.iter().position(|gateway| *gateway == meta.addr)?,
+        )
     }
 }
 

@@ -71,8 +71,13 @@ fn abandoned_requests_are_released() {
         wait_until(SOON, "all have arrived", || hang.held.lock().unwrap().len() == AT_ONCE);
         drop(clients);
         wait_until(within(Duration::from_secs(1)), "all are released", || {
-            let open = |it: &&Sidecar| it.scrape().sum("causeway_sidecar_requests_open", "") > 0.0;
-            sidecars.iter().zip(before).all(|(it, before)| descriptors(it) <= before && !open(it))
+            let open = |sidecar: &&Sidecar| {
+                sidecar.scrape().sum("causeway_sidecar_requests_open", "") > 0.0
+            };
+            sidecars
+                .iter()
+                .zip(before)
+                .all(|(sidecar, before)| descriptors(sidecar) <= before && !open(sidecar))
         });
         hang.held.lock().unwrap().clear();
     };

@@ -39,7 +39,7 @@ fn wait_all_pairs(mesh: &Mesh, one: &Cluster, other: &Cluster) {
                 let link: serde_json::Value =
                     serde_json::from_str(&shown.stdout).unwrap_or_default();
                 let pairs = link["gateways"].as_array().into_iter().flatten();
-                pairs.filter(|it| it["control"] == true && it["verdict"] == "up").count()
+                pairs.filter(|pair| pair["control"] == true && pair["verdict"] == "up").count()
                     == to.gateways.len()
             });
         }

@@ -184,12 +184,14 @@ fn run_batch(batch: &[Combination], rng: &mut StdRng) {
             let is_blamed = scenario.combination[1] == "client" && is_critical;
             assert!(!is_late && !is_blamed, "{}: {}", scenario.service, json!(findings));
         }
-        began.elapsed() > SETTLED && scenarios.iter().all(|it| it.is_diagnosed(causes))
+        began.elapsed() > SETTLED && scenarios.iter().all(|scenario| scenario.is_diagnosed(causes))
     });
     // The service's cluster sees only the server's side, and must not blame anyone else.
     let there = if is_cut { Vec::new() } else { diagnose(&mesh, "phx") };
     for scenario in &mut scenarios {
-        for cause in scenario.findings(&there).iter().filter(|it| it["severity"] == "critical") {
+        for cause in
+            scenario.findings(&there).iter().filter(|finding| finding["severity"] == "critical")
+        {
             assert_eq!(cause["party"], scenario.combination[1], "{cause:#}");
         }
         scenario.program.0.stdin = None;

@@ -39,7 +39,10 @@ fn source_page<'a>(path: &'a str, runner: &Runner) -> &'a str {
         return path;
     }
     let [copy, original] = [path, TUTORIAL].map(|page| {
-        marked_commands(page, &runner.name).into_iter().map(|it| it.text).collect::<Vec<_>>()
+        marked_commands(page, &runner.name)
+            .into_iter()
+            .map(|command| command.text)
+            .collect::<Vec<_>>()
     });
     assert_eq!(copy, original, "{path} differs from {TUTORIAL}");
     TUTORIAL
@@ -74,7 +77,8 @@ fn scripts_receive_the_same_commands() {
             let mut script = std::process::Command::new(root().join("tests/doc-commands"));
             let printed = script.args([&path, &runner.name]).output().unwrap().stdout;
             let commands = marked_commands(&path, &runner.name);
-            let expected: String = commands.iter().flat_map(|it| [&it.text, "\n"]).collect();
+            let expected: String =
+                commands.iter().flat_map(|command| [&command.text, "\n"]).collect();
             assert_eq!(String::from_utf8(printed).unwrap(), expected, "{path} {}", runner.name);
         }
     }

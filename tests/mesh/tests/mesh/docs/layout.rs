@@ -66,7 +66,8 @@ fn relative_links_resolve() {
         for link in links.filter(|link| !link.contains("://")) {
             let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if path.is_empty() { file.clone() } else { file.with_file_name(path) };
-            let has_anchor = || anchor.is_empty() || anchors(&target).iter().any(|it| it == anchor);
+            let has_anchor =
+                || anchor.is_empty() || anchors(&target).iter().any(|known| known == anchor);
             if !(target.exists() && has_anchor()) {
                 broken.push(format!("{}: {link}", file.display()));
             }

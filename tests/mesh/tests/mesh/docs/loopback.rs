@@ -163,7 +163,10 @@ fn metrics() {
 fn acknowledged_writes(terminal: &mut Terminal) -> Vec<(f64, String)> {
     let parse = |line: &str| {
         let (time, service) = line.split_once(' ')?;
-        Some((time.parse().ok()?, service.to_owned())).filter(|_| service.ends_with(".loop"))
+        if !service.ends_with(".loop") {
+            return None;
+        }
+        Some((time.parse().ok()?, service.to_owned()))
     };
     terminal.job("while sleep").log().lines().filter_map(parse).collect()
 }
@@ -206,7 +209,8 @@ fn assert_no_write_is_lost(terminal: &mut Terminal) {
 fn high_availability() {
     let Some(mut terminal) = Terminal::open("high_availability") else { return };
     let commands = loopback_commands("docs/high-availability.md");
-    let position = |start| commands.iter().position(|it| it.text.starts_with(start)).expect(start);
+    let position =
+        |start| commands.iter().position(|command| command.text.starts_with(start)).expect(start);
     let (kill, drain) = (position("kill -9"), position("causeway gateways drain"));
     for (index, command) in commands.iter().enumerate() {
         if index == kill {

@@ -78,7 +78,8 @@ fn install() {
 
     let commands = marked_commands("docs/install.md", "host");
     // `/usr` cannot be hidden, because it has the programs that the commands use.
-    let steps: Vec<String> = commands.iter().map(|it| it.text.replace(" /usr/", " usr/")).collect();
+    let steps: Vec<String> =
+        commands.iter().map(|command| command.text.replace(" /usr/", " usr/")).collect();
     let list = "stat -c '%a %U %G %n' /etc/causeway/* > modes";
     terminal.write("install.sh", &[FRESH_HOST, &steps.join("\n"), list].join("\n"));
     terminal.execute("unshare --mount sh -e install.sh");

@@ -15,7 +15,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Whether all `programs` are installed. If not, reports that `test` is skipped.
 pub(super) fn has_programs(test: &str, programs: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let exists = |name: &str| std::env::split_paths(&path).any(|it| it.join(name).exists());
+    let exists = |name: &str| std::env::split_paths(&path).any(|dir| dir.join(name).exists());
     let missing = programs.iter().find(|name| !exists(name));
     missing.inspect(|name| skip(&format!("docs::{test}"), &format!("{name} is missing"))).is_none()
 }

@@ -38,7 +38,8 @@ fn errors_that_only_remote_callers_see_count() {
     // iad has no callers, and no link to the destination.
     let fra = mesh.cluster("fra").start();
     mesh.link(&phx, &fra);
-    let [source, target] = [&iad, &fra].map(|it| RecordingServer::start(&mesh, it, PAY, "AD-1"));
+    let [source, target] =
+        [&iad, &fra].map(|cluster| RecordingServer::start(&mesh, cluster, PAY, "AD-1"));
     mesh.wait_offer("phx", PAY, "iad", 1);
     let client = RecordingClient::start(&mesh, &phx, PAY);
     run(&mesh, "iad", "evacuate --cluster iad --ramp 1s --wait").ok();
@@ -54,7 +55,7 @@ fn errors_that_retries_hide_and_a_lost_destination_count() {
     let mesh = Mesh::new("rollback-target");
     let (iad, phx) = mesh.pair(1);
     let [source, mut target] =
-        [&iad, &phx].map(|it| RecordingServer::start(&mesh, it, PAY, "AD-1"));
+        [&iad, &phx].map(|cluster| RecordingServer::start(&mesh, cluster, PAY, "AD-1"));
     mesh.wait_offer("iad", PAY, "phx", 1);
     let retry = json!({ "codes": [500], "attempts": 2 });
     apply_route(&mesh, "iad", &json!({ "backendRefs": [{ "name": PAY }], "retry": retry }));

@@ -54,7 +54,7 @@ impl SplitFleet {
         }
         println!("{size} clusters joined in {:.1?}", began.elapsed());
         let services: Vec<_> =
-            self.clusters.iter().map(|it| format!("app.{}", it.name())).collect();
+            self.clusters.iter().map(|cluster| format!("app.{}", cluster.name())).collect();
         for index in 0..size {
             let from = self.at(index);
             self.clusters.iter().for_each(|to| from.wait_call(to));

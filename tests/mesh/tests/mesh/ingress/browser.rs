@@ -50,7 +50,7 @@ impl Browser {
         let log = self.0.log();
         self.0.terminate(SOON);
         let [all, near, far] =
-            ["", "near", last].map(|it| log.matches(&format!("response={it}")).count());
+            ["", "near", last].map(|tag| log.matches(&format!("response={tag}")).count());
         assert_eq!(all, near + far, "{log}");
         println!("chromium: {near} responses from near, {far} from {last}, 0 failed");
     }

@@ -13,9 +13,11 @@ fn authorization_server() -> Service {
         loop {
             let (head, mut body) = (read_head(&mut tcp)?, String::new());
             let header = |name: &str| head.lines().find_map(|line| line.strip_prefix(name));
-            let length = header("content-length: ").map_or(0, |it| it.parse().unwrap());
+            let length = header("content-length: ").map_or(0, |value| value.parse().unwrap());
             (&tcp).take(length).read_to_string(&mut body)?;
-            let response = match header("authorization: ").filter(|_| head.contains(" /check/")) {
+            let authorization =
+                if head.contains(" /check/") { header("authorization: ") } else { None };
+            let response = match authorization {
                 Some("good") => &format!("200 OK\r\nx-user: ann{body}\r\nx-private: 1"),
                 Some("error") => "500 Error",
                 Some("empty") => "204 No Content",

@@ -50,8 +50,8 @@ fn requests_move_to_another_cluster_when_the_local_backends_are_killed() {
     mesh.link(&edge.iad, &phx);
     let [near, far] = ["near", "far"].map(Browser::site);
     // More than a request has attempts.
-    let mut local: [Sidecar; 4] =
-        ["a", "b", "c", "d"].map(|it| mesh.sidecar(&edge.iad, it).serve(WEB, near.addr()).start());
+    let mut local: [Sidecar; 4] = ["a", "b", "c", "d"]
+        .map(|name| mesh.sidecar(&edge.iad, name).serve(WEB, near.addr()).start());
     let _remote = mesh.sidecar(&phx, "remote").serve(WEB, far.addr()).start();
     mesh.ok(&["export", "web.shop", "--context", "phx"]);
     mesh.wait_offer("iad", "web.shop", "phx", 1);

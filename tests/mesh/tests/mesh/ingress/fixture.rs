@@ -132,8 +132,9 @@ pub(super) fn reflector() -> Service {
             } else if is_upgrade {
                 return io::copy(&mut reader, &mut tcp).map(drop);
             }
-            let length =
-                request.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+            let length = request
+                .lines()
+                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
             reader.by_ref().take(length.unwrap_or(0)).read_to_string(&mut request)?;
             let response =
                 format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{request}", request.len());

@@ -19,7 +19,8 @@ fn a_cookie_keeps_its_backend_and_endpoint_until_that_is_gone() {
     let mut ingress = edge.start(&[], FLAGS);
     let call = |cookie: &str| {
         let seen = edge.curl(&format!("-H cookie:x=1;{cookie} a.test:8080"));
-        let new = seen.lines().find_map(|it| it.strip_prefix("set-cookie: ")?.split(';').next());
+        let new =
+            seen.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
         (seen.lines().last().unwrap().to_owned(), new.map(String::from))
     };
     let mut cookies = BTreeMap::new();

@@ -89,7 +89,8 @@ pub(super) fn check_convergence(fleet: &mut SimulatedFleet) -> Verdict {
     }
     let annulled = sites_that(|state| matches!(state, ExpectedMember::Annulled));
     let split = history.memberships().filter(|id| {
-        let has = |site: usize| sites[site].roster().member(id).is_some_and(|it| it.is_current());
+        let has =
+            |site: usize| sites[site].roster().member(id).is_some_and(|member| member.is_current());
         current.iter().any(|site| has(*site) != has(WITNESS))
     });
     let totals = [
@@ -109,7 +110,7 @@ fn is_as_expected(site: &Site, witness: &Site, id: MemberId, state: &ExpectedMem
         ExpectedMember::Ended | ExpectedMember::Annulled => member.is_none(),
         ExpectedMember::Current { labels, is_admitter } => member.is_some_and(|member| {
             let is_agreed =
-                witness.roster().member(&id).is_some_and(|it| it.labels == member.labels);
+                witness.roster().member(&id).is_some_and(|seen| seen.labels == member.labels);
             labels.as_ref().is_none_or(|labels| is_agreed && labels.contains(&&member.labels))
                 && is_admitter.is_none_or(|expected| member.is_admitter() == expected)
         }),

@@ -198,7 +198,9 @@ impl World {
                 true
             }
         };
-        if let Some((peer, node)) = self.listener(conn, side).filter(|_| lost) {
+        if let Some((peer, node)) = self.listener(conn, side)
+            && lost
+        {
             peer.spoilt.insert(node);
         }
     }

@@ -55,9 +55,10 @@ impl World {
                 let what = format!("clients are not answered {ANSWERED:?} after healing");
                 return Err(Violation::new(Invariant::AcknowledgedWritesSurvive, what));
             }
-            for (here, there) in odd.into_iter().filter(|_| !self.is_waiting()).collect::<Vec<_>>()
-            {
-                self.set_link(here, there, false);
+            if !self.is_waiting() {
+                for (here, there) in odd {
+                    self.set_link(here, there, false);
+                }
             }
             self.run(Duration::from_millis(100))?;
         }

@@ -46,7 +46,9 @@ fn add_command(mesh: &Mesh, command: &[&str], interface: &mut Interface) {
                 flag = word.trim_end_matches([',', '.']);
                 interface.insert(format!("flag {name} {flag}"));
             }
-        } else if let Some((value, _)) = text.strip_prefix("- ").and_then(|it| it.split_once(':')) {
+        } else if let Some((value, _)) =
+            text.strip_prefix("- ").and_then(|item| item.split_once(':'))
+        {
             interface.insert(format!("flag {name} {flag} = {value}"));
         } else if let Some(values) = text.strip_prefix("[possible values: ") {
             let values = values.trim_end_matches(']').split(", ");
