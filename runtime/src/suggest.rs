@@ -32,7 +32,11 @@ pub fn closest_key<'a>(
         Some(best) => known == best,
         None => is_typo(&key, known) || key.len() >= MIN_SUBSTRING_LEN && known.contains(&key),
     });
-    found.next().filter(|_| found.next().is_none()).map(|(_, original)| *original)
+    let (_, original) = found.next()?;
+    if found.next().is_some() {
+        return None;
+    }
+    Some(*original)
 }
 
 /// Whether `name` is a typo of `known`: one edit away, or two for long names.

@@ -247,7 +247,10 @@ impl AccessLogEntry {
 
     /// Counts a request as waiting until its response head.
     pub(crate) fn mark_waiting(&mut self) {
-        let Some(http) = self.http.as_ref().filter(|_| self.role == AttemptRole::Used) else {
+        if self.role != AttemptRole::Used {
+            return;
+        }
+        let Some(http) = self.http.as_ref() else {
             return;
         };
         let is_sent = http.wait.request_body.as_ref().is_none_or(|body| body.state().is_complete);
@@ -259,7 +262,7 @@ impl AccessLogEntry {
 
     /// Observes whether the request's `body` keeps the application waiting.
     pub(crate) fn watch_upload<B: Body>(&mut self, body: B) -> WatchedBody<B, Arc<BodyProgress>> {
-        let wait = self.wait().filter(|_| !body.is_end_stream());
+        let wait = if body.is_end_stream() { None } else { self.wait() };
         let progress = wait.map(|wait| Arc::clone(wait.request_body.get_or_insert_default()));
         WatchedBody { body, progress }
     }
@@ -448,7 +451,9 @@ impl Drop for AccessLogEntry {
             AttemptRole::Mirror => self.metrics.traffic.record_mirror(&record),
             AttemptRole::Used | AttemptRole::Unused => self.metrics.traffic.record(&record),
         };
-        if let Some(pick) = self.pick().filter(|_| record.parties.protocol != Protocol::Udp) {
+        if let Some(pick) = self.pick()
+            && record.parties.protocol != Protocol::Udp
+        {
             pick.record_outcome(failure, self.reason == CloseCode::Done.reason());
         }
         self.export_span(failure, duration);

@@ -103,7 +103,8 @@ impl EgressControl {
 
 /// Why `rules` refuse `to`.
 pub(crate) fn denial_text(rules: EgressRules<'_>, to: &OutsideDestination) -> String {
-    let policies: Vec<_> = rules.counted().take(MAX_NAMED).map(|it| it.0.to_string()).collect();
+    let policies: Vec<_> =
+        rules.counted().take(MAX_NAMED).map(|(name, _)| name.to_string()).collect();
     let (policies, host, port) = (policies.join(", "), to.host(), to.addr.port());
     let other = to.stated_name().filter(|name| *name != host);
     let other = other.map(|name| format!(", which DNS has not returned for {name:?}"));

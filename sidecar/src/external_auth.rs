@@ -95,11 +95,13 @@ impl AuthHeaderEdits {
         let mut remove = Self::unchecked(spec).remove;
         if remove.is_empty() {
             let names = headers.keys().map(ToString::to_string);
-            remove.extend(
-                names.filter(|it| !it.starts_with("content-") && it != "date" && it != "server"),
-            );
+            remove.extend(names.filter(|name| {
+                !name.starts_with("content-") && name != "date" && name != "server"
+            }));
         }
-        let add = headers.iter().filter(|(name, _)| remove.iter().any(|it| it == name.as_str()));
+        let add = headers
+            .iter()
+            .filter(|(name, _)| remove.iter().any(|removed| removed == name.as_str()));
         Self { add: add.map(|(name, value)| (name.clone(), value.clone())).collect(), remove }
     }
 
@@ -107,7 +109,7 @@ impl AuthHeaderEdits {
         // applications may read `_` as `-`
         let canonical = |name: &str| name.to_ascii_lowercase().replace('_', "-");
         let removed: Vec<_> = self.remove.iter().map(|name| canonical(name)).collect();
-        let names = headers.keys().filter(|it| removed.contains(&canonical(it.as_str())));
+        let names = headers.keys().filter(|name| removed.contains(&canonical(name.as_str())));
         for name in names.filter(|name| is_editable(name)).cloned().collect::<Vec<_>>() {
             headers.remove(name);
         }

@@ -122,7 +122,11 @@ impl InboundProxy {
 
     /// The network policies for `peer`. Those for an ingress's backends apply when it connects.
     fn callers_for(&self, peer: &PeerConnection) -> Option<&PlatformCallers> {
-        self.callers.as_ref().filter(|_| !self.policy.borrow().is_own_call(&peer.caller))
+        let callers = self.callers.as_ref()?;
+        if self.policy.borrow().is_own_call(&peer.caller) {
+            return None;
+        }
+        Some(callers)
     }
 
     /// Serves each stream of `peer` in a task of its own, until the connection closes.

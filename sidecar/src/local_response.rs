@@ -50,9 +50,12 @@ impl LocalResponse {
             access.set_status(status);
         }
         // a body's headers do not describe a gRPC status
-        let own = self.headers.into_iter().filter(|_| is_http || self.body.is_none());
-        headers.extend(HeaderMap::from_iter(own));
-        if let Some(body) = self.body.filter(|_| is_http) {
+        if is_http || self.body.is_none() {
+            headers.extend(HeaderMap::from_iter(self.headers));
+        }
+        if let Some(body) = self.body
+            && is_http
+        {
             headers.insert(CONTENT_LENGTH, body.len().into());
             text = body;
         }

@@ -89,7 +89,13 @@ mod tests {
         let start = Instant::now();
         let kept = |is_failed, ms| {
             let now = start + Duration::from_millis(ms);
-            (0..10).filter(|_| sampler.keeps(TraceId(1), None, is_failed, now)).count()
+            let mut count = 0;
+            for _ in 0..10 {
+                if sampler.keeps(TraceId(1), None, is_failed, now) {
+                    count += 1;
+                }
+            }
+            count
         };
         assert_eq!([kept(false, 0), kept(false, 999), kept(true, 999)], [3, 0, 3]);
         assert_eq!(kept(false, 1000), 3);

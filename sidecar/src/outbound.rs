@@ -211,7 +211,7 @@ impl ConnectionProxy {
                     .ok_or(RemainingWork::Requests)?,
             }
         };
-        let undetected = undetected.filter(|_| !detected.initialized());
+        let undetected = if detected.initialized() { None } else { undetected };
         match opened {
             Ok(OpenedStream { stream, lease, rest }) => {
                 access.mark_accepted();

@@ -406,9 +406,11 @@ impl PeerConnection {
         direct: &[SocketAddr],
         idle: Option<Duration>,
     ) -> ConnectionError {
-        let large_packets = membership
-            .large_packets(endpoint, &self.identity)
-            .filter(|_| self.protocol >= LARGE_PACKETS);
+        let large_packets = if self.protocol >= LARGE_PACKETS {
+            membership.large_packets(endpoint, &self.identity)
+        } else {
+            None
+        };
         // a task of its own, because it delivers what arrived before the connection closed
         spawn_in_place(Arc::clone(self.readers.flow_control()).run(large_packets));
         let same = self.cluster == membership.cluster && self.instance != membership.instance;

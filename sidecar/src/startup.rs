@@ -115,7 +115,8 @@ async fn start(
     let mut sockets = StartupSockets::open(&config).await?;
     let ownership = SocketOwnership::new(!sockets.is_successor());
     let mut listeners = bind_listeners(&config, &mut sockets)?;
-    listeners.ingress = ingress.map(|it| BoundIngress::bind(it, &mut sockets)).transpose()?;
+    listeners.ingress =
+        ingress.map(|settings| BoundIngress::bind(settings, &mut sockets)).transpose()?;
     let capture = CaptureSockets::open(&config, &mut sockets)?;
     serve_telemetry(&config, &metrics, &readiness, &tasks, &mut sockets, &ownership)?;
     let stop_workers = CancellationToken::new();
@@ -149,9 +150,9 @@ async fn start(
     let served = served(&config, &refusing);
     let service_health = ServedHealth::new(&served);
     let joining = join(&config, credential, served, direct.clone(), &overlay, sockets.lock());
-    let joined = match listeners.ingress.as_ref().filter(|_| !sockets.is_successor()) {
-        Some(ingress) => ingress.refuse_clients_during(joining).await?,
-        None => joining.await?,
+    let joined = match &listeners.ingress {
+        Some(ingress) if !sockets.is_successor() => ingress.refuse_clients_during(joining).await?,
+        _ => joining.await?,
     };
 
     let (svid, bundles) = (joined.svid().clone(), joined.bundles().clone());

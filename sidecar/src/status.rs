@@ -67,8 +67,9 @@ impl StatusMonitor {
             // each worker has its own connection to an endpoint
             let mut seen = HashSet::new();
             let busiest = paths.iter().map(|path| path.status.clone());
-            let busiest =
-                busiest.filter(|it| seen.insert((it.cluster, it.endpoint))).take(MAX_PEER_PATHS);
+            let busiest = busiest
+                .filter(|path| seen.insert((path.cluster, path.endpoint)))
+                .take(MAX_PEER_PATHS);
             measured.send_replace((busiest.collect(), waited));
             let mut found = self.find_problems(&gateways, &paths);
             found.extend(small_buffers.clone());

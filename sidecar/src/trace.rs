@@ -80,7 +80,10 @@ impl RecordTrace {
     /// Makes this sidecar's span the parent in `headers`, if it is sampled. Applications would obey
     /// a decision not to sample, or else refer to a parent that is not exported.
     pub(crate) fn write_headers(&self, headers: &mut HeaderMap) {
-        let Some(span_id) = self.span.filter(|_| self.is_sampled) else { return };
+        if !self.is_sampled {
+            return;
+        }
+        let Some(span_id) = self.span else { return };
         let (trace_id, is_random) = (self.id, self.is_random);
         let context = TraceContext { trace_id, span_id, sampled: Some(true), is_random };
         propagation::inject(headers, self.headers, &context, self.parent);

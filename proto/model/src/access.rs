@@ -237,7 +237,7 @@ impl TryFrom<AccessPolicyFields> for AccessPolicy {
                 total: use wildcards, remove certificates (x5c) from key sets, or split the policy";
             return Err(ParseError::new("access policy", &format!("{size} bytes"), rule));
         }
-        if fields.external_auth.as_ref().is_some_and(|it| it.server.forward_body.is_some()) {
+        if fields.external_auth.as_ref().is_some_and(|check| check.server.forward_body.is_some()) {
             let rule = "only routes can send the body: remove it";
             return Err(ParseError::new("externalAuth.server", "forwardBody", rule));
         }

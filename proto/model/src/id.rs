@@ -26,11 +26,10 @@ macro_rules! hex_id {
 
             fn from_str(s: &str) -> Result<Self, ParseError> {
                 let digits = s.len() <= 16 && s.bytes().all(|b| b.is_ascii_hexdigit());
-                u64::from_str_radix(s, 16)
-                    .ok()
-                    .filter(|_| digits)
-                    .map(Self)
-                    .ok_or_else(|| ParseError::new($what, s, "expected 1 to 16 hexadecimal digits"))
+                match u64::from_str_radix(s, 16) {
+                    Ok(id) if digits => Ok(Self(id)),
+                    _ => Err(ParseError::new($what, s, "expected 1 to 16 hexadecimal digits")),
+                }
             }
         }
     };

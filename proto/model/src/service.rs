@@ -190,7 +190,9 @@ impl PortSet {
     pub fn as_declared(&self, declared: &Self) -> Self {
         let resolve = |(key, &protocol): (&PortKey, &Protocol)| {
             let open = protocol == Protocol::default();
-            (*key, declared.protocol(*key).filter(|_| open).unwrap_or(protocol))
+            let resolved =
+                if open { declared.protocol(*key).unwrap_or(protocol) } else { protocol };
+            (*key, resolved)
         };
         Self(self.0.iter().map(resolve).collect())
     }

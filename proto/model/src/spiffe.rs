@@ -141,8 +141,10 @@ impl FromStr for SpiffeId {
         const RULE: &str = "expected spiffe://TRUST-DOMAIN/PATH with letters, digits, dots, \
             hyphens and underscores in the path";
         let error = || ParseError::new("SPIFFE ID", s, RULE);
-        let rest =
-            s.strip_prefix("spiffe://").filter(|_| s.len() <= Self::MAX_LEN).ok_or_else(error)?;
+        if s.len() > Self::MAX_LEN {
+            return Err(error());
+        }
+        let rest = s.strip_prefix("spiffe://").ok_or_else(error)?;
         let (domain, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let trust_domain: TrustDomain = domain.parse().map_err(|_| error())?;
         let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');

@@ -33,7 +33,7 @@ impl OutsideDestination {
 
     /// What the stated name may mean: those of the address's names that complete it, then itself.
     fn stated_names(&self) -> impl Iterator<Item = &str> {
-        let stated = self.stated.as_deref().filter(|it| it.parse::<IpAddr>().is_err());
+        let stated = self.stated.as_deref().filter(|name| name.parse::<IpAddr>().is_err());
         stated.into_iter().flat_map(move |stated| {
             // A single label names no other site, and the client may have its own search list.
             let completes = move |name: &&str| match stated.contains('.') {
@@ -53,11 +53,16 @@ impl OutsideDestination {
         let mut names: Vec<String> = match self.stated.as_deref().zip(self.stated_name()) {
             Some((stated, _)) => self.search.completions(stated),
             None => {
-                let exact = listed.iter().filter(|it| it.wildcard_suffix().is_none());
-                return exact.map(ToString::to_string).filter(|it| !self.has_name(it)).collect();
+                let exact = listed.iter().filter(|pattern| pattern.wildcard_suffix().is_none());
+                return exact
+                    .map(ToString::to_string)
+                    .filter(|name| !self.has_name(name))
+                    .collect();
             }
         };
-        names.retain(|name| !self.has_name(name) && listed.iter().any(|it| it.covers(name)));
+        names.retain(|name| {
+            !self.has_name(name) && listed.iter().any(|pattern| pattern.covers(name))
+        });
         names
     }
 
@@ -97,9 +102,9 @@ pub struct EgressRules<'a> {
 impl<'a> EgressRules<'a> {
     /// The policies that count.
     pub fn counted(self) -> impl Iterator<Item = &'a (PolicyName, Arc<EgressPolicy>)> {
-        self.policies
-            .iter()
-            .filter(move |(_, it)| it.mode == AccessMode::Enforce || it.mode == self.mode)
+        self.policies.iter().filter(move |(_, policy)| {
+            policy.mode == AccessMode::Enforce || policy.mode == self.mode
+        })
     }
 
     /// The hosts that are allowed on `port`.
@@ -115,13 +120,16 @@ impl<'a> EgressRules<'a> {
 
     /// Rules with `via` win, so that a wider rule does not bypass an exit.
     pub fn decide(self, to: &OutsideDestination) -> EgressVerdict<'a> {
-        let lists = |rule: &EgressRule, name| rule.hosts.iter().flatten().any(|it| it.covers(name));
+        let lists = |rule: &EgressRule, name| {
+            rule.hosts.iter().flatten().any(|pattern| pattern.covers(name))
+        };
         let allows = |rule: &&EgressRule| {
             rule.cidrs.iter().flatten().any(|network| network.contains(to.addr.ip()))
                 || to.names.iter().any(|name| lists(rule, &**name))
-                    && (to.stated_name().is_none() || to.stated_names().any(|it| lists(rule, it)))
+                    && (to.stated_name().is_none()
+                        || to.stated_names().any(|name| lists(rule, name)))
         };
-        match self.for_port(to.addr.port()).filter(allows).min_by_key(|it| it.via.is_none()) {
+        match self.for_port(to.addr.port()).filter(allows).min_by_key(|rule| rule.via.is_none()) {
             Some(rule) => rule.via.as_ref().map_or(EgressVerdict::Allowed, EgressVerdict::Via),
             None if self.counted().next().is_none() => EgressVerdict::Allowed,
             None => EgressVerdict::Refused,
@@ -130,8 +138,8 @@ impl<'a> EgressRules<'a> {
 
     fn for_port(self, port: u16) -> impl Iterator<Item = &'a EgressRule> {
         let rules = self.counted().flat_map(|(_, policy)| &policy.allow);
-        rules.filter(move |it| {
-            it.ports.as_ref().is_none_or(|all| all.iter().any(|it| it.get() == port))
+        rules.filter(move |rule| {
+            rule.ports.as_ref().is_none_or(|all| all.iter().any(|listed| listed.get() == port))
         })
     }
 }
@@ -153,7 +161,7 @@ mod tests {
             json!({ "mode": "dry-run", "allow": [{ "hosts": ["trial.test"] }] }),
         ];
         let policies =
-            policies.map(|it| ("a.b".parse().unwrap(), serde_json::from_value(it).unwrap()));
+            policies.map(|json| ("a.b".parse().unwrap(), serde_json::from_value(json).unwrap()));
         let (exit, public) = ("db.exits".parse().unwrap(), "192.0.2.1:443");
         let search = SearchList::from_resolv_conf("search svc.cluster.local corp.b.test lan");
         for (addr, names, stated, verdict, host) in [

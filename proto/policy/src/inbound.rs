@@ -358,7 +358,8 @@ impl InboundPolicy {
         if opaque && self.requires_jwt_inspection(service, port) {
             inspecting.extend(self.enforced_jwt_policies(service).cloned());
         } else if opaque {
-            inspecting.extend(self.external_checks(service, operation).into_iter().map(|it| it.0));
+            inspecting
+                .extend(self.external_checks(service, operation).into_iter().map(|check| check.0));
         }
         if !inspecting.is_empty() {
             let ruling = AccessOutcome::NotAllowed(inspecting);

@@ -126,7 +126,7 @@ impl OverlayEndpoint {
             overlay.runtime(),
         )
         .map_err(ConnectError::Endpoint)?;
-        let large_packets = server.as_ref().filter(|_| settings.has_large_packets());
+        let large_packets = if settings.has_large_packets() { server.as_ref() } else { None };
         let large_packets = large_packets
             .map(|server| Arc::new(LargePacketEndpoint::new(&endpoint, overlay, server, settings)));
         Ok(Self {

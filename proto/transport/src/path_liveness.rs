@@ -215,7 +215,10 @@ impl PathState {
 
     /// When the next probe is due. `None` means immediately.
     pub fn next_due(&self, in_use: bool) -> Option<Instant> {
-        let last = self.last_sent.filter(|_| !self.urgent)?;
+        if self.urgent {
+            return None;
+        }
+        let last = self.last_sent?;
         let admission =
             self.last_answer.is_some() && !self.echoed && self.misses < self.timing.misses;
         // More would not bring the verdict sooner, and many idle paths would fill a slow line.

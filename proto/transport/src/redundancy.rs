@@ -105,9 +105,14 @@ mod tests {
         let start = Instant::now();
         let budget = RedundancyBudget::new(100_000, start);
         let taken = |millis| {
-            (0..100)
-                .filter(|_| budget.try_take(1000, start + Duration::from_millis(millis)))
-                .count()
+            let now = start + Duration::from_millis(millis);
+            let mut count = 0;
+            for _ in 0..100 {
+                if budget.try_take(1000, now) {
+                    count += 1;
+                }
+            }
+            count
         };
         assert_eq!([taken(0), taken(100), taken(60_000)], [25, 10, 25]);
         assert!(!RedundancyBudget::new(0, start).try_take(1, start));

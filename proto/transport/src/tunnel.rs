@@ -106,12 +106,13 @@ impl Tunnel {
         let is_probe = DatagramKind::classify(first) == DatagramKind::Probe;
         let limit = MAX_QUEUED_BYTES + if is_probe { PROBE_ALLOWANCE } else { 0 };
         let mut queue = self.lock();
-        let size = u16::try_from(stride).ok().filter(|_| stride <= MAX_FRAME_BYTES);
-        let Some(size) =
-            size.filter(|_| queue.bytes + datagrams.len() <= limit && !self.is_closed())
-        else {
-            self.metrics.dropped_datagrams.inc_by(datagrams.len().div_ceil(stride) as u64);
-            return false;
+        let fits = stride <= MAX_FRAME_BYTES && queue.bytes + datagrams.len() <= limit;
+        let size = match u16::try_from(stride) {
+            Ok(size) if fits && !self.is_closed() => size,
+            _ => {
+                self.metrics.dropped_datagrams.inc_by(datagrams.len().div_ceil(stride) as u64);
+                return false;
+            }
         };
         for part in datagrams.chunks((MAX_FRAME_BYTES / stride).min(MAX_FRAME_DATAGRAMS) * stride) {
             let mut frame = BytesMut::with_capacity(4 + part.len());

@@ -42,7 +42,8 @@ impl Upload {
                 Some(Arc::clone(&tls))
             });
             let main = FlowControl::new(connection.clone(), &settings, &WindowBudget::new(0), true);
-            tokio::spawn(Arc::clone(&main).run(large.filter(|_| is_on)));
+            let large = if is_on { large } else { None };
+            tokio::spawn(Arc::clone(&main).run(large));
             tokio::spawn(async move { endpoint.accept().await });
             main
         });

@@ -176,9 +176,10 @@ pub trait Message: Sized {
         let (version, body) = format::encode(|| self.body());
         let body = body?;
         let rest = body.len() + FRAME_HEADER - 4;
-        let too_large = || CodecError::TooLarge { what: short_name::<Self>(), size: body.len() };
-        let length =
-            u32::try_from(rest).ok().filter(|_| rest + 4 <= MAX_FRAME).ok_or_else(too_large)?;
+        let length = match u32::try_from(rest) {
+            Ok(length) if rest + 4 <= MAX_FRAME => length,
+            _ => return Err(CodecError::TooLarge { what: short_name::<Self>(), size: body.len() }),
+        };
         let mut out = BytesMut::with_capacity(rest + 4);
         out.put_u32(length);
         out.put_u16(self.kind());

@@ -77,8 +77,10 @@ impl CapsuleError {
 /// # Errors
 /// The payload exceeds [`MAX_PAYLOAD`]. Nothing is appended.
 pub fn put_capsule(out: &mut BytesMut, payload: &[u8]) -> Result<(), CapsuleError> {
-    let length = u32::try_from(payload.len()).ok().filter(|_| payload.len() <= MAX_PAYLOAD);
-    let length = length.ok_or(CapsuleError::Length(payload.len() as u64))?;
+    let length = match u32::try_from(payload.len()) {
+        Ok(length) if payload.len() <= MAX_PAYLOAD => length,
+        _ => return Err(CapsuleError::Length(payload.len() as u64)),
+    };
     out.reserve(MAX_CAPSULE_HEAD + payload.len());
     out.put_u8(0);
     // The shortest varint encoding (RFC 9000 section 16).

@@ -51,9 +51,12 @@ impl ExportDestination {
                 environment(&name).filter(|value| !value.is_empty()).map(|value| (name, value))
             })
         };
-        let inherited = || variable("PROTOCOL").and_then(|(name, value)| protocol(&name, &value));
-        // the variable may be meant for an application that shares the environment
-        let inherited = || inherited().filter(|_| endpoint.ends_with(":4317"));
+        let inherited = || {
+            let (name, value) = variable("PROTOCOL")?;
+            let inherited = protocol(&name, &value);
+            // the variable may be meant for an application that shares the environment
+            if endpoint.ends_with(":4317") { inherited } else { None }
+        };
         let protocol = config.protocol.or_else(inherited).unwrap_or(OtlpProtocol::Http);
         let (path, content_type) = match protocol {
             OtlpProtocol::Http => (signal.http_path, "application/x-protobuf"),

@@ -229,7 +229,8 @@ impl<T: PartialEq> Setting<T> {
     /// Adds `value` to `table`. Fails if TOML cannot express it.
     pub fn show(self, field: &str, value: &T, table: &mut Table) -> Result<(), ser::Error> {
         let key = self.key_of(field);
-        let shown = (self.show)(value).filter(|_| self.shows_default || *value != self.default);
+        let shown =
+            if self.shows_default || *value != self.default { (self.show)(value) } else { None };
         match shown.transpose()? {
             Some(Value::Table(members)) if key.is_empty() => table.extend(members),
             shown => table.extend(shown.map(|value| (key, value))),

@@ -53,9 +53,9 @@ impl SettingInfo {
         let lines = self.doc.lines().map(str::trim).take_while(|line| !line.is_empty());
         let text = lines.collect::<Vec<_>>().join(" ");
         let text = text.trim_end_matches('.');
-        match self.default.as_ref().filter(|_| !text.contains("[default")) {
-            Some(default) => format!("{text} [default: {default}]"),
-            None => text.to_owned(),
+        match &self.default {
+            Some(default) if !text.contains("[default") => format!("{text} [default: {default}]"),
+            _ => text.to_owned(),
         }
     }
 }

@@ -40,7 +40,7 @@ where
         event: &Event<'_>,
     ) -> fmt::Result {
         let module = event.metadata().target();
-        let own = ACCESS_FORMAT.get().filter(|_| module == QUEUED_TARGET);
+        let own = if module == QUEUED_TARGET { ACCESS_FORMAT.get() } else { None };
         if *own.unwrap_or(&self.default) != self.format {
             return Ok(());
         }

@@ -57,7 +57,10 @@ impl EndpointStats {
 
     /// The effective weight at `now`, reduced during slow start.
     pub(crate) fn weight(&self, weight: f64, settings: &BalancerSettings, now: Instant) -> f64 {
-        let Some(joined) = self.joined.filter(|_| !settings.slow_start.is_zero()) else {
+        if settings.slow_start.is_zero() {
+            return weight;
+        }
+        let Some(joined) = self.joined else {
             return weight;
         };
         let part =

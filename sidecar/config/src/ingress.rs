@@ -53,7 +53,7 @@ settings! {
         /// many stream windows as transport.stalled-receive-window holds].
         pub max_requests: Option<u32> = optional::<u32>("N")
             .basic()
-            .rule("an integer from 1 to 1000000", |it| matches!(it, None | Some(1..=1_000_000))),
+            .rule("an integer from 1 to 1000000", |max| matches!(max, None | Some(1..=1_000_000))),
         /// Maximum connections, and open requests, per IPv4 address or IPv6 /64 network.
         pub max_per_client: u32 = value("N", 1000).basic().range(1, 1_000_000),
         /// How long a client may pause while it sends a request body or receives a response.
@@ -75,7 +75,7 @@ impl IngressSettings {
         use IngressProtocol::{Http, Https, Passthrough};
         let lists =
             [(Http, &self.http), (Https, &self.https), (Passthrough, &self.tls_passthrough)];
-        lists.into_iter().flat_map(|(protocol, all)| all.iter().map(move |it| (protocol, it)))
+        lists.into_iter().flat_map(|(protocol, all)| all.iter().map(move |spec| (protocol, spec)))
     }
 
     fn check(&self, file: &ConfigSection) {
@@ -141,7 +141,7 @@ mod tests {
         crate::loading::read(
             IngressConfig::with_defaults(reader.unwrap()),
             Default::default(),
-            |it: &IngressConfig| &it.sidecar,
+            |config: &IngressConfig| &config.sidecar,
         )
         .map_err(|errors| errors.to_string())
     }

@@ -14,7 +14,7 @@ impl SidecarConfig {
     /// # Errors
     /// All errors in the file and the flags together.
     pub fn load(file: Option<&Path>, flags: SettingFlags) -> Result<Self, ConfigErrors> {
-        read(ConfigReader::open(file)?, flags, |it| it).map(Self::for_this_host)
+        read(ConfigReader::open(file)?, flags, |config| config).map(Self::for_this_host)
     }
 
     /// Parses the TOML `text`; `flags` override it. `path` is used in messages.
@@ -22,7 +22,7 @@ impl SidecarConfig {
     /// # Errors
     /// All errors in the text and the flags together.
     pub fn from_toml(path: &Path, text: &str, flags: SettingFlags) -> Result<Self, ConfigErrors> {
-        read(ConfigReader::parse(path, text)?, flags, |it| it).map(Self::for_this_host)
+        read(ConfigReader::parse(path, text)?, flags, |config| config).map(Self::for_this_host)
     }
 
     /// Makes `[::]` work on a kernel without IPv6.
@@ -41,7 +41,9 @@ impl IngressConfig {
     /// All errors in the file and the flags together.
     pub fn load(file: Option<&Path>, flags: SettingFlags) -> Result<Self, ConfigErrors> {
         let config =
-            read(Self::with_defaults(ConfigReader::open(file)?), flags, |it: &Self| &it.sidecar)?;
+            read(Self::with_defaults(ConfigReader::open(file)?), flags, |config: &Self| {
+                &config.sidecar
+            })?;
         Ok(Self { sidecar: config.sidecar.for_this_host(), ..config })
     }
 }
@@ -51,7 +53,8 @@ impl IngressConfig {
 /// # Errors
 /// All errors in the text together.
 pub fn check_text(text: &str) -> Result<(), ConfigErrors> {
-    read(ConfigReader::parse("", text)?.without_files(), SettingFlags::default(), |it| it).map(drop)
+    read(ConfigReader::parse("", text)?.without_files(), SettingFlags::default(), |config| config)
+        .map(drop)
 }
 
 /// Whether the flag of `setting` is read as if the file had its value. A malformed value of any

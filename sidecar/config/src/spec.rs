@@ -52,9 +52,9 @@ impl FromStr for ServeSpec {
         let (name, upstream) = s.split_once('=').ok_or_else(error)?;
         let (service, port) = name.rsplit_once(':').ok_or_else(error)?;
         let port: ServicePort = port.parse().map_err(|_| error())?;
-        let is_outside = |it: &HostPort| {
-            it.host().contains('.')
-                && it.host().parse::<Hostname>().is_ok()
+        let is_outside = |server: &HostPort| {
+            server.host().contains('.')
+                && server.host().parse::<Hostname>().is_ok()
                 && port.protocol != Protocol::Udp
         };
         let host = upstream.parse().ok().filter(is_outside);

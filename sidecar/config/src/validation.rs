@@ -31,7 +31,9 @@ pub(crate) fn validate(file: &ConfigSection, config: &SidecarConfig) {
 fn check_served(file: &ConfigSection, config: &SidecarConfig, key: &str, names: &[ServiceName]) {
     let is_served = |name: &&_| config.serve.iter().any(|spec| spec.service == **name);
     let unserved = names.iter().find(|name| !is_served(name));
-    if let Some(name) = unserved.filter(|_| config.instance.is_none()) {
+    if let Some(name) = unserved
+        && config.instance.is_none()
+    {
         file.reject(
             key,
             format!("this sidecar does not serve {name}; set it where the service is served"),

@@ -288,7 +288,7 @@ impl BootstrapState {
     /// Discards a revoked identity so that the next attempt joins with the credential. Allowed only
     /// once.
     fn discard_revoked_identity(&mut self, cause: &str) -> Result<(), BootstrapError> {
-        let credential = self.config.credential.as_ref().filter(|_| !self.revoked);
+        let credential = if self.revoked { None } else { self.config.credential.as_ref() };
         let Some(credential) = credential else {
             return Err(BootstrapError::Revoked { cause: cause.to_owned() });
         };

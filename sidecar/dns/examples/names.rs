@@ -21,7 +21,10 @@ impl MeshNames for Thousand {
         let number: u32 = name.service.service().as_str().strip_prefix('s')?.parse().ok()?;
         let known =
             number < 1_000 && name.service.namespace().as_str() == "shop" && name.cluster.is_none();
-        let vip = Vip::new(number + 1).filter(|_| known)?;
+        if !known {
+            return None;
+        }
+        let vip = Vip::new(number + 1)?;
         Some(ResolvedVip { vip, ports: self.ports.clone(), is_local: true })
     }
 

@@ -32,7 +32,10 @@ impl ClusterIpLookup {
     /// Looks up the owner of `ip`, which is unknown without [`crate::DnsConfig::kubernetes`]. The
     /// caller applies the timeout.
     pub async fn owner(&self, ip: IpAddr) -> AddressOwner {
-        let forwarder = self.0.forwarder().filter(|_| self.0.zones().has_kubernetes());
+        if !self.0.zones().has_kubernetes() {
+            return AddressOwner::Unknown;
+        }
+        let forwarder = self.0.forwarder();
         let question = question(Name::from(ip), RecordType::PTR);
         let (Some(question), Some(forwarder)) = (question, forwarder) else {
             return AddressOwner::Unknown;

@@ -99,8 +99,10 @@ fn encode_frame(
 /// The payload is too long for one frame.
 pub(crate) fn header(kind: HttpFrameKind, length: usize) -> Result<[u8; HEADER], HttpFrameError> {
     let max = if kind == HttpFrameKind::Data { MAX_PAYLOAD } else { MAX_HEAD };
-    let short = u32::try_from(length).ok().filter(|_| length <= max);
-    let [_, a, b, c] = short.ok_or(HttpFrameError::Length { length, max })?.to_be_bytes();
+    let [_, a, b, c] = match u32::try_from(length) {
+        Ok(short) if length <= max => short.to_be_bytes(),
+        _ => return Err(HttpFrameError::Length { length, max }),
+    };
     Ok([kind.to_byte(), a, b, c])
 }
 

@@ -81,8 +81,8 @@ impl RequestHead {
         // Servers may upgrade without reading a GET or HEAD body, which has no defined meaning (RFC
         // 9110 section 9.3.1).
         let no_body = request.body().is_end_stream();
-        let upgrade =
-            upgrade.filter(|_| no_body || !matches!(*request.method(), Method::GET | Method::HEAD));
+        let may_upgrade = no_body || !matches!(*request.method(), Method::GET | Method::HEAD);
+        let upgrade = if may_upgrade { upgrade } else { None };
         if connects {
             headers.remove(CONTENT_LENGTH);
         }
@@ -93,7 +93,8 @@ impl RequestHead {
             // The client is not waiting to send a body.
             headers.remove(EXPECT);
         }
-        let path = request.uri().path_and_query().filter(|_| !connects).map(rooted).transpose()?;
+        let path = if connects { None } else { request.uri().path_and_query() };
+        let path = path.map(rooted).transpose()?;
         if path.is_none() && !connects {
             return Err(INVALID_PATH);
         }
@@ -241,7 +242,8 @@ impl ResponseHead {
         let required =
             is_required.then(|| tokens(&headers, &UPGRADE).collect::<Vec<_>>().join(", "));
         let upgrade = sanitize_from_app(&mut headers);
-        let upgrade = upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS);
+        let upgrade =
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS { upgrade } else { None };
         let empty = response.body().is_end_stream() && upgrade.is_none();
         let upgrade = upgrade.or_else(|| required.filter(|all| !all.is_empty())?.try_into().ok());
         let phrase = response.extensions_mut().remove().map(|ReasonPhrase(phrase)| phrase);

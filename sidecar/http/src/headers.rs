@@ -41,7 +41,10 @@ pub(crate) fn is_coding(coding: &str) -> bool {
 
 /// Parses a length of only digits, as a message that enters the mesh must have.
 pub(crate) fn parse_length(text: &[u8]) -> Option<u64> {
-    std::str::from_utf8(text).ok().filter(|_| text.iter().all(u8::is_ascii_digit))?.parse().ok()
+    if !text.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 /// The Content-Length of a message, without validating it.

@@ -91,7 +91,7 @@ impl EndedRequest<'_> {
     fn has_reached_deadline(&self) -> bool {
         let is_over = |timeout: Duration| self.duration >= timeout.saturating_sub(timeout / 5);
         let by_server =
-            self.http.grpc_status.is_some_and(|it| GRPC_DEADLINE_STATUSES.contains(&it));
+            self.http.grpc_status.is_some_and(|status| GRPC_DEADLINE_STATUSES.contains(&status));
         self.http.wait.timeout.is_some_and(is_over)
             && (self.is_broken_off() || by_server)
             && self.http.status_code() != Some(101)
@@ -102,7 +102,7 @@ impl EndedRequest<'_> {
         let wait = &self.http.wait;
         let left = wait.exit_time().or(wait.half_closed);
         let left = left.map(|at| at.saturating_duration_since(self.started));
-        let head = self.http.response_time.filter(|_| self.has_head());
+        let head = if self.has_head() { self.http.response_time } else { None };
         if let Some(left) = left.filter(|left| head.is_none_or(|head| *left < head)) {
             // a half-closed caller may still read, so only the application's reaction tells
             let is_unused = wait.exit_time().is_some()

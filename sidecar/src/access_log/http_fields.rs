@@ -65,7 +65,7 @@ impl HttpLogFields {
     pub(super) fn read_response(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = Some(status);
         self.wait.end(self.is_grpc);
-        self.wait.length = content_length(headers).filter(|_| self.method != Method::HEAD);
+        self.wait.length = if self.method == Method::HEAD { None } else { content_length(headers) };
         self.grpc_status = if self.is_grpc { grpc_status(headers) } else { None };
         let may_be_refusal = !status.is_success() || self.grpc_status.is_some();
         self.peer_refusal = if may_be_refusal { headers.get(REASON).cloned() } else { None };
@@ -75,12 +75,15 @@ impl HttpLogFields {
     pub(super) fn read_refusal(&mut self, refusal: &HttpRefusal, hop: RefusingHop) {
         self.wait.end(self.is_grpc);
         (self.status, self.hop, self.peer_refusal) = (Some(refusal.status()), Some(hop), None);
-        self.grpc_status = u8::try_from(refusal.grpc_status()).ok().filter(|_| self.is_grpc);
+        self.grpc_status =
+            if self.is_grpc { u8::try_from(refusal.grpc_status()).ok() } else { None };
     }
 
     /// Sets the gRPC status from the trailers, if they have one.
     pub(super) fn set_trailer_status(&mut self, status: Option<u8>) {
-        self.grpc_status = status.filter(|_| self.is_grpc).or(self.grpc_status);
+        if self.is_grpc && status.is_some() {
+            self.grpc_status = status;
+        }
     }
 
     /// The status as a number.

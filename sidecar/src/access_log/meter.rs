@@ -92,10 +92,15 @@ impl ByteMeter {
 
     /// Adds bytes to the open traffic. They go to the server if this sidecar's side is `sender`.
     fn add_open(&self, sender: TrafficDirection, count: usize) {
-        match self.timed_from.filter(|_| count > 0).map(|start| start.elapsed()) {
-            Some(now) if self.direction == sender => self.timeline.caller_sent.set(now),
-            Some(now) => self.timeline.record_server_data(now),
-            None => {}
+        if let Some(start) = self.timed_from
+            && count > 0
+        {
+            let now = start.elapsed();
+            if self.direction == sender {
+                self.timeline.caller_sent.set(now);
+            } else {
+                self.timeline.record_server_data(now);
+            }
         }
         match self.open.get() {
             Some(open) if self.direction == sender => open.add_to_server(count as u64),

@@ -62,12 +62,12 @@ impl AccessLogEntry {
     pub(super) fn to_record(&self, duration: Duration) -> TrafficRecord<'_> {
         let (http, (bytes_to_server, bytes_to_client)) =
             (self.http.as_ref(), self.meter.bytes_to_server_and_client());
-        let timeline = Some(&self.meter.timeline).filter(|_| self.is_relayed_tcp());
+        let timeline = if self.is_relayed_tcp() { Some(&self.meter.timeline) } else { None };
         let is_reset_by_caller =
-            self.as_request(duration).is_some_and(|it| it.is_reset_by_caller());
+            self.as_request(duration).is_some_and(|request| request.is_reset_by_caller());
         let head_time = http.and_then(|http| http.response_time);
         let outside =
-            self.dst_host.as_deref().zip(self.dst_addr).filter(|_| self.service.is_none());
+            if self.service.is_none() { self.dst_host.as_deref().zip(self.dst_addr) } else { None };
         TrafficRecord {
             parties: self.parties(),
             port: self
@@ -82,7 +82,7 @@ impl AccessLogEntry {
             detail: &self.detail,
             peer_refusal: http.and_then(|http| http.peer_refusal.as_ref()?.to_str().ok()),
             is_aborted_by_server: http
-                .map_or(self.is_reset_by_server, |it| it.is_aborted_by_server),
+                .map_or(self.is_reset_by_server, |http| http.is_aborted_by_server),
             missing: self.missing_response(duration),
             is_idle: timeline.is_some_and(|timeline| timeline.is_idle(duration)),
             has_sent_first: self.meter.timeline.has_caller_sent_first(),
@@ -124,10 +124,10 @@ impl AccessLogEntry {
             return request.missing_response();
         }
         let is_closed = matches!(self.reason, "done" | "tcp-reset") && !self.is_reset_by_server;
-        self.meter
-            .timeline
-            .missing_response(duration)
-            .filter(|_| is_closed && self.is_relayed_tcp())
+        if !is_closed || !self.is_relayed_tcp() {
+            return None;
+        }
+        self.meter.timeline.missing_response(duration)
     }
 
     /// The time from sending the last attempt to the head of the response that came back.

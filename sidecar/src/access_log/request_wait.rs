@@ -35,7 +35,7 @@ impl AwaitedStep {
                 Some(peer) if peer.received() != *before => CloseCode::UpstreamTimeout.reason(),
                 _ => "connect-timeout",
             },
-            Self::PeerResponse(peer) if peer.upgrade().is_some_and(|it| it.is_suspect()) => {
+            Self::PeerResponse(peer) if peer.upgrade().is_some_and(|peer| peer.is_suspect()) => {
                 "silent"
             }
             Self::PeerResponse(_) | Self::Response => NO_RESPONSE,
@@ -81,7 +81,7 @@ impl RequestWait {
         self.guard = None;
         let Some(body) = self.request_body.as_ref().map(|body| body.state()) else { return };
         // a gRPC stream stays open after its first message
-        let since = body.waiting_since.filter(|_| !(is_grpc && body.has_data));
+        let since = if is_grpc && body.has_data { None } else { body.waiting_since };
         self.upload_time = body.waited + since.map_or(Duration::ZERO, |since| since.elapsed());
     }
 }

@@ -33,7 +33,10 @@ impl AccessLogEntry {
         let Some((span_id, tracer)) = self.trace.span.zip(self.metrics.tracer.get()) else {
             return;
         };
-        let Some(http) = self.http.as_ref().filter(|_| self.role == AttemptRole::Used) else {
+        if self.role != AttemptRole::Used {
+            return;
+        }
+        let Some(http) = self.http.as_ref() else {
             return;
         };
         let (latency, now) = (http.response_time.unwrap_or(duration), self.started + duration);
@@ -48,7 +51,7 @@ impl AccessLogEntry {
         attributes.micros("causeway.time.upstream_us", self.upstream_time());
         let body_time = http.response_time.map(|head| duration.saturating_sub(head));
         attributes.micros("causeway.time.response_body_us", body_time);
-        let service = self.service.as_ref().filter(|_| self.is_known_service());
+        let service = if self.is_known_service() { self.service.as_ref() } else { None };
         let service = service.map(|(service, _)| service.to_string());
         let is_server = self.direction == TrafficDirection::Inbound;
         let name = format!("{} {}", http.method, service.as_deref().unwrap_or("unknown"));
@@ -66,7 +69,7 @@ impl AccessLogEntry {
                 false => bounded_text(&format!("{failure}: {}", self.detail)),
             }),
             attributes: attributes.0,
-            service: service.filter(|_| is_server),
+            service: if is_server { service } else { None },
         });
     }
 

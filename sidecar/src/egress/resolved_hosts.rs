@@ -88,7 +88,9 @@ impl ResolvedHosts {
 
     async fn look_up(self, host: String, cluster_dns: Option<ClusterIpLookup>) {
         // The system's resolver would hide an alias to another host.
-        if let Some(dns) = cluster_dns.filter(|_| self.search.autopath_name(&host).is_some()) {
+        if let Some(dns) = cluster_dns
+            && self.search.autopath_name(&host).is_some()
+        {
             return dns.look_up_host(&host).await;
         }
         let found = tokio::net::lookup_host((&*host, 0)).await;

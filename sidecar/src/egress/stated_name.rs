@@ -46,7 +46,9 @@ fn parse(mut bytes: &[u8]) -> Poll<Option<String>> {
     while acceptor.read_tls(&mut bytes).is_ok_and(|count| count > 0) {
         if let Some(accepted) = acceptor.accept().transpose() {
             return Poll::Ready(
-                accepted.ok().and_then(|it| Some(it.client_hello().server_name()?.to_owned())),
+                accepted
+                    .ok()
+                    .and_then(|accepted| Some(accepted.client_hello().server_name()?.to_owned())),
             );
         }
     }
@@ -63,7 +65,9 @@ fn http_host(text: &str) -> Poll<Option<String>> {
     for line in lines {
         let Some((name, value)) = line.split_once(':') else { return Poll::Ready(None) };
         if name.eq_ignore_ascii_case("host") {
-            let host = |it: Authority| format!("{:.255}", it.host().trim_matches(['[', ']']));
+            let host = |authority: Authority| {
+                format!("{:.255}", authority.host().trim_matches(['[', ']']))
+            };
             return Poll::Ready(value.trim().parse().ok().map(host));
         }
     }
@@ -85,7 +89,11 @@ mod tests {
             ("GET key\r\n", Poll::Ready(None)),
             ("\x16\x03\x01\x02\x00\x01", Poll::Pending),
         ] {
-            assert_eq!(parse(bytes.as_bytes()), name.map(|it| it.map(String::from)), "{bytes:?}");
+            assert_eq!(
+                parse(bytes.as_bytes()),
+                name.map(|name| name.map(String::from)),
+                "{bytes:?}"
+            );
         }
     }
 }

@@ -38,16 +38,19 @@ pub(super) fn request(
 
 fn describe(spec: &ExternalAuth, subject: &AuthSubject<'_>) -> CheckedHttp {
     let (parts, allowed) =
-        (subject.parts, spec.grpc.as_ref().map_or(&[][..], |it| &it.allowed_headers));
+        (subject.parts, spec.grpc.as_ref().map_or(&[][..], |grpc| &grpc.allowed_headers));
     let pseudo = [
         (":method", parts.method.as_str()),
         (":authority", subject.host()),
         (":path", subject.target()),
     ];
     let mut headers = BTreeMap::from(pseudo.map(|(name, value)| (name.into(), value.into())));
-    for name in parts.headers.keys().filter(|it| allowed.is_empty() || is_listed(allowed, it)) {
-        let values =
-            parts.headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes()));
+    for name in parts.headers.keys().filter(|name| allowed.is_empty() || is_listed(allowed, name)) {
+        let values = parts
+            .headers
+            .get_all(name)
+            .iter()
+            .map(|value| String::from_utf8_lossy(value.as_bytes()));
         let separator = if name == COOKIE { "; " } else { "," };
         headers.insert(name.to_string(), values.collect::<Vec<_>>().join(separator));
     }
@@ -83,12 +86,14 @@ pub(super) fn read(
     };
     if response.status.code != 0 {
         let DeniedHttpResponse { status, headers, body } = &response.denied_response;
-        let status = u16::try_from(status.code).ok().and_then(|it| StatusCode::from_u16(it).ok());
+        let status =
+            u16::try_from(status.code).ok().and_then(|code| StatusCode::from_u16(code).ok());
         let status = status.unwrap_or(StatusCode::FORBIDDEN);
         return Err(denied(spec, status, &parse(headers)?, body.clone().into()));
     }
     let OkHttpResponse { headers, headers_to_remove } = &response.ok_response;
-    let replaced = headers.iter().filter(|it| !it.append.value).map(|it| &it.header.key);
+    let replaced =
+        headers.iter().filter(|option| !option.append.value).map(|option| &option.header.key);
     Ok(AuthHeaderEdits {
         remove: replaced.chain(headers_to_remove).cloned().collect(),
         add: parse(headers)?,
@@ -238,7 +243,8 @@ mod tests {
     fn only_a_complete_approval_allows_a_request() {
         let spec = r#"{ "protocol": "GRPC", "backendRef": { "name": "a.b", "port": 1 } }"#;
         let spec = serde_json::from_str(spec).unwrap();
-        let framed = |it: &[u8]| [&[0, 0, 0, 0, it.len().try_into().unwrap()], it].concat();
+        let framed =
+            |message: &[u8]| [&[0, 0, 0, 0, message.len().try_into().unwrap()], message].concat();
         let (ok, allowed) = (headers(&[("grpc-status", "0")]), framed(ALLOWED));
         let mut request = headers(&[("authorization", "a"), ("x-user", "forged")]);
         read(&spec, &ok, &allowed).ok().unwrap().apply(&mut request);

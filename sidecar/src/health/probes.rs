@@ -170,8 +170,11 @@ fn own_ip_towards(peer: IpAddr) -> io::Result<IpAddr> {
 
 /// Where `response` redirects to, if that is on the host of `url`. The kubelet follows only those.
 fn local_redirect(url: &Uri, response: &Response<()>) -> Option<Uri> {
-    let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
-    let (location, scheme, host) = (location?.to_str().ok()?, url.scheme()?, url.authority()?);
+    if !response.status().is_redirection() {
+        return None;
+    }
+    let location = response.headers().get(LOCATION)?;
+    let (location, scheme, host) = (location.to_str().ok()?, url.scheme()?, url.authority()?);
     let next = match location {
         _ if location.starts_with("http://") || location.starts_with("https://") => {
             location.to_owned()

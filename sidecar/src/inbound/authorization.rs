@@ -45,7 +45,9 @@ pub(crate) fn authorize(
 ) -> Result<(), StreamRefusal> {
     // the requests that follow are evaluated individually
     let should_record = !matches!(operation, Operation::Opening { .. });
-    if let Some(decision) = evaluate(inbound, peer, service, operation)?.filter(|_| should_record) {
+    if let Some(decision) = evaluate(inbound, peer, service, operation)?
+        && should_record
+    {
         access.record_dry_run_refusal(&decision);
     }
     Ok(())
@@ -346,9 +348,11 @@ fn authorize_path(
 ) -> Result<Option<String>, StreamRefusal> {
     authorize(inbound, peer, service, operation, access).map_err(|refused| {
         let path_error = operation.request().and_then(AccessRequest::path_error);
-        match path_error.filter(|_| refused.code == CloseCode::Denied) {
-            Some(why) => StreamRefusal { detail: format!("{}; {why}", refused.detail), ..refused },
-            None => refused,
+        match path_error {
+            Some(why) if refused.code == CloseCode::Denied => {
+                StreamRefusal { detail: format!("{}; {why}", refused.detail), ..refused }
+            }
+            _ => refused,
         }
     })?;
     if !inbound.policy.borrow().reads_paths(service) {

@@ -162,7 +162,7 @@ async fn forward_request(
         false => (MeshBody::new(incoming, peer), None),
     };
     let bytes = body.bytes();
-    let pin = pin.filter(|_| head.version != Version::HTTP_2);
+    let pin = if head.version == Version::HTTP_2 { None } else { pin };
     let shared =
         AppPoolKey::Shared(addr, inbound.source_ips(peer).first().copied(), current_worker());
     let key = pin.map_or(shared, |id| AppPoolKey::Pinned(addr, id));
@@ -203,7 +203,9 @@ async fn send_response(
     access: &mut AccessLogEntry,
 ) {
     let mut head = ResponseHead::of(&mut response);
-    head.phrase = head.phrase.filter(|_| peer.supports_http_signals());
+    if !peer.supports_http_signals() {
+        head.phrase = None;
+    }
     access.record_response(head.status, &head.headers);
     responder.responded = true;
     let mut before = responder.accept_frames();
@@ -353,8 +355,10 @@ impl UpstreamRequest<'_> {
                 Ok(response) => return Ok((response, sender)),
                 Err(error) => error,
             };
-            let again =
-                unprocessed.and_then(ReplayBody::rewind).filter(|_| sent < MAX_SEND_ATTEMPTS);
+            let again = match unprocessed.and_then(ReplayBody::rewind) {
+                Some(body) if sent < MAX_SEND_ATTEMPTS => Some(body),
+                _ => None,
+            };
             let retryable = reused && self.head.empty && self.head.is_idempotent();
             // after an HTTP/2 connection closes, its requests share another instead of dialing one
             // each
@@ -450,8 +454,8 @@ async fn await_response<T>(
 
 /// Resolves shortly after the client's deadline. Tunnels have no deadline.
 async fn deadline_passed(admitted: &AdmittedRequest) {
-    match admitted.deadline.filter(|_| !admitted.head.may_tunnel()) {
-        Some(until) => sleep_until(until).await,
-        None => pending().await,
+    match admitted.deadline {
+        Some(until) if !admitted.head.may_tunnel() => sleep_until(until).await,
+        _ => pending().await,
     }
 }

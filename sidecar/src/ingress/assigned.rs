@@ -76,7 +76,9 @@ impl AssignedConfiguration {
     /// Describes what needs attention.
     pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
         let expiring = self.certificates.iter().flat_map(|(key, all)| {
-            all.parsed.iter().filter_map(move |it| expiry_problem(it, key, SystemTime::now()))
+            all.parsed
+                .iter()
+                .filter_map(move |certificate| expiry_problem(certificate, key, SystemTime::now()))
         });
         self.errors.values().cloned().chain(expiring)
     }
@@ -95,7 +97,10 @@ impl AssignedConfiguration {
         subscribe: &dyn Fn(&VipName) -> SubscribedService,
     ) -> BTreeMap<u16, HostTable<HostTarget>> {
         let (mut routes, before) = (self.routes_by_listener(), std::mem::take(&mut self.tables));
-        let http2 = self.backends().filter(|it| it.http2).map(|it| (it.service.clone(), it.port));
+        let http2 = self
+            .backends()
+            .filter(|backend| backend.http2)
+            .map(|backend| (backend.service.clone(), backend.port));
         let http2: Arc<BTreeSet<_>> = Arc::new(http2.collect());
         let (_, view) =
             watch::channel(Some(ServiceView { name: name.clone(), offers: vec![] }.into()));
@@ -110,7 +115,7 @@ impl AssignedConfiguration {
                 |routes| PortRouteTable::new(name, port, Arc::new(routes), before, subscribe);
             let table = routes.remove(key).map(compile).map(Arc::new);
             self.tables.extend(table.clone().map(|table| (key.clone(), table)));
-            let tls = self.certificates.get(key).map(|it| it.acceptor.clone());
+            let tls = self.certificates.get(key).map(|certificates| certificates.acceptor.clone());
             let assigned =
                 Some(AssignedRoutes { table, tls, http2_backends: http2.clone() }.into());
             let route = OutboundRoute::new(name.clone(), PortKey::tcp(port), view.clone());

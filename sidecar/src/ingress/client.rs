@@ -53,7 +53,8 @@ impl HostTarget {
     /// The destination of a TLS connection that the ingress does not terminate.
     pub(crate) fn passthrough_route(mut self, name: &str) -> Result<OutboundRoute, HttpRefusal> {
         if let Some(AssignedRoutes { table, .. }) = self.assigned.as_deref() {
-            let routed = table.as_ref().and_then(|it| it.route_server_name(name, &mut self.route));
+            let routed =
+                table.as_ref().and_then(|table| table.route_server_name(name, &mut self.route));
             routed.ok_or_else(|| no_route(name))?;
         }
         Ok(self.route)
@@ -109,7 +110,7 @@ impl IngressClient {
             let text = "this host uses tls-passthrough, so it needs its own connection".to_owned();
             return Err(HttpRefusal { reason: "misdirected", text });
         }
-        if target.assigned.as_ref().is_some_and(|it| it.table.is_none()) {
+        if target.assigned.as_ref().is_some_and(|assigned| assigned.table.is_none()) {
             return Err(no_route(host));
         }
         let permit = self.port.limits.requests.acquire(ip)?;
@@ -138,7 +139,7 @@ fn make_absolute(request: &mut Request<AppBody>, scheme: Scheme) -> Option<()> {
         return None;
     }
     // `a.b.` is the same host as `a.b`, and must not escape the routes for that
-    if let Some(authority) = parts.authority.take_if(|it| it.host().ends_with('.')) {
+    if let Some(authority) = parts.authority.take_if(|authority| authority.host().ends_with('.')) {
         let port = authority.port().map(|port| format!(":{port}")).unwrap_or_default();
         parts.authority =
             Some((authority.host().trim_end_matches('.').to_owned() + &port).parse().ok()?);
@@ -174,7 +175,8 @@ mod tests {
 
     /// The URI and `Host` that later steps see.
     fn absolute(target: &str, hosts: &[&str]) -> Option<String> {
-        let request = hosts.iter().fold(Request::get(target), |it, host| it.header(HOST, *host));
+        let request =
+            hosts.iter().fold(Request::get(target), |builder, host| builder.header(HOST, *host));
         let mut request = request.body(AppBody::default()).unwrap();
         make_absolute(&mut request, Scheme::HTTP)?;
         Some(format!("{} {}", request.uri(), request.headers()[HOST].to_str().unwrap()))

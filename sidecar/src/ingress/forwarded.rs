@@ -26,7 +26,8 @@ pub(super) fn rewrite(
     }
     // Each proxy appends its peer, so everything before the last untrusted address is the client's.
     let (mut client, mut hops) = (peer, vec![peer.to_string()]);
-    let claimed = headers.get_all(FOR).iter().flat_map(|it| it.as_bytes().split(|it| *it == b','));
+    let claimed =
+        headers.get_all(FOR).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     for earlier in claimed.rev().map_while(parse_address) {
         if !is_trusted(client) {
             break;
@@ -73,7 +74,7 @@ mod tests {
             ("10.0.0.1", &["192.0.2.1, unknown"], "10.0.0.1"),
         ] {
             let mut headers: HeaderMap =
-                claimed.iter().map(|it| (FOR, it.parse().unwrap())).collect();
+                claimed.iter().map(|value| (FOR, value.parse().unwrap())).collect();
             headers.insert("x_forwarded_for", HeaderValue::from_static("10.0.0.9"));
             headers.insert(PROTO, HeaderValue::from_static("https"));
             let is_trusted = |ip: IpAddr| ip.to_string().starts_with("10.");

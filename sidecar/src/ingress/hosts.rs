@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn the_most_specific_entry_wins() {
-        let patterns = ["a.b.c", "*.b.c", "*.c"].map(|it| it.parse::<HostPattern>().unwrap());
+        let patterns = ["a.b.c", "*.b.c", "*.c"].map(|text| text.parse::<HostPattern>().unwrap());
         let table = HostTable::new(patterns.iter().map(Some).chain([None]).zip(0..));
         let hosts = ["a.b.c", "A.b.C.", "x.a.b.c", "b.c", "xb.c", "c", ".c", "", "[::1]"];
         assert_eq!(hosts.map(|host| *table.find(host).unwrap()), [0, 0, 1, 2, 2, 3, 3, 3, 3]);

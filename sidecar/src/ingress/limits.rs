@@ -74,7 +74,8 @@ impl Drop for ClientPermit {
     fn drop(&mut self) {
         let mut used = self.quota.used.lock();
         used.total -= 1;
-        if let Entry::Occupied(entry) = used.by_client.entry(self.client).and_modify(|it| *it -= 1)
+        if let Entry::Occupied(entry) =
+            used.by_client.entry(self.client).and_modify(|count| *count -= 1)
             && *entry.get() == 0
         {
             entry.remove();

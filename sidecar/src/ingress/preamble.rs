@@ -15,7 +15,9 @@ const MAX_BYTES: usize = 16 << 10;
 /// client address.
 pub(crate) async fn read_proxy_header(tcp: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
     let parse = |bytes: &[u8]| match ProxyHeader::parse(bytes, ParseConfig::default()) {
-        Ok((header, length)) => Ok(Some((header.proxied_address().map(|it| it.source), length))),
+        Ok((header, length)) => {
+            Ok(Some((header.proxied_address().map(|address| address.source), length)))
+        }
         Err(proxy_header::Error::BufferTooShort) => Ok(None),
         Err(_) => {
             Err(invalid("its address is in proxy-protocol-from, but it sent no valid header"))
@@ -90,7 +92,7 @@ mod tests {
     async fn a_header_is_read_wherever_it_is_split() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         for (header, at) in
-            [V1, V2].into_iter().flat_map(|it| (1..it.len()).map(move |at| (it, at)))
+            [V1, V2].into_iter().flat_map(|header| (1..header.len()).map(move |at| (header, at)))
         {
             let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             client.set_nodelay(true).unwrap();

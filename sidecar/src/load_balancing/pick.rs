@@ -98,7 +98,7 @@ impl EndpointPick {
         if self.responded.swap(true, Relaxed) {
             return;
         }
-        let took = self.first_byte_sent.get().filter(|_| self.timed).map(Instant::elapsed);
+        let took = if self.timed { self.first_byte_sent.get().map(Instant::elapsed) } else { None };
         self.balancer.record_response(self.choice.key, took);
     }
 

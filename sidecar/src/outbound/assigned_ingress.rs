@@ -67,9 +67,10 @@ impl AssignedIngress {
                 true => config.update(&entries),
                 false => servers.clear(),
             }
-            let outside = config.backends().filter(|it| !it.addresses.is_empty());
-            let outside: ServersByPort =
-                outside.map(|it| ((it.service.clone(), it.port), it.addresses.clone())).collect();
+            let outside = config.backends().filter(|backend| !backend.addresses.is_empty());
+            let outside: ServersByPort = outside
+                .map(|backend| ((backend.service.clone(), backend.port), backend.addresses.clone()))
+                .collect();
             // the policies have arrived before the entries, but may not be compiled yet
             let is_compiled = |policy: &Arc<InboundPolicy>| {
                 outside.keys().all(|(service, _)| policy.knows_service(service))

@@ -146,7 +146,8 @@ impl CandidateSelector {
             move |one: &EndpointView| offer.evacuated.avoidance(&one.locality.zone, draw);
         let known = !offer.endpoints.is_empty();
         let all = offer.healthy.saturating_mul(DEFAULT_WEIGHT);
-        let any = offer.handle.filter(|_| offer.healthy > 0).map(|handle| OfferCandidate {
+        let handle = if offer.healthy > 0 { offer.handle } else { None };
+        let any = handle.map(|handle| OfferCandidate {
             target: PeerTarget::Service(cluster, handle),
             offer,
             destination: OverlayDestination::Service { cluster, handle },

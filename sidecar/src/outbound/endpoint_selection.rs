@@ -249,7 +249,9 @@ impl EndpointPicker {
             tried: tried.contains(&candidate.target),
         };
         let mut all: Vec<_> = found.iter().map(offer).collect();
-        if let Some(cluster) = round.failing_cluster().filter(|_| has_gateway) {
+        if let Some(cluster) = round.failing_cluster()
+            && has_gateway
+        {
             leave_cluster(cluster, &mut all, balancer);
         }
         let kept = count_least_avoided(&found, &all, balancer);

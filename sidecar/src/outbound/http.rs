@@ -218,12 +218,17 @@ impl RequestProxy {
         watch_caller(&mut request, caller_timeout, connection.as_ref(), &mut access);
 
         let mut routed = None;
-        let table =
-            assigned.as_ref().map_or_else(|| self.routing.table_for(&route), |it| it.table.clone());
+        let table = assigned
+            .as_ref()
+            .map_or_else(|| self.routing.table_for(&route), |assigned| assigned.table.clone());
         if let Some(table) = table {
             let context = RouteContext {
                 instance: self.instance,
-                client: from.filter(|_| caller == CallerKind::Outside).map(|client| client.ip()),
+                client: if caller == CallerKind::Outside {
+                    from.map(|client| client.ip())
+                } else {
+                    None
+                },
                 authorizer: &self.authorizer,
                 interim: &mut interim,
             };
@@ -278,7 +283,9 @@ impl RequestProxy {
 
         // an HTTP/2 body only fails together with its stream
         let error = access.wait().and_then(|wait| wait.upload_error());
-        if let Some(error) = error.filter(|_| version != Version::HTTP_2) {
+        if let Some(error) = error
+            && version != Version::HTTP_2
+        {
             return invalid_body_response(&error, format, access);
         }
         let refuse = |reason, text, access| {
@@ -303,9 +310,11 @@ impl RequestProxy {
             }
             Ok(mut received) => {
                 // behind the ingress itself, the session has chosen a server outside the mesh
-                let endpoint =
-                    Some(received.lease.peer().instance).filter(|it| *it != self.instance);
-                if let Some((name, token)) = routed.and_then(|it| it.new_session_token(endpoint)) {
+                let endpoint = Some(received.lease.peer().instance)
+                    .filter(|instance| *instance != self.instance);
+                if let Some((name, token)) =
+                    routed.and_then(|routed| routed.new_session_token(endpoint))
+                {
                     received.head.headers.append(name, token);
                 }
                 relay_response(received, version, caller, routed, access)
@@ -368,7 +377,7 @@ fn use_server_version(
     route: &OutboundRoute,
     assigned: Option<&AssignedRoutes>,
 ) {
-    if assigned.is_some_and(|it| it.expects_http2(route))
+    if assigned.is_some_and(|assigned| assigned.expects_http2(route))
         && !request.headers().contains_key(UPGRADE)
     {
         *request.version_mut() = Version::HTTP_2;
@@ -412,7 +421,7 @@ fn relay_response(
     let mut body = MeshBody::new(reader.body(&head.headers, head.empty), lease.peer());
     // an outside client may stall at the first byte
     if caller == CallerKind::Outside
-        && body.size_hint().upper().is_none_or(|it| it > SMALL_BODY_BYTES)
+        && body.size_hint().upper().is_none_or(|size| size > SMALL_BODY_BYTES)
     {
         body.spawn_reader();
     }

@@ -44,8 +44,10 @@ impl IngressListener {
             }
             ControlFlow::Continue(())
         };
-        let routes: Vec<_> = self.port.hosts.load().targets().map(|it| it.route.clone()).collect();
-        let connected = join_all(routes.iter().cloned().map(|it| preconnector.keep_connected(it)));
+        let routes: Vec<_> =
+            self.port.hosts.load().targets().map(|target| target.route.clone()).collect();
+        let connected =
+            join_all(routes.iter().cloned().map(|route| preconnector.keep_connected(route)));
         tokio::select! {
             ended = accept_loop(listener, admission, routes.first(), on_accept) => ended,
             _ = connected => Ok(()),
@@ -93,7 +95,9 @@ impl IngressListener {
                     Box::pin(self.proxy.proxy_tcp(&tcp, protocol, &route, access)).await;
                     return Ok(());
                 }
-                Ok(target) => tls = target.assigned.and_then(|it| it.tls.clone()).or(tls),
+                Ok(target) => {
+                    tls = target.assigned.and_then(|assigned| assigned.tls.clone()).or(tls)
+                }
                 Err(_) if port.hosts.load().targets().any(has_default_certificate) => {}
                 Err(unknown) => return Err(Some(unknown)),
             }
@@ -115,7 +119,8 @@ impl IngressListener {
 
     async fn peer_address(&self, tcp: &mut TcpStream, from: SocketAddr) -> io::Result<SocketAddr> {
         let balancers = &self.port.settings.proxy_protocol_from;
-        let peer = match balancers.iter().any(|it| it.contains(from.ip().to_canonical())) {
+        let peer = match balancers.iter().any(|network| network.contains(from.ip().to_canonical()))
+        {
             true => read_proxy_header(tcp).await?.unwrap_or(from),
             false => from,
         };

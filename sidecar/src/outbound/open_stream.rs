@@ -367,8 +367,8 @@ pub(super) async fn send_until_reply<D: OptimisticData>(
     // a peer that stopped reading still sends a reply with the reason
     let mut peer_reading = true;
     loop {
-        let (wanted, abandon) =
-            (peer_reading && rest.is_empty(), abandon.filter(|_| data.is_repeatable()));
+        let wanted = peer_reading && rest.is_empty();
+        let abandon = if data.is_repeatable() { abandon } else { None };
         tokio::select! {
             biased;
             reading = D::write(writer, rest), if peer_reading && !wanted => peer_reading = reading,

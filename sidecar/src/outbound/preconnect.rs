@@ -66,7 +66,9 @@ impl Preconnector {
         let Ok(_permit) = self.permits.try_acquire() else { return pending().await };
         loop {
             let view = route.view.borrow_and_update().clone();
-            if let Some(view) = view.filter(|_| *self.gateway_alive.borrow()) {
+            if let Some(view) = view
+                && *self.gateway_alive.borrow()
+            {
                 self.connect_if_remote(&view, &route);
             }
             sleep(MIN_CHECK_INTERVAL).await;

@@ -209,7 +209,10 @@ fn classify_bytes(peeked: &[u8]) -> Option<DetectedProtocol> {
     };
     let (target, rest) = rest.split_at(target);
     let is_target = if connects { Authority::try_from(target).is_ok() } else { is_path(target) };
-    match rest.strip_prefix(b" ").filter(|_| is_target) {
+    if !is_target {
+        return Some(DetectedProtocol::Opaque);
+    }
+    match rest.strip_prefix(b" ") {
         Some(version) if version.starts_with(VERSION) => Some(DetectedProtocol::Http),
         Some(version) if VERSION.starts_with(version) => None,
         _ => Some(DetectedProtocol::Opaque),

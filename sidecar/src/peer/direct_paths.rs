@@ -127,7 +127,8 @@ impl DirectPaths {
             }
         }
         let paths = self.clone();
-        let remove = move || paths.retain(peer, |it| !it.closing || it.connection != connection);
+        let remove =
+            move || paths.retain(peer, |entry| !entry.closing || entry.connection != connection);
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) if is_needed => drop(runtime.spawn(async move {
                 sleep(RESPONSE_CHECK_INTERVAL).await;

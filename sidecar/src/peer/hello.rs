@@ -167,7 +167,9 @@ pub(crate) async fn respond(
         // lost, the client could open no stream until its retransmission
         transport.admit(connection);
         let mut reply = vec![own.hello(theirs.cluster).into(), own.description.clone().into()];
-        reply.extend(compressed_services(own).filter(|_| theirs.cluster != own.cluster));
+        if theirs.cluster != own.cluster {
+            reply.extend(compressed_services(own));
+        }
         send_all(&mut send, &reply).await?;
         Ok((theirs, details))
     };

@@ -53,7 +53,8 @@ impl RuleState {
     /// Creates the state for `rule`, reusing the unchanged parts of `old`.
     pub(super) fn new(rule: &Arc<CompiledRule>, old: Option<&Self>, now: Instant) -> Self {
         let spec = rule.spec();
-        let limiter = spec.rate_limit.filter(|_| !spec.has_per_client_limit()).map(|limit| {
+        let shared_limit = if spec.has_per_client_limit() { None } else { spec.rate_limit };
+        let limiter = shared_limit.map(|limit| {
             SpecBoundState::new(limit, old.and_then(|old| old.limiter.as_ref()), |limit| {
                 RateLimiter::new(*limit)
             })

@@ -181,7 +181,11 @@ impl PortRouteTable {
         let mut matched = self.routes.match_request(&parts)?;
         let fault = matched.injected_fault(&parts.headers, rand::random());
         let draw = self.rules.get(matched.rule.id())?.draw();
-        self.retarget(matched.pick(draw).filter(|_| fault.abort.is_none())?, route);
+        let backend = matched.pick(draw)?;
+        if fault.abort.is_some() {
+            return None;
+        }
+        self.retarget(backend, route);
         Some(())
     }
 
@@ -256,8 +260,10 @@ impl RoutedRequest {
 
     /// The delay before a hedge; `None` if hedging is off or `method` is not safe to repeat.
     pub(crate) fn hedge_delay(&self, method: &Method) -> Option<Duration> {
-        let hedge =
-            self.matched.rule.spec().hedge.filter(|_| is_safe_to_repeat(self.retry(), method))?;
+        let hedge = self.matched.rule.spec().hedge?;
+        if !is_safe_to_repeat(self.retry(), method) {
+            return None;
+        }
         Some(hedge.after.get())
     }
 

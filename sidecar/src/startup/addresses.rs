@@ -46,7 +46,10 @@ pub(super) fn callers(config: &SidecarConfig, control: &ControlClient) -> Option
 pub(super) fn closed(config: &SidecarConfig) -> Option<ClosedAddresses> {
     let is_used = config.capture.addresses == AddressSource::Registry
         && config.capture.capture == causeway_capture::CaptureMode::Redirect;
-    let state_dir = config.state_dir.as_deref().filter(|_| is_used)?;
+    if !is_used {
+        return None;
+    }
+    let state_dir = config.state_dir.as_deref()?;
     ClosedAddresses::open(state_dir).inspect_err(warn_not_closed).ok()
 }
 

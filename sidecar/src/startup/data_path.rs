@@ -70,7 +70,8 @@ impl DataPathBuilder<'_> {
         all.registry(|registry| spare.bulk.register(registry));
         let routing = self.routing(&discovery);
         let outbound = self.outbound(&membership, spare.clone(), Arc::clone(&routing));
-        let assigned = listeners.ingress.as_ref().filter(|it| it.settings.from_controller);
+        let assigned =
+            listeners.ingress.as_ref().filter(|ingress| ingress.settings.from_controller);
         let own_calls = assigned.map(|_| self.control.svid().current().id().clone());
         let inbound = self.inbound(&membership, app.clone(), &spare, &outbound, own_calls);
         if let Some(ingress) = assigned {
@@ -102,7 +103,8 @@ impl DataPathBuilder<'_> {
             );
         }
         let certificates = listeners.ingress.map(|ingress| {
-            ingress.start(&outbound.connections, runtime, |it| route(it, PortKey::tcp(it.port)))
+            ingress
+                .start(&outbound.connections, runtime, |spec| route(spec, PortKey::tcp(spec.port)))
         });
         let listeners = AssignedListeners {
             assigned: self.control.assigned(),

@@ -36,7 +36,7 @@ impl BoundIngress {
         let certificates = CertificateFiles::load(&settings.certificate)?;
         let tls = TlsAcceptor::from(Arc::clone(&certificates.set).server_config()?);
         let ports: BTreeMap<_, _> =
-            settings.entries().map(|(kind, it)| (it.listen.addr, kind)).collect();
+            settings.entries().map(|(kind, spec)| (spec.listen.addr, kind)).collect();
         let mut listeners = Vec::new();
         for (addr, protocol) in ports {
             let listener =

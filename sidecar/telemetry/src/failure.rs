@@ -36,7 +36,9 @@ impl TrafficRecord<'_> {
         if self.parties.kind == TrafficKind::UnusedAttempt {
             return None;
         }
-        if let Some(missing) = self.missing.filter(|it| it.is_expected || usual.is_known()) {
+        if let Some(missing) =
+            self.missing.filter(|missing| missing.is_expected || usual.is_known())
+        {
             let is_early = missing.gave_up_after.is_some_and(|time| time < usual.due_after());
             return Some(if is_early { FailureReason::Mesh(CANCELLED) } else { missing.failure });
         }

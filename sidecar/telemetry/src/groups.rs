@@ -72,7 +72,10 @@ impl GroupTable {
     /// The response times of earlier requests for the same path.
     pub(crate) fn usual_times(&mut self, record: &TrafficRecord<'_>) -> ResponseTimes {
         let times = self.find_call(record, false).map(|group| group.times);
-        times.filter(|_| self.name != OTHER_GROUP).unwrap_or_default()
+        match times {
+            Some(times) if self.name != OTHER_GROUP => times,
+            _ => ResponseTimes::default(),
+        }
     }
 
     fn find_call(&mut self, record: &TrafficRecord<'_>, may_add: bool) -> Option<&mut CallGroup> {

@@ -194,7 +194,9 @@ impl PairTable {
                 pair.live.closed.fetch_add(1, Relaxed);
             }
             TrafficKind::Connection if pair.key.protocol == "tcp" => {
-                failure.into_iter().for_each(|it| *pair.broken.entry(it).or_default() += 1);
+                if let Some(failure) = failure {
+                    *pair.broken.entry(failure).or_default() += 1;
+                }
             }
             TrafficKind::Connection | TrafficKind::UnusedAttempt => {}
         }

@@ -65,12 +65,12 @@ impl<'a> TrafficParties<'a> {
 
     /// The service, unless the caller made up its name.
     pub(crate) fn known_service(&self) -> Option<&'a ServiceName> {
-        self.service.filter(|_| self.is_known_service)
+        if self.is_known_service { self.service } else { None }
     }
 
     /// The service in reports. A client also reports unknown ones, which helps to find typos.
     pub(crate) fn reported_service(&self) -> Option<&'a ServiceName> {
-        self.service.filter(|_| self.is_known_service || self.side == ObservedBy::Client)
+        if self.is_known_service || self.side == ObservedBy::Client { self.service } else { None }
     }
 
     /// `http`, `grpc`, `tcp` or `udp`.

@@ -98,7 +98,8 @@ impl RowTable {
         let row = row.filter(|row| BorrowedRowKey::borrow(&row.key) == key);
         self.skipped += u64::from(row.is_none());
         let row = row?;
-        if let Some(peer) = parties.peer_description.filter(|_| row.host.is_empty())
+        if let Some(peer) = parties.peer_description
+            && row.host.is_empty()
             && key.endpoint.is_some()
             && !parties.is_within_cluster()
         {

@@ -88,7 +88,8 @@ impl TrafficSink {
     /// if it `is_sent` completely.
     pub fn wait(&self, record: &TrafficRecord<'_>, start: Instant, is_sent: bool) -> WaitingGuard {
         let TrafficTables { pairs, rows, groups, waits, .. } = &mut *self.0.tables.lock();
-        let overdue_after = groups.usual_times(record).overdue_after().filter(|_| is_sent);
+        let usual = groups.usual_times(record);
+        let overdue_after = if is_sent { usual.overdue_after() } else { None };
         let counted_in = [Some(pairs.open(&record.parties)), rows.open(&record.parties)];
         *waits += 1;
         self.0.signal.raise();

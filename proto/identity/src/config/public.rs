@@ -51,7 +51,8 @@ impl PublicCertificate {
             other => bad_chain(other.to_string()),
         })?;
         let names = leaf.subject_alternative_name().map_err(|e| bad_chain(e.to_string()))?;
-        let names = names.iter().flat_map(|it| &it.value.general_names).filter_map(|it| match it {
+        let names = names.iter().flat_map(|extension| &extension.value.general_names);
+        let names = names.filter_map(|name| match name {
             GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
             _ => None,
         });
@@ -79,7 +80,7 @@ impl PublicCertificateSet {
             by_name.entry(String::new()).or_insert_with(|| vec![Arc::clone(key)]);
             names
                 .iter()
-                .for_each(|it| by_name.entry(it.clone()).or_default().push(Arc::clone(key)));
+                .for_each(|name| by_name.entry(name.clone()).or_default().push(Arc::clone(key)));
         }
         self.by_name.store(Arc::new(by_name));
     }
@@ -106,6 +107,8 @@ impl ResolvesServerCert for PublicCertificateSet {
         let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
         let names = [name, wildcard.as_deref().unwrap_or_default(), ""];
         let mut candidates = names.into_iter().filter_map(|name| by_name.get(name)).flatten();
-        candidates.find(|it| it.key.choose_scheme(hello.signature_schemes()).is_some()).cloned()
+        candidates
+            .find(|certified| certified.key.choose_scheme(hello.signature_schemes()).is_some())
+            .cloned()
     }
 }

@@ -136,8 +136,9 @@ fn find_anchor(
     anchors: &[TrustAnchor<'_>],
     chain: &[CertificateDer<'_>],
 ) -> Option<usize> {
-    let presented =
-        PresentedChain::parse(chain).ok().filter(|it| it.id.trust_domain() == trust_domain)?;
+    let presented = PresentedChain::parse(chain)
+        .ok()
+        .filter(|parsed| parsed.id.trust_domain() == trust_domain)?;
     let path = presented.verify_path(
         anchors,
         AnyUsage,

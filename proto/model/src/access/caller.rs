@@ -209,13 +209,12 @@ impl FromStr for SpiffePattern {
             match everything below it, for example spiffe://iad.mesh/ns/shop/sa/web or \
             spiffe://iad.mesh/ns/shop/*";
         let (id, wildcard) = text.strip_suffix("/*").map_or((text, false), |id| (id, true));
-        let id = id
-            .parse()
-            .ok()
-            .map(SpiffeId::with_account_label)
-            .filter(|_| text.len() <= Self::MAX_LEN);
-        id.map(|id| Self { id, below: wildcard })
-            .ok_or_else(|| ParseError::new("SPIFFE ID", text, RULE))
+        let error = || ParseError::new("SPIFFE ID", text, RULE);
+        if text.len() > Self::MAX_LEN {
+            return Err(error());
+        }
+        let id = id.parse().map(SpiffeId::with_account_label).map_err(|_| error())?;
+        Ok(Self { id, below: wildcard })
     }
 }
 

@@ -83,7 +83,10 @@ fn encode(address: &str) -> SpiffeId {
 }
 
 fn decode<T: FromStr>(id: &SpiffeId) -> Option<T> {
-    let path = id.path().strip_prefix('/').filter(|_| id.trust_domain().as_str() == DOMAIN)?;
+    if id.trust_domain().as_str() != DOMAIN {
+        return None;
+    }
+    let path = id.path().strip_prefix('/')?;
     path.replace('-', ":").parse().ok()
 }
 

@@ -27,11 +27,12 @@ checked!(SessionPersistence);
 impl SessionPersistence {
     /// Whether the cookie outlasts the browser's session.
     pub fn is_permanent(&self) -> bool {
-        self.cookie_config.is_some_and(|it| it.lifetime_type == CookieLifetime::Permanent)
+        self.cookie_config.is_some_and(|cookie| cookie.lifetime_type == CookieLifetime::Permanent)
     }
 
     fn validation_errors(&self) -> Vec<&'static str> {
-        let header = self.session_name.as_ref().filter(|_| self.r#type == SessionCarrier::Header);
+        let header =
+            if self.r#type == SessionCarrier::Header { self.session_name.as_ref() } else { None };
         let errors = [
             (self.is_permanent() && self.absolute_timeout.is_none())
                 .then_some("a Permanent cookie needs a lifetime: set absoluteTimeout"),

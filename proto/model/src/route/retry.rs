@@ -49,7 +49,9 @@ impl RouteTimeouts {
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         let mut timeouts = *timeouts;
-        if let Some(timeouts) = timeouts.as_mut().filter(|_| !Since::<3>::is_present()) {
+        if let Some(timeouts) = timeouts.as_mut()
+            && !Since::<3>::is_present()
+        {
             timeouts.backend_request = timeouts.backend_request.or(timeouts.backend_response);
         }
         timeouts.serialize(serializer)

@@ -109,7 +109,7 @@ impl RouteRule {
             (self.session_affinity.is_some() && self.session_persistence.is_some()).then_some(
                 "sessionAffinity and sessionPersistence both choose the endpoint: keep only one",
             ),
-            (self.has_per_client_limit() && self.rate_limit.is_some_and(|it| it.per_address))
+            (self.has_per_client_limit() && self.rate_limit.is_some_and(|limit| limit.per_address))
                 .then_some("rateLimit has both per: client and perAddress: keep only one"),
             rewrites_twice
                 .then_some("urlRewrite is set in both the rule and a backend: keep only one"),

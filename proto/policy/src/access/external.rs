@@ -26,7 +26,8 @@ impl AccessRules {
         operation: &Operation<'_>,
         named: Option<(&ServiceName, PortKey)>,
     ) -> Vec<ApplicableCheck> {
-        let enforced = || self.policies.iter().filter(|(_, it)| it.mode() == AccessMode::Enforce);
+        let enforced =
+            || self.policies.iter().filter(|(_, policy)| policy.mode() == AccessMode::Enforce);
         let own = (service, operation.port());
         // a check of the calls to a server would cause another check, without end
         let is_exempt = |entry: &NamedPolicy| {
@@ -39,7 +40,10 @@ impl AccessRules {
             }
         };
         let applicable = enforced().filter_map(|entry @ (name, policy)| {
-            let check = policy.external_check().filter(|_| !is_exempt(entry))?;
+            let check = policy.external_check()?;
+            if is_exempt(entry) {
+                return None;
+            }
             let is_needed = matching::needs_check(check, operation);
             Some(ApplicableCheck { name: name.clone(), policy: Arc::clone(policy), is_needed })
         });

@@ -52,7 +52,12 @@ pub(super) fn needs_check(
 ) -> bool {
     let matches = |entry: &OperationMatch| match_operation(entry, operation);
     any_of(check.to.as_deref(), matches) >= Tristate::Maybe
-        && check.except.as_deref().unwrap_or_default().iter().all(|it| matches(it) != Tristate::Yes)
+        && check
+            .except
+            .as_deref()
+            .unwrap_or_default()
+            .iter()
+            .all(|entry| matches(entry) != Tristate::Yes)
 }
 
 /// Short-circuiting AND.

@@ -14,7 +14,7 @@ impl SearchList {
             matches!(words.next()?, "search" | "domain").then_some(words)
         });
         let domains = lists.next_back().into_iter().flatten();
-        Self(domains.map(|it| it.trim_end_matches('.').to_ascii_lowercase()).collect())
+        Self(domains.map(|domain| domain.trim_end_matches('.').to_ascii_lowercase()).collect())
     }
 
     /// The names that `name` may stand for, including itself.
@@ -25,7 +25,7 @@ impl SearchList {
 
     /// Whether `full` is `short` with one of the domains.
     pub fn completes(&self, short: &str, full: &str) -> bool {
-        domain_after(short, full).is_some_and(|domain| self.0.iter().any(|it| it == domain))
+        domain_after(short, full).is_some_and(|domain| self.0.iter().any(|listed| listed == domain))
     }
 
     /// The part of `host` before a pod's first domain, `NAMESPACE.svc.DOMAIN`. With its autopath

@@ -60,7 +60,10 @@ impl PortBindings {
         let PortScope::Application(PortKey { port, transport: Transport::Tcp }) = scope else {
             return None;
         };
-        let service = self.other_ports.as_ref().filter(|_| self.select(scope).next().is_none())?;
+        let service = self.other_ports.as_ref()?;
+        if self.select(scope).next().is_some() {
+            return None;
+        }
         Some(PortBinding {
             service: service.clone(),
             port: ServicePort { port, protocol: Protocol::Tcp },

@@ -120,7 +120,8 @@ mod tests {
     fn each_client_has_a_rate_of_its_own() {
         let (start, mut limiter) = (Instant::now(), limiter(10, 5));
         let mut passed = |number, at| {
-            (0..100).filter(|_| limiter.try_acquire(&client(number), start + at).is_ok()).count()
+            let attempts = (0..100).map(|_| limiter.try_acquire(&client(number), start + at));
+            attempts.filter(Result::is_ok).count()
         };
         assert_eq!((passed(1, Duration::ZERO), passed(2, Duration::ZERO)), (5, 5));
         let later = Duration::from_millis(200);
@@ -153,11 +154,8 @@ mod tests {
             "whoever is known keeps its own"
         );
         let foreign: SpiffeId = "spiffe://phx.mesh/ns/shop/sa/web".parse().unwrap();
-        assert_eq!(
-            (0..9).filter(|_| limiter.try_acquire(&foreign, start).is_ok()).count(),
-            2,
-            "its own, too"
-        );
+        let attempts = (0..9).map(|_| limiter.try_acquire(&foreign, start));
+        assert_eq!(attempts.filter(Result::is_ok).count(), 2, "its own, too");
         let later = start + Duration::from_secs(2);
         assert_eq!(limiter.try_acquire(&client(ClientLimiter::MAX + 9), later), Ok(()));
         assert_eq!(known(&limiter), 2, "all others of the domain are idle");

@@ -13,11 +13,10 @@ const ANY: &str = "*";
 
 /// The requested method, if this is a preflight request.
 pub(super) fn preflight_method(parts: &request::Parts) -> Option<Method> {
-    let method = parts
-        .headers
-        .get(ACCESS_CONTROL_REQUEST_METHOD)
-        .filter(|_| parts.method == Method::OPTIONS);
-    let method = method.filter(|_| parts.headers.contains_key(ORIGIN))?;
+    if parts.method != Method::OPTIONS || !parts.headers.contains_key(ORIGIN) {
+        return None;
+    }
+    let method = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
     Method::from_bytes(method.as_bytes()).ok()
 }
 

@@ -114,14 +114,17 @@ pub fn time_left(headers: &HeaderMap, unix_now: Duration) -> Option<Duration> {
         .iter()
         .filter_map(millis)
         .map(|at| at.saturating_sub(unix_now));
-    let grpc = grpc_timeout(headers).filter(|_| is_grpc(headers));
+    let grpc = if is_grpc(headers) { grpc_timeout(headers) } else { None };
     timeouts.chain(deadlines).chain(grpc).min()
 }
 
 /// Parses milliseconds of at most 15 digits, which is 30,000 years.
 fn parse_millis(text: &str) -> Option<Duration> {
     let digits = (1..=15).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| digits).map(Duration::from_millis)
+    if !digits {
+        return None;
+    }
+    text.parse().ok().map(Duration::from_millis)
 }
 
 /// Sets the next hop's timeout to `remaining`, rounded down but at least one millisecond.

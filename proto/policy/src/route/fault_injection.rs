@@ -60,7 +60,10 @@ impl FaultInjector {
     /// Selects the faults for a request with these headers. Both `random` values are in `[0, 1)`.
     pub(super) fn sample(&self, headers: &HeaderMap, random: [f64; 2]) -> InjectedFault {
         let matched = self.headers.iter().all(|(name, test)| has_header(headers, name, test));
-        let Some(fault) = self.fault.as_ref().filter(|_| matched) else {
+        if !matched {
+            return InjectedFault::default();
+        }
+        let Some(fault) = self.fault.as_ref() else {
             return InjectedFault::default();
         };
         let delay = fault.delay.filter(|delay| delay.percent.includes(random[0]));

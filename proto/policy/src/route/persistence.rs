@@ -37,7 +37,7 @@ impl SessionToken {
         let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
         let token = Self { backend: next()?, endpoint: next()?, issued_at: next()? };
         let age = now.saturating_sub(token.issued_at);
-        spec.absolute_timeout.is_none_or(|it| age <= it.get().as_secs()).then_some(token)
+        spec.absolute_timeout.is_none_or(|timeout| age <= timeout.get().as_secs()).then_some(token)
     }
 
     /// The response header that issues it. A cookie `is_secure` if the client uses HTTPS.
@@ -48,9 +48,10 @@ impl SessionToken {
         if spec.r#type == SessionCarrier::Header {
             return name.parse().ok().zip(value.parse().ok());
         }
-        let lifetime = spec.absolute_timeout.filter(|_| spec.is_permanent());
-        let age =
-            lifetime.map(|it| format!("; Max-Age={}", it.get().as_secs())).unwrap_or_default();
+        let lifetime = if spec.is_permanent() { spec.absolute_timeout } else { None };
+        let age = lifetime
+            .map(|lifetime| format!("; Max-Age={}", lifetime.get().as_secs()))
+            .unwrap_or_default();
         let secure = if is_secure { "; Secure" } else { "" };
         Some((SET_COOKIE, format!("{name}={value}; Path=/; HttpOnly{age}{secure}").parse().ok()?))
     }

@@ -81,7 +81,8 @@ mod tests {
     fn a_burst_passes_and_then_the_rate() {
         let start = Instant::now();
         let mut limiter = limiter(10, 5);
-        assert_eq!((0..100).filter(|_| limiter.try_acquire(start).is_ok()).count(), 5);
+        let attempts = (0..100).map(|_| limiter.try_acquire(start));
+        assert_eq!(attempts.filter(Result::is_ok).count(), 5);
         assert_eq!(limiter.try_acquire(start), Err(Duration::from_millis(100)));
         let later =
             (1..=1000).filter(|ms| limiter.try_acquire(start + Duration::from_millis(*ms)).is_ok());

@@ -62,11 +62,14 @@ mod tests {
         let now = Instant::now();
         let mut budget = budget(20, 0, now);
         assert!(!budget.try_acquire(now));
-        let passed = (0..1000).filter(|_| {
+        let mut passed = 0;
+        for _ in 0..1000 {
             budget.record_request(now);
-            budget.try_acquire(now)
-        });
-        assert_eq!(passed.count(), 200);
+            if budget.try_acquire(now) {
+                passed += 1;
+            }
+        }
+        assert_eq!(passed, 200);
         assert!(!budget.try_acquire(now + Duration::from_secs(9)));
         assert!(
             !budget.try_acquire(now + Duration::from_secs(10)),
@@ -79,11 +82,15 @@ mod tests {
         let now = Instant::now();
         let mut budget = budget(20, 2, now);
         budget.record_request(now);
-        assert_eq!((0..100).filter(|_| budget.try_acquire(now)).count(), 20);
-        assert_eq!(
-            (0..100).filter(|_| budget.try_acquire(now + Duration::from_secs(10))).count(),
-            20
-        );
+        for at in [now, now + Duration::from_secs(10)] {
+            let mut passed = 0;
+            for _ in 0..100 {
+                if budget.try_acquire(at) {
+                    passed += 1;
+                }
+            }
+            assert_eq!(passed, 20);
+        }
     }
 
     proptest! {
@@ -103,7 +110,9 @@ mod tests {
                     budget.record_request(now);
                     requests += 1;
                 }
-                retries += (0..asked).filter(|_| budget.try_acquire(now)).count() as u64;
+                for _ in 0..asked {
+                    retries += u64::from(budget.try_acquire(now));
+                }
                 prop_assert!(
                     retries * 100 <= requests * u64::from(percent),
                     "{retries} of {requests} at {ms} ms"
@@ -120,9 +129,9 @@ mod tests {
             let (mut ms, mut retries) = (0, 0_u64);
             for step in steps {
                 ms += step;
-                retries += (0..60).filter(
-                    |_| budget.try_acquire(start + Duration::from_millis(ms))
-                ).count() as u64;
+                for _ in 0..60 {
+                    retries += u64::from(budget.try_acquire(start + Duration::from_millis(ms)));
+                }
                 prop_assert!(retries <= u64::from(min) * (ms / 1000 + 10), "{retries} at {ms} ms");
             }
         }

@@ -134,7 +134,9 @@ fn rewrite_uri(
 ) -> Result<(), RewriteError> {
     let mut uri = parts.uri.clone().into_parts();
     // CONNECT has no path
-    if let Some(change) = rewrite.path.as_ref().filter(|_| uri.path_and_query.is_some()) {
+    if let Some(change) = rewrite.path.as_ref()
+        && uri.path_and_query.is_some()
+    {
         let path = with_query(rewrite_path(change, parts.uri.path(), prefix), &parts.uri);
         uri.path_and_query =
             Some(PathAndQuery::try_from(path.as_str()).map_err(|_| RewriteError { uri: path })?);

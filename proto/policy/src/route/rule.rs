@@ -114,9 +114,9 @@ impl CompiledRule {
         }
         let server = spec.filters.external_auth.as_ref().map(|auth| &auth.backend_ref);
         Self {
-            auth_server: server.map(|it| RouteBackend {
-                service: it.name.clone(),
-                port: it.port.get(),
+            auth_server: server.map(|server| RouteBackend {
+                service: server.name.clone(),
+                port: server.port.get(),
                 cluster: None,
             }),
             weighted,

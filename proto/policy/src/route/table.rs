@@ -53,7 +53,8 @@ impl RouteTable {
         may: impl Fn(&RequestMatcher) -> bool,
     ) -> Option<MatchedRoute> {
         let (request, host) = (MatchInput::new(parts), host_key(parts));
-        let mut candidates = self.routes_for(&host).flat_map(|it| it.for_path(parts.uri.path()));
+        let mut candidates =
+            self.routes_for(&host).flat_map(|routes| routes.for_path(parts.uri.path()));
         let found = candidates
             .find(|candidate| may(&candidate.matcher) && candidate.matcher.matches(&request))?;
         let (rule, prefix_len) = (Arc::clone(&found.rule), found.matcher.prefix_len());
@@ -147,8 +148,10 @@ impl MatchedRoute {
 
     /// Selects the backend of a session, if it still has a weight.
     pub fn resume(&mut self, token: SessionToken) -> Option<&RouteBackend> {
-        self.backend =
-            self.rule.backends().position(|it| SessionToken::backend_id(it) == token.backend);
+        self.backend = self
+            .rule
+            .backends()
+            .position(|backend| SessionToken::backend_id(backend) == token.backend);
         self.backend.and_then(|at| self.rule.backend(at))
     }
 

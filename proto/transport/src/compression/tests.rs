@@ -95,7 +95,8 @@ proptest! {
             prop_assert!(block.len() <= BLOCK_HEADER + message.len());
             let (head, rest) = block.split_at(block.len().min(50 * piece));
             let parts = head.chunks(piece).chain([rest]);
-            let parts: Vec<_> = parts.map(|it| decode(&mut decompressor, it).unwrap()).collect();
+            let parts: Vec<_> =
+                parts.map(|part| decode(&mut decompressor, part).unwrap()).collect();
             prop_assert!(parts.concat() == message && decompressor.is_at_boundary());
         }
     }

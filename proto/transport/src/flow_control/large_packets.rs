@@ -63,7 +63,9 @@ impl StripeConnections {
     }
 
     pub(super) fn close(&self) {
-        for connection in self.sending.iter().map(|it| &it.connection).chain(&self.receiving) {
+        for connection in
+            self.sending.iter().map(|sender| &sender.connection).chain(&self.receiving)
+        {
             close(connection, CloseCode::GoingAway, "the main connection has closed");
         }
     }

@@ -222,11 +222,10 @@ impl StripeReader {
     /// The error for a transfer whose remaining stripes can no longer arrive.
     fn connection_loss(&self) -> Option<ReadError> {
         let closed = self.flow_control.lock().closed;
-        self.flow_control
-            .connection
-            .close_reason()
-            .filter(|_| closed)
-            .map(ReadError::ConnectionLost)
+        if !closed {
+            return None;
+        }
+        self.flow_control.connection.close_reason().map(ReadError::ConnectionLost)
     }
 
     fn next_stripe(&mut self, cx: &Context<'_>, offset: u64) -> NextStripe {

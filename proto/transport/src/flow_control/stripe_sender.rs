@@ -37,7 +37,10 @@ impl SharedStripe {
         write: impl FnOnce(&mut SendStream, &mut Context<'_>) -> Poll<T>,
     ) -> Option<Poll<T>> {
         let state = &mut *self.lock();
-        let polled = write(state.stream.as_mut().filter(|_| !state.has_ended)?, cx);
+        if state.has_ended {
+            return None;
+        }
+        let polled = write(state.stream.as_mut()?, cx);
         state.blocked = polled.is_pending().then(|| cx.waker().clone());
         Some(polled)
     }

@@ -248,7 +248,8 @@ impl StripeWriter {
     fn poll_open(&mut self, cx: &mut Context<'_>, offset: u64) -> Poll<Result<(), WriteError>> {
         let flow_control = &self.flow_control;
         let state = &mut *flow_control.lock();
-        let Some(transfer) = state.outbound.get_mut(&self.stream).filter(|_| !state.closed) else {
+        let transfer = if state.closed { None } else { state.outbound.get_mut(&self.stream) };
+        let Some(transfer) = transfer else {
             let stopped = self.stopped.borrow().map(WriteError::Stopped);
             let lost = || flow_control.connection.close_reason().map(WriteError::from);
             return Poll::Ready(Err(stopped.or_else(lost).unwrap_or(WriteError::ClosedStream)));
@@ -264,7 +265,8 @@ impl StripeWriter {
         }
         // the lock keeps the announcements in the order of the streams
         let start = StripeStart { stream: self.stream, offset };
-        let large = state.stripe_connections.sending.as_mut().filter(|_| offset < self.bulk_until);
+        let large =
+            if offset < self.bulk_until { state.stripe_connections.sending.as_mut() } else { None };
         let stripe = if let Some(stripe) = large.and_then(StripeSender::open) {
             self.opening = None;
             flow_control.send(state, LargePacketStripe { start });
@@ -323,7 +325,7 @@ impl StripeWriter {
             let stripes: Vec<_> = self
                 .unread
                 .iter()
-                .filter_map(|(stripe, _)| stripe.with(|it| it.stopped()))
+                .filter_map(|(stripe, _)| stripe.with(|stream| stream.stopped()))
                 .collect();
             let mut stopped = self.stopped.clone();
             Box::pin(async move {

@@ -57,7 +57,8 @@ impl ReceivedFragments {
             let range = at..batch.len().min(at + stride);
             if let Some(fragment) = Fragment::parse(&batch[range.clone()]) {
                 let packet = self.partial.push(&fragment);
-                self.complete.extend(packet.map(|it| (packet_meta(fragment.packet(), meta), it)));
+                self.complete
+                    .extend(packet.map(|packet| (packet_meta(fragment.packet(), meta), packet)));
             } else {
                 batch.copy_within(range.clone(), meta.len);
                 meta.len += range.len();

@@ -53,7 +53,10 @@ mod tests {
             let now = start + Duration::from_millis(*millis);
             path.on_timeout(now);
             path.set_slow(for_gateway(&path, now, is_idle));
-            let seq = path.poll_probe(now, false).filter(|_| !outage.contains(millis));
+            let seq = path.poll_probe(now, false);
+            if outage.contains(millis) {
+                return false;
+            }
             seq.map(|seq| path.on_answer(now, seq, ResponderState::Ready, 0, [0; 16])).is_some()
         };
         (0..4000).filter(arrives).collect()

@@ -80,11 +80,10 @@ impl Inner {
     fn needs_tunnel(&self, index: usize) -> Vec<SocketAddr> {
         let table = self.table.load();
         let is_needed = table.attached.is_some() && !*self.udp_works.borrow();
-        let hops = table
-            .gateways
-            .get(index)
-            .filter(|_| is_needed)
-            .map_or(&[][..], |gateway| &gateway.hops);
+        if !is_needed {
+            return Vec::new();
+        }
+        let hops = table.gateways.get(index).map_or(&[][..], |gateway| &gateway.hops);
         if hops.iter().any(|hop| hop.tunnel.is_some() || hop.is_draining()) {
             return Vec::new();
         }

@@ -265,9 +265,11 @@ impl CaptureFlagParser<'_> {
         const GATEWAY: &str = "gateway";
         let gateways: Vec<String> = self.host.gateways().iter().map(ToString::to_string).collect();
         let is_named = texts.iter().any(|text| text == GATEWAY);
-        let others = texts.iter().filter(|text| *text != GATEWAY).cloned();
-        let known: Vec<String> =
-            others.chain(gateways.iter().filter(|_| is_named).cloned()).collect();
+        let mut known: Vec<String> =
+            texts.iter().filter(|text| *text != GATEWAY).cloned().collect();
+        if is_named {
+            known.extend_from_slice(&gateways);
+        }
         if is_named && gateways.is_empty() {
             self.reject(
                 "--inbound-from",

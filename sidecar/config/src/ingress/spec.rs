@@ -25,7 +25,8 @@ impl FromStr for IngressListenSpec {
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
         let (host, rest) = s.split_once('@').map_or((None, s), |(host, rest)| (Some(host), rest));
-        let listen = rest.parse().ok().filter(|it: &ListenSpec| !it.udp && it.addr.port() != 0);
+        let listen =
+            rest.parse().ok().filter(|spec: &ListenSpec| !spec.udp && spec.addr.port() != 0);
         let listen = listen.ok_or_else(|| ParseError::new("listener", s, LISTEN_HINT))?;
         Ok(Self { host: host.map(|host| host.to_ascii_lowercase().parse()).transpose()?, listen })
     }

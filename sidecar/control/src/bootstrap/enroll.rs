@@ -267,7 +267,7 @@ impl Enroller {
         };
         // only a join uses the pinned roots, and it must not present the SVID that it replaces
         let pinned = matches!(rule, ServerRule::Pinned { .. });
-        let svid = self.svid.as_ref().filter(|_| !pinned);
+        let svid = if pinned { None } else { self.svid.as_ref() };
         let credentials = DialAuth { rule, bundles: &self.bundles, svid };
         let dialed = dial::connect_any(
             &endpoint,

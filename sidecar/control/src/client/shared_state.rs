@@ -266,7 +266,8 @@ impl ClientState {
     }
 
     fn known_locality(&self) -> Option<Locality> {
-        let placement = self.addresses.known_placement().filter(|_| self.is_locality_assumed);
+        let placement =
+            if self.is_locality_assumed { self.addresses.known_placement() } else { None };
         let placed = placement.and_then(|placement| placement.locality);
         placed.or_else(|| self.register_template.locality.clone())
     }
@@ -280,7 +281,7 @@ impl ClientState {
         };
         let near = gateways
             .iter()
-            .filter(|gateway| here.as_ref().is_none_or(|it| *it == gateway.locality));
+            .filter(|gateway| here.as_ref().is_none_or(|here| *here == gateway.locality));
         near.map(|gateway| gateway.node).collect()
     }
 
@@ -522,8 +523,11 @@ impl ClientState {
             let received = Arc::new(received);
             known.replace(Arc::clone(&received)).is_none_or(|old| old.policies != received.policies)
         });
+        if !has_changed {
+            return;
+        }
         // a restart must not open what has just been closed
-        match self.egress.borrow().as_ref().filter(|_| has_changed) {
+        match self.egress.borrow().as_ref() {
             Some(known) if known.policies.is_empty() => self.dirty.notify_one(),
             Some(_) => self.save_now.notify_one(),
             None => {}
@@ -534,7 +538,7 @@ impl ClientState {
     pub(super) fn own_endpoint(&self) -> Option<EndpointView> {
         let keys = CidKeys::new(
             self.cluster.id,
-            self.keys.lock().cids.iter().map(|it| (it.epoch, it.key)),
+            self.keys.lock().cids.iter().map(|cid_key| (cid_key.epoch, cid_key.key)),
         );
         let key = keys.newest()?;
         Some(EndpointView {

@@ -162,8 +162,10 @@ impl SessionSupervisor {
     /// The first delay that ends after `now`.
     fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let leaves = self.running.values().filter_map(|session| session.leave_at);
-        let gateways =
-            self.history.values().flat_map(|it| [it.retry_at, it.since + UNRESPONSIVE_GRACE]);
+        let gateways = self
+            .history
+            .values()
+            .flat_map(|history| [history.retry_at, history.since + UNRESPONSIVE_GRACE]);
         let isolation = self.disconnected_since.map(|since| since + self.isolation_timeout);
         let all = leaves.chain(gateways).chain(isolation).chain(self.jitter.due());
         all.filter(|deadline| *deadline > now).min()
@@ -366,7 +368,10 @@ impl SessionSupervisor {
             history.retry_at = now + DRAIN_COOLDOWN;
             history.drained = true;
         }
-        let Some(lost) = lost.filter(|_| !leaving) else { return };
+        if leaving {
+            return;
+        }
+        let Some(lost) = lost else { return };
         self.shared.metrics.reconnects.inc();
         if lived >= STABLE_SESSION && session.connected {
             history.reset_backoff();

@@ -72,7 +72,10 @@ fn time_left(
     requested: Option<RequestedRenewal>,
     now: SystemTime,
 ) -> Option<Duration> {
-    let life = svid.renewal_due().duration_since(now).ok().filter(|_| is_valid(svid, now));
+    if !is_valid(svid, now) {
+        return None;
+    }
+    let life = svid.renewal_due().duration_since(now).ok();
     let requested =
         requested.map(|requested| requested.at.saturating_duration_since(Instant::now()));
     let left = requested.map_or(life, |requested| life.map(|life| life.min(requested)));

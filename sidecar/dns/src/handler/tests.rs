@@ -84,7 +84,7 @@ async fn forwarded_and_cached_answers_are_reported_with_their_alias() {
     let handler =
         DnsHandler::new(&DnsConfig::default(), &upstreams, names.clone(), DnsMetrics::new());
     let handler = Arc::new(handler);
-    let [host, target] = ["a.test.lan.", "A.test."].map(|it| Name::from_ascii(it).unwrap());
+    let [host, target] = ["a.test.lan.", "A.test."].map(|name| Name::from_ascii(name).unwrap());
     let serve = async {
         let mut packet = [0; 512];
         loop {

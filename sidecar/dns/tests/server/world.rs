@@ -48,7 +48,10 @@ impl Table {
 impl MeshNames for Table {
     fn cached(&self, name: &VipName) -> Option<ResolvedVip> {
         self.known_asked.fetch_add(1, Ordering::Relaxed);
-        self.known.get(name).filter(|_| name.service.service().as_str() != "late").cloned()
+        if name.service.service().as_str() == "late" {
+            return None;
+        }
+        self.known.get(name).cloned()
     }
 
     fn resolve(

@@ -292,7 +292,7 @@ async fn finish(
         let returned_reader = returned_reader.await.ok();
         // With no unread data, closing the connection loses nothing.
         if returned_reader.as_ref().is_some_and(|reader| keep_alive || reader.buffer.is_empty()) {
-            return returned_reader.filter(|_| keep_alive);
+            return if keep_alive { returned_reader } else { None };
         }
         socket.finish();
         drain(&socket.tcp).await;

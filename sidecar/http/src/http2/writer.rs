@@ -79,7 +79,10 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
             return Ok(());
         }
         self.stream.reserve_capacity(1);
-        let limit = self.timeout.filter(|_| self.stream.capacity() == 0);
+        let limit = match self.timeout {
+            Some(timeout) if self.stream.capacity() == 0 => Some(timeout),
+            _ => None,
+        };
         let capacity = poll_fn(|cx| {
             if self.stream.poll_reset(cx).is_ready() {
                 return Poll::Ready(Err(Http2WriteError::Stream));

@@ -38,7 +38,7 @@ impl OutsideServers {
         let mut usable = self.addrs.iter().filter(|addr| !ejected.contains_key(addr));
         let picked = match session {
             Some(session) => {
-                weighted_rendezvous(session, usable, |it| (FxBuildHasher.hash_one(it), 1))
+                weighted_rendezvous(session, usable, |addr| (FxBuildHasher.hash_one(addr), 1))
             }
             None => usable.nth(rand::random_range(0..count.max(1))),
         };
@@ -50,7 +50,8 @@ impl OutsideServers {
         let at = self.addrs.iter().position(|addr| *addr == first);
         let (before, after) = self.addrs.split_at(at.unwrap_or_default());
         let connected = connect_any([after, before].concat()).await;
-        if at.is_some() && connected.as_ref().ok().and_then(|it| it.peer_addr().ok()) != Some(first)
+        if at.is_some()
+            && connected.as_ref().ok().and_then(|tcp| tcp.peer_addr().ok()) != Some(first)
         {
             self.ejected_until.lock().insert(first, Instant::now() + EJECTION_TIME);
         }

@@ -58,7 +58,7 @@ impl OwnAddresses {
         // without an address, this one still reaches applications that listen on all addresses
         let first = self.ips.first().copied().unwrap_or(Ipv4Addr::new(127, 0, 0, 6).into());
         AppUpstream {
-            from: self.delivery_source.filter(|_| first.is_ipv4()),
+            from: if first.is_ipv4() { self.delivery_source } else { None },
             fallback_ips: self.ips.iter().skip(1).copied().collect(),
             own_ips: self.ips.clone(),
             ..AppUpstream::at_own(SocketAddr::new(first, port))
@@ -149,7 +149,8 @@ impl AppUpstream {
 
     pub(super) fn connect_udp(&self) -> io::Result<UdpSocket> {
         // a reply to a loopback source would come from 127.0.0.1 instead of the workload's address
-        udp::connect(self.addr, self.from.filter(|_| self.hidden_warning.is_none()))
+        let from = if self.hidden_warning.is_none() { self.from } else { None };
+        udp::connect(self.addr, from)
     }
 
     /// Connects, from one of `sources` if possible, and remembers whether the application refused.

@@ -29,8 +29,11 @@ impl PortPolicies<'_> {
             }
         };
         named.into_iter().for_each(|(service, port)| add(service, port));
-        let bindings = policy.bindings(self.scope).filter(|_| self.mode == AccessMode::Enforce);
-        bindings.for_each(|binding| add(&binding.service, binding.port.key()));
+        if self.mode == AccessMode::Enforce {
+            for binding in policy.bindings(self.scope) {
+                add(&binding.service, binding.port.key());
+            }
+        }
         checks
     }
 }

@@ -74,7 +74,8 @@ impl PlaintextSession {
             Err(failure) => {
                 let error = exchange.access.wait().and_then(|wait| wait.upload_error());
                 let text = error.map(|error| format!("invalid request body: {error}"));
-                let invalid = text.map(|it| PlaintextFailure::new("bad-request", &it, it.clone()));
+                let invalid =
+                    text.map(|text| PlaintextFailure::new("bad-request", &text, text.clone()));
                 invalid.unwrap_or(failure).into_response(format, &mut exchange.access)
             }
         }
@@ -154,7 +155,8 @@ impl PlaintextSession {
             let is_safe = reused && head.empty && head.is_idempotent() && error.reset().is_none();
             let empty = || is_safe.then(|| ReplayBody::new(AppBody::default(), &wanted));
             let again = unprocessed.and_then(ReplayBody::rewind).or_else(empty);
-            body = again.filter(|_| sent < MAX_SEND_ATTEMPTS).ok_or(error)?;
+            let again = if sent < MAX_SEND_ATTEMPTS { again } else { None };
+            body = again.ok_or(error)?;
         }
     }
 

@@ -61,15 +61,17 @@ impl RequestProxy {
         let served = async {
             if version == Version::HTTP_2 {
                 let limits = Http2Limits::outside(settings.client_timeout.get());
-                let served =
-                    serve_http2(io, limits, stop, |it, interim| handle(it, interim, None, None));
-                let error = served.await.err().filter(|it| !it.is_io() && !it.is_remote())?;
+                let served = serve_http2(io, limits, stop, |request, interim| {
+                    handle(request, interim, None, None)
+                });
+                let error =
+                    served.await.err().filter(|error| !error.is_io() && !error.is_remote())?;
                 return Some(HttpRefusal { reason: "bad-request", text: error.to_string() });
             }
             let (socket, connection) =
                 (Http1Socket::layered(Arc::clone(&client.tcp), io), ClientConnection::default());
-            let served = serve_http1(socket, stop, |request, it| {
-                handle(request, it.interim, Some(connection.clone()), it.upgrade)
+            let served = serve_http1(socket, stop, |request, context| {
+                handle(request, context.interim, Some(connection.clone()), context.upgrade)
             });
             connection.serve(&client.tcp, pin!(served)).await
         };

@@ -31,7 +31,9 @@ impl InterimForwarder {
     /// Forwards `head`, or drops it if the queue is full.
     pub(super) fn forward(&self, head: ResponseHead) {
         let allowed = !self.only_continue || head.status == StatusCode::CONTINUE;
-        if let Some(interim) = self.interim.as_ref().filter(|_| allowed) {
+        if let Some(interim) = self.interim.as_ref()
+            && allowed
+        {
             interim.send(head);
         }
     }

@@ -49,10 +49,10 @@ impl ProxyResponseBody {
             }
             RequestRemainder::Upload(upload, bytes) => Some((upload, bytes)),
         };
-        let deadline = guards
-            .deadline
-            .filter(|_| !body.is_end_stream())
-            .map(|until| Box::pin(sleep_until(until)));
+        let deadline = match guards.deadline {
+            Some(until) if !body.is_end_stream() => Some(Box::pin(sleep_until(until))),
+            _ => None,
+        };
         let mut open = InFlightRequest { rest, access, lease, deadline, _permit: guards.permit };
         // until the body is fully read, a drop means the application disconnected
         open.access.set_reason(CloseCode::TcpReset.reason());

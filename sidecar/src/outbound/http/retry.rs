@@ -80,8 +80,9 @@ impl RoutedSender {
             let attempt =
                 with_deadline(until, self.attempt_request(&mut opener, hedge, route, access)).await;
             if let Ok(RequestAttempt { head: Some(head), .. }) = &attempt {
-                if let Some(pick) =
-                    access.pick().filter(|_| detects_outliers && head.status.is_server_error())
+                if let Some(pick) = access.pick()
+                    && detects_outliers
+                    && head.status.is_server_error()
                 {
                     pick.record_failure(EndpointFault::Broken);
                 }
@@ -127,7 +128,9 @@ impl RoutedSender {
                     }
                     Err(_) => Some(BackendOutcome::Failed),
                 };
-                if let Some((permit, end)) = permit.as_mut().zip(end).filter(|_| !recorded) {
+                if let Some((permit, end)) = permit.as_mut().zip(end)
+                    && !recorded
+                {
                     permit.record(end);
                 }
                 let mut response = response?;
@@ -247,7 +250,9 @@ fn classify_attempt(
         }
         Err(OutboundError::RequestTimeout { .. }) => {
             // the endpoint accepted the request but did not respond
-            if let Some(pick) = access.pick().filter(|_| access.dst.is_some()) {
+            if let Some(pick) = access.pick()
+                && access.dst.is_some()
+            {
                 pick.record_failure(EndpointFault::Hung);
             }
             (vec![Cause::TimedOut], Some(BackendOutcome::Lost))
@@ -281,7 +286,7 @@ fn classify_response(head: &ResponseHead) -> (Vec<Cause>, Option<BackendOutcome>
         // reached
         return (Vec::new(), None);
     }
-    let grpc = head.headers.get("grpc-status").filter(|_| head.empty);
+    let grpc = if head.empty { head.headers.get("grpc-status") } else { None };
     let code = grpc.and_then(|code| code.to_str().ok()?.parse().ok()).filter(|code| *code != 0);
     let mut causes: Vec<Cause> = code.map(Cause::Grpc).into_iter().collect();
     if head.status.is_client_error() || head.status.is_server_error() {

@@ -101,7 +101,7 @@ impl RouteContext<'_> {
         parts: &mut request::Parts,
         body: &mut AppBody,
     ) -> Result<(), LocalResponse> {
-        let limit = spec.forward_body.map_or(0, |it| it.max_size.into());
+        let limit = spec.forward_body.map_or(0, |forward| forward.max_size.into());
         let mut copy = Bytes::new();
         if limit > 0 && !body.is_end_stream() {
             if parts.headers.remove(EXPECT).is_some() {

@@ -84,7 +84,9 @@ impl AddressRoute {
                 };
                 self.instance_view.send_replace(view_of(control.cluster(), own, endpoint));
             }
-            if let Some(dialed) = self.route.dialed.as_ref().filter(|_| !is_same) {
+            if let Some(dialed) = self.route.dialed.as_ref()
+                && !is_same
+            {
                 dialed.reassigned.cancel();
             }
         }

@@ -62,7 +62,7 @@ impl<'a> OutsideCall<'a> {
         let needs_name = match rules.decide(&self.to) {
             EgressVerdict::Allowed => {
                 let mut exits = rules.exit_hosts(self.to.addr.port());
-                self.to.names.is_empty() && exits.any(|it| it.wildcard_suffix().is_some())
+                self.to.names.is_empty() && exits.any(|pattern| pattern.wildcard_suffix().is_some())
             }
             EgressVerdict::Via(_) => self.to.names.len() > 1,
             EgressVerdict::Refused => true,

@@ -193,7 +193,7 @@ mod tests {
             _: ServiceName,
             ip: IpAddr,
         ) -> Answer<Result<Option<EndpointView>, EndpointLookupError>> {
-            let there = self.at.lock().filter(|_| ip == IpAddr::from(DB_0));
+            let there = if ip == IpAddr::from(DB_0) { *self.at.lock() } else { None };
             Box::pin(async move { Ok(there.map(of_instance)) })
         }
     }

@@ -130,7 +130,7 @@ impl NameObserver for VipListeners {
         let Some(wanted_addrs) = self.wanted_addrs(name) else { return };
         let error =
             self.listen_on(wanted_addrs, listeners, name).err().map(|error| error.to_string());
-        listeners.bound_view = view.filter(|_| error.is_none());
+        listeners.bound_view = if error.is_none() { view } else { None };
         if let Some(why) = error.as_ref().filter(|why| listeners.last_error.as_ref() != Some(why)) {
             tracing::warn!(
                 name = %name.name, why,

@@ -80,7 +80,8 @@ fn a_caller_is_responsible_if_it_gives_up_before_a_response_is_due() {
         let failure = FailureReason::Mesh("no-response");
         let missing = Some(MissingResponse { failure, gave_up_after, is_expected });
         let failure = sink.record(&TrafficRecord { missing, ..call.request() });
-        assert_eq!(failure.map_or("", |it| it.party().as_str()), party, "{usual_ms:?} {waited_ms}");
+        let blamed = failure.map_or("", |failure| failure.party().as_str());
+        assert_eq!(blamed, party, "{usual_ms:?} {waited_ms}");
     }
 }
 

@@ -112,7 +112,8 @@ impl RouteTable {
     /// What this table has compiled from `source`.
     fn compiled(&self, source: &RouteSource<'_>) -> Option<Arc<CompiledRoute>> {
         let key = (source.created, source.name);
-        let at = self.routes.binary_search_by(|it| (it.created, &it.name).cmp(&key)).ok()?;
+        let at =
+            self.routes.binary_search_by(|route| (route.created, &route.name).cmp(&key)).ok()?;
         self.routes.get(at).filter(|known| known.spec == *source.route).cloned()
     }
 

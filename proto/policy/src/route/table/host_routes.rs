@@ -23,11 +23,16 @@ pub(super) struct HostRoutes {
 impl HostRoutes {
     /// The earlier of the `candidates` wins a tie.
     pub(super) fn new(mut candidates: Vec<RouteCandidate>) -> Self {
-        fn order(it: &RouteCandidate) -> impl Ord {
-            (Reverse(it.rank.path), it.matcher.literal_path(), Reverse(it.rank))
+        fn order(candidate: &RouteCandidate) -> impl Ord {
+            (
+                Reverse(candidate.rank.path),
+                candidate.matcher.literal_path(),
+                Reverse(candidate.rank),
+            )
         }
         candidates.sort_by(|a, b| order(a).cmp(&order(b)));
-        let protected = candidates.iter().filter(|it| it.rule.auth_server().is_some());
+        let protected =
+            candidates.iter().filter(|candidate| candidate.rule.auth_server().is_some());
         Self { protected: protected.cloned().collect(), sorted: candidates.into() }
     }
 
@@ -46,10 +51,17 @@ impl HostRoutes {
         let next_rank = move || {
             let rank = rest.first()?.rank.path;
             let group;
-            (group, rest) = rest.split_at(rest.partition_point(|it| it.rank.path == rank));
+            (group, rest) =
+                rest.split_at(rest.partition_point(|candidate| candidate.rank.path == rank));
             let wanted = rank.compared_part(path);
-            let start = group.partition_point(|it| it.matcher.literal_path() < wanted);
-            Some(group.iter().skip(start).take_while(move |it| it.matcher.literal_path() == wanted))
+            let start =
+                group.partition_point(|candidate| candidate.matcher.literal_path() < wanted);
+            Some(
+                group
+                    .iter()
+                    .skip(start)
+                    .take_while(move |candidate| candidate.matcher.literal_path() == wanted),
+            )
         };
         std::iter::from_fn(next_rank).flatten()
     }

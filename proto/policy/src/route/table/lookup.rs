@@ -44,10 +44,12 @@ impl RouteTable {
                         .ok_or(RequestPathError::Forbidden)?;
                 }
                 let chosen = self.match_request(parts);
-                let is_open = chosen.as_ref().is_some_and(|it| it.rule.auth_server().is_none());
+                let is_open =
+                    chosen.as_ref().is_some_and(|matched| matched.rule.auth_server().is_none());
                 let request = MatchInput::new(parts);
-                let resembles =
-                    |it: &RouteCandidate| it.matcher.matches_only_leniently(&request, &normal);
+                let resembles = |candidate: &RouteCandidate| {
+                    candidate.matcher.matches_only_leniently(&request, &normal)
+                };
                 match is_open && self.any_protected(parts, resembles) {
                     true => Err(RequestPathError::ResemblesProtected),
                     false => Ok(chosen),

@@ -181,7 +181,7 @@ impl Random {
             caller: Who {
                 domain,
                 cluster: domain.strip_suffix(".mesh").filter(|name| *name != "new"),
-                workload: workload.filter(|_| !self.one_in(8)),
+                workload: if workload.is_some() && self.one_in(8) { None } else { workload },
             },
             address: self.one_in(8).then(|| self.pick(&ADDRESSES)),
             port: self.pick(&PORTS),

@@ -73,12 +73,18 @@ impl GatewaySummaries {
 
     /// The connected gateways whose summary has `addr`.
     pub(super) fn gateways_with(&self, addr: SocketAddr) -> Vec<NodeId> {
-        let live = self.complete.entries().iter().filter(|_| !self.complete.is_orphaned());
+        if self.complete.is_orphaned() {
+            return Vec::new();
+        }
+        let live = self.complete.entries().iter();
         live.filter(|(_, summary)| summary.is_meshed(addr)).map(|(node, _)| *node).collect()
     }
 
     pub(super) fn closed(&self) -> BTreeSet<IpAddr> {
-        let live = self.latest().filter(|_| !self.complete.is_orphaned());
+        if self.complete.is_orphaned() {
+            return BTreeSet::new();
+        }
+        let live = self.latest();
         let everywhere = |ip: &IpAddr| self.complete.values().all(|one| one.flags(*ip).closed);
         live.into_iter().flat_map(AddressSummary::closed).filter(everywhere).collect()
     }

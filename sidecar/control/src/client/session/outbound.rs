@@ -139,7 +139,9 @@ impl SessionWriter {
     }
 
     async fn send_updates(&mut self) -> Result<std::convert::Infallible, FrameError> {
-        if let Some(instance) = self.shared.instance.clone().filter(|_| self.supports_assignments) {
+        if let Some(instance) = self.shared.instance.clone()
+            && self.supports_assignments
+        {
             self.send(RunsAs { instance }).await?;
         }
         self.register().await?;

@@ -54,7 +54,8 @@ impl PlaintextExchange {
             head.restore_upgrade();
         }
         self.access.record_response(head.status, &head.headers);
-        let upgrade = upgrade.filter(|_| request.may_tunnel() && head.is_tunnel(&request.method));
+        let upgrade =
+            if request.may_tunnel() && head.is_tunnel(&request.method) { upgrade } else { None };
         *response.headers_mut() = head.headers;
         if let Some(phrase) = head.phrase {
             response.extensions_mut().insert(ReasonPhrase(phrase));

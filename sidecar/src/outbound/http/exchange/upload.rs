@@ -109,7 +109,9 @@ impl RequestOpener {
             }
             if self.complete {
                 self.finish_if_complete(writer);
-                self.connection.iter().for_each(|it| it.set_sent(self.bytes as u64));
+                self.connection
+                    .iter()
+                    .for_each(|connection| connection.set_sent(self.bytes as u64));
                 return Ok(true);
             }
             if self.bytes >= MAX_REPLAY_BYTES && !self.tunnel {

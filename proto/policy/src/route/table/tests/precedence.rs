@@ -133,7 +133,10 @@ fn naive(specs: &[Arc<Route>], host: &str, parts: &request::Parts) -> Option<(us
                 Some(ending) => host.ends_with(ending),
                 None => host == name,
             });
-            for (place, rule) in route.rules.iter().enumerate().filter(|_| fits) {
+            if !fits {
+                continue;
+            }
+            for (place, rule) in route.rules.iter().enumerate() {
                 for one in rule.matches.iter().filter(|one| naive_holds(one, parts)) {
                     let rank = naive_rank(name, one);
                     let first = |known, known_place| {

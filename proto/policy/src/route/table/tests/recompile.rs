@@ -16,8 +16,9 @@ fn only_changed_routes_are_compiled_again() {
         let service = "orders.shop".parse().unwrap();
         RouteTable::recompile(previous, &service, 80, &Vec::from_iter(sources)).unwrap()
     };
-    let rule =
-        |table: &RouteTable, line| table.match_request(&request(line, &[])).map(|it| it.rule);
+    let rule = |table: &RouteTable, line| {
+        table.match_request(&request(line, &[])).map(|matched| matched.rule)
+    };
     let old = compile(None, ["/a", "/b"]);
     let new = compile(Some(&old), ["/a", "/c"]);
     assert!(Arc::ptr_eq(&rule(&old, "GET /a").unwrap(), &rule(&new, "GET /a").unwrap()));
